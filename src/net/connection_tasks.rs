@@ -15,6 +15,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use hyper::rt::Executor;
 use parking_lot::Mutex;
 
+use crate::repoll::Repoll;
+
 type Task = BoxFuture<'static, ()>;
 
 /// `FuturesUnordered` yields after two tasks that wake themselves. Poll it this often before other connections have their turn.
@@ -58,7 +60,7 @@ impl ConnectionExecutor {
     /// Polls the tasks until none is left.
     async fn run(self) {
         let mut running = Running::new(&self);
-        poll_fn(|cx| {
+        let mut poll = |cx: &mut Context<'_>| {
             self.0.runner.register(cx.waker());
             running.poll_tasks(cx);
             let mut queue = self.0.spawned.lock();
@@ -67,8 +69,9 @@ impl ConnectionExecutor {
             }
             queue.polled = false;
             Poll::Ready(())
-        })
-        .await;
+        };
+        let repoll = Repoll::default();
+        poll_fn(|cx| repoll.poll(cx, &mut poll)).await;
     }
 }
 
@@ -98,12 +101,17 @@ impl Running {
 pub struct ConnectionTasks<C> {
     connection: Pin<Box<C>>,
     requests: Running,
+    repoll: Repoll,
 }
 
 impl<C> ConnectionTasks<C> {
     /// `connection` spawns its tasks on `tasks`.
     pub fn new(connection: C, tasks: &ConnectionExecutor) -> Self {
-        Self { connection: Box::pin(connection), requests: Running::new(tasks) }
+        Self {
+            connection: Box::pin(connection),
+            requests: Running::new(tasks),
+            repoll: Repoll::default(),
+        }
     }
 
     /// The connection, for example to shut it down gracefully.
@@ -116,10 +124,13 @@ impl<C: Future> Future for ConnectionTasks<C> {
     type Output = C::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<C::Output> {
-        let result = self.connection.as_mut().poll(cx);
-        // Responses wake the connection, which then writes all of them at once.
-        self.requests.poll_tasks(cx);
-        result
+        let Self { connection, requests, repoll } = &mut *self;
+        repoll.poll(cx, |cx| {
+            let result = connection.as_mut().poll(cx);
+            // Responses wake the connection, which then writes all of them at once.
+            requests.poll_tasks(cx);
+            result
+        })
     }
 }
 

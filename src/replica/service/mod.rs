@@ -404,7 +404,9 @@ impl Replication for Service {
             let timeout = Duration::from_millis(write.timeout_ms).min(PROPOSE_TIMEOUT_MAX);
             propose::on_leader(Arc::clone(&self.node), write.command, now + timeout)
         });
-        let attempts: FuturesOrdered<_> = attempts.collect();
+        let mut attempts: FuturesOrdered<_> = attempts.collect();
+        // The headers wait for the first answer, so that both travel in one packet.
+        let attempts = futures::stream::iter(attempts.next().await).chain(attempts);
         Ok(Response::new(attempts.map(|attempt| Ok(attempt.into_proto())).boxed()))
     }
 
