@@ -27,7 +27,7 @@ pub(crate) struct Current {
 }
 
 pub(crate) async fn run(setup: &Setup, export: &Export) -> anyhow::Result<()> {
-    let document = read(setup, export).await?;
+    let document = document(setup, export, &read(setup, export).await?)?;
     output::write(&document.text)?;
     say!("{}", document.summary);
     Ok(())
@@ -36,7 +36,6 @@ pub(crate) async fn run(setup: &Setup, export: &Export) -> anyhow::Result<()> {
 /// An exported document, and the message about it.
 pub(crate) struct Document {
     pub(crate) text: String,
-    pub(crate) revision: u64,
     pub(crate) summary: String,
 }
 
@@ -47,68 +46,60 @@ impl Document {
     }
 }
 
-pub(crate) async fn read(setup: &Setup, export: &Export) -> anyhow::Result<Document> {
-    let (namespace, environment) = (&export.namespace, &setup.global.environment());
-    let (revision, entries) = if export.resolve {
-        resolved(&setup.client, namespace, environment).await?
-    } else {
-        let Snapshot { revision, entries } =
-            snapshot(&setup.client, namespace, environment).await?;
-        let entry = |(key, current): (String, Current)| (key, current.value, current.entry.secret);
-        (revision, entries.into_iter().map(entry).collect())
-    };
-    let (values, secrets) = shown(entries);
+/// The values as an application sees them, or the entries of the environment alone.
+pub(crate) async fn read(setup: &Setup, export: &Export) -> anyhow::Result<v1::ResolveResponse> {
+    let (namespace, environment) = (export.namespace.clone(), setup.global.environment());
+    let read = Some(Consistency::Linearizable.options());
+    if export.resolve {
+        let request = v1::ResolveRequest { namespace, environment, read, reveal: false };
+        return Ok(setup.client.resolve(request).await?);
+    }
+    let request = v1::ExportRequest { namespace, environment, read };
+    let llm_config_client::Export { revision, entries, .. } = setup.client.export(request).await?;
+    let values = entries.into_iter().map(|entry| v1::ResolvedValue {
+        key: entry.key,
+        value: entry.value,
+        source: entry.environment,
+        secret: entry.secret,
+        version: entry.version,
+    });
+    Ok(v1::ResolveResponse { revision, values: values.collect(), ..Default::default() })
+}
+
+pub(crate) fn document(
+    setup: &Setup,
+    export: &Export,
+    read: &v1::ResolveResponse,
+) -> anyhow::Result<Document> {
+    let mut values = BTreeMap::new();
+    for found in read.values.iter().filter(|found| !found.secret) {
+        let value = raw(&found.value).with_context(|| format!("the value of {:?}", found.key))?;
+        values.insert(found.key.clone(), value);
+    }
     let text = match (export.format, setup.output.format) {
-        (None, format) => document(&values, format)?,
+        // One line per key; as JSON, values keep their text.
+        (None, Format::Table | Format::Json) => {
+            format!("{}\n", serde_json::to_string_pretty(&values)?)
+        }
+        (None, Format::Yaml) => yaml::of(&values)?,
         (Some(ExportFormat::Litellm), Format::Json) => litellm::write(&values)?.pretty() + "\n",
         (Some(ExportFormat::Litellm), _) => yaml::document(&litellm::write(&values)?),
     };
     let mut summary = format!(
-        "{} of {namespace:?} ({environment}) at revision {revision}",
-        output::entries(values.len())
+        "{} of {:?} ({}) at revision {}",
+        output::entries(values.len()),
+        export.namespace,
+        setup.global.environment(),
+        read.revision,
     );
-    match secrets {
+    match read.values.len() - values.len() {
         0 => {}
         1 => summary.push_str("\nleft out 1 secret; `get --reveal` shows it"),
         more => {
             summary.push_str(&format!("\nleft out {more} secrets; `get --reveal` shows a secret"))
         }
     }
-    Ok(Document { text, revision, summary })
-}
-
-/// Keys and values, and whether they are secrets.
-type Entries = Vec<(String, Box<RawValue>, bool)>;
-
-/// The values without the secrets, and the number of secrets.
-fn shown(entries: Entries) -> (BTreeMap<String, Box<RawValue>>, usize) {
-    let count = entries.len();
-    let values: BTreeMap<_, _> = entries
-        .into_iter()
-        .filter(|(_, _, secret)| !secret)
-        .map(|(key, value, _)| (key, value))
-        .collect();
-    let secrets = count - values.len();
-    (values, secrets)
-}
-
-async fn resolved(
-    client: &Client,
-    namespace: &str,
-    environment: &str,
-) -> anyhow::Result<(u64, Entries)> {
-    let request = v1::ResolveRequest {
-        namespace: namespace.to_owned(),
-        environment: environment.to_owned(),
-        read: Some(Consistency::Linearizable.options()),
-        reveal: false,
-    };
-    let answer = client.resolve(request).await?;
-    let entries = answer.values.into_iter().map(|found| {
-        let value = raw(&found.value).with_context(|| format!("the value of {:?}", found.key))?;
-        Ok((found.key, value, found.secret))
-    });
-    Ok((answer.revision, entries.collect::<anyhow::Result<_>>()?))
+    Ok(Document { text, summary })
 }
 
 /// A linearizable read.
@@ -129,12 +120,4 @@ pub(crate) async fn snapshot(
         snapshot.entries.insert(entry.key.clone(), Current { entry, value });
     }
     Ok(snapshot)
-}
-
-/// One line per key; as JSON, values keep their text.
-fn document(values: &BTreeMap<String, Box<RawValue>>, format: Format) -> anyhow::Result<String> {
-    Ok(match format {
-        Format::Table | Format::Json => format!("{}\n", serde_json::to_string_pretty(values)?),
-        Format::Yaml => yaml::of(values)?,
-    })
 }

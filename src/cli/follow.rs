@@ -1,4 +1,6 @@
 //! `export --follow`: keeps a file as the store is, for programs that read their configuration from a file.
+//!
+//! All is read at the start, after a gap, and when the events of the watch are not enough.
 
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -6,7 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use llm_config_client::v1;
+use llm_config_client::{Environment, Watch, apply, spread, v1};
 use tokio::process::Command;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{sleep, timeout};
@@ -24,13 +26,15 @@ const COMMAND_PAUSE_MAX: Duration = Duration::from_secs(300);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The file is not written while a command runs.
 const COMMAND_MAX: Duration = Duration::from_secs(300);
+/// Revisions that are written as one.
+const AT_ONCE_MAX: usize = 1000;
 
 struct Follower<'a> {
     setup: &'a Setup,
     export: &'a Export,
     file: &'a Path,
-    /// The revision that was read last.
-    revision: Option<u64>,
+    /// The entries; none before they are read.
+    entries: Option<Entries>,
     /// The cluster that had entries. It alone may empty the file.
     cluster: Option<String>,
     /// Whether the command has to run.
@@ -40,6 +44,42 @@ struct Follower<'a> {
     hang_up: Option<Signal>,
 }
 
+struct Entries {
+    now: v1::ResolveResponse,
+    cluster: String,
+    /// Where the values come from, the nearest first.
+    environments: Vec<Environment>,
+    /// Tells of later changes, across outages.
+    watch: Watch,
+}
+
+impl Entries {
+    /// Waits for the next changes. False if they have to be read.
+    async fn change(&mut self, stays: &str) -> anyhow::Result<bool> {
+        let (mut changes, mut is_silent) = (0, false);
+        while changes < AT_ONCE_MAX {
+            let pause = if changes > 0 { Duration::ZERO } else { SILENCE_MAX };
+            match timeout(pause, self.watch.next()).await {
+                Ok(answer) => {
+                    let answer = answer.context("the watch has ended")??;
+                    is_silent = false;
+                    changes += usize::from(!answer.events.is_empty());
+                    if !apply(&mut self.now, &answer, &self.environments) {
+                        return Ok(false);
+                    }
+                }
+                Err(_) if changes > 0 => break,
+                Err(_) if is_silent => {}
+                Err(_) => {
+                    say!("{stays}: no node has answered for {} seconds", SILENCE_MAX.as_secs());
+                    is_silent = true;
+                }
+            }
+        }
+        Ok(true)
+    }
+}
+
 /// Never ends by itself: the program that reads the file outlives every node.
 pub(crate) async fn run(setup: &Setup, export: &Export, file: &Path) -> anyhow::Result<()> {
     ensure!(!file.is_dir(), crate::Usage(format!("{} is a directory", file.display())));
@@ -47,7 +87,7 @@ pub(crate) async fn run(setup: &Setup, export: &Export, file: &Path) -> anyhow::
         setup,
         export,
         file,
-        revision: None,
+        entries: None,
         cluster: None,
         due: export.run.is_some() && mark(file).exists(),
         hang_up: (!io::stdin().is_terminal()).then(|| signal(SignalKind::hangup())).transpose()?,
@@ -98,15 +138,33 @@ impl Follower<'_> {
         format!("{} stays as it is", self.file.display())
     }
 
-    /// Writes the file if its content differs.
-    async fn write(&mut self) -> anyhow::Result<()> {
+    async fn read(&self) -> anyhow::Result<Entries> {
         // Before the entries, so that they are never taken for those of an earlier cluster.
         let cluster = self.setup.client.status().await?.cluster_id;
-        let document = export::read(self.setup, self.export).await?;
-        self.revision = Some(document.revision);
+        let now = export::read(self.setup, self.export).await?;
+        let environment: Environment = self.setup.global.environment().parse()?;
+        let is_alone = !self.export.resolve;
+        let watch = self.setup.client.watch(v1::WatchRequest {
+            namespace: self.export.namespace.clone(),
+            environment: if is_alone { environment.to_string() } else { String::new() },
+            from_revision: now.revision + 1,
+            ..Default::default()
+        });
+        let environments = if is_alone { vec![environment] } else { environment.fallback().into() };
+        Ok(Entries { now, cluster, environments, watch })
+    }
+
+    /// Writes the file if its content differs.
+    async fn write(&mut self) -> anyhow::Result<()> {
+        let entries = match self.entries.take() {
+            Some(entries) => entries,
+            None => self.read().await?,
+        };
+        let entries = self.entries.insert(entries);
+        let document = export::document(self.setup, self.export, &entries.now)?;
         let there = std::fs::read(self.file).unwrap_or_default();
         if !document.is_empty() {
-            self.cluster = Some(cluster);
+            self.cluster = Some(entries.cluster.clone());
         } else if !matches!(there.trim_ascii(), b"" | b"{}") {
             self.check_emptiness(&document).await?;
         }
@@ -135,34 +193,26 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Waits for the next change of the namespace, in any environment.
+    /// Waits for the next changes.
     async fn changed(&mut self) -> anyhow::Result<()> {
         let stays = self.stays();
-        let mut watch = self.setup.client.watch(v1::WatchRequest {
-            namespace: self.export.namespace.clone(),
-            from_revision: self.revision.unwrap_or_default() + 1,
-            ..Default::default()
-        });
-        let change = async {
-            loop {
-                let Ok(answer) = timeout(SILENCE_MAX, watch.next()).await else {
-                    bail!("no node has answered for {} seconds", SILENCE_MAX.as_secs());
-                };
-                if !answer.context("the watch has ended")??.events.is_empty() {
-                    return Ok(());
-                }
-            }
+        let Some(entries) = &mut self.entries else { return Ok(()) };
+        let is_enough = tokio::select! {
+            result = entries.change(&stays) => result,
+            () = received(&mut self.hang_up) => Ok(false),
         };
-        tokio::select! {
-            result = change => result.context(stays),
-            () = received(&mut self.hang_up) => Ok(()),
+        if !matches!(is_enough, Ok(true)) {
+            let pause = spread(&entries.now);
+            self.entries = None;
+            sleep(pause).await;
         }
+        is_enough.map(drop).context(stays)
     }
 
     /// Waits before the next attempt, but not longer than until the next change.
     async fn rest(&mut self, pause: Duration) {
         let _elapsed = timeout(pause, async {
-            while self.revision.is_none() || self.changed().await.is_err() {
+            while self.entries.is_none() || self.changed().await.is_err() {
                 tokio::select! {
                     () = sleep(PAUSE_MAX) => {}
                     () = received(&mut self.hang_up) => return,

@@ -577,7 +577,9 @@ impl Client {
 }
 
 pub(crate) fn config(channel: Link) -> ConfigServiceClient<Link> {
-    ConfigServiceClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+    ConfigServiceClient::new(channel)
+        .accept_compressed(tonic::codec::CompressionEncoding::Gzip)
+        .max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
 /// The id of the cluster that answered.

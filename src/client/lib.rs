@@ -73,6 +73,8 @@ pub use environment::Environment;
 pub use error::{Error, Rejection, Violation};
 pub use export::Export;
 pub use live::{Config, Live, LiveStatus, Problem, Snapshot, Source};
+#[doc(hidden)] // for `export --follow`
+pub use live::{apply, spread};
 pub use llm_config_kinds::template::{Problem as PromptProblem, Prompt};
 pub use llm_config_proto::v1;
 pub use namespace::{Key, Namespace};

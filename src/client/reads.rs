@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 
 use serde::de::DeserializeOwned;
+use tonic::metadata::AsciiMetadataValue;
 
 use crate::client::{Effect, config};
 use crate::error::Error;
@@ -85,6 +86,7 @@ impl Namespace {
         &self,
         freshness: Freshness,
         reveal: bool,
+        unless: Option<&AsciiMetadataValue>,
     ) -> Result<tonic::Response<v1::ResolveResponse>, Error> {
         let request = v1::ResolveRequest {
             namespace: self.name().to_owned(),
@@ -92,7 +94,12 @@ impl Namespace {
             read: freshness.options(),
             reveal,
         };
-        let attempt = |channel, request| async move { config(channel).resolve(request).await };
+        let attempt = |channel, mut request: tonic::Request<_>| async move {
+            if let Some(tag) = unless {
+                request.metadata_mut().insert("if-none-match", tag.clone());
+            }
+            config(channel).resolve(request).await
+        };
         let response = self.client.read(&Effect::Read, request, attempt).await?;
         self.client.seen(response.get_ref().revision);
         Ok(response)
@@ -166,7 +173,8 @@ impl<T: DeserializeOwned + Send + 'static> IntoFuture for Resolve<T> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let answer = self.namespace.resolved(self.freshness, self.reveal).await?.into_inner();
+            let answer =
+                self.namespace.resolved(self.freshness, self.reveal, None).await?.into_inner();
             Ok(Resolved {
                 value: decode_namespace(self.namespace.name(), &answer.values, self.reveal)?,
                 revision: answer.revision,

@@ -16,6 +16,7 @@ pub mod error;
 pub mod fuzzing;
 pub mod grpc;
 pub mod guarded_body;
+mod gzip;
 pub mod health;
 mod hex;
 pub mod http;

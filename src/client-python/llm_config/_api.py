@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any, TypeVar
 from urllib.parse import quote
 
 from . import _json
 from ._core import Answer, Core, Request
 from .errors import InvalidOption
-from .models import Page, of, page_of
+from .models import Page, Resolved, of, page_of
 from .options import ENVIRONMENTS, Read, ReadPage, Write
 
 T = TypeVar("T")
@@ -138,6 +139,20 @@ class Api:
             return result
 
         return decoder
+
+
+def unless(request: Request[Resolved], known: Resolved | None) -> Request[Resolved]:
+    """Asks the node to send no values if they are the known ones."""
+    if known is None or not known.etag:
+        return request
+
+    def decode(answer: Answer) -> Resolved:
+        if answer.status != 304:
+            return request.decode(answer)
+        revision = int(answer.headers.get("x-config-revision", known.revision))
+        return replace(known, revision=revision, cluster=answer.headers.get("x-config-cluster", ""))
+
+    return replace(request, decode=decode, headers={"if-none-match": known.etag})
 
 
 def _about(at: Path, env: str | None, decode: Callable[[Any], T]) -> Callable[[Any], T]:

@@ -441,7 +441,8 @@ def _attempt(
         reason = f"{node.address}: {reply.reason}"
         return (Lost(reason) if reply.sent else Unreachable(reason)), token
     assert isinstance(reply, Answer)
-    failure = classify(reply)
+    is_unchanged = reply.status == 304 and "if-none-match" in request.headers
+    failure = None if is_unchanged else classify(reply)
     if failure is None:
         try:
             value = request.decode(reply)

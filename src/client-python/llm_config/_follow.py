@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 import time
 import weakref
 from collections.abc import Callable
@@ -12,6 +13,7 @@ from typing import Any, Generic, TypeVar
 import anyio
 import anyio.to_thread
 
+from ._api import unless
 from ._changes import change
 from ._core import backoff
 from ._frozen import freeze
@@ -30,7 +32,7 @@ from .errors import (
     Rejected,
 )
 from .models import Resolved, WatchEvent
-from .options import ReadOptions
+from .options import Read
 
 T = TypeVar("T")
 
@@ -42,6 +44,8 @@ ABOUT_THE_REQUEST = (InvalidArgument, NotFound, PermissionDenied)
 REFUSED_PAUSE = 1.0
 #: An outage is reported after many attempts, so its pauses begin as after this many failures.
 OUTAGE = 6
+#: A pause before the whole namespace is read lasts up to a second for so many bytes.
+SPREAD_BYTES = 2_000_000
 
 
 def pause_after(error: Exception, failures: int) -> float:
@@ -73,6 +77,8 @@ class Follower(Generic[T]):
         self._resolved: Resolved | None = None
         # Of a revision whose last event is still to come.
         self._changes: list[WatchEvent] = []
+        # Bytes of the last whole answer.
+        self._size = 0
         # Since the last answer.
         self._failures = 0
 
@@ -164,6 +170,7 @@ class Follower(Generic[T]):
                 self._view._failed("link", error)
                 pause = pause_after(error, self._failures)
             await anyio.sleep(pause)
+            await self._spread()
             self._failures += 1
 
     async def _watch(self) -> None:
@@ -176,7 +183,7 @@ class Follower(Generic[T]):
         async with AsyncWatch(self.client, request) as watch:
             async for event in watch:
                 if self._resolved is None:
-                    await self._resolve(event.revision)
+                    await self._resolve(event.revision, known=self._view._content)
                 elif event.kind == "bookmark":
                     self._view._confirm_unchanged(event.revision)
                 elif event.revision > self._resolved.revision:
@@ -200,15 +207,26 @@ class Follower(Generic[T]):
         is_enough = event._complete and not lacks_text
         state = change(resolved, events, environments) if is_enough else None
         if state is None:
+            await self._spread()
             await self._resolve(event.revision)
         else:
             await self._take(state)
 
-    async def _resolve(self, min_revision: int = 0, timeout: float | None = None) -> None:
+    async def _spread(self) -> None:
+        """Waits before all is read again, as many applications read at once."""
+        await anyio.sleep(random.uniform(0.0, min(self._size / SPREAD_BYTES, PAUSE_MAX)))
+
+    async def _resolve(
+        self, min_revision: int = 0, timeout: float | None = None, known: Resolved | None = None
+    ) -> None:
+        read: Read = {"timeout": timeout}
         # In a session the client asks for it anyway, but gives up if a restored cluster no longer has it.
-        in_session = self.client.options.session
-        read: ReadOptions = {} if in_session or not min_revision else {"min_revision": min_revision}
-        resolved = await self.client.resolve(**self._view._question(), timeout=timeout, **read)
+        if min_revision and not self.client.options.session:
+            read["min_revision"] = min_revision
+        params = {"env": self._view._env, "reveal": self._view._reveal}
+        request = self.client._api.read(Resolved, ("resolve", self._view._namespace), params, read)
+        resolved = await self.client._run(unless(request, known))
+        self._size = len(resolved.text) or self._size
         self._view._clear_error("link")
         await self._take(replace(resolved, values=freeze(resolved.values)))
 

@@ -267,9 +267,6 @@ class View(Generic[C, T]):
 
     # --- for the follower ---
 
-    def _question(self) -> dict[str, Any]:
-        return {"namespace": self._namespace, "env": self._env, "reveal": self._reveal}
-
     def _take(self, resolved: Resolved) -> bool:
         """Applies a state of the cluster. One that does not parse is reported and left out."""
         if not resolved.values:

@@ -415,6 +415,8 @@ class Cluster:
         if self.names_versions:
             content["versions"] = versions
         tag = f'"{hash(json.dumps(content)) & 0xFFFFFFFF:x}"'
+        if request.headers.get("if-none-match") == tag:
+            return Reply(304, None, {"etag": tag})
         document = {
             "namespace": namespace,
             "environment": env,

@@ -102,6 +102,16 @@ def test_a_change_does_not_cost_the_whole_namespace(nodes: Cluster, tmp_path: Pa
     assert content.resolved.versions == {"b": 2, "c": 3}
 
 
+def test_a_start_loads_the_namespace_once(nodes: Cluster) -> None:
+    nodes.put("n", "a", 1)
+    with nodes.connect().live("n") as live:
+        until(lambda: resolved(nodes) == 2, "the state of the watch")
+        assert live.wait_for_revision(nodes.put("n", "b", 2), 5)
+        assert (live.values, live.last_error) == ({"a": 1, "b": 2}, None)
+    reads = [request for request in nodes.requests if "/resolve/" in request.path]
+    assert ["if-none-match" in request.headers for request in reads] == [False, True]
+
+
 def test_a_number_that_cannot_be_written_is_read_from_a_node(
     nodes: Cluster, tmp_path: Path
 ) -> None:

@@ -198,7 +198,7 @@ impl CacheFile {
             return Err(damage("its values are of another namespace"));
         }
         let saved_at = UNIX_EPOCH.checked_add(Duration::from_millis(header.saved_at_ms));
-        let resolution = Resolution { answer, cluster, revealed: self.revealed };
+        let resolution = Resolution { answer, cluster, revealed: self.revealed, etag: None };
         Ok(Saved { resolution, saved_at: saved_at.unwrap_or(UNIX_EPOCH) })
     }
 }
@@ -300,7 +300,7 @@ mod tests {
             values: vec![password],
             revision: 42,
         };
-        Resolution { answer, cluster: "c".into(), revealed: true }
+        Resolution { answer, cluster: "c".into(), revealed: true, etag: None }
     }
 
     #[test]

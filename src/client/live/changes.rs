@@ -1,9 +1,12 @@
 //! Applies the events of a watch to a resolved namespace, so that only the changed entries are transferred.
 
+use std::time::Duration;
+
 use super::state::Resolution;
 use crate::environment::Environment;
+use crate::retry::PAUSE_MAX;
 use crate::v1::watch_event::Kind;
-use crate::v1::{ResolvedValue, WatchEvent, WatchResponse};
+use crate::v1::{ResolveResponse, ResolvedValue, WatchEvent, WatchResponse};
 
 /// The events in the fallback of the environment.
 pub(super) fn relevant(
@@ -17,45 +20,70 @@ pub(super) fn relevant(
 }
 
 impl Resolution {
-    /// The namespace after these revisions. None if their events are not enough, and it has to be read again: they have no
-    /// plaintext of secrets, and not the value that a deletion uncovers.
+    /// The namespace after these revisions. None if their events are not enough, and it has to be read again.
     pub(super) fn after(
         &self,
         responses: &[WatchResponse],
         environment: Environment,
     ) -> Option<Self> {
-        let distance = |name: &str| environment.distance(name);
-        let last = environment.fallback().last()?.as_str();
-        let mut now = self.clone();
-        let values = &mut now.answer.values;
-        for event in responses.iter().flat_map(|response| relevant(response, environment)) {
-            let Some(entry) = &event.entry else { continue };
-            let place = values.binary_search_by(|value| value.key.cmp(&entry.key));
-            let is_hidden =
-                place.is_ok_and(|at| distance(&values[at].source) < distance(&entry.environment));
-            match (event.kind(), place) {
-                _ if is_hidden => {}
-                (Kind::Set, _) if entry.secret && self.revealed => return None,
-                (Kind::Set, place) => {
-                    let value = ResolvedValue {
-                        key: entry.key.clone(),
-                        value: entry.value.clone(),
-                        source: entry.environment.clone(),
-                        secret: entry.secret,
-                        version: entry.version,
-                    };
-                    match place {
-                        Ok(at) => values[at] = value,
-                        Err(at) => values.insert(at, value),
-                    }
-                }
-                (_, Ok(at)) if entry.environment == last => drop(values.remove(at)),
-                _ => return None,
+        let mut now = Self { etag: None, ..self.clone() };
+        for response in responses {
+            let mut events = relevant(response, environment);
+            // They have no plaintext.
+            let is_masked =
+                |event: &WatchEvent| event.entry.as_ref().is_some_and(|entry| entry.secret);
+            if self.revealed && events.any(is_masked)
+                || !apply(&mut now.answer, response, environment.fallback())
+            {
+                return None;
             }
         }
-        now.answer.revision = responses.last()?.revision;
         Some(now)
     }
+}
+
+/// Puts the events of the next revision into values that were read from these environments, the nearest first. False if all has
+/// to be read again, as the events do not have the value that a deletion uncovers.
+pub fn apply(
+    answer: &mut ResolveResponse,
+    response: &WatchResponse,
+    fallback: &[Environment],
+) -> bool {
+    let distance = |name: &str| fallback.iter().position(|place| place.as_str() == name);
+    let values = &mut answer.values;
+    for event in &response.events {
+        let Some(entry) = &event.entry else { continue };
+        let Some(steps) = distance(&entry.environment) else { continue };
+        let place = values.binary_search_by(|value| value.key.cmp(&entry.key));
+        let is_hidden = place.is_ok_and(|at| distance(&values[at].source) < Some(steps));
+        match (event.kind(), place) {
+            _ if is_hidden => {}
+            (Kind::Set, place) => {
+                let value = ResolvedValue {
+                    key: entry.key.clone(),
+                    value: entry.value.clone(),
+                    source: entry.environment.clone(),
+                    secret: entry.secret,
+                    version: entry.version,
+                };
+                match place {
+                    Ok(at) => values[at] = value,
+                    Err(at) => values.insert(at, value),
+                }
+            }
+            (_, Ok(at)) if steps + 1 == fallback.len() => drop(values.remove(at)),
+            _ => return false,
+        }
+    }
+    answer.revision = response.revision;
+    true
+}
+
+/// The pause before all is read again: a random time of up to a second for each 2 MB, as many applications read at once.
+pub fn spread(answer: &ResolveResponse) -> Duration {
+    let bytes: usize = answer.values.iter().map(|value| value.value.len()).sum();
+    let longest = Duration::from_micros(u64::try_from(bytes / 2).unwrap_or(u64::MAX));
+    longest.min(PAUSE_MAX).mul_f64(rand::random_range(0.0..=1.0))
 }
 
 #[cfg(test)]
@@ -65,7 +93,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::v1::{Entry, ResolveResponse};
+    use crate::v1::Entry;
 
     const ENVIRONMENTS: [Environment; 4] =
         [Environment::Base, Environment::Staging, Environment::Production, Environment::Edge];
@@ -91,7 +119,7 @@ mod tests {
         }
         let values = values.into_values().collect();
         let answer = ResolveResponse { values, revision, ..Default::default() };
-        Resolution { answer, cluster: String::new(), revealed: false }
+        Resolution { answer, cluster: String::new(), revealed: false, etag: None }
     }
 
     fn change(store: &mut Store, at: (u8, usize), value: Option<u8>, revision: u64) -> WatchEvent {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::changes::relevant;
+use super::changes::{relevant, spread};
 use super::reader::Reader;
 use super::state::{Resolution, State, report};
 use super::{Problem, Source};
@@ -98,7 +98,9 @@ impl<T: DeserializeOwned> Follower<T> {
         } else {
             Freshness { min_revision: Some(at_least), ..self.reader.namespace.freshness }
         };
-        let now = self.reader.resolve(freshness, once).await?;
+        let known = Arc::clone(&self.state.borrow().resolution);
+        tokio::time::sleep(spread(&known.answer)).await;
+        let now = self.reader.resolve(freshness, once, Some(&known)).await?;
         let revision = now.answer.revision;
         if revision < at_least && !newest {
             return Err(Error::NotSent {
@@ -109,11 +111,9 @@ impl<T: DeserializeOwned> Follower<T> {
     }
 
     async fn apply(&self, changes: &[WatchResponse], values: Option<Arc<Resolution>>) -> Next {
-        if let Some(values) = values {
-            if let Some(now) = values.after(changes, self.reader.namespace.environment) {
-                return self.take(now).await;
-            }
-            tokio::time::sleep(spread(&values)).await;
+        let environment = self.reader.namespace.environment;
+        if let Some(now) = values.and_then(|values| values.after(changes, environment)) {
+            return self.take(now).await;
         }
         let revision = changes.last().map_or(0, |change| change.revision);
         Next::Resolve { at_least: revision, newest: false }
@@ -226,11 +226,4 @@ impl<T: DeserializeOwned> Follower<T> {
 /// Whether a watch could not resume, so that changes are missing.
 fn is_gap(error: &Error) -> bool {
     error.rejection().is_some_and(|rejection| rejection.code == "REVISION_COMPACTED")
-}
-
-/// A random time of up to a second for each 2 MB, as many applications hear of a change at once.
-fn spread(values: &Resolution) -> Duration {
-    let bytes: usize = values.answer.values.iter().map(|value| value.value.len()).sum();
-    let longest = Duration::from_micros(u64::try_from(bytes / 2).unwrap_or(u64::MAX));
-    longest.min(PAUSE_MAX).mul_f64(rand::random_range(0.0..=1.0))
 }

@@ -23,6 +23,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use self::cache_file::CacheKey;
+pub use self::changes::{apply, spread};
 use self::rollouts::Rollouts;
 use self::state::State;
 use self::task::Task;

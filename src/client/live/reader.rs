@@ -19,26 +19,32 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// With `once`, in one attempt.
+    /// With `once`, in one attempt. The node sends no values if they are the `known` ones.
     pub(super) async fn resolve(
         &self,
         freshness: Freshness,
         once: bool,
+        known: Option<&Resolution>,
     ) -> Result<Resolution, Error> {
         let mut namespace = self.namespace.clone();
         if once {
             namespace.client = namespace.client.once();
         }
-        let response = namespace.resolved(freshness, self.reveal).await?;
+        let unless = known.and_then(|known| known.etag.as_ref());
+        let response = namespace.resolved(freshness, self.reveal, unless).await?;
         self.clock.hear();
         let cluster = cluster(response.metadata()).unwrap_or_default().to_owned();
-        let answer = response.into_inner();
+        let etag = response.metadata().get("etag").cloned();
+        let mut answer = response.into_inner();
+        if let Some(known) = known.filter(|known| etag.is_some() && known.etag == etag) {
+            answer.values.clone_from(&known.answer.values);
+        }
         let masked = answer.values.iter().filter(|value| value.secret && !self.reveal);
         let masked: Vec<&str> = masked.map(|value| value.key.as_str()).collect();
         if !masked.is_empty() {
             tracing::warn!(keys = ?masked, "these secrets are masked; ask for their text with `reveal`");
         }
-        Ok(Resolution { answer, cluster, revealed: self.reveal })
+        Ok(Resolution { answer, cluster, revealed: self.reveal, etag })
     }
 
     pub(super) fn watch(&self, after: u64) -> Watch {

@@ -41,7 +41,7 @@ where
     let last_values = cache.as_ref().ok().and_then(Option::as_ref);
     // Without the file, the time limit of the call ends it.
     let limit = start_timeout.or(last_values.map(|_| START_TIMEOUT)).unwrap_or(Duration::MAX);
-    let answer = reader.resolve(reader.namespace.freshness, false);
+    let answer = reader.resolve(reader.namespace.freshness, false, None);
     let answer = tokio::time::timeout(limit, answer).await.unwrap_or_else(|_| {
         Err(Error::NotSent { reason: format!("no node answered within {limit:?}") })
     });

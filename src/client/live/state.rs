@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tonic::metadata::AsciiMetadataValue;
 
 use super::rollouts::Rollouts;
 use super::{Problem, Source};
@@ -19,6 +20,8 @@ pub(super) struct Resolution {
     pub(super) cluster: String,
     /// With the plaintext of secrets.
     pub(super) revealed: bool,
+    /// Names the content, if it is as a node has sent it.
+    pub(super) etag: Option<AsciiMetadataValue>,
 }
 
 pub(super) struct State<T> {

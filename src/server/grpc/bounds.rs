@@ -22,7 +22,7 @@ use crate::peer::{ClientCertificate, PeerAddress};
 use crate::request_id::RequestId;
 use crate::service::{Admitted, AuthRequest, Denied, Service};
 
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 /// Health checks and reflection always get a response. Their messages are small, and the codec rejects larger ones.
 const BOUNDED: &str = "/llmconfig.v1.";
 /// Its response does not end. Watches have their own limits.

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::call::{Handlers, Reply, read};
+use super::compression::{self, Compressible};
 use super::convert;
 use crate::error::Result;
 use crate::messages;
@@ -142,6 +143,8 @@ impl ConfigService for Handlers {
     }
 
     async fn resolve(&self, request: Request<v1::ResolveRequest>) -> Reply<v1::ResolveResponse> {
+        let known = request.metadata().get("if-none-match").cloned();
+        let compresses = compression::is_accepted(request.metadata()) && !request.get_ref().reveal;
         let (context, message) = self.open(request)?;
         let request = ResolveRequest {
             namespace: message.namespace,
@@ -149,8 +152,18 @@ impl ConfigService for Handlers {
             reveal: message.reveal,
             read: self.ok(convert::read_options(message.read))?,
         };
-        let answer = self.ok(self.0.resolve(&context, request).await)?;
-        Ok(read(messages::resolved(&answer), answer.revision))
+        let mut answer = self.ok(self.0.resolve(&context, request).await)?;
+        if known.is_some_and(|known| known == answer.digest) {
+            answer.values.clear();
+        }
+        let mut response = read(messages::resolved(&answer), answer.revision);
+        if let Ok(tag) = answer.digest.parse() {
+            response.metadata_mut().insert("etag", tag);
+        }
+        if compresses {
+            response.extensions_mut().insert(Compressible);
+        }
+        Ok(response)
     }
 
     async fn txn(&self, request: Request<v1::TxnRequest>) -> Reply<v1::TxnResponse> {

@@ -27,6 +27,7 @@ use tower::Service as _;
 use super::answer::Answers;
 use super::bounds::{self, Let};
 use super::call::Handlers;
+use super::compression::compressed;
 use super::{ANSWER_BYTES_MAX, HealthReporter, REQUEST_BYTES_MAX};
 use crate::admission::Permit;
 use crate::guarded_body::{GuardedBody, guard_body};
@@ -157,7 +158,7 @@ impl Inner {
             Some(schema_server::SERVICE_NAME) => self.schema.clone().call(request).await,
             _ => return answered(self.others.clone().call(request.map(TonicBody::new)).await),
         };
-        answered(answer)
+        compressed(answered(answer)).await
     }
 }
 

@@ -5,6 +5,7 @@ mod backup;
 mod bounds;
 mod call;
 mod cluster;
+mod compression;
 mod config;
 mod convert;
 mod error;

@@ -1,27 +1,12 @@
 //! Compresses large answers with gzip, for clients that accept it.
 
-use std::io::{self, Write as _};
-use std::sync::LazyLock;
-use std::thread::available_parallelism;
-
 use axum::body::{HttpBody as _, to_bytes};
 use axum::response::{IntoResponse as _, Response};
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, header};
-use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 
 use super::problem::Failure;
 use crate::error::ServiceError;
-
-/// Smaller answers arrive in one round trip as they are.
-const SIZE_MIN: u64 = 8 << 10;
-
-/// Answers that are compressed at a time: they leave half of the processors to other requests.
-static SLOTS: LazyLock<Semaphore> = LazyLock::new(|| {
-    Semaphore::new(available_parallelism().map_or(1, |processors| processors.get().div_ceil(2)))
-});
+use crate::gzip::{SIZE_MIN, compress};
 
 /// Marks an answer with revealed secrets. Somebody who can write beside a secret could guess it by the compressed length (BREACH).
 #[derive(Clone, Copy)]
@@ -45,29 +30,22 @@ pub(super) async fn compressed(response: Response, is_accepted: bool) -> Respons
     }
     let (mut parts, mut body) = response.into_parts();
     parts.headers.append(header::VARY, HeaderValue::from_static("accept-encoding"));
-    if is_accepted && let Ok(_slot) = SLOTS.try_acquire() {
+    if is_accepted {
         let content = match to_bytes(body, usize::MAX).await {
             Ok(content) => content,
             Err(error) => {
                 return Failure(ServiceError::internal(error.to_string())).into_response();
             }
         };
-        let original = content.clone();
-        body = if let Ok(Ok(gzip)) = spawn_blocking(move || gzip(&content)).await {
+        body = if let Some(gzip) = compress(content.clone()).await {
             parts.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
             parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(gzip.len()));
             gzip.into()
         } else {
-            original.into()
+            content.into()
         };
     }
     Response::from_parts(parts, body)
-}
-
-fn gzip(content: &[u8]) -> io::Result<Vec<u8>> {
-    let mut encoder = GzEncoder::new(Vec::with_capacity(content.len() / 4), Compression::fast());
-    encoder.write_all(content)?;
-    encoder.finish()
 }
 
 #[cfg(test)]

@@ -60,6 +60,21 @@ fn folder() -> (TempDir, PathBuf) {
 const ONE: &str = "{\n  \"a\": 1\n}\n";
 
 #[tokio::test]
+async fn a_change_needs_no_other_read() {
+    let store = Store::start().await;
+    let (folder, file) = folder();
+    done(&store, "set n a 1", "").await;
+    let _follower = Follower::start(&store, &folder, "n", None);
+    holds(&file, ONE).await;
+    done(&store, "set --env staging n a 7", "").await;
+    done(&store, "set n b 2", "").await;
+    holds(&file, "{\n  \"a\": 1,\n  \"b\": 2\n}\n").await;
+    done(&store, "txn --delete n b", "").await;
+    holds(&file, ONE).await;
+    assert_eq!(store.exports(), 1);
+}
+
+#[tokio::test]
 async fn a_store_that_comes_back_empty_empties_no_file() {
     let store = Store::start().await;
     let (folder, file) = folder();

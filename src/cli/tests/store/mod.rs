@@ -42,6 +42,7 @@ struct State {
     answers: HashMap<String, v1::TxnResponse>,
     revision: u64,
     calls: u64,
+    exports: u64,
     /// Every so many writes the answer is lost after the write happened.
     lose_every: Option<u64>,
     refuse: Option<String>,
@@ -255,6 +256,10 @@ impl Store {
         *state = State::default();
     }
 
+    pub(crate) fn exports(&self) -> u64 {
+        self.state.lock().unwrap().exports
+    }
+
     pub(crate) fn lose_every(&self, writes: u64) {
         self.state.lock().unwrap().lose_every = Some(writes);
     }
@@ -395,7 +400,8 @@ impl ConfigService for Store {
         request: Request<v1::ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
         let export = request.into_inner();
-        let state = self.state.lock().unwrap();
+        let mut state = self.state.lock().unwrap();
+        state.exports += 1;
         let (namespace, environment, _) = id(&export.namespace, &export.environment, "");
         let items: Vec<Entry> = state
             .entries

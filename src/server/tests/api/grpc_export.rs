@@ -115,3 +115,33 @@ async fn a_schema_violation_has_its_paths() {
     assert_eq!(schemas.delete_schema(delete(1)).await.unwrap().into_inner().version, 1);
     node.node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resolved_namespace_is_compressed_and_not_sent_twice() {
+    let node = Alone::start().await;
+    let mut config = node.config().await.accept_compressed(tonic::codec::CompressionEncoding::Gzip);
+    let value = format!("{:?}", "Be brief. ".repeat(2_000));
+    config.set(set("prompt", &value)).await.unwrap();
+    let resolve = async |reveal, tag: &str| {
+        let message = v1::ResolveRequest { namespace: "ns".into(), reveal, ..Default::default() };
+        let mut request = tonic::Request::new(message);
+        request.metadata_mut().insert("if-none-match", tag.parse().unwrap());
+        config.clone().resolve(request).await.unwrap()
+    };
+    // Other tests may take the slots for compression.
+    let compressed = tokio::time::timeout(std::time::Duration::from_secs(60), async {
+        loop {
+            let answer = resolve(false, "other").await;
+            if answer.metadata().contains_key("grpc-encoding") {
+                return answer;
+            }
+        }
+    });
+    let first = compressed.await.unwrap();
+    assert_eq!(first.get_ref().values[0].value, value);
+    assert!(!resolve(true, "other").await.metadata().contains_key("grpc-encoding"));
+    let tag = first.metadata().get("etag").unwrap().to_str().unwrap();
+    assert!(resolve(false, tag).await.get_ref().values.is_empty());
+    config.clone().set(set("more", "1")).await.unwrap();
+    assert_eq!(resolve(false, tag).await.get_ref().values.len(), 2);
+}

@@ -22,7 +22,7 @@ fn client(cluster: &Cluster) -> Command {
     command
 }
 
-fn create(cluster: &Cluster, file: &Path) {
+pub fn create(cluster: &Cluster, file: &Path) {
     let (code, stdout, stderr) = finish(client(cluster).args(["backup", "create"]).arg(file));
     assert_eq!((code, stdout.as_str()), (Some(0), ""), "{stderr}");
 }
@@ -31,7 +31,7 @@ fn verify(file: &Path) -> (Option<i32>, String, String) {
     finish(program().args(["backup", "verify"]).arg(file))
 }
 
-fn restore(file: &Path, node: &Node) -> (Option<i32>, String, String) {
+pub fn restore(file: &Path, node: &Node) -> (Option<i32>, String, String) {
     finish(
         program()
             .arg("restore")

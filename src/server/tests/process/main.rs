@@ -20,6 +20,7 @@ mod examples;
 mod exit;
 mod forms;
 mod import;
+mod live;
 mod members;
 mod members_crash;
 mod replay;
