@@ -70,7 +70,7 @@ test-monitoring-short: build ## the part of it that takes less than three minute
 	@.ci/monitoring --short --allow-skips $(MONITORING_ARGS)
 
 .PHONY: verify
-verify: deps verify-format verify-lint verify-layers verify-docs verify-rules verify-units verify-python verify-monitoring ## all the checks that are not tests
+verify: deps verify-format verify-lint verify-layers verify-docs verify-rules verify-units verify-python verify-monitoring verify-script ## all the checks that are not tests
 
 .PHONY: verify-format
 verify-format:
@@ -109,6 +109,12 @@ verify-python:
 verify-monitoring:
 	@.ci/monitoring check
 
+# The types of the console's script.
+.PHONY: verify-script
+verify-script:
+	@command -v tsc >/dev/null || .ci/deps node-typescript
+	tsc --noEmit --allowJs --checkJs --strict --noUnusedLocals --target es2022 src/server/http/console/editor.js
+
 # Known advisories need RustSec's database, which cargo-deny fetches; without a network they are left out, and said to be.
 .PHONY: deny
 deny: ## check licences, sources, banned crates and known advisories with cargo-deny
@@ -141,11 +147,11 @@ smoke-test: build ## the same, and other pages, against clusters that are starte
 	@PATH="$(CARGO_TARGET_DIR)/debug:$$PATH" cluster/test/access.sh
 
 .PHONY: console-test
-console-test: build ## open every page of the console in a browser. PICTURES=FOLDER keeps pictures of them
-	@.ci/deps chromium
+console-test: build ## use every page of the console in browsers. PICTURES=FOLDER keeps pictures of them
+	@.ci/deps chromium firefox-esr
 	@environment="$$(.ci/python-environment monitoring/requirements.txt)"; \
-	"$$environment/bin/python" src/server/tests/console.py \
-		"$(CARGO_TARGET_DIR)/debug/llm-config-manager" "$$(command -v chromium)" $(PICTURES)
+	PYTHONPATH=src/server/tests "$$environment/bin/python" -B -m browser "$(CARGO_TARGET_DIR)/debug/llm-config-manager" \
+		"$$(command -v chromium)" "$$(command -v firefox-esr)" $(PICTURES)
 
 .PHONY: kubernetes-fix
 kubernetes-fix: ## write cluster/kubernetes again from the Helm chart and the alert rules

@@ -237,9 +237,17 @@ pub(crate) fn span(seconds: u64) -> String {
 
 /// Replaces control characters except line breaks.
 pub(crate) fn harmless(text: &str) -> String {
-    let replacement =
-        |char: char| if char.is_control() && char != '\n' { '\u{fffd}' } else { char };
-    text.chars().map(replacement).collect()
+    let shown = |char: char| match char {
+        '\n' | '\t' => char.to_string(),
+        '\r' => "␍".to_owned(),
+        _ => visible(char),
+    };
+    text.chars().map(shown).collect()
+}
+
+fn visible(char: char) -> String {
+    let char = if char.is_control() { '\u{fffd}' } else { char };
+    llm_config_kinds::signs::of(char).unwrap_or_else(|| char.to_string())
 }
 
 /// A name for a table, in quotes if it has invisible characters.
@@ -265,7 +273,6 @@ pub(crate) fn one_line(text: &str) -> String {
 }
 
 fn cut(text: &str, chars_max: usize) -> String {
-    let visible = |char: char| if char.is_control() { '\u{fffd}' } else { char };
     let mut line: String = text.chars().take(chars_max).map(visible).collect();
     if text.chars().nth(chars_max).is_some() {
         line.push('…');

@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use llm_config_client::v1::txn_op::{Delete, Op, Set};
 use llm_config_client::{Error, v1};
 use llm_config_documents::{keeping, time_unless_never};
-use llm_config_kinds::{Next, PREFIX, Rollout};
+use llm_config_kinds::{Next, PREFIX, Rollout, step_comment};
 use serde::Serialize;
 use serde_json::Number;
 use serde_json::value::RawValue;
@@ -15,6 +15,7 @@ use crate::args::{EndRollout, Rollouts, StartRollout};
 use crate::output::{cell, name, or_dash, shown, table};
 use crate::pages::{self, PAGE_LIMIT};
 use crate::setup::Setup;
+use crate::violations::{findings, set};
 use crate::{document, txn};
 
 /// More than a node takes, so that the node refuses what is too large.
@@ -95,7 +96,12 @@ async fn list(setup: &Setup, namespace: &str) -> anyhow::Result<()> {
         let key = entry.key.trim_start_matches(PREFIX).to_owned();
         let place = (namespace.to_owned(), key.clone(), environment.clone());
         let version = txn::current(&setup.client, &place).await?.map_or(0, |now| now.version);
-        let (share, next, at) = what_next(&entry, version);
+        let (share, mut next, mut at) = what_next(&entry, version);
+        if at.is_some_and(|at| at.seconds < jiff::Timestamp::now().as_second())
+            && let Some(refusal) = refusal(setup, &entry).await
+        {
+            (next, at) = (format!("stands still: {refusal}"), None);
+        }
         let (by, comment) = (entry.created_by, entry.comment);
         rollouts.push(RolloutView { key, share, next, at: time_unless_never(at), by, comment });
     }
@@ -108,6 +114,14 @@ async fn list(setup: &Setup, namespace: &str) -> anyhow::Result<()> {
     })
 }
 
+/// Why the nodes refuse a step that is overdue. Only a caller who may write can ask.
+async fn refusal(setup: &Setup, entry: &v1::Entry) -> Option<String> {
+    let step = set((&entry.namespace, &entry.key, &entry.environment), entry.value.clone(), false);
+    let request = v1::TxnRequest { success: vec![step], ..Default::default() };
+    let finding = findings(&setup.client, request).await.ok()?.into_iter().next()?;
+    Some(format!("{}: {}", finding.path, finding.message))
+}
+
 /// The present share, and what happens when; or why nothing does.
 fn what_next(
     entry: &v1::Entry,
@@ -116,10 +130,8 @@ fn what_next(
     let Some(rollout) = Rollout::read(&entry.value) else {
         return (None, "is no rollout".to_owned(), None);
     };
-    let from = rollout.from;
-    if version != from {
-        let why = format!("stands still: the entry is at version {version}, not {from}");
-        return (Some(rollout.share), why, None);
+    if let Some(obstacle) = rollout.obstacle(version) {
+        return (Some(rollout.share), format!("stands still: {obstacle}"), None);
     }
     let Some((seconds, next)) = rollout.next() else {
         return (Some(rollout.share), "waits for a decision".to_owned(), None);
@@ -149,7 +161,14 @@ async fn promote(setup: &Setup, args: EndRollout) -> anyhow::Result<()> {
     let entry = get(format!("{PREFIX}{key}")).await?;
     let rollout =
         Rollout::read(&entry.value).with_context(|| format!("{} is no rollout", entry.key))?;
+    let comment = match args.comment.text {
+        text if text.is_empty() => {
+            step_comment(&entry.comment, &entry.created_by, &Next::Promotion)
+        }
+        text => text,
+    };
     let before = match get(key.clone()).await {
+        _ if !entry.description.is_empty() || !entry.tags.is_empty() => entry.clone(),
         Err(error) if error.is_not_found() => v1::Entry::default(),
         before => before?,
     };
@@ -157,7 +176,7 @@ async fn promote(setup: &Setup, args: EndRollout) -> anyhow::Result<()> {
         namespace: namespace.clone(),
         key: key.clone(),
         environment: setup.global.environment(),
-        comment: args.comment.text.clone(),
+        comment: comment.clone(),
         ..keeping(before, rollout.value.get().to_owned())
     };
     let compare = [(key.clone(), rollout.from), (entry.key.clone(), entry.version)];
@@ -167,7 +186,7 @@ async fn promote(setup: &Setup, args: EndRollout) -> anyhow::Result<()> {
         environment: setup.global.environment(),
         version,
     });
-    let end = end(setup, &namespace, &key, args.comment.text);
+    let end = end(setup, &namespace, &key, comment);
     let succeeded = run_all(setup, compare.into(), vec![Op::Set(set), end]).await?;
     ensure!(
         succeeded,

@@ -137,6 +137,22 @@ pub(crate) fn head_range(
     page(of(prefix), after.map(|key| of(key.as_str())))
 }
 
+/// The heads after an address, in all namespaces that start with `prefix`.
+pub(crate) fn all_heads(prefix: &str, after: Option<&Address>) -> (Vec<u8>, Vec<u8>) {
+    page(join(HEADS, &[prefix.as_bytes()]), after.map(head))
+}
+
+pub(crate) fn head_address(storage_key: &[u8]) -> Result<Address, StoreError> {
+    let place = || {
+        let end = storage_key.iter().position(|byte| *byte == END)?;
+        let namespace =
+            Namespace::parse(std::str::from_utf8(storage_key.get(1..end)?).ok()?).ok()?;
+        Some((namespace, Environment::from_code(*storage_key.get(end + 1)?)?))
+    };
+    let (namespace, environment) = place().ok_or_else(|| corrupt("heads"))?;
+    Ok(Address { key: head_key(&namespace, storage_key)?, namespace, environment })
+}
+
 /// The key part of a head's storage key.
 pub(crate) fn head_key(namespace: &Namespace, storage_key: &[u8]) -> Result<Key, StoreError> {
     let key = storage_key.get(1 + namespace.as_str().len() + 2..);

@@ -36,6 +36,7 @@ pub mod restore;
 mod rotation;
 pub mod schemas;
 pub mod sealed;
+pub mod search;
 pub mod store;
 mod validate;
 pub mod value;

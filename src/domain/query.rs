@@ -200,7 +200,7 @@ pub(crate) fn stored_version<R: Reader + ?Sized>(
 }
 
 /// A version that a head or the change log refers to, so it must be stored.
-fn referenced_version<R: Reader + ?Sized>(
+pub(crate) fn referenced_version<R: Reader + ?Sized>(
     reader: &R,
     address: &Address,
     version: u64,
@@ -353,6 +353,12 @@ pub fn namespaces<R: Reader + ?Sized>(
         })
     })?;
     Ok(page)
+}
+
+/// The number of a namespace's entries in each of [`Environment::ALL`].
+pub fn counts<R: Reader + ?Sized>(reader: &R, namespace: &Namespace) -> QueryResult<[u64; 5]> {
+    let Some(record) = reader.get(&keys::namespace(namespace))? else { return Ok([0; 5]) };
+    Ok(NamespaceCount::from_bytes(record)?.entries()?)
 }
 
 /// One page of an entry's versions, newest first, deletions included. Only those before `before_version`, if given.

@@ -49,10 +49,28 @@ impl Tree {
         })
     }
 
+    /// None also if the text is no JSON.
+    pub fn parse(json: &str) -> Option<Self> {
+        Self::of(serde_json::from_str(json).ok()?)
+    }
+
+    pub fn as_str(&self) -> Option<&str> {
+        if let Self::String(text) = self { Some(text) } else { None }
+    }
+
+    /// The members of an object; none of other values.
+    pub fn members(&self) -> &[(String, Self)] {
+        if let Self::Object(members) = self { members } else { &[] }
+    }
+
+    /// The items of an array; none of other values.
+    pub fn items(&self) -> &[Self] {
+        if let Self::Array(items) = self { items } else { &[] }
+    }
+
     /// A member of an object.
     pub fn get(&self, name: &str) -> Option<&Self> {
-        let Self::Object(members) = self else { return None };
-        members.iter().find(|(known, _)| known == name).map(|(_, value)| value)
+        self.members().iter().find(|(known, _)| known == name).map(|(_, value)| value)
     }
 
     pub fn compact(&self) -> String {
@@ -84,7 +102,8 @@ impl Tree {
         }
     }
 
-    fn same(&self, other: &Self) -> bool {
+    /// Equal but for the order of members.
+    pub fn same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Array(a), Self::Array(b)) => {
                 a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.same(b))

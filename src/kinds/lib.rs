@@ -6,6 +6,7 @@
 pub mod difference;
 pub mod json;
 pub mod schemas;
+pub mod signs;
 pub mod template;
 mod typos;
 pub mod yaml;
@@ -74,11 +75,51 @@ impl<'a> Rollout<'a> {
         Some((self.every?, Next::Share(step.clone())))
     }
 
+    /// Why it takes no step while its entry has this version.
+    #[must_use]
+    pub fn obstacle(&self, version: u64) -> Option<String> {
+        (version != self.from)
+            .then(|| format!("the entry is at version {version}, not {}", self.from))
+    }
+
     /// Whether an alert with these labels ends it.
     #[must_use]
     pub fn ends_on(&self, labels: &Labels) -> bool {
         let has = |(name, value): (&String, &String)| labels.get(name) == Some(value);
         self.abort_on.iter().any(|wanted| wanted.iter().all(has))
+    }
+}
+
+/// Reads labels like `alertname=LlmErrorRateHigh,app=assistant`.
+pub fn labels(text: &str) -> Result<Labels, String> {
+    let pair = |pair: &str| {
+        pair.split_once('=').map(|(name, value)| (name.trim().into(), value.trim().into()))
+    };
+    let pairs = text.split(',').map(pair).collect::<Option<Labels>>();
+    pairs.ok_or_else(|| "must be labels, like alertname=LlmErrorRateHigh,app=assistant".to_owned())
+}
+
+/// The reason for a rollout by this author, from the comment of any of its steps.
+#[must_use]
+pub fn reason<'c>(comment: &'c str, by: &str) -> &'c str {
+    match comment.strip_prefix(&format!("rollout by {by}, ")) {
+        Some(step) => step.split_once(": ").map_or("", |(_, reason)| reason),
+        None => comment,
+    }
+}
+
+/// The comment of a rollout's step. It keeps the reason in the comment before.
+#[must_use]
+pub fn step_comment(before: &str, by: &str, step: &Next) -> String {
+    /// Leaves room for the rest within the limit of a comment.
+    const REASON_BYTES_MAX: usize = 3_500;
+    let step = match step {
+        Next::Share(share) => format!("rollout by {by}, step {share} %"),
+        Next::Promotion => format!("rollout by {by}, for everybody"),
+    };
+    match reason(before, by) {
+        "" => step,
+        reason => format!("{step}: {}", &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)]),
     }
 }
 
@@ -157,6 +198,14 @@ mod tests {
             (json!({"share": 100}), None),
         ] {
             assert_eq!(next(rollout.clone()), expected, "{rollout}");
+        }
+    }
+
+    #[test]
+    fn steps_keep_the_reason() {
+        for why in ["", "shorter: fewer tokens"] {
+            let step = step_comment(why, "ada", &Next::Share(10.into()));
+            assert_eq!(reason(&step_comment(&step, "ada", &Next::Promotion), "ada"), why);
         }
     }
 

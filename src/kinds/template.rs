@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -147,6 +148,20 @@ pub fn problems(prompt: &Value) -> Vec<Problem> {
         });
     report.extend(unused_variables);
     report
+}
+
+/// The `{{names}}` of a text and where they stand, up to braces that are wrong. After a backslash, only variables count.
+pub fn names(text: &str, is_variable: impl Fn(&str) -> bool) -> Vec<(Range<usize>, String)> {
+    let mut names = Vec::new();
+    let mut note = |source: &str, braces: Braces<'_>| {
+        let start = source.as_ptr().addr() - text.as_ptr().addr();
+        braces.filled(&is_variable, |name| {
+            names.push((start..start + source.len(), name.to_owned()));
+            Ok(String::new())
+        })
+    };
+    replaced(text, &mut note).ok();
+    names
 }
 
 /// The name of a placeholder; `None` for a message.

@@ -25,11 +25,18 @@ pub fn write(value: &RawValue) -> String {
 }
 
 pub fn document(tree: &Tree) -> String {
+    lay_out(tree, is_literal)
+}
+
+/// For people: every text of several lines keeps them, even if it would not be read back the same.
+pub fn shown(tree: &Tree) -> String {
+    lay_out(tree, |text| text.contains('\n'))
+}
+
+fn lay_out(tree: &Tree, by_lines: fn(&str) -> bool) -> String {
     let mut out = String::new();
-    block(&mut out, tree, 0);
-    if !out.ends_with('\n') {
-        out.push('\n');
-    }
+    block(&mut out, tree, 0, by_lines);
+    out.push('\n');
     out.trim_start_matches(['\n', ' ']).to_owned()
 }
 
@@ -49,7 +56,7 @@ pub fn number(text: &str) -> Cow<'_, str> {
 }
 
 /// Writes a value behind a key or a dash, with the space or line break before it.
-fn block(out: &mut String, tree: &Tree, depth: usize) {
+fn block(out: &mut String, tree: &Tree, depth: usize, by_lines: fn(&str) -> bool) {
     let indent = "  ".repeat(depth);
     match tree {
         Tree::Object(members) if !members.is_empty() => {
@@ -60,13 +67,13 @@ fn block(out: &mut String, tree: &Tree, depth: usize) {
                 } else {
                     out.push_str(&format!("{}:", scalar(name)));
                 }
-                block(out, value, depth + 1);
+                block(out, value, depth + 1, by_lines);
             }
         }
         Tree::Array(items) if !items.is_empty() => {
             for item in items {
                 let mut inner = String::new();
-                block(&mut inner, item, depth + 1);
+                block(&mut inner, item, depth + 1, by_lines);
                 // The first line stands behind the dash.
                 out.push_str(&format!("\n{indent}- {}", inner.trim_start_matches(['\n', ' '])));
             }
@@ -74,7 +81,7 @@ fn block(out: &mut String, tree: &Tree, depth: usize) {
         Tree::Object(_) => out.push_str(" {}"),
         Tree::Array(_) => out.push_str(" []"),
         Tree::Plain(text) => out.push_str(&format!(" {}", number(text))),
-        Tree::String(text) if is_literal(text) => {
+        Tree::String(text) if by_lines(text) => {
             let (mark, body) =
                 text.strip_suffix('\n').map_or(("|-", text.as_str()), |body| ("|", body));
             // The top level needs an indentation, too.

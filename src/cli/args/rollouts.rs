@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use llm_config_kinds::Labels;
+use llm_config_kinds::{Labels, labels};
 use serde_json::Number;
 
 use super::security::age;
@@ -69,11 +69,4 @@ pub(crate) struct EndRollout {
 
 fn percent(text: &str) -> Result<Number, String> {
     serde_json::from_str(text).map_err(|_| "must be numbers, like 1,10,50,100".to_owned())
-}
-
-fn labels(text: &str) -> Result<Labels, String> {
-    let pair =
-        |pair: &str| pair.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let pairs = text.split(',').map(pair).collect::<Option<Labels>>();
-    pairs.ok_or_else(|| "must be labels, like alertname=LlmErrorRateHigh,app=assistant".to_owned())
 }

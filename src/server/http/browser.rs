@@ -14,7 +14,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
-use super::console::is_here as is_console;
+use super::console::{self, is_here as is_console};
 use super::path::decode;
 use crate::error::ServiceError;
 
@@ -24,10 +24,6 @@ const POLICY: HeaderValue = HeaderValue::from_static("default-src 'none'; frame-
 const DOCUMENTATION_POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-);
-/// Console pages have forms and a style sheet, but no scripts.
-const CONSOLE_POLICY: HeaderValue = HeaderValue::from_static(
-    "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
 );
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(600);
@@ -156,7 +152,7 @@ async fn headers(request: Request, next: Next) -> Response {
     let (policy, referrer) = if path == "/docs" || path.starts_with("/docs/") {
         (DOCUMENTATION_POLICY, "no-referrer")
     } else if is_console(path) {
-        (CONSOLE_POLICY, "same-origin")
+        (HeaderValue::from_static(console::POLICY), "same-origin")
     } else {
         (POLICY, "no-referrer")
     };
@@ -165,7 +161,7 @@ async fn headers(request: Request, next: Next) -> Response {
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static(referrer));
-    headers.insert(CONTENT_SECURITY_POLICY, policy);
+    headers.entry(CONTENT_SECURITY_POLICY).or_insert(policy);
     if !headers.contains_key(ACCESS_CONTROL_ALLOW_ORIGIN) {
         forget_cors(headers);
     }

@@ -60,26 +60,33 @@ pub(super) async fn handle(
         request.headers_mut().insert(REQUEST_ID, id.clone().into_header());
     }
 
+    let (mut visit, mut permit) = (console::Visit::default(), None);
     let (response, rate_limit) = match admit(&service, &request, route) {
-        Ok(permit) => match authenticate(&service, &mut request, route, id.text()).await {
-            Ok(rate_limit) => {
-                let response = match browser.refusal(&request) {
-                    Some(error) => Failure(error).into_response(),
-                    None => answer(request, next, &method).await,
-                };
-                // Not the console's pages, which other sites can make a browser load.
-                let response = if route.starts_with("/api/") {
-                    compression::compressed(response, is_gzip_accepted).await
-                } else {
-                    response
-                };
-                (keep_permit(permit, response), rate_limit)
+        Ok(granted) => {
+            permit = granted;
+            let authentication = authenticate(&service, &mut request, route, id.text()).await;
+            let mut refusal = browser.refusal(&request);
+            // The form of another site is never offered again.
+            if refusal.is_none() && console::is_here(route) {
+                refusal = visit.read(&service, &mut request).await.err();
             }
-            Err(denied) => (Failure(denied.error).into_response(), denied.rate_limit),
-        },
+            match (authentication, refusal) {
+                (Err(denied), _) => (Failure(denied.error).into_response(), denied.rate_limit),
+                (Ok(rate_limit), Some(error)) => (Failure(error).into_response(), rate_limit),
+                (Ok(rate_limit), None) => {
+                    let mut response = answer(request, next, &method).await;
+                    // Not the console's pages, which other sites can make a browser load.
+                    if route.starts_with("/api/") {
+                        response = compression::compressed(response, is_gzip_accepted).await;
+                    }
+                    (response, rate_limit)
+                }
+            }
+        }
         Err(refusal) => (Failure(refusal).into_response(), None),
     };
-    let mut response = finish(&service, response, id, &uri, conditional);
+    let mut response =
+        keep_permit(permit, finish(&service, response, id, &uri, conditional, visit));
     if let Some(rate_limit) = rate_limit {
         rate_limit.write(response.headers_mut());
     }
@@ -153,6 +160,7 @@ fn finish(
     id: RequestId,
     uri: &Uri,
     conditional: bool,
+    visit: console::Visit,
 ) -> Response {
     let path = uri.path();
     let request_id: &str = id.text();
@@ -171,7 +179,7 @@ fn finish(
             }
             revision = error.revision();
             if console::is_here(path) {
-                console::refusal(&error, request_id, uri)
+                visit.refusal(service, &error, request_id, uri)
             } else {
                 problem::render(response, &error, request_id, path)
             }

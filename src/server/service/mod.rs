@@ -20,6 +20,7 @@ mod rollout_steps;
 mod rollouts;
 mod schema_check;
 mod schemas;
+mod search;
 mod secrets;
 mod security;
 mod shared;
@@ -56,6 +57,7 @@ pub use keys::{KeyRing, KeyState, Rotation};
 pub use members::AddMemberRequest;
 pub use requests::*;
 pub(crate) use rollouts::{rollout, subject};
+pub(crate) use search::searched;
 pub use security::{CreateTokenRequest, CreatedToken, GrantRequest, PutRoleRequest};
 pub use shared::Shared;
 

@@ -6,15 +6,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use llm_config_domain::{Address, Entry, Environment, Namespace, limits, query};
-use llm_config_kinds::{Next, Rollout};
+use llm_config_domain::{Address, Details, Entry, Environment, Namespace, limits, query};
+use llm_config_kinds::{Next, Rollout, step_comment};
 use llm_config_replica::{Role, wall_clock_ms};
 use tokio_util::sync::CancellationToken;
 
 use super::rollouts::{each_rollout, rollout, subject};
 use super::{
-    CompareRequest, Context, DeleteRequest, GetRequest, Service, SetRequest, Target, TxnOpRequest,
-    TxnRequest,
+    CompareRequest, Context, DeleteRequest, Service, SetRequest, Target, TxnOpRequest, TxnRequest,
 };
 use crate::access::Caller;
 use crate::error::{Result, ServiceError};
@@ -117,48 +116,29 @@ impl Service {
         let Some(rollout) = rollout(&entry) else { return Ok(()) };
         let due = due_ms(&entry, &rollout).is_some_and(|at_ms| at_ms <= wall_clock_ms());
         let Some((_, next)) = rollout.next().filter(|_| due) else { return Ok(()) };
-        let Some(stable) = subject(address) else { return Ok(()) };
-        let before = query::get(&view, &stable)?;
-        if before.as_ref().map_or(0, |before| before.version) != rollout.from {
-            return Ok(());
-        }
-        let by = &entry.created_by;
-        let (before, entry) = (before.as_ref(), &entry);
-        let request = match next {
-            Next::Share(share) => {
-                let comment = format!("rollout by {by}, step {share} %");
-                let next = Rollout { share, ..rollout.clone() };
-                let text = serde_json::to_vec(&next);
-                let text = text.map_err(|error| ServiceError::internal(error.to_string()))?;
-                let steps = vec![set(address, text.into(), Some(entry), comment)];
-                unchanged(&stable, rollout.from, entry, steps)
-            }
-            Next::Promotion => promotion(
-                &stable,
-                before,
-                entry,
-                &rollout,
-                format!("rollout by {by}, for everybody"),
-            ),
-        };
-        self.txn(&self.as_system(), request).await.map(drop)
+        self.step(&self.as_system(), &entry, next).await.map(drop)
     }
 
-    /// Rolls out an entry's new value to all targets at once.
-    pub async fn promote(&self, context: &Context, of: Target, comment: String) -> Result<()> {
-        let stable = of.parse()?;
-        let request = GetRequest { target: of.rollout(), ..GetRequest::default() };
-        let rolling = self.get(context, request).await?;
-        let entry = &rolling.entry;
-        let rollout = rollout(entry).ok_or_else(|| {
-            ServiceError::invalid("key", format!("{} is not a rollout", entry.address.key))
-        })?;
-        let before = self.newest(&stable, &[stable.environment])?.0;
-        let request = promotion(&stable, before.as_deref(), entry, &rollout, comment);
-        if self.txn(context, request).await?.succeeded {
-            return Ok(());
+    /// Takes a step of the rollout in an entry now, if it and the entry that it belongs to are unchanged.
+    pub async fn step(&self, context: &Context, entry: &Entry, next: Next) -> Result<bool> {
+        let Some((rollout, stable)) = rollout(entry).zip(subject(&entry.address)) else {
+            return Ok(false);
+        };
+        let before = query::get(&self.replica().view(), &stable)?;
+        if rollout.obstacle(before.as_ref().map_or(0, |before| before.version)).is_some() {
+            return Ok(false);
         }
-        Err(ServiceError::VersionConflict { current_version: before.map_or(0, |now| now.version) })
+        let comment = step_comment(&entry.comment, &entry.created_by, &next);
+        let request = match next {
+            Next::Share(share) => {
+                let text = serde_json::to_vec(&Rollout { share, ..rollout.clone() });
+                let text = text.map_err(|error| ServiceError::internal(error.to_string()))?;
+                let steps = vec![set(&entry.address, text.into(), Some(entry), comment)];
+                unchanged(&stable, rollout.from, entry, steps)
+            }
+            Next::Promotion => promotion(&stable, before.as_ref(), entry, &rollout, comment),
+        };
+        Ok(self.txn(context, request).await?.succeeded)
     }
 }
 
@@ -176,7 +156,8 @@ fn promotion(
         comment: comment.clone(),
         ..DeleteRequest::default()
     };
-    let steps = vec![set(stable, value, before, comment), TxnOpRequest::Delete(end)];
+    let described = Some(entry).filter(|entry| entry.details != Details::default()).or(before);
+    let steps = vec![set(stable, value, described, comment), TxnOpRequest::Delete(end)];
     unchanged(stable, rollout.from, entry, steps)
 }
 

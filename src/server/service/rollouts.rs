@@ -66,12 +66,44 @@ impl Service {
         if version != rollout.from {
             return wrong("/from", format!("{key} is at version {version} in {place}"));
         }
-        let Some(schema) = self.schema_of(&entry.address)? else { return Ok(Vec::new()) };
+        self.check_candidate(context, &Address { key, ..address.clone() }, &rollout).await
+    }
+
+    /// Why the rollout in an entry cannot take its next step.
+    pub async fn rollout_obstacle(
+        &self,
+        context: &Context,
+        entry: &Entry,
+    ) -> Result<Option<String>> {
+        self.authorize(context, &[Need::at(Action::Read, &entry.address)]).await?;
+        let Some((rollout, at)) = rollout(entry).zip(subject(&entry.address)) else {
+            return Ok(None);
+        };
+        let (current, _) = self.newest(&at, at.environment.lookup_order())?;
+        let Some(current) = current else { return Ok(Some("the entry is deleted".into())) };
+        let version = if current.address == at { current.version } else { 0 };
+        if let Some(obstacle) = rollout.obstacle(version) {
+            return Ok(Some(obstacle));
+        }
+        if !self.replica().status().has_quorum {
+            return Ok(Some("this node has no quorum".into()));
+        }
+        let violation = self.check_candidate(context, &at, &rollout).await?.into_iter().next();
+        Ok(violation.map(|one| format!("the schema refuses {}: {}", one.path, one.message)))
+    }
+
+    /// Validates the new value of a rollout for the entry at `place`.
+    async fn check_candidate(
+        &self,
+        context: &Context,
+        place: &Address,
+        rollout: &Rollout<'_>,
+    ) -> Result<Vec<Violation>> {
+        let Some(schema) = self.schema_of(place)? else { return Ok(Vec::new()) };
         let candidate = JsonValue::parse(rollout.value.get().as_bytes())?;
         let (mut problems, names) = self.check(context, &schema, candidate.to_json()).await?;
-        let place = Address { key, ..address.clone() };
         let references = &mut References::default();
-        problems.extend(self.unresolved(context, references, "", &place, names).await?);
+        problems.extend(self.unresolved(context, references, "", place, names).await?);
         let inside = |one: Violation| Violation { path: format!("/value{}", one.path), ..one };
         Ok(problems.into_iter().map(inside).collect())
     }

@@ -4,14 +4,15 @@ use llm_config_domain::{Credential, Environment, Role, Scope, Token};
 use llm_config_replica::wall_clock_ms;
 use maud::{Markup, html};
 
-use super::page::{self, button, table, text, when};
+use super::page::Page;
+use super::widgets::{badge, button, table, text, when};
 use super::{Answer, Ask, go_to, link};
 use crate::error::{Result, ServiceError};
 use crate::service::CreateTokenRequest;
 
 /// Choices for a new token's lifetime, in days.
 const DAYS: [(&str, &str); 4] =
-    [("1", "a day"), ("30", "30 days"), ("365", "a year"), ("", "for ever")];
+    [("1", "a day"), ("30", "30 days"), ("365", "a year"), ("", "no expiry")];
 
 pub(super) async fn show(ask: Ask) -> Answer {
     page_of(&ask, None).await
@@ -30,7 +31,7 @@ async fn page_of(ask: &Ask, made: Option<&str>) -> Answer {
             let lift = button(
                 &here,
                 &[("do", "lift"), ("address", &ban.address)],
-                "Let it in",
+                "Lift the ban",
                 &ban.address,
             );
             [text(&ban.address), text(&ban.reason), when(ban.until_ms), lift]
@@ -38,40 +39,41 @@ async fn page_of(ask: &Ask, made: Option<&str>) -> Answer {
         .collect();
     let main = html! {
         @if let Some(made) = made {
-            div.done role="status" {
+            div.notice.good role="status" {
                 p { "The new token. Copy it now: it is not shown again." }
                 pre tabindex="0" { (made) }
             }
         }
-        (table("Tokens", ["Name", "Roles", "Where", "Until", "Made", "End"], tokens.iter().map(|one| token(ask, one, &here))))
-        (new_token(&roles, &here))
-        (table("Roles", ["Name", "What it allows", "About"], roles.iter().map(role)))
+        (table("Tokens", ["Name", "Roles", "Scope", "Expires", "Created", "Action"], tokens.iter().map(|one| token(ask, one, &here))))
+        (new_token(&roles, &here, tokens.iter().map(|token| token.created_at_ms).max().unwrap_or(0)))
+        (table("Roles", ["Name", "Grants", "Description"], roles.iter().map(role)))
         @if bans.is_empty() {
             p { "No address is banned." }
         } @else {
-            (table("Banned addresses", ["Address", "Why", "Until", "End"], bans))
+            (table("Banned addresses", ["Address", "Why", "Until", "Action"], bans))
         }
     };
-    page::show(ask, "Access", &[], &main)
+    Ok(Page::new("Access").keeps_input(made.is_none()).show(ask, &main))
 }
 
 fn token(ask: &Ask, token: &Token, here: &str) -> [Markup; 6] {
     let label = match &token.credential {
         Credential::Hash(_) if token.prefix.is_empty() => String::new(),
-        Credential::Hash(_) => format!(" ({}…)", token.prefix),
-        Credential::Certificate(name) => format!(" (certificate {name})"),
+        Credential::Hash(_) => format!("{}…", token.prefix),
+        Credential::Certificate(name) => format!("certificate {name}"),
     };
     let ends = when(token.expires_at_ms);
     let now_ms = wall_clock_ms();
     [
         html! {
-            (token.name) (label)
-            @if *ask.caller.principal == *token.id { " " strong { "yours" } }
+            (text(&token.name))
+            @if *ask.caller.principal == *token.id { " " (badge("good", "yours")) }
+            small { (text(label)) }
         },
         text(token.roles.join(", ")),
         text(place(&token.scope)),
         if token.expires_at_ms == 0 {
-            text("for ever")
+            text("never")
         } else if token.is_expired(now_ms) {
             html! { span.wrong { "expired " (ends) } }
         } else if token.warn_from_ms().is_some_and(|from_ms| from_ms <= now_ms) {
@@ -79,7 +81,7 @@ fn token(ask: &Ask, token: &Token, here: &str) -> [Markup; 6] {
         } else {
             ends
         },
-        html! { (when(token.created_at_ms)) " by " (token.created_by) },
+        html! { (when(token.created_at_ms)) " by " (text(&token.created_by)) },
         button(here, &[("do", "revoke"), ("id", &token.id)], "Revoke", &token.name),
     ]
 }
@@ -99,19 +101,20 @@ fn role(role: &Role) -> [Markup; 3] {
     let grants = html! {
         @for grant in &role.grants {
             @let actions: Vec<_> = grant.actions.iter().map(|action| action.as_str()).collect();
-            (actions.join(", ")) " (" (place(&grant.scope)) ") "
+            (actions.join(", ")) " (" (text(place(&grant.scope))) ") "
         }
     };
     [text(&role.name), grants, text(&role.description)]
 }
 
-fn new_token(roles: &[Role], here: &str) -> Markup {
+fn new_token(roles: &[Role], here: &str, newest_ms: u64) -> Markup {
     html! {
-        h2 { "New token" }
-        form method="post" action=(here) {
+        form.card method="post" action=(here) {
+            h2 { "New token" }
+            input type="hidden" name="newest" value=(newest_ms);
             div.field {
-                label for="name" { "For whom" }
-                input id="name" name="name" required maxlength="128" autocomplete="off";
+                label for="name" { "Name" }
+                input id="name" name="name" required maxlength="128";
             }
             fieldset {
                 legend { "Roles" }
@@ -130,12 +133,12 @@ fn new_token(roles: &[Role], here: &str) -> Markup {
                 textarea id="namespaces" name="namespaces" rows="2" {}
             }
             div.field {
-                label for="days" { "Lasts" }
+                label for="days" { "Lifetime" }
                 select id="days" name="days" {
                     @for (days, words) in DAYS { option value=(days) selected[days == "365"] { (words) } }
                 }
             }
-            button.main name="do" value="create" { "Make the token" }
+            button.main name="do" value="create" { "Create the token" }
         }
     }
 }
@@ -144,6 +147,7 @@ pub(super) async fn act(ask: Ask) -> Answer {
     let context = ask.context();
     match ask.form.text("do") {
         "create" => {
+            refuse_repeated(&ask).await?;
             let new_token = ask.service.create_token(&context, asked(&ask)?).await?;
             return page_of(&ask, new_token.text.as_deref()).await;
         }
@@ -153,6 +157,18 @@ pub(super) async fn act(ask: Ask) -> Answer {
         _ => return Err(ServiceError::invalid("do", "must be create, revoke or lift").into()),
     }
     go_to(&link(&["access"], &[]))
+}
+
+/// Reloading the page of a new token must not create another one.
+async fn refuse_repeated(ask: &Ask) -> Result<()> {
+    let (name, newest_ms) =
+        (ask.form.text("name").trim(), ask.form.number("newest")?.unwrap_or(u64::MAX));
+    let tokens = ask.service.tokens(&ask.context()).await?;
+    if tokens.iter().any(|token| token.name == name && token.created_at_ms > newest_ms) {
+        let reason = "this token was created already, and is shown only once; if you have lost it, revoke it under “Access”";
+        return Err(ServiceError::invalid("name", reason));
+    }
+    Ok(())
 }
 
 async fn ask_to_revoke(ask: &Ask) -> Answer {
@@ -165,12 +181,12 @@ async fn ask_to_revoke(ask: &Ask) -> Answer {
     let here = link(&["access"], &[]);
     let main = html! {
         p {
-            "Whatever uses the token of " strong { (token.name) } " is refused from now on."
+            "Whatever uses the token of " strong { (text(&token.name)) } " is refused from now on."
             @if *ask.caller.principal == *token.id { " It is yours: you will be signed out." }
         }
         (button(&here, &[("do", "revoke"), ("sure", "yes"), ("id", id)], "Revoke it", &token.name))
     };
-    page::show(ask, "Revoke a token", &[("Access", here)], &main)
+    Ok(Page::new("Revoke a token").below("Access", here).show(ask, &main))
 }
 
 fn asked(ask: &Ask) -> Result<CreateTokenRequest> {

@@ -3,8 +3,10 @@
 use llm_config_domain::{AuditKind, AuditRecord};
 use maud::{Markup, html};
 
-use super::page::{self, table, text, when};
+use super::page::Page;
+use super::widgets::{exactly, input, next_page, select, table, text};
 use super::{Answer, Ask, entry_link, link};
+use crate::error::{Result, ServiceError};
 use crate::service::{AuditRequest, PageOptions, Target};
 
 /// Entries of a transaction that one row lists.
@@ -18,42 +20,41 @@ pub(super) async fn show(ask: Ask) -> Answer {
         actor: field("actor"),
         namespace: field("namespace"),
         key: field("key"),
+        from_ms: time_ms(&ask, "from")?,
+        to_ms: time_ms(&ask, "to")?,
         page: PageOptions { cursor: field("cursor"), ..PageOptions::default() },
         ..AuditRequest::default()
     };
     let answer = ask.service.audit(&ask.context(), request).await?;
-    let kind = ask.query.text("type");
+    let kinds = AuditKind::ALL.into_iter().map(|kind| (kind.as_str(), kind.as_str()));
     let main = html! {
-        form.search role="search" {
-            div.field {
-                label for="type" { "What" }
-                select id="type" name="type" {
-                    option value="" { "everything" }
-                    @for one in AuditKind::ALL {
-                        option value=(one.as_str()) selected[one.as_str() == kind] { (one.as_str()) }
-                    }
-                }
+        form.row {
+            (select("What", "type", ask.query.text("type"), [("", "everything")].into_iter().chain(kinds)))
+            @for (name, label) in FILTERS { (input(label, name, ask.query.text(name))) }
+            @for (name, label) in [("from", "From (UTC)"), ("to", "Until (UTC)")] {
+                div.field { label for=(name) { (label) } input type="datetime-local" id=(name) name=(name) value=(ask.query.text(name)); }
             }
-            @for (name, label) in FILTERS {
-                div.field {
-                    label for=(name) { (label) }
-                    input id=(name) name=(name) value=(ask.query.text(name)) autocomplete="off";
-                }
-            }
-            button { "Show" }
+            button { "Filter" }
         }
         @if answer.items.is_empty() {
-            p { "No matching records" @if answer.next_cursor.is_some() { " on this page" } "." }
+            p.card { "No matching records" @if answer.next_cursor.is_some() { " on this page" } "." }
         } @else {
             (table("Records", ["When", "Who", "What", "Entry", "Why", "From"], answer.items.iter().map(row)))
         }
-        @if let Some(next) = &answer.next_cursor {
-            @let filters = ["type", "actor", "namespace", "key"].map(|name| (name, ask.query.text(name)));
-            @let fields: Vec<_> = filters.into_iter().chain([("cursor", next.as_str())]).collect();
-            p { a href=(link(&["audit"], &fields)) rel="next" { "Older records" } }
-        }
+        (next_page("Older records", answer.next_cursor.as_deref().map(|next| {
+            let filters = ask.query.pairs().filter(|(name, _)| *name != "cursor");
+            link(&["audit"], &filters.chain([("cursor", next)]).collect::<Vec<_>>())
+        })))
     };
-    page::show(&ask, "Audit", &[], &main)
+    Ok(Page::new("Audit log").show(&ask, &main))
+}
+
+fn time_ms(ask: &Ask, field: &'static str) -> Result<Option<u64>> {
+    let Some(text) = ask.query.given(field) else { return Ok(None) };
+    let time = format!("{text}Z").parse::<jiff::Timestamp>();
+    let time =
+        time.map_err(|_| ServiceError::invalid(field, "must be a time like 2026-01-31T03:00"))?;
+    Ok(Some(time.as_millisecond().try_into().unwrap_or(0)))
 }
 
 fn row(record: &AuditRecord) -> [Markup; 6] {
@@ -61,14 +62,14 @@ fn row(record: &AuditRecord) -> [Markup; 6] {
     let entries = html! {
         @for one in event.targets.iter().take(TARGETS) {
             @let target = Target::of(&one.address);
-            a href=(entry_link("e", &target, &[])) { (target.namespace) " " (target.key) }
-            " (" (target.environment) @if one.version > 0 { ", version " (one.version) } ") "
+            a href=(entry_link("e", &target, &[])) { (text(&target.namespace)) " " (text(&target.key)) }
+            small { (target.environment) @if one.version > 0 { ", version " (one.version) } }
         }
         @if event.targets.len() > TARGETS { "and " (event.targets.len() - TARGETS) " more" }
     };
     let why = [event.comment.as_str(), &event.detail].into_iter().filter(|text| !text.is_empty());
     [
-        when(record.time_ms),
+        exactly(record.time_ms),
         text(&event.actor),
         text(event.kind.as_str()),
         entries,

@@ -1,50 +1,78 @@
 //! The page of the cluster's status.
 
 use llm_config_replica::{Member, Role, Status};
-use maud::html;
+use maud::{Markup, html};
 
-use super::page::{self, table, text};
+use super::page::Page;
+use super::widgets::{badge, table, text};
 use super::{Answer, Ask, link};
-use crate::error::ServiceError;
+use crate::error::{Result, ServiceError};
 use crate::health;
 
 /// Seconds between refreshes. They are off by default, because a page that changes is hard to read.
 const REFRESH: &str = "5";
 
+/// The cluster as this node sees it, and the state of this node's parts.
+pub(super) struct Health {
+    status: Status,
+    parts: [(&'static str, String); 5],
+}
+
+impl Health {
+    pub(super) async fn read(ask: &Ask) -> Result<Self> {
+        let (status, service) = (ask.service.cluster(&ask.context()).await?, ask.service.clone());
+        // The health check may wait for a slow disk.
+        let parts = tokio::task::spawn_blocking(move || health::parts(&service)).await;
+        Ok(Self {
+            status,
+            parts: parts.map_err(|error| ServiceError::internal(error.to_string()))?,
+        })
+    }
+
+    pub(super) fn notice(&self) -> Markup {
+        let Self { status, parts } = self;
+        let faults: Vec<_> = parts.iter().filter(|(_, state)| state != "healthy").collect();
+        let down: Vec<_> = status.members.iter().filter(|member| !member.reachable).collect();
+        let (tone, word) = match status.has_quorum {
+            false => ("bad", "No quorum."),
+            true if faults.is_empty() && down.is_empty() => ("good", "Cluster healthy."),
+            true => ("warn", "Cluster degraded."),
+        };
+        html! {
+            p class={ "notice " (tone) } {
+                strong { (word) } " " (tolerance(status))
+                @if let Some(leader) = status.leader_id.filter(|_| status.has_quorum) { " Leader: node " (leader) ", term " (status.term) "." }
+                @for member in down { " Node " (member.id) " is unreachable." }
+                @for (part, state) in faults { br; "This node's " (part) " is " (state) "." }
+            }
+        }
+    }
+}
+
 pub(super) async fn show(ask: Ask) -> Answer {
-    let status = ask.service.cluster(&ask.context()).await?;
-    let service = ask.service.clone();
-    // The health check may wait for a slow disk.
-    let parts = tokio::task::spawn_blocking(move || health::parts(&service)).await;
-    let parts = parts.map_err(|error| ServiceError::internal(error.to_string()))?;
-    let refreshes = !ask.query.text("refresh").is_empty();
+    let (health, refreshes) = (Health::read(&ask).await?, ask.query.has("refresh"));
+    let status = &health.status;
     let rows = status.members.iter().map(|member| {
         let http = &member.addresses.http;
         [
             html! { (member.id) @if member.id == status.node_id { " (this one)" } },
             text(member.role.as_str()),
-            text(if member.id == status.node_id || member.reachable { "yes" } else { "no" }),
-            text(lag(&status, member)),
+            if member.reachable { badge("good", "reachable") } else { badge("bad", "unreachable") },
+            text(lag(status, member)),
             text(if http.is_empty() { "unknown" } else { http }),
             text(&member.version),
         ]
     });
     let main = html! {
-        p {
-            strong { (verdict(&status)) }
-            @match status.leader_id {
-                Some(leader) => { " Node " (leader) " leads, in term " (status.term) "." }
-                None => { " There is no known leader." }
-            }
-        }
-        (table("Members", ["Node", "Role", "Reachable", "Behind", "HTTP", "Release"], rows))
-        (table("This node", ["Part", "State"], parts.into_iter().map(|(part, state)| [text(part), text(state)])))
-        p {
-            @if refreshes { a href=(link(&["cluster"], &[])) { "Stop refreshing" } }
-            @else { a href=(link(&["cluster"], &[("refresh", "1")])) { "Refresh every " (REFRESH) " seconds" } }
-        }
+        (health.notice())
+        (table("Members", ["Node", "Role", "State", "Lag", "HTTP", "Release"], rows))
+        (table("This node", ["Part", "State"], health.parts.iter().map(|(part, state)| [text(part), text(state)])))
     };
-    let mut page = page::show(&ask, "Cluster", &[], &main)?;
+    let actions = html! {
+        @if refreshes { a.button href=(link(&["cluster"], &[])) { "Stop refreshing" } }
+        @else { a.button href=(link(&["cluster"], &[("refresh", "1")])) { "Refresh every " (REFRESH) " seconds" } }
+    };
+    let mut page = Page::new("Cluster").actions(actions).show(&ask, &main);
     if refreshes {
         page.headers_mut().insert("refresh", http::HeaderValue::from_static(REFRESH));
     }
@@ -62,19 +90,14 @@ fn lag(status: &Status, member: &Member) -> String {
     }
 }
 
-/// How many more voters may fail. Only the leader is in contact with all of them.
-fn verdict(status: &Status) -> String {
-    if !status.has_quorum {
-        return "This node has no contact with a majority, so writes fail.".to_owned();
-    }
-    let voters: Vec<_> = status.members.iter().filter(|one| one.role != Role::Learner).collect();
-    let reachable_count =
-        voters.iter().filter(|one| one.id == status.node_id || one.reachable).count();
-    let present = if status.role == Role::Leader { reachable_count } else { voters.len() };
-    match present.saturating_sub(voters.len() / 2 + 1) {
-        0 => "The cluster works, but cannot lose another node.".to_owned(),
-        1 => "The cluster works, and can lose one more node.".to_owned(),
-        more => format!("The cluster works, and can lose {more} more nodes."),
+fn tolerance(status: &Status) -> String {
+    let voters = || status.members.iter().filter(|one| one.role != Role::Learner);
+    let (all, reachable) = (voters().count(), voters().filter(|one| one.reachable).count());
+    match reachable.checked_sub(all / 2 + 1).filter(|_| status.has_quorum) {
+        Some(spare) => {
+            format!("Voters reachable: {reachable} of {all}. Failure tolerance: {spare}.")
+        }
+        None => format!("Voters reachable: {reachable} of {all}. Writes need {}.", all / 2 + 1),
     }
 }
 
@@ -84,7 +107,7 @@ mod tests {
     use crate::testing::status;
 
     #[test]
-    fn the_verdict_depends_on_the_reachable_voters() {
+    fn the_tolerance_depends_on_the_reachable_voters() {
         let cluster = |voters: u64, reached: u64| {
             let any = &status().members[1];
             let member = |id| Member { id, reachable: id <= reached, ..any.clone() };
@@ -92,13 +115,13 @@ mod tests {
             Status { has_quorum: reached > voters / 2, members, ..status() }
         };
         for (voters, reached, words) in [
-            (3, 3, "can lose one more node."),
-            (3, 2, "cannot lose another"),
-            (5, 5, "2 more"),
-            (3, 1, "no contact"),
-            (1, 1, "cannot lose another"),
+            (3, 3, "tolerance: 1"),
+            (3, 2, "tolerance: 0"),
+            (5, 5, "tolerance: 2"),
+            (3, 1, "Writes need 2"),
+            (1, 1, "tolerance: 0"),
         ] {
-            let text = verdict(&cluster(voters, reached));
+            let text = tolerance(&cluster(voters, reached));
             assert!(text.contains(words), "{voters} {reached}: {text}");
         }
     }

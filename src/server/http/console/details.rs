@@ -4,27 +4,40 @@ use llm_config_domain::Details;
 use maud::{Markup, html};
 
 use super::Fields;
+use super::difference::Sides;
+use super::widgets::{badge, text};
 
 pub(super) fn shown(details: &Details) -> Markup {
     let Details { description, tags } = details;
     html! {
-        @if !description.is_empty() { dt { "About" } dd { (description) } }
-        @if !tags.is_empty() { dt { "Tags" } dd { (tags.join(", ")) } }
+        @if !description.is_empty() { dt { "Description" } dd { (text(description)) } }
+        @if !tags.is_empty() { dt { "Tags" } dd { @for tag in tags { (badge("", tag)) " " } } }
+    }
+}
+
+/// The label, the name and the text of each field.
+pub(super) fn fields(details: &Details) -> [(&'static str, &'static str, String); 2] {
+    let Details { description, tags } = details;
+    [
+        ("Description", "description", description.clone()),
+        ("Tags, one per line", "tags", tags.join("\n")),
+    ]
+}
+
+pub(super) fn difference(sides: Sides<'_>, [before, after]: [&Details; 2]) -> Markup {
+    html! {
+        @for ((label, _, before), (.., after)) in fields(before).into_iter().zip(fields(after)) {
+            (sides.texts(label, &[before, after]))
+        }
     }
 }
 
 pub(super) fn inputs(details: &Details) -> Markup {
-    let Details { description, tags } = details;
     html! {
         details {
             summary { "Description and tags" }
-            div.field {
-                label for="description" { "Description" }
-                input id="description" name="description" value=(description) maxlength="4096" autocomplete="off";
-            }
-            div.field {
-                label for="tags" { "Tags, one per line" }
-                textarea id="tags" name="tags" rows="3" { "\n" (tags.join("\n")) }
+            @for (label, name, text) in fields(details) {
+                div.field { label for=(name) { (label) } textarea id=(name) name=(name) rows="2" dir="auto" { "\n" (text) } }
             }
         }
     }

@@ -1,330 +1,164 @@
-//! Edits an entry: write, review the changes, save. A conflict with another change keeps the text.
+//! The editor: names a new entry, shows the form, and carries out its buttons. A conflict with another change keeps the text.
 
-use std::sync::Arc;
-
-use llm_config_domain::{Details, Entry};
-use llm_config_kinds::json::Tree;
-use llm_config_kinds::{PREFIX, Rollout};
+use llm_config_domain::Action;
 use maud::{Markup, html};
-use serde_json::value::RawValue;
 
-use super::entry::{above, between, lines, raw, saved, seen, why, with_entry};
-use super::page::{self, when};
-use super::{Answer, Ask, details, entry_link, fields, go_to, link};
+use super::difference::Sides;
+use super::draft::{Draft, faults};
+use super::inputs::{Inputs, Rule};
+use super::page::Page;
+use super::widgets::{changed, input, once, select, text, why};
+use super::{
+    Answer, Ask, details, entry, entry_link, fields, go_to, preview, review, rollouts, value,
+};
 use crate::error::{Result, ServiceError, Violation};
-use crate::service::{CompareRequest, GetRequest, SetRequest, Target, TxnOpRequest, TxnRequest};
+use crate::service::Target;
 
-/// Steps of a new rollout in percent of the targets, and their duration in seconds.
-const STEPS: [u64; 4] = [1, 10, 50, 100];
-const STEP_SECONDS: u64 = 600;
+const KINDS: [(&str, &str); 5] = [
+    ("", "automatic"),
+    ("prompt", "prompt"),
+    ("model", "model"),
+    ("text", "text"),
+    ("secret", "secret"),
+];
 
-/// The unsaved form.
-struct Draft {
-    target: Target,
-    /// The version that was edited. 0: the environment had no entry of its own.
-    version: u64,
-    value: Tree,
-    secret: bool,
-    /// Edit as JSON even if fields are possible.
-    as_json: bool,
-    details: Details,
-    comment: String,
-}
-
-/// Redirects from the form for a new name to the entry's page.
 pub(super) async fn new(ask: Ask) -> Answer {
-    let field = |name| ask.query.text(name).trim().to_owned();
-    let environment = ask.environment()?.as_str().to_owned();
-    let target = Target { namespace: field("namespace"), key: field("key"), environment };
-    target.parse()?;
-    go_to(&entry_link("edit", &target, &[("secret", &field("secret"))]))
+    let field = |name| ask.query.text(name).trim();
+    let target = Target {
+        namespace: field("namespace").into(),
+        key: field("key").into(),
+        environment: ask.environment()?.to_string(),
+    };
+    let wrong = match target.parse() {
+        _ if !ask.query.pairs().any(|(name, _)| name == "key") => None,
+        Err(error) => Some(error.to_string()),
+        Ok(at) if !ask.may(Action::Write, &at.namespace, at.environment) => {
+            Some(format!("You may not write to {} in {}.", at.namespace, at.environment))
+        }
+        // It may have been deleted: its page restores it.
+        Ok(at) if !entry::versions(&ask, &at).await?.0.is_empty() => {
+            return go_to(&entry_link("e", &target, &[("kind", field("kind"))]));
+        }
+        Ok(_) => {
+            return go_to(&entry_link(
+                "edit",
+                &target,
+                &[("kind", field("kind")), ("secret", field("secret"))],
+            ));
+        }
+    };
+    let places = ask.readable().into_iter().map(|place| (place.as_str(), place.as_str()));
+    let main = html! {
+        @if let Some(wrong) = wrong { p.notice.bad role="alert" { (text(wrong)) } }
+        form.card.narrow {
+            (input("Namespace", "namespace", &target.namespace))
+            (input("Key", "key", if target.key.is_empty() { field("in") } else { &target.key }))
+            p.hint { "As in " code { "prompt/greet" } ", " code { "model/chat" } " or " code { "temperature" } "." }
+            div.halves { (select("Environment", "env", &target.environment, places)) (select("Kind", "kind", field("kind"), KINDS)) }
+            p.hint { "“Automatic” follows the key's schema, or else the value: a number, a switch, JSON or text." }
+            button.main { "Continue" }
+        }
+    };
+    Ok(Page::new("New entry").below_namespaces().show(&ask, &main))
 }
 
 pub(super) async fn open(ask: Ask) -> Answer {
-    let target = ask.target()?;
-    let entry = match ask.service.get(&ask.context(), seen(&ask, target.clone())?).await {
-        Err(ServiceError::NotFound { .. }) => None,
-        answer => Some(answer?.entry),
-    };
-    let schema = schema(&ask, &target).await?;
-    let secret = match &entry {
-        Some(entry) => entry.is_secret(),
-        None => !ask.query.text("secret").is_empty(),
-    };
-    let own =
-        entry.as_ref().filter(|entry| entry.address.environment.as_str() == target.environment);
-    let like = match ask.query.text("like") {
-        "" => None,
-        // Copies the value of another environment into this one.
-        environment => {
-            let target = Target { environment: environment.to_owned(), ..target.clone() };
-            let request = GetRequest { target, ..GetRequest::default() };
-            Some(ask.service.get(&ask.context(), request).await?.entry)
-        }
-    };
-    let value = match like.as_ref().or(entry.as_ref()).and_then(|entry| entry.value.as_ref()) {
-        Some(value) => raw(value).and_then(Tree::of),
-        None if secret => None,
-        None => Some(fields::beginning(&target.key, schema.as_ref())),
-    };
-    let draft = Draft {
-        version: own.map_or(0, |entry| entry.version),
-        value: value.unwrap_or_else(|| Tree::String(String::new())),
-        secret,
-        as_json: !ask.query.text("json").is_empty(),
-        details: entry.as_ref().map(|entry| entry.details.clone()).unwrap_or_default(),
-        comment: String::new(),
-        target,
-    };
-    form(&ask, &draft, schema.as_ref(), &[], &html! {})
-}
-
-async fn schema(ask: &Ask, target: &Target) -> Result<Option<Tree>> {
-    let schema = ask.service.schema_for(&ask.context(), target).await?;
-    let read = |text: &str| serde_json::from_str::<&RawValue>(text).ok().and_then(Tree::of);
-    Ok(schema.and_then(|schema| read(schema.schema.as_str())))
+    form(&ask, &Draft::open(&ask).await?, &[], html! {}).await
 }
 
 pub(super) async fn act(ask: Ask) -> Answer {
-    let target = ask.target()?;
-    let (value, wrong) = fields::read(&ask.form);
-    let mut draft = Draft {
-        version: ask.form.number("version")?.unwrap_or(0),
-        value,
-        secret: !ask.form.text("secret").is_empty(),
-        as_json: !ask.form.text("json").is_empty(),
-        details: details::read(&ask.form),
-        comment: ask.form.text("comment").to_owned(),
-        target,
-    };
-    let schema = schema(&ask, &draft.target).await?;
-    let button = ask.form.text("do");
-    let saves = button == "save";
-    if !(saves || button == "review") {
-        match button {
-            "as-json" => draft.as_json = true,
-            "as-fields" if wrong.is_empty() => draft.as_json = false,
-            button => fields::change(&mut draft.value, button),
-        }
-        return form(&ask, &draft, schema.as_ref(), &wrong, &html! {});
-    }
-    if !wrong.is_empty() {
-        return form(&ask, &draft, schema.as_ref(), &wrong, &html! {});
-    }
-    let result = if saves { save(&ask, &draft).await } else { review(&ask, &draft).await };
-    match result {
-        Err(ServiceError::SchemaViolation { violations, .. }) => {
-            let before = match (saves, ask.form.text("for")) {
-                (false, _) => "/success/0/value",
-                (true, "share") => "/value",
-                (true, _) => "",
-            };
-            form(&ask, &draft, schema.as_ref(), &placed(violations, before), &html! {})
-        }
-        Err(ServiceError::InvalidArgument { field, reason }) => {
-            let wrong = [Violation { path: String::new(), message: format!("{field}: {reason}") }];
-            form(&ask, &draft, schema.as_ref(), &wrong, &html! {})
-        }
-        Err(ServiceError::VersionConflict { .. }) => {
-            let notice = conflict(&ask, &mut draft).await?;
-            form(&ask, &draft, schema.as_ref(), &[], &notice)
-        }
-        other => Ok(other?),
-    }
-}
-
-/// Paths of violations in the value. In the request, they begin with `before`.
-fn placed(violations: Vec<Violation>, before: &str) -> Vec<Violation> {
-    let place = |one: Violation| {
-        let path = one.path.strip_prefix(before).unwrap_or(&one.path).to_owned();
-        Violation { path, message: one.message }
-    };
-    violations.into_iter().map(place).collect()
-}
-
-impl Draft {
-    fn set(&self) -> SetRequest {
-        SetRequest {
-            target: self.target.clone(),
-            value: self.value.compact().into(),
-            secret: self.secret.then_some(true),
-            details: self.details.clone(),
-            comment: self.comment.clone(),
-            ..SetRequest::default()
-        }
-    }
-
-    /// The version that was edited, if it is still stored.
-    async fn before(&self, ask: &Ask) -> Result<Option<Arc<Entry>>> {
-        if self.version == 0 {
-            return Ok(None);
-        }
-        let request = GetRequest {
-            target: self.target.clone(),
-            version: Some(self.version),
-            ..GetRequest::default()
-        };
-        match ask.service.get(&ask.context(), request).await {
-            Err(ServiceError::NotFound { .. } | ServiceError::RevisionCompacted { .. }) => Ok(None),
-            answer => Ok(Some(answer?.entry)),
-        }
-    }
-
-    fn difference(&self, before: Option<&Entry>) -> Markup {
-        let text = self.value.compact();
-        let before = before.and_then(|entry| entry.value.as_ref()).and_then(raw);
-        lines(before, serde_json::from_str(&text).ok())
-    }
-}
-
-/// Validates the draft with a dry run, and shows the differences.
-async fn review(ask: &Ask, draft: &Draft) -> Result<axum::response::Response> {
-    let compare = vec![CompareRequest { target: draft.target.clone(), version: draft.version }];
-    let success = vec![TxnOpRequest::Set(draft.set())];
-    let request = TxnRequest { compare, success, dry_run: true, ..TxnRequest::default() };
-    if !ask.service.txn(&ask.context(), request).await?.succeeded {
-        return Err(ServiceError::VersionConflict { current_version: 0 });
-    }
-    let before = draft.before(ask).await?;
-    let fields = ask.form.0.iter().filter(|(name, _)| name != "do");
-    let main = html! {
-        p { "Not saved yet. The value is valid." }
-        (draft.difference(before.as_deref()))
-        form method="post" action=(entry_link("edit", &draft.target, &[])) {
-            @for (name, text) in fields { input type="hidden" name=(name) value=(text); }
-            // Makes a double click write only once.
-            input type="hidden" name="once" value=(uuid::Uuid::now_v7());
-            @if !draft.target.key.starts_with(PREFIX) {
-                fieldset {
-                    legend { "Who gets it" }
-                    p { label { input type="radio" name="for" value="all" checked; " Everybody, now" } }
-                    p { label {
-                        input type="radio" name="for" value="share";
-                        " By share: 1, 10, 50, then 100 % of the targets, 10 minutes each"
-                    } }
+    let (mut draft, mut wrong) = Draft::sent(&ask).await?;
+    let mut notice = html! {};
+    wrong.extend(secret_fault(&ask, &draft));
+    match ask.form.text("do") {
+        does @ ("review" | "save" | "roll-out") if wrong.is_empty() => {
+            match review::act(&ask, &draft, does).await.map_err(|failure| failure.0) {
+                Ok(page) => return Ok(page),
+                Err(ServiceError::VersionConflict { .. }) => {
+                    notice = conflict(&ask, &mut draft).await?
                 }
+                Err(error) => wrong = faults(error)?,
             }
-            button.main name="do" value="save" { "Save" } " "
-            button name="do" value="edit" { "Back to editing" }
         }
-    };
-    page::show(ask, "Review the change", &with_entry(&draft.target), &main)
-        .map_err(|failure| failure.0)
+        "as-json" => draft.as_json = true,
+        "as-fields" if wrong.is_empty() => (draft.as_json, draft.any_kind) = (false, false),
+        button => {
+            let names: Vec<_> =
+                preview::variables(&draft.value).into_iter().map(|(name, _)| name).collect();
+            fields::change(&mut draft.value, button, &names);
+        }
+    }
+    form(&ask, &draft, &wrong, notice).await
 }
 
-async fn save(ask: &Ask, draft: &Draft) -> Result<axum::response::Response> {
-    let once = ask.form.given("once");
-    let set =
-        SetRequest { expected_version: Some(draft.version), idempotency_key: once, ..draft.set() };
-    let answer = if ask.form.text("for") == "share" {
-        let text = draft.value.compact();
-        let value = serde_json::from_str::<&RawValue>(&text);
-        let rollout = Rollout {
-            value: value.map_err(|error| ServiceError::invalid("value", error.to_string()))?,
-            from: draft.version,
-            share: STEPS[0].into(),
-            steps: STEPS.map(Into::into).into(),
-            every: Some(STEP_SECONDS),
-            bake: None,
-            abort_on: Vec::new(),
-        };
-        let value = serde_json::to_vec(&rollout);
-        let target = draft.target.rollout();
-        let value = value.map_err(|error| ServiceError::internal(error.to_string()))?.into();
-        let new_rollout = SetRequest { target, value, expected_version: Some(0), ..set };
-        match ask.service.set(&ask.context(), new_rollout).await {
-            Err(ServiceError::VersionConflict { .. }) => {
-                let reason = "already has a rollout; end it first on the namespace's page";
-                return Err(ServiceError::invalid("key", reason));
-            }
-            answer => drop(answer?),
-        }
-        let place = [("env", draft.target.environment.as_str())];
-        go_to(&link(&["ns", &draft.target.namespace], &place))
-    } else {
-        let entry = ask.service.set(&ask.context(), set).await?.entry;
-        saved(&draft.target, entry.version)
-    };
-    answer.map_err(|failure| failure.0)
+/// A pasted line break makes a wrong HTTP header later.
+fn secret_fault(ask: &Ask, draft: &Draft) -> Option<Violation> {
+    let text = draft.value.as_str().filter(|_| draft.secret && !ask.form.has("as_typed"))?;
+    let message = "is empty, or begins or ends with a blank or a line break; correct that, or choose “Save exactly as typed”";
+    (text.is_empty() || text.trim() != text)
+        .then(|| Violation { path: String::new(), message: message.into() })
 }
 
 /// Shows a conflicting change beside the draft. The draft is now based on the newer version.
 async fn conflict(ask: &Ask, draft: &mut Draft) -> Result<Markup> {
-    let before = draft.before(ask).await?;
-    let request = GetRequest { target: draft.target.clone(), ..GetRequest::default() };
-    let now = match ask.service.get(&ask.context(), request).await {
-        Err(ServiceError::NotFound { .. }) => None,
-        answer => Some(answer?.entry),
-    };
-    let yours = draft.difference(before.as_deref());
+    let (before, now) = (draft.before(ask).await?, ask.entry(&draft.target, None).await?);
     draft.version = now.as_ref().map_or(0, |now| now.version);
     Ok(html! {
-        p.wrong role="alert" {
+        p.notice.bad role="alert" {
             @if let Some(now) = &now {
-                (now.updated_by) " changed this entry " (when(now.updated_at_ms)) " while you were editing"
-                @if !now.comment.is_empty() { " (" (now.comment) ")" }
-                ". Your text is below, and not saved. Saving it replaces their change."
+                "This entry was changed " (changed(now)) " while you were editing"
+                @if !now.comment.is_empty() { " (" (text(&now.comment)) ")" }
+                ". Your text is below, and not saved. Saving it replaces that change."
             } @else {
                 "Somebody deleted this entry while you were editing. Your text is below, and not saved."
             }
         }
-        @if let (Some(before), Some(now)) = (&before, &now) { h2 { "What they changed" } (between(before, now)) }
-        @if !draft.secret { h2 { "What you changed" } (yours) }
+        @if !draft.secret {
+            @if now.is_some() { (Sides(["Before", "Their change"], false).entries([before.as_deref(), now.as_deref()])) }
+            (Sides(["Before", "Your change"], false).values([before.as_deref().and_then(value::tree).as_ref(), Some(&draft.value)]))
+        }
     })
 }
 
-fn form(
-    ask: &Ask,
-    draft: &Draft,
-    schema: Option<&Tree>,
-    wrong: &[Violation],
-    notice: &Markup,
-) -> Answer {
-    let target = &draft.target;
-    let value = if draft.as_json {
-        let text = Tree::Plain(fields::as_json(&draft.value));
-        fields::inputs(&text, None, wrong)
-    } else {
-        fields::inputs(&draft.value, schema, wrong)
+async fn form(ask: &Ask, draft: &Draft, wrong: &[Violation], notice: Markup) -> Answer {
+    let (target, at) = (&draft.target, draft.target.parse()?);
+    let may_write = ask.may(Action::Write, &at.namespace, at.environment);
+    let value = match Inputs::new(wrong) {
+        inputs if draft.secret => inputs.secret(&draft.value),
+        inputs if draft.as_json => inputs.json(&draft.value),
+        inputs if draft.any_kind => inputs.any(&draft.value),
+        inputs => inputs.value(&draft.value, draft.layout().as_ref().map(Rule::of)),
+    };
+    let (does, words) =
+        if draft.secret { ("save", "Save the secret") } else { ("review", "Review the change") };
+    let content = html! {
+        // The Enter key uses the first button.
+        button hidden name="do" value=(if may_write { does } else { "try" }) { (words) }
+        div.halves {
+            div {
+                (value)
+                p {
+                    @if draft.secret { (once()) label { input type="checkbox" name="as_typed" value="1"; " Save exactly as typed" } }
+                    @else if draft.as_json { button name="do" value="as-fields" { "Edit as fields" } }
+                    @else { button name="do" value="as-json" { "Edit as JSON" } }
+                }
+                (details::inputs(&draft.details))
+            }
+            @if !draft.secret { (preview::panel(ask, draft, wrong, may_write).await) }
+        }
+        @if may_write { div.row.bar { (why(&draft.comment)) button.main name="do" value=(does) { (words) } } }
     };
     let main = html! {
         (notice)
-        @if !wrong.is_empty() {
-            div.summary role="alert" {
-                h2.wrong { "Correct these first" }
-                ul {
-                    @for one in wrong {
-                        li { a href={ "#" (fields::id(&one.path)) } { (one.path) } " " (one.message) }
-                    }
-                }
-            }
+        @if !wrong.is_empty() { div.notice.bad #faults role="alert" { strong { "Correct these first" } (preview::list(wrong)) } }
+        @if may_write { (rollouts::warning(ask, target).await?) }
+        p.hint {
+            @if !may_write { "You may not write here: you can try changes, but not save them." }
+            @else if draft.version > 0 { "Based on version " (draft.version) "." }
+            @else { "Saving gives " (target.environment) " a value of its own." }
         }
-        p {
-            @if draft.version > 0 { "You change version " (draft.version) " in " (target.environment) "." }
-            @else { "This will be the first version in " (target.environment) "." }
-        }
-        form method="post" action=(entry_link("edit", target, &[])) {
-            // The Enter key uses the first button.
-            @let next = if draft.secret { ("save", "Save the secret") } else { ("review", "Review the change") };
-            button hidden name="do" value=(next.0) { (next.1) }
-            input type="hidden" name="version" value=(draft.version);
-            @if draft.secret {
-                input type="hidden" name="secret" value="1";
-                p { "The new value of the secret. The old one is not shown here." }
-            }
-            @if draft.as_json { input type="hidden" name="json" value="1"; }
-            (value)
-            @if !draft.secret {
-                p {
-                    @if draft.as_json { button name="do" value="as-fields" { "Edit as fields" } }
-                    @else { button name="do" value="as-json" { "Write it as JSON" } }
-                }
-            }
-            (why(&draft.comment))
-            (details::inputs(&draft.details))
-            p { button.main name="do" value=(next.0) { (next.1) } }
-        }
+        (draft.form(ask, review::FIELDS, &content))
     };
-    let title = if draft.version > 0 { "Edit " } else { "New " }.to_owned() + &target.key;
-    page::show(ask, &title, &above(target), &main)
+    let page = Page::new(if may_write { "Edit" } else { "Try" }).of_entry(target);
+    Ok(page.script(!draft.secret).keeps_input(!draft.secret).show(ask, &main))
 }

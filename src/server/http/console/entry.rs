@@ -1,294 +1,249 @@
 //! The page of one entry: its value, its other environments, and its versions.
 
-use llm_config_domain::{Action, Address, Entry, Value};
-use llm_config_kinds::difference;
+use http::StatusCode;
+use llm_config_domain::{Action, Address, Entry, Environment};
+use llm_config_kinds::json::Tree;
 use llm_config_kinds::yaml;
 use maud::{Markup, html};
-use serde_json::value::RawValue;
 
-use super::browse::{from_cursor, rollouts};
-use super::page::{self, button, listing, table, text, when};
-use super::{Answer, Ask, details, entry_link, go_to, link};
+use super::compare::roll_back_form;
+use super::page::Page;
+use super::widgets::{
+    badge, button, changed, exactly, hidden, listing, next_page, once, table, text, why,
+};
+use super::{
+    Answer, Ask, details, entry_link, from_cursor, go_to, in_environment, link, rollouts, search,
+    value,
+};
 use crate::error::{Result, ServiceError};
 use crate::http::path::of_entry;
-use crate::secrets::Plaintext;
-use crate::service::{
-    DeleteRequest, DiffRequest, GetRequest, HistoryRequest, RollbackRequest, Target,
-};
+use crate::service::{DeleteRequest, GetRequest, HistoryRequest, Target};
 
-/// Bytes of a long value that are shown first.
-const SHOWN_BYTES: usize = 64 << 10;
+/// Of a longer value, only the beginning is shown at first.
+const WHOLE_BYTES_MAX: usize = 256 << 10;
+const BEGINNING_BYTES: usize = 32 << 10;
 const VERSIONS: u64 = 20;
-
-pub(super) fn raw(value: &Value) -> Option<&RawValue> {
-    serde_json::from_str(value.json()?.as_str()).ok()
-}
-
-/// Breadcrumbs of an entry's page.
-pub(super) fn above(target: &Target) -> Vec<(&str, String)> {
-    let place = [("env", target.environment.as_str())];
-    vec![
-        ("Namespaces", link(&[""], &place)),
-        (&target.namespace, link(&["ns", &target.namespace], &place)),
-    ]
-}
-
-/// The same with the entry itself.
-pub(super) fn with_entry(target: &Target) -> Vec<(&str, String)> {
-    let mut above = above(target);
-    above.push((&target.key, entry_link("e", target, &[])));
-    above
-}
 
 pub(super) async fn show(ask: Ask) -> Answer {
     let target = ask.target()?;
-    match ask.service.get(&ask.context(), seen(&ask, target.clone())?).await {
-        Err(error @ ServiceError::NotFound { .. }) => {
-            let at = target.parse()?;
-            let versions = history(&ask, &at).await.unwrap_or_else(|_| html! {});
-            let main = html! {
-                p { (error) "." }
-                @if ask.may(Action::Write, &at.namespace, at.environment) {
-                    p { a href=(entry_link("edit", &target, &[])) { "Write it in " (at.environment) } }
-                }
-                (elsewhere(&ask, &at).await?)
-                (versions)
-            };
-            let mut page = page::show(&ask, &target.key, &above(&target), &main)?;
-            *page.status_mut() = error.status();
-            Ok(page)
-        }
-        answer => page_of(&ask, &answer?.entry, None).await,
-    }
-}
-
-/// Includes the environment's fallback if the caller may read all of it.
-pub(super) fn seen(ask: &Ask, target: Target) -> Result<GetRequest> {
-    let at = target.parse()?;
-    let mut places = at.environment.lookup_order().iter();
-    let resolve = places.all(|place| ask.may(Action::Read, &at.namespace, *place));
-    Ok(GetRequest { target, resolve, ..GetRequest::default() })
+    let entry = match ask.query.number("version")? {
+        None => ask.effective(&target).await?,
+        version => ask.entry(&target, version).await?.filter(|entry| !entry.deleted()),
+    };
+    page_of(&ask, entry.as_deref(), entry.as_deref().and_then(value::json)).await
 }
 
 /// The page with the plaintext of a secret. This takes a click, and leaves an audit record.
 pub(super) async fn reveal(ask: Ask) -> Answer {
-    let target = ask.target()?;
-    let request = GetRequest { target, reveal: true, ..GetRequest::default() };
+    let version = ask.query.number("version")?;
+    let request =
+        GetRequest { target: ask.target()?, version, reveal: true, ..GetRequest::default() };
     let answer = ask.service.get(&ask.context(), request).await?;
-    page_of(&ask, &answer.entry, answer.revealed.as_ref()).await
+    let plaintext = answer.revealed.as_ref().and_then(|text| str::from_utf8(text.expose()).ok());
+    page_of(&ask, Some(&answer.entry), plaintext.or(value::json(&answer.entry))).await
 }
 
-async fn page_of(ask: &Ask, entry: &Entry, revealed: Option<&Plaintext>) -> Answer {
-    let (entry_target, environment) = (ask.target()?, ask.environment()?);
-    let (found_in, address) = (entry.address.environment, &entry.address);
-    let here = |page: &str| entry_link(page, &entry_target, &[]);
-    let may = |action| ask.may(action, &address.namespace, environment);
-    let schema = ask.service.schema_for(&ask.context(), &entry_target).await?;
+async fn page_of(ask: &Ask, entry: Option<&Entry>, json: Option<&str>) -> Answer {
+    let target = ask.target()?;
+    let (at, version) = (target.parse()?, ask.query.text("version"));
+    let here = |page: &str| entry_link(page, &target, &[]);
+    let may = |action| ask.may(action, &at.namespace, at.environment);
+    let value = json.and_then(Tree::parse);
+    let inherited = entry.map(|entry| &entry.address).filter(|from| **from != at);
+    let (versions, older) = versions(ask, &at).await?;
+    let actions = html! {
+        @if !version.is_empty() {
+            a.button href=(entry_link("difference", &target, &[("from", version)])) { "Compare with the current version" }
+        } @else {
+            @if value.as_ref().and_then(value::messages).is_some() && !entry.is_some_and(Entry::is_secret) {
+                a.button href={ (here("edit")) "#preview" } { "Try" }
+            }
+            @if may(Action::Delete) && entry.is_some() && inherited.is_none() { a.button href=(here("delete")) { "Delete" } }
+            @if may(Action::Write) {
+                a.button.main href=(entry_link("edit", &target, &[("kind", ask.query.text("kind"))])) {
+                    @if entry.is_none() { "Create" } @else if inherited.is_some() { "Override" } @else { "Edit" }
+                }
+            }
+        }
+    };
     let main = html! {
-        (page::environments(environment, |other| {
-            entry_link("e", &Target { environment: other.to_owned(), ..entry_target.clone() }, &[])
-        }))
-        @if let Some(version) = ask.query.number("saved")? {
-            p.done role="status" { "Version " (version) " is saved." }
+        nav.tabs aria-label="Environment" {
+            @for place in ask.readable() {
+                a href=(entry_link("e", &in_environment(&target, place), &[])) aria-current=[(place == at.environment).then_some("true")] { (place) }
+            }
         }
-        (value(ask, entry, revealed))
-        p.actions {
-            @if may(Action::Write) { a href=(here("edit")) { "Edit" } }
-            @if may(Action::Delete) && found_in == environment { a href=(here("delete")) { "Delete" } }
+        @if let Some(saved) = ask.query.number("saved")? { p.notice.good role="status" { "Version " (saved) " is saved." } }
+        @if !version.is_empty() {
+            p.notice { "This is version " (version) ". " a href=(here("e")) { "Show the current version" } }
+        } @else if let [deletion, rest @ ..] = versions.as_slice() {
+            @if deletion.deleted() && !ask.query.has("cursor") {
+                p.notice.warn role="status" { "Deleted in " (at.environment) " " (changed(deletion)) ". " (text(&deletion.comment)) }
+                @if let Some(last) = rest.first().filter(|_| may(Action::Rollback)) { (roll_back_form(last, 0)) }
+            }
         }
-        dl {
-            dt { "Version" }
-            dd { (entry.version) ", " (when(entry.updated_at_ms)) " by " (entry.updated_by) }
-            @if !entry.comment.is_empty() { dt { "Why" } dd { (entry.comment) } }
-            @if found_in != environment { dt { "From" } dd { (found_in) ", as " (environment) " has none of its own" } }
-            (details::shown(&entry.details))
-            dt { "For programs" }
-            dd { code { (of_entry(&entry_target.namespace, &entry_target.key, environment.as_str())) @if found_in != environment { "&resolve=true" } } }
-            @if let Some(schema) = schema { dt { "Schema" } dd { (schema.key) ", version " (schema.version) } }
+        @if let Some(from) = inherited {
+            p.notice {
+                "Inherited from " a href=(entry_link("e", &Target::of(from), &[])) { (from.environment) } ": "
+                (at.environment) " has no value of its own."
+            }
         }
-        (rollouts(ask, &address.namespace, environment, &entry_target.key).await?)
-        (elsewhere(ask, address).await?)
-        (history(ask, address).await?)
+        (rollouts::of_entry(ask, &at, inherited).await?)
+        div.columns {
+            div {
+                @match (entry, &value) {
+                    (None, _) => p.card { "There is no value in " (at.environment) " " @if ask.readable().len() < Environment::ALL.len() { "that you may read" } @else { "now" } "." },
+                    (Some(entry), None) => (secret(ask, &entry.address)),
+                    (Some(entry), Some(value)) if entry.is_secret() => (value::shown(value)),
+                    (Some(_), Some(value)) => (shown(ask, &target, value, json.map_or(0, str::len))),
+                }
+            }
+            div {
+                @if let Some(entry) = entry { (facts(ask, &target, entry, value.as_ref()).await?) }
+                (elsewhere(ask, &at).await?)
+            }
+        }
+        @if !versions.is_empty() { (history(&target, &versions)) }
+        (next_page("Older versions", older.map(|cursor| entry_link("e", &target, &[("cursor", &cursor)]) + "#versions")))
     };
-    page::show(ask, &entry_target.key, &above(&entry_target), &main)
+    let page = Page::new(&target.key).in_namespace(&target.namespace, &target.environment);
+    let mut page = page
+        .actions(actions)
+        .script(ask.query.has("draft"))
+        .keeps_input(entry.is_none())
+        .show(ask, &main);
+    if entry.is_none() {
+        *page.status_mut() = StatusCode::NOT_FOUND;
+    }
+    Ok(page)
 }
 
-fn value(ask: &Ask, entry: &Entry, revealed: Option<&Plaintext>) -> Markup {
-    let visible = match (&entry.value, revealed) {
-        (Some(Value::Sealed(_)), None) => {
-            let at = &entry.address;
-            let may = ask.may(Action::Reveal, &at.namespace, at.environment);
-            return html! {
-                p { "This is a secret: ******** " }
-                @if may {
-                    (button(&entry_link("e", &Target::of(at), &[]), &[], "Reveal", "the secret"))
-                    " This is recorded in the audit log."
-                }
-            };
-        }
-        (Some(Value::Sealed(_)), Some(text)) => serde_json::from_slice(text.expose()).ok(),
-        (Some(value), _) => raw(value).map(RawValue::to_owned),
-        (None, _) => None,
-    };
-    let laid_out = visible.map_or_else(String::new, |value: Box<RawValue>| lay_out(&value));
-    let whole = !ask.query.text("whole").is_empty() || laid_out.len() <= SHOWN_BYTES;
-    let end = if whole { laid_out.len() } else { laid_out.floor_char_boundary(SHOWN_BYTES) };
+fn secret(ask: &Ask, at: &Address) -> Markup {
+    let address = entry_link("e", &Target::of(at), &[("version", ask.query.text("version"))]);
     html! {
-        (listing("Value", &html! { (&laid_out[..end]) }))
-        @if !whole {
-            p {
-                "The value is long; this is its beginning. "
-                a href=(entry_link("e", &Target::of(&entry.address), &[("whole", "1")])) {
-                    "Show all " (laid_out.len() >> 10) " KiB"
-                }
+        div.card {
+            p { "This is a secret: ********" }
+            @if ask.may(Action::Reveal, &at.namespace, at.environment) {
+                (button(&address, &[], "Reveal", "the secret")) span.hint { " The audit log records this." }
             }
         }
     }
 }
 
-/// Shows a string as it is, and anything else as YAML, which keeps line breaks readable.
-fn lay_out(value: &RawValue) -> String {
-    match serde_json::from_str::<String>(value.get()) {
-        Ok(text) => text,
-        Err(_) => yaml::write(value),
+fn shown(ask: &Ask, target: &Target, value: &Tree, bytes: usize) -> Markup {
+    let with =
+        |field| entry_link("e", target, &[("version", ask.query.text("version")), (field, "1")]);
+    html! {
+        @if ask.query.has("json") {
+            (listing("Value", &value.pretty()))
+        } @else if bytes > WHOLE_BYTES_MAX && !ask.query.has("whole") {
+            @let lines = value.as_str().map_or_else(|| yaml::shown(value), str::to_owned);
+            (listing("Value", &lines[..lines.floor_char_boundary(BEGINNING_BYTES)]))
+            p { "The value is long; this is its beginning. " a href=(with("whole")) { "Show all " (bytes >> 10) " KiB" } }
+        } @else {
+            (value::shown(value))
+            p { a href=(with("json")) { "Show as JSON" } }
+        }
     }
 }
 
-/// The other environments that have this key.
-async fn elsewhere(ask: &Ask, at: &Address) -> Result<Markup> {
-    let entries = ask.service.everywhere(&ask.context(), &Target::of(at)).await?;
-    let others = entries.iter().filter(|entry| entry.address.environment != at.environment);
-    let rows = others.map(|entry| {
-        let place = entry.address.environment;
-        let sides = [("env_from", place.as_str()), ("env_to", at.environment.as_str())];
-        let difference = entry_link("difference", &Target::of(at), &sides);
-        [
-            html! { a href=(entry_link("e", &Target::of(&entry.address), &[])) { (place) } },
-            text(entry.version),
-            html! { (when(entry.updated_at_ms)) " by " (entry.updated_by) },
-            html! { a href=(difference) aria-label={ "Difference of " (place) " to " (at.environment) } { "Difference" } },
-        ]
-    });
-    let rows: Vec<_> = rows.collect();
-    let heads = ["Environment", "Version", "Changed", "To this one"];
-    Ok(html! { @if !rows.is_empty() { (table("In other environments", heads, rows)) } })
-}
-
-async fn history(ask: &Ask, at: &Address) -> Result<Markup> {
-    let target = Target::of(at);
-    let page = from_cursor(ask.query.given("cursor"), VERSIONS);
-    let request = HistoryRequest { target: target.clone(), page };
-    let answer = ask.service.history(&ask.context(), request).await?;
-    // A deleted entry has no current version to compare with.
-    let now = answer
-        .items
-        .first()
-        .filter(|newest| newest.deleted() && ask.query.text("cursor").is_empty());
-    let now = now.map_or_else(String::new, |newest| newest.version.to_string());
-    let rows = answer.items.iter().map(|entry| {
-        let version = entry.version.to_string();
-        let from = entry_link("difference", &target, &[("from", &version), ("to", &now)]);
-        let suffix = if entry.deleted() { " (deleted)" } else { "" };
-        [
-            html! { (version) (suffix) },
-            html! { (when(entry.updated_at_ms)) " by " (entry.updated_by) },
-            text(&entry.comment),
-            html! { a href=(from) aria-label={ "Difference of version " (version) " to now" } { "Difference" } },
-        ]
-    });
+async fn facts(ask: &Ask, target: &Target, entry: &Entry, value: Option<&Tree>) -> Result<Markup> {
+    let schema = ask.service.schema_for(&ask.context(), target).await?;
+    let own = Target::of(&entry.address);
+    let is_own = own.environment == target.environment;
+    let history = if is_own { String::new() } else { entry_link("e", &own, &[]) } + "#versions";
     Ok(html! {
-        (table("Versions", ["Version", "Changed", "Why", "To now"], rows))
-        @if let Some(next) = &answer.next_cursor {
-            p { a href=(entry_link("e", &target, &[("cursor", next)])) { "Older versions" } }
+        dl.card {
+            dt { "Kind" } dd { (value.map_or("secret", value::kind)) }
+            dt { "Version" }
+            dd { (entry.version) ", revision " (entry.revision) br; a href=(changes_link(entry)) { "Changes" } " · " a href=(history) { "History" } }
+            dt { "Changed" } dd { (changed(entry)) }
+            @if !entry.comment.is_empty() { dt { "Why" } dd { (text(&entry.comment)) } }
+            (details::shown(&entry.details))
+            @if let Some(name) = search::reference(target) {
+                dt { "Used by" } dd { a href=(link(&["search"], &[("q", &name), ("namespace", &target.namespace)])) { "Entries that name it" } }
+            }
+            dt { "Schema" }
+            dd { @if let Some(schema) = schema { a href=(entry_link("schema", target, &[])) { (text(schema.key)) } } @else { "none" } }
+            dt { "API" }
+            dd { code { (of_entry(&target.namespace, &target.key, &target.environment)) @if !is_own { "&resolve=true" } } }
         }
     })
 }
 
-/// The lines that differ. Secrets are not shown.
-pub(super) fn between(from: &Entry, to: &Entry) -> Markup {
-    if from.is_secret() || to.is_secret() {
-        return html! { p { "The difference is not shown, because one of them is a secret." } };
+/// The other environments that have this key.
+async fn elsewhere(ask: &Ask, at: &Address) -> Result<Markup> {
+    let mut entries = ask.service.everywhere(&ask.context(), &Target::of(at)).await?;
+    entries.retain(|entry| entry.address != *at);
+    let rows = entries.iter().map(|entry| {
+        let place = entry.address.environment;
+        let difference = entry_link("difference", &Target::of(at), &[("env_from", place.as_str())]);
+        [
+            html! { a href=(entry_link("e", &Target::of(&entry.address), &[])) { (place) } small { "version " (entry.version) ", " (changed(entry)) } },
+            html! { a href=(difference) aria-label={ "Compare with " (place) } { "Compare" } },
+        ]
+    });
+    Ok(
+        html! { @if !entries.is_empty() { (table("Other environments", ["Environment", "Difference"], rows)) } },
+    )
+}
+
+/// A page of versions, and the cursor of the next one.
+pub(super) async fn versions(ask: &Ask, at: &Address) -> Result<(Vec<Entry>, Option<String>)> {
+    let request = HistoryRequest {
+        target: Target::of(at),
+        page: from_cursor(ask.query.given("cursor"), VERSIONS),
+    };
+    match ask.service.history(&ask.context(), request).await {
+        Err(ServiceError::NotFound { .. }) => Ok(Default::default()),
+        answer => answer.map(|page| (page.items, page.next_cursor)),
     }
-    let (from, to) = (from.value.as_ref().and_then(raw), to.value.as_ref().and_then(raw));
-    lines(from, to)
 }
 
-pub(super) fn lines(from: Option<&RawValue>, to: Option<&RawValue>) -> Markup {
-    // Takes a while for two long values.
-    page::difference(&tokio::task::block_in_place(|| difference::of(from, to)))
+/// The address of the difference between a version and the one before.
+pub(super) fn changes_link(entry: &Entry) -> String {
+    let [from, to] = [entry.version - 1, entry.version].map(|version| version.to_string());
+    entry_link("difference", &Target::of(&entry.address), &[("from", &from), ("to", &to)])
 }
 
-pub(super) async fn difference(ask: Ask) -> Answer {
+fn history(target: &Target, versions: &[Entry]) -> Markup {
+    let rows = versions.iter().map(|entry| {
+        let version = entry.version.to_string();
+        [
+            html! {
+                @if entry.deleted() { "Version " (version) " " (badge("bad", "deleted")) }
+                @else { a.word href=(entry_link("e", target, &[("version", &version)])) { "Version " (version) } }
+            },
+            exactly(entry.updated_at_ms),
+            text(&entry.updated_by),
+            text(&entry.comment),
+            text(entry.revision),
+            html! {
+                a href=(changes_link(entry)) aria-label={ "Changes of version " (version) } { "Changes" } " · "
+                a.word href=(entry_link("difference", target, &[("from", &version)])) aria-label={ "With current, version " (version) } { "With current" }
+            },
+        ]
+    });
+    html! { div #versions { (table("History", ["Version", "When", "Who", "Why", "Revision", "Compare or roll back"], rows)) } }
+}
+
+pub(super) async fn schema(ask: Ask) -> Answer {
     let target = ask.target()?;
-    let request = DiffRequest {
-        target: target.clone(),
-        from: ask.query.number("from")?,
-        to: ask.query.number("to")?,
-        environment_from: ask.query.text("env_from").to_owned(),
-        environment_to: ask.query.text("env_to").to_owned(),
-        ..DiffRequest::default()
-    };
-    let versions = request.from.is_some();
-    let answer = ask.service.diff(&ask.context(), request).await?;
-    let (from, to) = (&answer.from, &answer.to);
-    let at = &to.address;
-    let may = versions
-        && from.version < to.version
-        && !from.deleted()
-        && ask.may(Action::Rollback, &at.namespace, at.environment);
-    let side = |entry: &Entry| {
-        html! {
-            "version " (entry.version) " in " (entry.address.environment) " (" (when(entry.updated_at_ms)) " by "
-            (entry.updated_by) @if !entry.comment.is_empty() { ": " (entry.comment) } ")"
-        }
-    };
     let main = html! {
-        p { "From " (side(from)) " to " (side(to)) "." }
-        (between(from, to))
-        @if may {
-            form method="post" action=(ask.uri) {
-                input type="hidden" name="version" value=(from.version);
-                input type="hidden" name="expected" value=(if to.deleted() { 0 } else { to.version });
-                (why(""))
-                button.main { "Put version " (from.version) " back" }
-            }
-        }
-        @if !versions && !from.is_secret() && ask.may(Action::Write, &at.namespace, at.environment) {
-            p {
-                a href=(entry_link("edit", &Target::of(at), &[("like", from.address.environment.as_str())])) {
-                    "Write the value of " (from.address.environment) " into " (at.environment)
-                }
-            }
+        @if let Some(schema) = ask.service.schema_for(&ask.context(), &target).await? {
+            p { "Version " (schema.version) " of the schema " code { (text(&schema.key)) } ". Every new value has to meet it." }
+            (listing("Schema", &Tree::parse(schema.schema.as_str()).as_ref().map(yaml::shown).unwrap_or_default()))
+        } @else {
+            p.card { "This key has no schema. " code { "llm-config schema put" } " sets one." }
         }
     };
-    page::show(&ask, "Difference", &with_entry(&target), &main)
+    Ok(Page::new("Schema").of_entry(&target).show(&ask, &main))
 }
 
-pub(super) fn why(comment: &str) -> Markup {
-    html! {
-        div.field {
-            label for="comment" { "Why this change" }
-            input id="comment" name="comment" value=(comment) maxlength="4096" autocomplete="off";
-        }
-    }
-}
-
-pub(super) async fn put_back(ask: Ask) -> Answer {
-    let target = ask.target()?;
-    let version = ask.form.number("version")?;
-    let request = RollbackRequest {
-        target: target.clone(),
-        version: version.ok_or_else(|| ServiceError::invalid("version", "is required"))?,
-        expected_version: ask.form.number("expected")?,
-        comment: ask.form.text("comment").to_owned(),
-        idempotency_key: None,
-    };
-    let answer = ask.service.rollback(&ask.context(), request).await?;
-    saved(&target, answer.entry.version)
-}
-
-pub(super) fn saved(target: &Target, version: u64) -> Answer {
-    go_to(&entry_link("e", target, &[("saved", &version.to_string())]))
+/// Leads to the page of a new version. There the browser forgets its draft.
+pub(super) fn saved(ask: &Ask, entry: &Entry) -> Answer {
+    let [version, revision] = [entry.version, entry.revision].map(|number| number.to_string());
+    let query = [("saved", &*version), ("revision", &revision), ("draft", ask.form.text("draft"))];
+    go_to(&entry_link("e", &Target::of(&entry.address), &query))
 }
 
 pub(super) async fn ask_to_delete(ask: Ask) -> Answer {
@@ -296,14 +251,21 @@ pub(super) async fn ask_to_delete(ask: Ask) -> Answer {
     let request = GetRequest { target: target.clone(), ..GetRequest::default() };
     let entry = ask.service.get(&ask.context(), request).await?.entry;
     let main = html! {
-        p { "Version " (entry.version) " in " (target.environment) " will be deleted. Its versions stay, so you can restore it." }
-        form method="post" {
-            input type="hidden" name="expected" value=(entry.version);
+        (rollouts::warning(&ask, &target).await?)
+        (search::users(&ask, &target).await?)
+        form.card method="post" action=(entry_link("delete", &target, &[])) {
+            p {
+                "This deletes version " (entry.version) " in " (target.environment) ". "
+                @if let Some(next) = entry.address.environment.lookup_order().get(1) { "Applications then get the value of " (next) ", if there is one. " }
+                "You can restore it from “Deleted entries”."
+            }
+            p { (value::summary(&entry)) }
+            (hidden([("expected", &*entry.version.to_string())])) (once())
             (why(""))
-            button.main { "Delete it" }
+            button.danger { "Delete" }
         }
     };
-    page::show(&ask, "Delete", &with_entry(&target), &main)
+    Ok(Page::new("Delete").of_entry(&target).keeps_input(true).show(&ask, &main))
 }
 
 pub(super) async fn delete(ask: Ask) -> Answer {
@@ -312,8 +274,8 @@ pub(super) async fn delete(ask: Ask) -> Answer {
         target: target.clone(),
         expected_version: ask.form.number("expected")?,
         comment: ask.form.text("comment").to_owned(),
-        idempotency_key: None,
+        idempotency_key: ask.form.given("once"),
     };
-    ask.service.delete(&ask.context(), request).await?;
-    go_to(&link(&["ns", &target.namespace], &[("env", &target.environment)]))
+    let revision = ask.service.delete(&ask.context(), request).await?.revision;
+    go_to(&entry_link("e", &target, &[("revision", &revision.to_string())]))
 }

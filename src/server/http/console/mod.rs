@@ -1,24 +1,42 @@
-//! The console: HTML pages without scripts, rendered on the server. It has no rules of its own: like the API, it calls
-//! the service with the caller's rights.
+//! The console: HTML pages, rendered on the server. It has no rules of its own: like the API, it calls the service with
+//! the caller's rights.
 
 mod access;
+mod assets;
 mod audit;
 mod browse;
+mod check;
 mod cluster;
+mod compare;
 mod details;
+mod difference;
+mod draft;
 mod edit;
 mod entry;
+mod environments;
 mod fields;
+mod inputs;
+mod overview;
 mod page;
+mod preview;
+mod refusal;
+mod review;
+mod rollouts;
+mod search;
 mod session;
+mod value;
+mod widgets;
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequest, Request};
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Redirect};
 use axum::routing::{get, post};
 use http::{StatusCode, Uri, header};
-use llm_config_domain::{Action, Environment, Namespace, Need};
+use llm_config_domain::{Action, Entry, Environment, Namespace, Need};
 use percent_encoding::utf8_percent_encode;
 
 use super::Answer;
@@ -28,27 +46,36 @@ use super::path::{ENCODED, decode};
 use super::problem::Failure;
 use crate::access::Caller;
 use crate::error::{Result, ServiceError};
-use crate::service::{Context, Service, Target, environment};
+use crate::service::{Context, GetRequest, PageOptions, Service, Target, environment};
 
+pub(super) use assets::POLICY;
+pub(super) use refusal::Visit;
 pub(super) use session::with_credentials;
 
 const ROOT: &str = "/console/";
 const SIGN_IN: &str = "/console/sign-in";
 const STYLE: &str = "/console/style.css";
+/// Far more than any form has.
+const FIELDS_MAX: usize = 10_000;
 
 pub(super) fn routes() -> Router<Service> {
     Router::new()
         .route("/", get(async || Redirect::to(ROOT)))
         .route("/console", get(async || Redirect::to(ROOT)))
-        .route(ROOT, get(browse::namespaces))
-        .route(STYLE, get(page::style))
+        .route(ROOT, get(overview::show))
+        .route(STYLE, get(assets::style))
         .route(SIGN_IN, get(session::form).post(session::sign_in))
         .route("/console/sign-out", post(session::sign_out))
+        .route("/console/namespaces", get(browse::namespaces))
+        .route("/console/search", get(search::show))
         .route("/console/new", get(edit::new))
         .route("/console/ns/{ns}", get(browse::entries))
-        .route("/console/rollout/{ns}/{key}", post(browse::end_rollout))
+        .route("/console/compare/{ns}", get(environments::show).post(environments::promote))
+        .route("/console/rollouts", get(rollouts::all))
+        .route("/console/rollout/{ns}/{key}", get(rollouts::show).post(rollouts::act))
         .route("/console/e/{ns}/{key}", get(entry::show).post(entry::reveal))
-        .route("/console/difference/{ns}/{key}", get(entry::difference).post(entry::put_back))
+        .route("/console/schema/{ns}/{key}", get(entry::schema))
+        .route("/console/difference/{ns}/{key}", get(compare::show).post(compare::roll_back))
         .route("/console/delete/{ns}/{key}", get(entry::ask_to_delete).post(entry::delete))
         .route("/console/edit/{ns}/{key}", get(edit::open).post(edit::act))
         .route("/console/cluster", get(cluster::show))
@@ -64,15 +91,6 @@ pub(super) fn is_here(path: &str) -> bool {
 /// Whether a page requires a sign-in.
 pub(super) fn is_for_callers(route: &str) -> bool {
     is_here(route) && route != SIGN_IN && route != STYLE
-}
-
-/// Renders an error as a page. Redirects to the sign-in first if necessary.
-pub(super) fn refusal(error: &ServiceError, request_id: &str, uri: &Uri) -> Response {
-    if error.status() == StatusCode::UNAUTHORIZED {
-        return session::expired(uri);
-    }
-    let page = page::problem(error, request_id);
-    (error.status(), page).into_response()
 }
 
 /// A request for a page: the caller, the query and the form.
@@ -92,6 +110,11 @@ impl FromRequest<Service> for Ask {
         let caller = caller(&mut parts)?;
         let form = Fields::sent(body, service).await?;
         let query = Fields::parse(parts.uri.query().unwrap_or_default().as_bytes());
+        if let Some(revision) = query.number("revision")? {
+            // Behind a load balancer, the page after a change may come from a node that does not have it yet.
+            let deadline = service.deadline(Some(Duration::from_secs(2)));
+            drop(service.replica().wait_revision(revision, deadline).await);
+        }
         Ok(Ask { service: service.clone(), caller, uri: parts.uri, query, form })
     }
 }
@@ -110,8 +133,52 @@ impl Ask {
         Ok(Namespace::parse(&self.part(3, "namespace")?)?)
     }
 
+    /// The environment in the query, or else the first one that the caller may read.
     fn environment(&self) -> Result<Environment> {
-        environment(self.query.text("env"))
+        match self.readable().first().filter(|_| !self.query.has("env")) {
+            Some(first) => Ok(*first),
+            None => environment(self.query.text("env")),
+        }
+    }
+
+    /// The environments that the caller may read: in the namespace of the path, or else in any.
+    fn readable(&self) -> Vec<Environment> {
+        let may = |place: &Environment| match self.namespace() {
+            Ok(namespace) => self.may(Action::Read, &namespace, *place),
+            Err(_) => self.caller.rights.allow_anywhere(Action::Read, Some(*place)),
+        };
+        Environment::ALL.into_iter().filter(may).collect()
+    }
+
+    /// An entry, or a version of it, if that is stored.
+    async fn entry(&self, target: &Target, version: Option<u64>) -> Result<Option<Arc<Entry>>> {
+        let request = GetRequest { target: target.clone(), version, ..GetRequest::default() };
+        match self.service.get(&self.context(), request).await {
+            Err(ServiceError::NotFound { .. } | ServiceError::RevisionCompacted { .. }) => Ok(None),
+            answer => Ok(Some(answer?.entry)),
+        }
+    }
+
+    /// The entry, or the one that it inherits, as far as the caller may read.
+    async fn effective(&self, target: &Target) -> Result<Option<Arc<Entry>>> {
+        match self.entry(target, None).await? {
+            None => self.inherited(target).await,
+            own => Ok(own),
+        }
+    }
+
+    /// The entry that the environment gets while it has none of its own.
+    async fn inherited(&self, target: &Target) -> Result<Option<Arc<Entry>>> {
+        let at = target.parse()?;
+        for place in at.environment.lookup_order().iter().skip(1) {
+            if !self.may(Action::Read, &at.namespace, *place) {
+                break;
+            }
+            if let Some(entry) = self.entry(&in_environment(target, *place), None).await? {
+                return Ok(Some(entry));
+            }
+        }
+        Ok(None)
     }
 
     fn target(&self) -> Result<Target> {
@@ -138,13 +205,20 @@ struct Fields(Vec<(String, String)>);
 impl Fields {
     fn parse(encoded: &[u8]) -> Self {
         // Browsers send line breaks of text boxes as CR LF.
-        let fields = form_urlencoded::parse(encoded);
+        let fields = form_urlencoded::parse(encoded).take(FIELDS_MAX + 1);
         Fields(fields.map(|(name, text)| (name.into_owned(), text.replace("\r\n", "\n"))).collect())
     }
 
     async fn sent(body: Body, service: &Service) -> Result<Self> {
         let body = read(body, TXN_BODY_BYTES_MAX, service.deadline(None)).await?;
-        Ok(Self::parse(&body))
+        let fields = Self::parse(&body);
+        if fields.0.len() > FIELDS_MAX {
+            return Err(ServiceError::invalid(
+                "body",
+                format!("has more than {FIELDS_MAX} fields"),
+            ));
+        }
+        Ok(fields)
     }
 
     /// The first field with this name, or an empty string.
@@ -158,13 +232,21 @@ impl Fields {
         Some(self.text(name).to_owned()).filter(|text| !text.is_empty())
     }
 
+    fn has(&self, name: &str) -> bool {
+        !self.text(name).is_empty()
+    }
+
+    fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, text)| (name.as_str(), text.as_str()))
+    }
+
     fn all(&self, name: &str) -> Vec<String> {
         let fields = self.0.iter().filter(|(key, text)| key == name && !text.is_empty());
         fields.map(|(_, text)| text.clone()).collect()
     }
 
     fn number(&self, name: &'static str) -> Result<Option<u64>> {
-        match self.text(name) {
+        match self.text(name).trim() {
             "" => Ok(None),
             text => match text.parse() {
                 Ok(number) => Ok(Some(number)),
@@ -172,6 +254,14 @@ impl Fields {
             },
         }
     }
+}
+
+fn in_environment(target: &Target, environment: impl ToString) -> Target {
+    Target { environment: environment.to_string(), ..target.clone() }
+}
+
+fn from_cursor(cursor: Option<String>, limit: u64) -> PageOptions {
+    PageOptions { cursor, limit: Some(limit), ..PageOptions::default() }
 }
 
 /// The address of a page, without empty fields.

@@ -1,251 +1,166 @@
-//! Shared parts of all pages: layout, tables, times and errors.
+//! The frame of every page: navigation, heading, and how fresh the page is.
 
 use axum::response::{IntoResponse, Response};
-use http::header;
-use llm_config_domain::{Action, Environment};
-use llm_config_kinds::difference::Tag;
-use llm_config_replica::wall_clock_ms;
+use http::{HeaderValue, header};
+use llm_config_domain::Action;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use super::{Answer, Ask, STYLE, link};
-use crate::error::ServiceError;
-use crate::messages::timestamp;
+use super::assets::{SCRIPT, SCRIPT_POLICY, STYLE_ADDRESS};
+use super::widgets::{badge, text};
+use super::{Ask, ROOT, entry_link, link};
+use crate::service::Target;
 
-pub(super) async fn style() -> Response {
-    let headers = [
-        (header::CONTENT_TYPE, "text/css; charset=utf-8"),
-        (header::CACHE_CONTROL, "max-age=3600"),
-    ];
-    (headers, include_str!("style.css")).into_response()
+#[derive(Default)]
+pub(super) struct Page {
+    title: String,
+    /// The breadcrumbs, with their addresses.
+    above: Vec<(String, String)>,
+    /// For the heading, so that nobody takes production for staging.
+    environment: String,
+    actions: Markup,
+    has_script: bool,
+    keeps_input: bool,
 }
 
-/// A page for a signed-in caller. `above`: the breadcrumbs.
-pub(super) fn show(ask: &Ask, title: &str, above: &[(&str, String)], main: &Markup) -> Answer {
-    let here = ask.uri.path();
-    let mut pages = vec![("Namespaces", link(&[""], &[])), ("Cluster", link(&["cluster"], &[]))];
-    pages.extend(ask.may_everywhere(Action::Audit).then(|| ("Audit", link(&["audit"], &[]))));
-    pages.extend(ask.may_everywhere(Action::Auth).then(|| ("Access", link(&["access"], &[]))));
-    let header = html! {
-        nav aria-label="Pages" {
-            ul {
-                @for (name, address) in &pages {
-                    li { a href=(address) aria-current=[(here == address).then_some("page")] { (name) } }
-                }
+impl Page {
+    pub(super) fn new(title: impl ToString) -> Self {
+        Self { title: title.to_string(), ..Self::default() }
+    }
+
+    pub(super) fn below(mut self, name: &str, address: String) -> Self {
+        self.above.push((name.to_owned(), address));
+        self
+    }
+
+    pub(super) fn below_namespaces(self) -> Self {
+        self.below("Namespaces", link(&["namespaces"], &[]))
+    }
+
+    pub(super) fn in_namespace(mut self, namespace: &str, environment: &str) -> Self {
+        environment.clone_into(&mut self.environment);
+        self.below_namespaces().below(namespace, link(&["ns", namespace], &[("env", environment)]))
+    }
+
+    pub(super) fn of_entry(self, target: &Target) -> Self {
+        self.in_namespace(&target.namespace, &target.environment)
+            .below(&target.key, entry_link("e", target, &[]))
+    }
+
+    pub(super) fn actions(self, actions: Markup) -> Self {
+        Self { actions, ..self }
+    }
+
+    pub(super) fn script(self, has_script: bool) -> Self {
+        Self { has_script, ..self }
+    }
+
+    /// For a form without a secret: after Back, Firefox has forgotten what was typed into a page with `no-store`.
+    pub(super) fn keeps_input(self, keeps_input: bool) -> Self {
+        Self { keeps_input, ..self }
+    }
+
+    /// The page for a caller who is signed in.
+    pub(super) fn show(self, ask: &Ask, main: &Markup) -> Response {
+        let replica = ask.service.replica();
+        let main = html! {
+            @if !replica.status().has_quorum {
+                p.notice.bad { "This node has no quorum. The page may be out of date, and changes cannot be saved." }
             }
-        }
-        @if ask.caller.method() == "none" {
-            p { "no sign-in: authentication is off" }
-        } @else {
-            form method="post" action="/console/sign-out" {
-                span { (ask.caller.name) }
-                button.quiet { "Sign out" }
-            }
-        }
-    };
-    let replica = ask.service.replica();
-    let footer = html! {
-        p {
+            (main)
+        };
+        let footer = html! {
             "Node " (replica.node_id()) ", revision " (replica.applied_revision())
             @match replica.staleness() {
                 Some(age) => { ", at most " (age.as_millis()) " ms old" }
                 None => { ". It has not caught up with a leader yet." }
             }
-        }
-    };
-    Ok(document(title, above, &header, main, &footer))
-}
+        };
+        self.document(Some(navigation(ask)), &main, &footer)
+    }
 
-/// A page without a sign-in.
-pub(super) fn alone(title: &str, main: &Markup) -> Response {
-    document(title, &[], &html! {}, main, &html! {})
-}
+    /// The page without a sign-in.
+    pub(super) fn alone(self, main: &Markup) -> Response {
+        self.document(None, main, &html! {})
+    }
 
-pub(super) fn problem(error: &ServiceError, request_id: &str) -> Response {
-    let main = html! {
-        p.wrong role="alert" { (error) }
-        @if !error.violations().is_empty() { (violations(error)) }
-        p { a href=(link(&[""], &[])) { "To the namespaces" } }
-        p { "Code " code { (error.code()) } ", request " code { (request_id) } }
-    };
-    alone(error.title(), &main)
-}
-
-fn violations(error: &ServiceError) -> Markup {
-    html! { ul { @for one in error.violations() { li { code { (one.path) } ": " (one.message) } } } }
-}
-
-fn document(
-    title: &str,
-    above: &[(&str, String)],
-    header: &Markup,
-    main: &Markup,
-    footer: &Markup,
-) -> Response {
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                title { (title) " – LLM Config Manager" }
-                link rel="stylesheet" href=(STYLE);
-            }
-            body {
-                a.skip href="#main" { "Skip to content" }
-                header { (header) }
-                main #main tabindex="-1" {
-                    @if !above.is_empty() {
-                        nav aria-label="Above this page" {
-                            @for (name, address) in above { a href=(address) { (name) } " / " }
-                        }
+    fn document(self, navigation: Option<Markup>, main: &Markup, footer: &Markup) -> Response {
+        let page = html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    title {
+                        (self.title) @for (name, _) in self.above.iter().skip(1).rev() { " – " (name) }
+                        " " (self.environment) " – LLM Config Manager"
                     }
-                    h1 { (title) }
-                    (main)
+                    link rel="stylesheet" href=(*STYLE_ADDRESS);
                 }
-                footer { (footer) }
-            }
-        }
-    };
-    ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], page.into_string()).into_response()
-}
-
-/// A table. Narrow screens show its rows as blocks, so explicit roles keep it a table for screen readers.
-pub(super) fn table<const N: usize>(
-    caption: &str,
-    heads: [&str; N],
-    rows: impl IntoIterator<Item = [Markup; N]>,
-) -> Markup {
-    html! {
-        table role="table" {
-            caption { (caption) }
-            thead role="rowgroup" {
-                tr role="row" { @for head in heads { th role="columnheader" scope="col" { (head) } } }
-            }
-            tbody role="rowgroup" {
-                @for row in rows {
-                    tr role="row" {
-                        @for (at, (cell, head)) in row.into_iter().zip(heads).enumerate() {
-                            @if at == 0 {
-                                th role="rowheader" scope="row" { (cell) }
-                            } @else {
-                                td role="cell" data-head=(head) { (cell) }
+                body.alone[navigation.is_none()] {
+                    a.skip href="#main" { "Skip to content" }
+                    header { div { a.brand href=(ROOT) { "LLM Config Manager" } (navigation.unwrap_or_default()) } }
+                    main #main tabindex="-1" {
+                        @if !self.above.is_empty() {
+                            nav.above aria-label="Above this page" {
+                                @for (name, address) in &self.above { a href=(address) { (text(name)) } " / " }
                             }
                         }
+                        div.heading {
+                            h1 { (text(&self.title)) }
+                            @if !self.environment.is_empty() { (badge(&self.environment, &self.environment)) }
+                            div.actions { (self.actions) }
+                        }
+                        (main)
                     }
+                    footer { (footer) }
+                    @if self.has_script { script type="module" { (PreEscaped(SCRIPT)) } }
                 }
             }
+        };
+        let mut response =
+            ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], page.into_string())
+                .into_response();
+        let headers = response.headers_mut();
+        if self.has_script {
+            headers
+                .insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(&SCRIPT_POLICY));
         }
+        if self.keeps_input {
+            headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
+        }
+        response
     }
 }
 
-pub(super) fn text(text: impl ToString) -> Markup {
-    let text = text.to_string();
-    html! { (text) }
-}
-
-/// A button for an action on one item. Screen readers also read `what`.
-pub(super) fn button(action: &str, fields: &[(&str, &str)], does: &str, item: &str) -> Markup {
-    html! {
-        form.inline method="post" action=(action) {
-            @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
-            button aria-label={ (does) " " (item) } { (does) }
-        }
-    }
-}
-
-/// Links to the same page in other environments.
-pub(super) fn environments(now: Environment, address: impl Fn(&str) -> String) -> Markup {
-    html! {
-        nav.environments aria-label="Environment" {
-            ul {
-                @for one in Environment::ALL {
-                    li {
-                        a href=(address(one.as_str())) aria-current=[(one == now).then_some("true")] { (one) }
-                    }
-                }
-            }
-        }
-    }
-}
-
-pub(super) fn search(label: &str, name: &str, value: &str, hidden: &[(&str, &str)]) -> Markup {
-    html! {
-        form.search role="search" {
-            @for (name, value) in hidden.iter().filter(|(_, value)| !value.is_empty()) {
-                input type="hidden" name=(name) value=(value);
-            }
-            label for=(name) { (label) }
-            input type="search" id=(name) name=(name) value=(value);
-            button { "Search" }
-        }
-    }
-}
-
-/// A relative time, with the exact time as a tooltip.
-pub(super) fn when(at_ms: u64) -> Markup {
-    let exact = llm_config_documents::time(Some(timestamp(at_ms)));
-    html! { time datetime=(exact) title=(exact) { (distance(at_ms, wall_clock_ms())) } }
-}
-
-fn distance(at_ms: u64, now_ms: u64) -> String {
-    let seconds = at_ms.abs_diff(now_ms) / 1_000;
-    let (count, unit) = match seconds {
-        0..60 => (seconds, "s"),
-        60..3_600 => (seconds / 60, "min"),
-        3_600..86_400 => (seconds / 3_600, "h"),
-        _ => (seconds / 86_400, if seconds < 172_800 { "day" } else { "days" }),
+fn navigation(ask: &Ask) -> Markup {
+    let mut pages = vec![
+        ("Overview", ""),
+        ("Namespaces", "namespaces"),
+        ("Rollouts", "rollouts"),
+        ("Search", "search"),
+        ("Cluster", "cluster"),
+    ];
+    pages.extend(ask.may_everywhere(Action::Audit).then_some(("Audit log", "audit")));
+    pages.extend(ask.may_everywhere(Action::Auth).then_some(("Access", "access")));
+    let here = match ask.uri.path().split('/').nth(2).unwrap_or_default() {
+        "rollout" => "rollouts",
+        "new" => "namespaces",
+        _ if ask.namespace().is_ok() => "namespaces",
+        page => page,
     };
-    match (count, at_ms > now_ms) {
-        (0, _) => "now".to_owned(),
-        (_, true) => format!("in {count} {unit}"),
-        (_, false) => format!("{count} {unit} ago"),
-    }
-}
-
-/// Preformatted text. It can be focused, so that the keyboard can scroll it.
-pub(super) fn listing(label: &str, lines: &Markup) -> Markup {
-    html! { pre tabindex="0" role="region" aria-label=(label) { (lines) } }
-}
-
-pub(super) fn difference(lines: &[(Tag, String)]) -> Markup {
-    const LINES_MAX: usize = 2_000;
-    if lines.is_empty() {
-        return html! { p { "No differences." } };
-    }
-    let end = PreEscaped("\n");
-    listing(
-        "Difference",
-        &html! {
-            @for (tag, line) in lines.iter().take(LINES_MAX) {
-                @match tag {
-                    Tag::Added => { ins { "+ " (line) } }
-                    Tag::Removed => { del { "- " (line) } }
-                    Tag::Same => { "  " (line) }
-                    Tag::Gap => { (line) }
-                }
-                (end)
+    html! {
+        form role="search" aria-label="All entries" action=(link(&["search"], &[])) {
+            input type="search" name="q" aria-label="Search all entries" placeholder="Search entries";
+        }
+        nav aria-label="Pages" {
+            @for (name, page) in pages {
+                a href=(link(&[page], &[])) aria-current=[(here == page).then_some("true")] { (name) }
             }
-            @if lines.len() > LINES_MAX { "… and " (lines.len() - LINES_MAX) " lines more" }
-        },
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn relative_times_have_one_unit() {
-        let now = 1_000_000_000;
-        for (at, text) in [
-            (now, "now"),
-            (now - 59_999, "59 s ago"),
-            (now - 60_000, "1 min ago"),
-            (now + 7_200_000, "in 2 h"),
-            (now - 86_400_000, "1 day ago"),
-            (now - 400_000_000, "4 days ago"),
-        ] {
-            assert_eq!(distance(at, now), text);
+        }
+        @if ask.caller.method() == "none" {
+            p.caller { "Authentication is off" }
+        } @else {
+            form.caller method="post" action="/console/sign-out" { span { (text(&ask.caller.name)) } button { "Sign out" } }
         }
     }
 }

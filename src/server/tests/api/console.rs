@@ -25,12 +25,17 @@ impl<'n> Person<'n> {
         let mut person = Self::nobody(node);
         let body = format!("token={token}&next=%2Fconsole%2Fcluster");
         let answer = person.send(Method::POST, "/console/sign-in", &body).await;
-        assert_eq!((answer.status.as_u16(), answer.header("location")), (303, "/console/cluster"));
+        let check = answer.header("location");
+        assert!(person.open(check).await.contains("did not keep the session"));
         let cookie = answer.header("set-cookie");
         for attribute in ["Secure", "HttpOnly", "SameSite=Lax", "Path=/"] {
             assert!(cookie.contains(attribute), "{cookie}");
         }
         person.cookie = cookie.split(';').next().unwrap().to_owned();
+        assert_eq!(
+            person.send(Method::GET, check, "").await.header("location"),
+            "/console/cluster"
+        );
         person
     }
 
@@ -42,11 +47,12 @@ impl<'n> Person<'n> {
     async fn open(&self, path: &str) -> String {
         let answer = self.send(Method::GET, path, "").await;
         assert_eq!(answer.status.as_u16(), 200, "{path}: {}", answer.text());
-        assert!(!answer.text().contains("<script"), "{path}");
+        let has_script = answer.header("content-security-policy").contains("script-src 'sha256-");
+        assert_eq!(answer.text().matches("<script").count(), usize::from(has_script), "{path}");
         assert!(
             answer.header("content-security-policy").starts_with("default-src 'none'; style-src")
         );
-        assert_eq!(answer.header("cache-control"), "no-store");
+        assert!(["no-store", "private, no-cache"].contains(&answer.header("cache-control")));
         answer.text()
     }
 
@@ -136,10 +142,14 @@ async fn a_prompt_is_edited_and_rolled_back() {
     );
     let review =
         person.press(&error_page, "do=review", &[("content", "Greet\nkindly.")]).await.text();
-    assert!(review.contains("<ins>+"), "{review}");
+    assert!(review.contains("kindly.</ins>"), "{review}");
     node.get("/api/v1/configs/app/prompt%2Fgreet").await.problem(404, "NOT_FOUND");
     let redirect = person.press(&review, "do=save", &[]).await;
-    assert_eq!(redirect.header("location"), "/console/e/app/prompt%2Fgreet?env=base&saved=1");
+    assert!(
+        redirect
+            .header("location")
+            .starts_with("/console/e/app/prompt%2Fgreet?env=base&saved=1&revision=1")
+    );
     let first = value(&node, "/api/v1/configs/app/prompt%2Fgreet").await;
     assert_eq!(first["messages"][0], json!({"role": "system", "content": "Greet\nkindly."}));
     // A double click writes once.
@@ -157,11 +167,11 @@ async fn a_prompt_is_edited_and_rolled_back() {
     assert!(entry.contains("shorter"), "{entry}");
     let difference = person.open("/console/difference/app/prompt%2Fgreet?from=1").await;
     assert!(
-        difference.contains("kindly.</del>") && difference.contains("briefly.</ins>"),
+        difference.contains("<del>kindly</del>") && difference.contains("<ins>briefly</ins>"),
         "{difference}"
     );
-    let back = person.press(&difference, "Put version 1 back", &[]).await;
-    assert!(back.header("location").ends_with("saved=3"));
+    let back = person.press(&difference, "Roll back to version 1", &[]).await;
+    assert!(back.header("location").contains("saved=3"));
     assert_eq!(value(&node, "/api/v1/configs/app/prompt%2Fgreet").await, first);
 }
 
@@ -173,6 +183,18 @@ async fn saving_an_unchanged_value_keeps_its_text() {
     node.put("/api/v1/schemas/app/object", schema).await.expect(201);
     for (key, text) in [
         ("text", r#""one <b>\n\nline & \"more\"\n""#),
+        ("windows", r#""one\r\ntwo\r\n""#),
+        ("mixed", r#""one\r\ntwo\n\u0000\r""#),
+        ("signs", r#""\r␍""#),
+        ("digits", r#""0.2""#),
+        (
+            "model",
+            r#"[{"litellm_params":{"rpm":"5","model":"m","tpm":"os.environ/T","x":"","top_p":null},"model_info":{}},3]"#,
+        ),
+        (
+            "sorted",
+            r#"{"messages":[{"content":"a\r\nb","role":"user"}],"params":{},"variables":{"a":"b\nc"}}"#,
+        ),
         ("number", "1.10"),
         ("list", r#"[1,{"a":null}]"#),
         ("object", r#"{"z":true,"a":1.0,"c":{"d":[1E5]}}"#),
@@ -188,7 +210,7 @@ async fn saving_an_unchanged_value_keeps_its_text() {
         for form in ["", "&json=1"] {
             let page = person.open(&format!("/console/edit/app/{key}?env=base{form}")).await;
             let review = person.press(&page, "do=review", &[]).await.text();
-            assert!(review.contains("No differences."), "{key}: {review}");
+            assert!(review.contains("The values are the same."), "{key}: {review}");
             assert_eq!(person.press(&review, "do=save", &[]).await.status.as_u16(), 303);
             let entry = node.get(&format!("/api/v1/configs/app/{key}")).await.text();
             assert!(entry.contains(&format!("\"value\":{text},")), "{text} became {entry}");
@@ -207,15 +229,13 @@ async fn conflicting_edits_are_shown() {
         ann.press(&page, "do=review", &[("whole-text", "hello Ann"), ("comment", "for Ann")]).await;
     ann.press(&review.text(), "do=save", &[]).await;
     let notice = bob.press(&other, "do=review", &[("whole-text", "hello Bob")]).await.text();
-    for part in
-        ["for Ann", "+ &quot;hello Ann&quot;", "+ &quot;hello Bob&quot;", "\nhello Bob</textarea>"]
-    {
+    for part in ["for Ann", "<ins> Ann</ins>", "<ins> Bob</ins>", "\nhello Bob</textarea>"] {
         assert!(notice.contains(part), "{part} in {notice}");
     }
     assert_eq!(value(&node, "/api/v1/configs/app/greeting").await, "hello Ann");
     // After seeing the conflict, the user can save.
     let review = bob.press(&notice, "do=review", &[]).await.text();
-    assert!(review.contains("<del>- &quot;hello Ann&quot;</del>"), "{review}");
+    assert!(review.contains("<del>Ann</del>"), "{review}");
     assert_eq!(bob.press(&review, "do=save", &[]).await.status.as_u16(), 303);
     assert_eq!(value(&node, "/api/v1/configs/app/greeting").await, "hello Bob");
 }
@@ -225,25 +245,86 @@ async fn a_rollout_is_started_and_promoted() {
     let node = alone().await;
     let person = Person::nobody(&node);
     node.put("/api/v1/configs/app/greeting", r#"{"value": "hello"}"#).await.expect(201);
-    let begin = async |text| {
+    let begin = async |steps| {
         let page = person.open("/console/edit/app/greeting").await;
-        let review = person.press(&page, "do=review", &[("whole-text", text)]).await.text();
-        person.press(&review, "do=save", &[("for", "share")]).await
+        let typed = [("whole-text", "hi"), ("comment", "shorter"), ("description", "new")];
+        let review = person.press(&page, "do=review", &typed).await.text();
+        person
+            .press(
+                &review,
+                "do=roll-out",
+                &[("rollout-steps", steps), ("rollout-alert", "app=shop")],
+            )
+            .await
     };
-    assert_eq!(begin("hi").await.header("location"), "/console/ns/app?env=base");
-    assert!(begin("hey").await.text().contains("already has a rollout"));
-    let page = person.open("/console/ns/app").await;
-    assert!(page.contains("1 % of the targets") && page.contains("10 % "), "{page}");
-    person.press(&page, "End it", &[]).await;
-    assert!(person.open("/console/ns/app?contains=eeti").await.contains(">greeting<"));
-    assert!(person.open("/console/ns/app?contains=none").await.contains("No entries"));
+    let refused = begin("50, 5").await.text();
+    assert!(refused.contains("rising numbers") && refused.contains("app=shop"), "{refused}");
+    let address = begin("5, 20 %").await.header("location").to_owned();
+    assert!(person.open("/console/edit/app/greeting").await.contains("Abort or promote it first"));
+    let first = person.open(&address).await;
+    assert!(first.contains("Running") && first.contains("Aborts on app=shop"), "{first}");
+    node.put("/api/v1/schemas/app/greeting", r#"{"schema": {"minLength": 3}}"#).await.expect(201);
+    assert!(person.open("/console/").await.contains("Because the schema refuses"));
+    node.put("/api/v1/schemas/app/greeting", r#"{"schema": {}}"#).await.expect(200);
+    person.press(&first, "do=abort", &[]).await;
     assert_eq!(value(&node, "/api/v1/configs/app/greeting").await, "hello");
-    begin("hi").await;
-    let page = person.open("/console/ns/app").await;
-    let reply = person.press(&page, "Roll out to all targets", &[("do", "promote")]).await;
-    assert_eq!(reply.status.as_u16(), 303);
-    assert_eq!(value(&node, "/api/v1/configs/app/greeting").await, "hi");
-    assert!(!person.open("/console/ns/app").await.contains("of the targets"));
+    begin("5, 20").await;
+    assert_eq!(
+        person.press(&first, "do=promote", &[]).await.status.as_u16(),
+        409,
+        "it is another rollout"
+    );
+    for button in ["do=advance", "do=promote"] {
+        assert_eq!(
+            person.press(&person.open(&address).await, button, &[]).await.status.as_u16(),
+            303
+        );
+    }
+    let entry = node.get("/api/v1/configs/app/greeting").await.text();
+    for part in [r#""value":"hi""#, r#""description":"new""#, "for everybody: shorter"] {
+        assert!(entry.contains(part), "{part} in {entry}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_value_has_the_kind_that_was_typed() {
+    let node = alone().await;
+    let person = Person::nobody(&node);
+    let cases = [
+        ("0.2", json!(0.2)),
+        ("true", json!(true)),
+        ("{\"rpm\": 600}", json!({"rpm": 600})),
+        ("\"1\"", json!("1")),
+        ("{{a}} b", json!("{{a}} b")),
+    ];
+    for (key, (typed, expected)) in cases.into_iter().enumerate() {
+        let page = person.open(&format!("/console/edit/app/{key}")).await;
+        assert!(
+            person
+                .press(&page, "do=review", &[("whole-any", "{\"a\": 1,}")])
+                .await
+                .text()
+                .contains("Correct these first")
+        );
+        let tried = person.press(&page, "do=try", &[("whole-any", typed)]).await.text();
+        person.press(&person.press(&tried, "do=review", &[]).await.text(), "do=save", &[]).await;
+        assert_eq!(value(&node, &format!("/api/v1/configs/app/{key}")).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secret_is_not_kept_by_the_browser_and_not_saved_with_a_line_break() {
+    let node = secured().await;
+    let admin = Person::with(&node, ROOT).await;
+    let page = admin.open("/console/edit/app/key?kind=secret").await;
+    let refused = admin.press(&page, "do=save", &[("whole-text", "s3cret\n")]).await;
+    assert!(refused.text().contains("line break") && !refused.text().contains("<script"));
+    assert_eq!(refused.header("cache-control"), "no-store");
+    assert_eq!(
+        admin.press(&page, "do=save", &[("whole-text", "s3cret")]).await.status.as_u16(),
+        303
+    );
+    assert!(admin.open("/console/search?q=s3cret").await.contains("Nothing found"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -262,6 +343,10 @@ async fn long_lists_are_shown_as_folders() {
     let (_, next) = inside.split_once("<p><a href=\"").unwrap();
     let next = person.open(&unescaped(next.split_once('"').unwrap().0)).await;
     assert!(next.contains(">models/100<") && next.contains(">models/small/<"), "{next}");
+    let found = person.open("/console/search?q=MODELS/").await;
+    let (_, next) = found.split_once("<p><a href=\"").unwrap();
+    let next = person.open(&unescaped(next.split_once('"').unwrap().0)).await;
+    assert!(found.contains("100 results so far") && next.contains(">3 results<"), "{next}");
     let results = person.open("/console/ns/app?in=models%2F&contains=small").await;
     assert!(results.contains(">models/small/b<"), "{results}");
 }
@@ -274,67 +359,106 @@ async fn pages_respect_the_callers_rights() {
     let node = secured().await;
     let text = json!({"value": {"text": PLANTED, "lines": format!("{PLANTED}\n")}, "description": PLANTED,
         "tags": [PLANTED], "comment": PLANTED});
-    node.put_as(ROOT, "/api/v1/configs/app/text", &text).await.expect(201);
-    node.put_as(ROOT, "/api/v1/configs/app/text", &text).await.expect(200);
     let secret = json!({"value": SECRET, "secret": true});
-    node.put_as(ROOT, "/api/v1/configs/app/key", &secret).await.expect(201);
-    let mut table = String::new();
-    for role in ["admin", "editor", "viewer", "nobody"] {
-        let person = match role {
-            "nobody" => Person::nobody(&node),
-            role => {
-                let token = node.make_token(role, json!({})).await.1;
-                node.until_known(&token).await;
-                Person::with(&node, &token).await
-            }
-        };
-        for path in [
-            "/console/",
-            "/console/ns/app",
-            "/console/ns/app?check=1",
-            "/console/e/app/text",
-            "/console/e/app/key",
-            "/console/difference/app/text?from=1",
-            "/console/edit/app/text",
-            "/console/edit/app/key",
-            "/console/delete/app/text",
-            "/console/cluster",
-            "/console/audit",
-            "/console/access",
-            "/console/nowhere",
+    let rollout = json!({"value": {"value": PLANTED, "from": 2, "share": 1, "abort_on": [{"a": PLANTED}]}, "comment": PLANTED});
+    for env in ["base", "production"] {
+        let own = format!("only-{env}");
+        for (key, body) in [
+            ("text", &text),
+            ("text", &text),
+            ("key", &secret),
+            ("rollout%2Ftext", &rollout),
+            (&own, &text),
+            (&format!("{own}-gone"), &text),
         ] {
-            let answer = person.send(Method::GET, path, "").await;
+            let mut body = body.clone();
+            body["env"] = env.into();
+            assert!(
+                node.put_as(ROOT, &format!("/api/v1/configs/app/{key}"), &body)
+                    .await
+                    .status
+                    .is_success()
+            );
+        }
+        node.delete_as(ROOT, &format!("/api/v1/configs/app/{own}-gone?env={env}")).await;
+    }
+    let mut people = Vec::new();
+    for (role, scope) in [
+        ("admin", json!({})),
+        ("editor", json!({"environments": ["production"]})),
+        ("viewer", json!({})),
+    ] {
+        let token = node.make_token(role, scope).await.1;
+        node.until_known(&token).await;
+        people.push((role, Person::with(&node, &token).await));
+    }
+    people.push(("nobody", Person::nobody(&node)));
+    const READ: [u16; 4] = [200, 200, 200, 303];
+    const BASE: [u16; 4] = [200, 403, 200, 303];
+    const ADMIN: [u16; 4] = [200, 403, 403, 303];
+    const WRITE_BASE: [u16; 4] = [303, 403, 403, 401];
+    for (path, form, statuses) in [
+        ("", "", READ),
+        ("namespaces", "", READ),
+        ("new", "", READ),
+        ("ns/app", "", READ),
+        ("ns/app?env=base", "", BASE),
+        ("ns/app?check=1", "", [200, 200, 403, 303]),
+        ("e/app/text", "", READ),
+        ("e/app/text?env=base&version=1", "", BASE),
+        ("e/app/key", "", READ),
+        ("schema/app/text", "", READ),
+        ("difference/app/text?from=1", "", READ),
+        ("difference/app/key?env_from=base&env_to=production", "", BASE),
+        ("compare/app", "", READ),
+        ("compare/app?from=base", "", BASE),
+        ("edit/app/text", "", READ),
+        ("edit/app/text?like=base", "", BASE),
+        ("edit/app/key", "", READ),
+        ("delete/app/text", "", READ),
+        ("search?q=script", "", READ),
+        ("search?deleted=1", "", READ),
+        ("rollouts", "", READ),
+        ("rollout/app/text", "", READ),
+        ("rollout/app/text?env=base", "", BASE),
+        ("cluster", "", READ),
+        ("audit?from=2020-01-01T03:00", "", ADMIN),
+        ("access", "", ADMIN),
+        ("nowhere", "", [404; 4]),
+        ("rollout/app/text?env=base", "do=promote&version=1", WRITE_BASE),
+        ("edit/app/text?env=base", "do=roll-out&version=3&whole-json=1", WRITE_BASE),
+        ("rollout/app/text?env=base", "do=abort", WRITE_BASE),
+        ("edit/app/text?env=base", "do=save&version=3&whole-text=%3Cscript%3E", WRITE_BASE),
+        ("difference/app/text?env=base", "version=1", WRITE_BASE),
+        ("compare/app?from=base", "entry=base+1+2+text", WRITE_BASE),
+        ("delete/app/text?env=base", "comment=x", WRITE_BASE),
+    ] {
+        // The administrator comes last, and makes the change.
+        for ((role, person), status) in people.iter().zip(statuses).rev() {
+            let method = if form.is_empty() { Method::GET } else { Method::POST };
+            let answer = person.send(method, &format!("/console/{path}"), form).await;
             let page = answer.text();
-            assert!(!page.contains("<script") && !page.contains(SECRET), "{role} {path}: {page}");
-            table += &format!("{role} {path} {}\n", answer.status.as_u16());
-            // Buttons that would fail are not shown.
             let has = |words: &str| page.contains(words);
-            match (role, path) {
-                ("viewer", "/console/e/app/text") => {
-                    assert!(!has(">Edit<") && !has(">Delete<"))
+            assert_eq!(answer.status.as_u16(), status, "{role} {path}: {page}");
+            assert!(!has("<script>") && !has(SECRET), "{role} {path}: {page}");
+            assert!(status != 403 || has("Sign out"), "a refusal keeps the navigation");
+            // Buttons that would fail are not shown.
+            match (*role, path) {
+                ("viewer", _) => assert!(
+                    ![">Edit<", ">Delete</a", ">Abort<", ">Promote", ">Roll back"]
+                        .into_iter()
+                        .any(has),
+                    "{path}"
+                ),
+                ("editor", _) => assert!(!has(">Reveal<") && !has("only-base"), "{path}: {page}"),
+                ("admin", "e/app/key") => assert!(has(">Reveal<")),
+                ("admin", "" | "search?q=script" | "search?deleted=1") => {
+                    assert!(has("only-base"), "{path}")
                 }
-                ("editor", "/console/e/app/key") => assert!(!has(">Reveal<")),
-                ("admin", "/console/e/app/key") => assert!(has(">Reveal<")),
                 _ => {}
             }
         }
     }
-    let errors: Vec<_> = table.lines().filter(|line| !line.ends_with(" 200")).collect();
-    let expected = [
-        "admin /console/nowhere 404",
-        "editor /console/audit 403",
-        "editor /console/access 403",
-        "editor /console/nowhere 404",
-        "viewer /console/ns/app?check=1 403",
-        "viewer /console/audit 403",
-        "viewer /console/access 403",
-        "viewer /console/nowhere 404",
-    ];
-    assert_eq!(errors[..8], expected);
-    assert!(
-        errors[8..].iter().all(|line| line.ends_with(" 303") || line.ends_with("nowhere 404")),
-        "{errors:?}"
-    );
 
     // The plaintext takes a click, and leaves an audit record.
     let admin = Person::with(&node, ROOT).await;
@@ -356,7 +480,7 @@ async fn sessions_are_protected_from_other_sites() {
         .send(Method::POST, "/console/sign-in", "token=guess&next=https://evil.example")
         .await;
     assert!(
-        wrong.text().contains("Not let in") && !wrong.text().contains("guess"),
+        wrong.text().contains("Sign-in failed") && !wrong.text().contains("guess"),
         "{}",
         wrong.text()
     );
@@ -368,6 +492,15 @@ async fn sessions_are_protected_from_other_sites() {
     let foreign = [HOST, ("origin", "https://evil.example"), FORM, cookie];
     let foreign = request(Method::POST, "/console/access", &foreign, "do=create&name=x&role=admin");
     assert_eq!(node.call(foreign).await.status.as_u16(), 403);
+    // Its form comes without the cookie, and must not be offered after a sign-in.
+    let foreign = [HOST, ("origin", "https://evil.example"), FORM];
+    let foreign =
+        node.call(request(Method::POST, "/console/access", &foreign, "do=create&name=x")).await;
+    assert_eq!((foreign.status.as_u16(), foreign.text()), (303, String::new()));
+    let long = nobody
+        .send(Method::POST, "/console/sign-in", &format!("token={}", "a".repeat(4_298)))
+        .await;
+    assert!(long.text().contains("fewer claims"));
     // Without TLS, a browser would not keep the session.
     let clear = [("host", "config.example"), ("origin", "http://config.example"), FORM];
     let clear = request(Method::POST, "/console/sign-in", &clear, &format!("token={ROOT}"));
@@ -380,6 +513,10 @@ async fn sessions_are_protected_from_other_sites() {
         .press(&page.replace("value=\"viewer\"", "value=\"viewer\" checked"), "do=create", &says)
         .await
         .text();
+    let again = admin
+        .press(&page.replace("value=\"viewer\"", "value=\"viewer\" checked"), "do=create", &says)
+        .await;
+    assert!(again.text().contains("created already"), "a reload creates no second token");
     let token = token_page
         .split("<pre tabindex=\"0\">")
         .nth(1)
@@ -399,4 +536,34 @@ async fn sessions_are_protected_from_other_sites() {
     node.until_unknown(&token).await;
     let reply = viewer.send(Method::GET, "/console/", "").await;
     assert!(reply.header("set-cookie").contains("Max-Age=0"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prompts_and_models_get_warnings_without_a_schema() {
+    let node = alone().await;
+    let person = Person::nobody(&node);
+    node.put("/api/v1/configs/app/model%2Fchat", r#"{"value": 1}"#).await.expect(201);
+    let page = person.open("/console/edit/app/prompt%2Fa").await;
+    let typed = [("content", "{{who}}"), ("optional:model", "caht"), ("json:temperature", "7")];
+    let review = person.press(&page, "do=review", &typed).await.text();
+    for part in ["who is not in variables", "no entry model/caht", "params › temperature"] {
+        assert!(review.contains(part), "{part} in {review}");
+    }
+    node.put("/api/v1/configs/app/greet", r#"{"value": {"model": "chat"}}"#).await.expect(201);
+    assert!(person.open("/console/delete/app/model%2Fchat").await.contains(">greet<"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_override_is_compared_with_the_inherited_value() {
+    let node = alone().await;
+    let person = Person::nobody(&node);
+    node.put("/api/v1/configs/app/a", r#"{"value": "be brief"}"#).await.expect(201);
+    let page = person.open("/console/edit/app/a?env=staging").await;
+    node.put("/api/v1/configs/app/a", r#"{"value": "be kind", "env": "staging"}"#)
+        .await
+        .expect(201);
+    let conflict = person.press(&page, "do=review", &[]).await.text();
+    let changes = person.open("/console/difference/app/a?env=staging&from=0&to=1").await;
+    assert!(conflict.contains("<del>brief</del>") && changes.contains("<del>brief</del>"));
+    assert!(changes.contains("Roll back to the inherited value"));
 }

@@ -1,0 +1,108 @@
+//! Shows two values side by side, with the words that differ marked.
+
+use llm_config_domain::Entry;
+use llm_config_kinds::difference::{self, Line, Row};
+use llm_config_kinds::json::Tree;
+use maud::{Markup, html};
+
+use super::value::{kind, member, messages, tree, without};
+use super::widgets::{count, text, visible};
+
+const ROWS_MAX: usize = 2_000;
+/// Longer conversations are compared as a whole.
+const MESSAGES_MAX: usize = 12;
+
+/// The names of the two sides, and whether equal lines are shown too.
+#[derive(Clone, Copy)]
+pub(super) struct Sides<'n>(pub(super) [&'n str; 2], pub(super) bool);
+
+impl Sides<'_> {
+    pub(super) fn entries(self, entries: [Option<&Entry>; 2]) -> Markup {
+        if entries.iter().flatten().any(|entry| entry.is_secret()) {
+            return html! { p.card { "The difference is not shown, because one side is a secret." } };
+        }
+        let [before, after] = entries.map(|entry| entry.and_then(tree));
+        self.values([before.as_ref(), after.as_ref()])
+    }
+
+    pub(super) fn values(self, values: [Option<&Tree>; 2]) -> Markup {
+        // Takes a while for two long values.
+        tokio::task::block_in_place(|| match values {
+            [Some(before), Some(after)] if before.same(after) => {
+                html! { p.card { "The values are the same." } }
+            }
+            [Some(before), Some(after)] if kind(before) != kind(after) => html! {
+                p.notice.warn { "The kind changes from " (kind(before)) " to " (kind(after)) "." }
+                (self.texts("Value", &difference::texts(values)))
+            },
+            _ => self
+                .prompts(values)
+                .unwrap_or_else(|| self.texts("Value", &difference::texts(values))),
+        })
+    }
+
+    /// Message by message, if only their texts differ.
+    fn prompts(self, [before, after]: [Option<&Tree>; 2]) -> Option<Markup> {
+        let (old, new) = (messages(before?)?, messages(after?)?);
+        let has_text = |message: &Tree| message.get("content").and_then(Tree::as_str).is_some();
+        let are_alike = |(old, new): (&Tree, &Tree)| {
+            old.same(new)
+                || has_text(old)
+                    && has_text(new)
+                    && without(old, &["content"]).same(&without(new, &["content"]))
+        };
+        if old.len() != new.len() || new.len() > MESSAGES_MAX || !old.iter().zip(new).all(are_alike)
+        {
+            return None;
+        }
+        let rest = [before?, after?].map(|prompt| without(prompt, &["messages"]));
+        Some(html! {
+            @for (at, (old, new)) in old.iter().zip(new).enumerate() {
+                @let caption = format!("Message {}, {}", at + 1, member(new, "role"));
+                (self.texts(&caption, &[old, new].map(|message| member(message, "content").to_owned())))
+            }
+            (self.texts("Model, parameters and variables", &difference::texts(rest.each_ref().map(Some))))
+        })
+    }
+
+    /// Nothing for equal texts.
+    pub(super) fn texts(self, caption: &str, [before, after]: &[String; 2]) -> Markup {
+        let Self(names, whole) = self;
+        let rows = difference::rows(before, after, whole);
+        html! {
+            @if !rows.is_empty() {
+                table.difference {
+                    caption { (text(caption)) }
+                    thead { tr { @for name in names { th scope="col" { (name) } } } }
+                    tbody {
+                        @for row in rows.iter().take(ROWS_MAX) {
+                            tr {
+                                @match row {
+                                    Row::Gap(lines) => td.gap colspan="2" { (count(*lines, "unchanged line")) },
+                                    Row::Same(lines) => { @for line in lines { (cell("same", Some(line))) } }
+                                    Row::Changed([old, new]) => { (cell("removed", old.as_ref())) (cell("added", new.as_ref())) }
+                                }
+                            }
+                        }
+                    }
+                }
+            }
+            @if rows.len() > ROWS_MAX { p.notice.warn { (rows.len() - ROWS_MAX) " more lines are not shown." } }
+        }
+    }
+}
+
+fn cell(class: &str, line: Option<&Line>) -> Markup {
+    let Some(line) = line else { return html! { td {} } };
+    html! {
+        td class=(class) data-line=(line.number) {
+            div.prose {
+                @for (differs, words) in &line.pieces {
+                    @if !differs { (visible(words)) }
+                    @else if class == "added" { ins { (visible(words)) } }
+                    @else { del { (visible(words)) } }
+                }
+            }
+        }
+    }
+}

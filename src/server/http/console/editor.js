@@ -1,0 +1,111 @@
+// Keeps drafts in the browser, and updates the preview while one types. Every page works without it.
+
+/** @typedef {{ author: string, address: string, at: number, fields: string }} Draft */
+
+const PREFIX = "llm-config-draft:";
+const KEPT_MS = 14 * 24 * 3600 * 1000;
+const PAUSE_MS = 400;
+
+/** @param {HTMLFormElement} form */
+function fieldsOf(form) {
+    return new URLSearchParams([...new FormData(form)].map(([name, text]) => [name, String(text)]));
+}
+
+/** @param {string} text */
+function notice(text) {
+    return Object.assign(document.createElement("p"), { className: "notice warn actions", textContent: text });
+}
+
+/** @param {string} text @param {() => void} onclick */
+function button(text, onclick) {
+    return Object.assign(document.createElement("button"), { textContent: text, onclick });
+}
+
+// The node makes the form again: it may have other messages than this one.
+/** @param {Draft} draft */
+function restore(draft) {
+    const form = Object.assign(document.createElement("form"), { method: "post", action: draft.address });
+    for (const [name, value] of new URLSearchParams(draft.fields)) {
+        form.append(Object.assign(document.createElement("input"), { type: "hidden", name, value }));
+    }
+    document.body.appendChild(form).submit();
+}
+
+// Each tab has a draft of its own.
+/** @param {HTMLFormElement} form */
+function keepDrafts(form) {
+    const own = PREFIX + fieldsOf(form).get("draft");
+    const author = form.dataset.author ?? "";
+    const failed = notice("This browser cannot keep your draft. Do not close the tab.");
+    const keep = () => {
+        /** @type {Draft} */
+        const draft = { author, address: form.action, at: Date.now(), fields: String(fieldsOf(form)) };
+        try {
+            localStorage.setItem(own, JSON.stringify(draft));
+            failed.remove();
+        } catch {
+            form.before(failed);
+        }
+    };
+    form.addEventListener("input", ({ target }) => {
+        // Trying a prompt changes nothing.
+        if (!(target instanceof Element && target.closest("#samples"))) keep();
+    });
+    // A button may have changed it.
+    if ("sent" in form.dataset && localStorage.getItem(own)) keep();
+    for (const key of Object.keys(localStorage).filter((key) => key.startsWith(PREFIX))) {
+        /** @type {Draft} */
+        const draft = JSON.parse(localStorage[key]);
+        if (draft.at < Date.now() - KEPT_MS) {
+            localStorage.removeItem(key);
+        } else if (key !== own && draft.author === author && draft.address === form.action) {
+            const offer = notice(`You have an unsaved draft of ${new Date(draft.at).toLocaleString()}.`);
+            const discard = () => {
+                localStorage.removeItem(key);
+                offer.remove();
+            };
+            offer.append(button("Restore the draft", () => restore(draft)), button("Discard it", discard));
+            form.before(offer);
+        }
+    }
+}
+
+/** @param {Document} page */
+function showPreview(page) {
+    const names = (/** @type {Document} */ of) => [...of.querySelectorAll("#samples var")].map((name) => name.textContent).join();
+    page.querySelector("#result details")?.toggleAttribute("open", !!document.querySelector("#result details[open]"));
+    for (const part of ["#verdict", "#result", ...(names(page) === names(document) ? [] : ["#samples"])]) {
+        document.querySelector(part)?.replaceChildren(...(page.querySelector(part)?.childNodes ?? []));
+    }
+}
+
+/** @param {HTMLFormElement} form */
+function updatePreview(form) {
+    let timer = 0;
+    // A sample outlives a moment in which its variable is misspelt.
+    /** @type {Map<string, string>} */
+    const samples = new Map();
+    const update = async () => {
+        const [asked, body] = [timer, fieldsOf(form)];
+        for (const [name, text] of body) if (name.startsWith("sample:")) samples.set(name, text);
+        for (const [name, text] of samples) body.set(name, text);
+        body.set("do", "try");
+        const answer = await fetch(form.action, { method: "POST", body }).catch(() => null);
+        const text = answer?.ok ? await answer.text().catch(() => "") : "";
+        if (asked !== timer) return;
+        if (text) return showPreview(new DOMParser().parseFromString(text, "text/html"));
+        const reason = answer?.status === 401 ? "your session has ended" : "the node did not answer";
+        document.querySelector("#verdict")?.replaceChildren(notice(`The preview is out of date: ${reason}. Your text is kept.`));
+    };
+    form.addEventListener("input", () => {
+        clearTimeout(timer);
+        timer = setTimeout(update, PAUSE_MS);
+    });
+    // After Back, the browser puts the text into the fields again.
+    addEventListener("pageshow", () => (timer = setTimeout(update)));
+}
+
+const form = document.forms.namedItem("draft");
+if (form?.querySelector("#preview")) updatePreview(form);
+if (form) keepDrafts(form);
+else localStorage.removeItem(PREFIX + new URLSearchParams(location.search).get("draft"));

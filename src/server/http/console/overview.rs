@@ -1,0 +1,61 @@
+//! The first page: the cluster's health, all that needs somebody, rollouts, and recent changes.
+
+use llm_config_domain::{Action, Entry};
+use llm_config_replica::wall_clock_ms;
+use maud::{Markup, html};
+
+use super::page::Page;
+use super::widgets::{badge, changed, count, place, shortened, table, text};
+use super::{Answer, Ask, browse, cluster, entry, link, rollouts};
+use crate::error::Result;
+use crate::service::{rollout, subject};
+
+const REVISIONS: usize = 20;
+
+pub(super) async fn show(ask: Ask) -> Answer {
+    let found = rollouts::find(&ask, false).await?;
+    let rows = rollouts::rows(&ask, &found.entries).await?;
+    let (waiting, running): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.needs_somebody);
+    let recent = ask.service.recent(&ask.context(), REVISIONS).await?;
+    let main = html! {
+        (cluster::Health::read(&ask).await?.notice())
+        (expiring(&ask).await?)
+        @if waiting.is_empty() && running.is_empty() && !found.more { p.hint { "No rollout runs or waits." } }
+        (rollouts::list("Needs attention", waiting))
+        (rollouts::list("Running rollouts", running))
+        @if found.more { p { a href=(link(&["rollouts"], &[])) { "There are more rollouts" } } }
+        @if recent.is_empty() {
+            p.card { "No recent changes that you may read. Create an entry, or bring in a file with " code { "llm-config import" } "." }
+        } @else {
+            (table("Recent changes", ["Entry", "Change", "Why", "When", "Revision"], recent.iter().map(change)))
+        }
+    };
+    Ok(Page::new("Overview").actions(browse::new_entry(&ask)).show(&ask, &main))
+}
+
+fn change((entry, others): &(Entry, usize)) -> [Markup; 5] {
+    let is_rollout =
+        rollout(entry).is_some() || entry.deleted() && subject(&entry.address).is_some();
+    let what = html! {
+        @if let Some(rollout) = rollout(entry) { (rollout.share) " %" }
+        @else if is_rollout { (badge("", "ended")) }
+        @else if entry.deleted() { (badge("bad", "deleted")) }
+        @else { a.word href=(entry::changes_link(entry)) { "Version " (entry.version) } }
+        @if *others > 0 { small { "and " (count(*others, "other change")) } }
+    };
+    let name = if is_rollout { rollouts::name(entry) } else { place(&entry.address) };
+    [name, what, text(shortened(&entry.comment, 200)), changed(entry), text(entry.revision)]
+}
+
+async fn expiring(ask: &Ask) -> Result<Markup> {
+    if !ask.may_everywhere(Action::Auth) {
+        return Ok(html! {});
+    }
+    let (mut tokens, now_ms) = (ask.service.tokens(&ask.context()).await?, wall_clock_ms());
+    tokens.retain(|token| {
+        !token.is_expired(now_ms) && token.warn_from_ms().is_some_and(|from_ms| from_ms <= now_ms)
+    });
+    Ok(html! {
+        @if !tokens.is_empty() { p.notice.warn { a href=(link(&["access"], &[])) { (count(tokens.len(), "token")) } " will expire within a week." } }
+    })
+}

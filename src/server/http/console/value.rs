@@ -1,0 +1,240 @@
+//! Shows a value by its kind: a prompt as a conversation, records as a table, a switch as on or off.
+
+use std::collections::HashMap;
+
+use llm_config_domain::{Entry, Value};
+use llm_config_kinds::json::Tree;
+use llm_config_kinds::{template, yaml};
+use maud::{Markup, html};
+
+use super::widgets::{badge, count, listing, shortened, table, text, visible};
+
+/// A list does not parse longer values.
+const SUMMARY_BYTES_MAX: usize = 64 << 10;
+const SUMMARY_CHARS: usize = 90;
+const COLUMNS_MAX: usize = 6;
+/// A value with more items or members is shown as YAML.
+const ROWS_MAX: usize = 1_000;
+
+/// None for a secret and for a deletion.
+pub(super) fn json(entry: &Entry) -> Option<&str> {
+    Some(entry.value.as_ref()?.json()?.as_str())
+}
+
+pub(super) fn tree(entry: &Entry) -> Option<Tree> {
+    Tree::parse(json(entry)?)
+}
+
+/// The text in a member; empty if there is none.
+pub(super) fn member<'t>(value: &'t Tree, name: &str) -> &'t str {
+    value.get(name).and_then(Tree::as_str).unwrap_or_default()
+}
+
+/// The messages, if the value is a prompt.
+pub(super) fn messages(value: &Tree) -> Option<&[Tree]> {
+    let Tree::Array(messages) = value.get("messages")? else { return None };
+    let is_message = |one: &Tree| one.get("role").is_some() || placeholder(one).is_some();
+    (messages.is_empty() || messages.iter().any(is_message)).then_some(messages)
+}
+
+pub(super) fn placeholder(message: &Tree) -> Option<&str> {
+    (member(message, "type") == "placeholder").then(|| member(message, "name"))
+}
+
+/// An object without some of its members.
+pub(super) fn without(value: &Tree, names: &[&str]) -> Tree {
+    Tree::Object(
+        value
+            .members()
+            .iter()
+            .filter(|(name, _)| !names.contains(&name.as_str()))
+            .cloned()
+            .collect(),
+    )
+}
+
+pub(super) fn kind(value: &Tree) -> &'static str {
+    match value {
+        Tree::String(_) => "text",
+        Tree::Plain(word) if word == "true" || word == "false" => "switch",
+        Tree::Plain(word) if word == "null" => "null",
+        Tree::Plain(_) => "number",
+        Tree::Array(items) if items.iter().any(|item| item.get("litellm_params").is_some()) => {
+            "model"
+        }
+        Tree::Array(_) => "list",
+        Tree::Object(_) if messages(value).is_some() => "prompt",
+        Tree::Object(_) => "object",
+    }
+}
+
+/// The kind and the beginning of a value, for a row of a list.
+pub(super) fn summary(entry: &Entry) -> Markup {
+    let value = match &entry.value {
+        None => return badge("bad", "deleted"),
+        Some(Value::Sealed(_)) => return badge("", "secret"),
+        Some(value) if value.size() > SUMMARY_BYTES_MAX => {
+            return badge("", format!("{} KiB", value.size() >> 10));
+        }
+        Some(_) => tree(entry),
+    };
+    let Some(value) = value else { return html! {} };
+    let model = |item: &'_ Tree| {
+        item.get("litellm_params").map(|params| member(params, "model").to_owned())
+    };
+    let words = match kind(&value) {
+        "switch" => return scalar(&value),
+        "prompt" => messages(&value)
+            .into_iter()
+            .flatten()
+            .map(|one| member(one, "content"))
+            .collect::<Vec<_>>()
+            .join(" "),
+        "model" => value.items().iter().filter_map(model).collect::<Vec<_>>().join(", "),
+        "text" => value.as_str().unwrap_or_default().to_owned(),
+        _ => value.pretty(),
+    };
+    let line = words.split_whitespace().take(SUMMARY_CHARS).collect::<Vec<_>>().join(" ");
+    html! { (badge("", kind(&value))) " " (text(shortened(&line, SUMMARY_CHARS))) }
+}
+
+pub(super) fn shown(value: &Tree) -> Markup {
+    let rows: Vec<(String, &Tree)> = match value {
+        Tree::String(lines) => return html! { div.card.prose { (visible(lines)) } },
+        Tree::Plain(_) => return html! { p.card.figure { (scalar(value)) } },
+        Tree::Array(items) => (1..).map(|number: usize| number.to_string()).zip(items).collect(),
+        Tree::Object(members) => {
+            members.iter().map(|(name, value)| (name.clone(), value)).collect()
+        }
+    };
+    let first = if matches!(value, Tree::Array(_)) { "#" } else { "Name" };
+    match messages(value) {
+        Some(messages) if messages.len() <= ROWS_MAX => html! {
+            (conversation(messages, Some(value)))
+            (settings("Model and parameters", &without(value, &["messages", "variables"])))
+            @if let Some(variables) = value.get("variables") { (settings("Variables", variables)) }
+        },
+        _ if rows.is_empty() || rows.len() > ROWS_MAX => listing("Value", &yaml::shown(value)),
+        _ if rows.iter().all(|(_, row)| !row.members().is_empty()) => {
+            let noun = if kind(value) == "model" { "deployment" } else { "row" };
+            records(&count(rows.len(), noun), first, &rows)
+        }
+        _ => table(
+            "Value",
+            [first, "Value"],
+            rows.iter().map(|(name, value)| [text(name), scalar(value)]),
+        ),
+    }
+}
+
+/// With the `prompt` that the messages are of, its variables are marked.
+pub(super) fn conversation(messages: &[Tree], prompt: Option<&Tree>) -> Markup {
+    let content = |part: &Tree| {
+        let is_text = member(part, "type") == "text" && part.members().len() == 2;
+        match part.as_str().or_else(|| part.get("text")?.as_str().filter(|_| is_text)) {
+            Some(lines) => html! { div.prose { (marked(lines, prompt)) } },
+            None => listing("Part of the message", &yaml::shown(part)),
+        }
+    };
+    html! {
+        @for message in messages {
+            div.card.message data-role=(member(message, "role")) {
+                @if let Some(name) = placeholder(message) {
+                    p.role { "placeholder" }
+                    "The messages in " var { (text(name)) }
+                } @else if let Some(said) = message.get("content") {
+                    p.role { (text(member(message, "role"))) }
+                    @if said.items().is_empty() { (content(said)) }
+                    @for part in said.items() { (content(part)) }
+                    @if message.members().len() > 2 { (content(&without(message, &["role", "content"]))) }
+                } @else {
+                    (content(message))
+                }
+            }
+        }
+    }
+}
+
+/// The `{{names}}` in a text of a prompt.
+pub(super) fn names(lines: &str, prompt: &Tree) -> Vec<(std::ops::Range<usize>, String)> {
+    template::names(lines, |name| {
+        prompt.get("variables").is_some_and(|all| all.get(name).is_some())
+    })
+}
+
+fn marked(lines: &str, prompt: Option<&Tree>) -> Markup {
+    let mut end = 0;
+    html! {
+        @for (at, _) in prompt.map(|prompt| names(lines, prompt)).unwrap_or_default() {
+            (visible(&lines[std::mem::replace(&mut end, at.end)..at.start])) var { (visible(&lines[at])) }
+        }
+        (visible(&lines[end..]))
+    }
+}
+
+pub(super) fn settings(caption: &str, value: &Tree) -> Markup {
+    let rows: Vec<_> =
+        cells(value).into_iter().map(|(name, value)| [text(name), scalar(value)]).collect();
+    html! { @if !rows.is_empty() { (table(caption, ["Name", "Value"], rows)) } }
+}
+
+/// The members of an object, and in place of a group of them its own.
+fn cells(value: &Tree) -> Vec<(String, &Tree)> {
+    let mut cells = Vec::new();
+    for (name, value) in value.members() {
+        let prefix = match name.as_str() {
+            "litellm_params" | "params" => String::new(),
+            group => shortened(group, SUMMARY_CHARS) + ".",
+        };
+        match value.members() {
+            [] => cells.push((name.clone(), value)),
+            inner => {
+                cells.extend(inner.iter().map(|(name, value)| (format!("{prefix}{name}"), value)))
+            }
+        }
+    }
+    cells
+}
+
+/// A table whose columns are the most frequent members.
+fn records(caption: &str, first: &str, rows: &[(String, &Tree)]) -> Markup {
+    let rows: Vec<_> = rows.iter().map(|(name, value)| (name, cells(value))).collect();
+    let mut seen: HashMap<&str, (isize, usize)> = HashMap::new();
+    for (order, (name, _)) in rows.iter().flat_map(|(_, cells)| cells).enumerate() {
+        seen.entry(name).or_insert((0, order)).0 -= 1;
+    }
+    let mut columns: Vec<&str> = seen.keys().copied().collect();
+    columns.sort_by_key(|name| seen.get(name));
+    columns.truncate(COLUMNS_MAX);
+    let mut has_more = false;
+    let mut body = Vec::new();
+    for (name, cells) in &rows {
+        let (mut row, mut rest) = (vec![text(name)], cells.clone());
+        for column in &columns {
+            let at = rest.iter().position(|(name, _)| name == column);
+            row.push(at.map(|at| scalar(rest.remove(at).1)).unwrap_or_default());
+        }
+        has_more |= !rest.is_empty();
+        row.push(html! {
+            @if !rest.is_empty() {
+                details { summary { (rest.len()) } @for (name, value) in rest { div { (text(name)) ": " (scalar(value)) } } }
+            }
+        });
+        body.push(row);
+    }
+    let heads: Vec<_> =
+        [first].into_iter().chain(columns).chain(has_more.then_some("More")).collect();
+    html! { div.dense { (table(caption, heads, body)) } }
+}
+
+/// A value in a cell. A text that looks like a number has quotes.
+fn scalar(value: &Tree) -> Markup {
+    match value {
+        Tree::Plain(word) if word == "true" => badge("good", "on (true)"),
+        Tree::Plain(word) if word == "false" => badge("", "off (false)"),
+        Tree::String(lines) if lines.contains('\n') => html! { div.prose { (visible(lines)) } },
+        Tree::String(word) if !word.is_empty() && Tree::parse(word).is_none() => text(word),
+        Tree::Plain(_) | Tree::String(_) => html! { code { (text(value.compact())) } },
+        _ => html! { code.prose { (visible(yaml::shown(value).trim_end())) } },
+    }
+}

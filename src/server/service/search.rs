@@ -1,0 +1,87 @@
+//! Reads over namespaces and environments: searches, recent changes, and counts.
+
+use std::borrow::Cow;
+
+use llm_config_domain::search::{self, Found, Search};
+use llm_config_domain::{Action, Entry, Environment, Namespace, Rights, Value, query};
+use llm_config_kinds::json::Tree;
+use llm_config_replica::View;
+
+use super::{Context, ReadOptions, Service};
+use crate::error::Result;
+
+impl Service {
+    /// The entries that have a text, ignoring case. The values of secrets are not searched.
+    pub async fn search(&self, context: &Context, search: Search, text: &str) -> Result<Found> {
+        let text = text.to_lowercase();
+        let matches = move |entry: &Entry| {
+            text.is_empty() || searched(entry).any(|(_, part)| part.to_lowercase().contains(&text))
+        };
+        self.readable(context, move |view, rights| search::entries(view, rights, &search, matches))
+            .await
+    }
+
+    /// The newest revisions: of each one change, and the number of the others.
+    pub async fn recent(&self, context: &Context, limit: usize) -> Result<Vec<(Entry, usize)>> {
+        self.readable(context, move |view, rights| search::recent(view, rights, limit)).await
+    }
+
+    /// For each namespace, the number of entries in the environments that the caller may read.
+    pub async fn counts(
+        &self,
+        context: &Context,
+        namespaces: Vec<Namespace>,
+    ) -> Result<Vec<Vec<(Environment, u64)>>> {
+        let read = move |view: &View, rights: &Rights| {
+            let counts = |namespace| {
+                let all = Environment::ALL.into_iter().zip(query::counts(view, namespace)?);
+                Ok(all.filter(|(place, _)| rights.allow(Action::Read, namespace, *place)).collect())
+            };
+            namespaces.iter().map(counts).collect()
+        };
+        self.readable(context, read).await
+    }
+
+    async fn readable<T: Send + 'static>(
+        &self,
+        context: &Context,
+        read: impl FnOnce(&View, &Rights) -> query::QueryResult<T> + Send + 'static,
+    ) -> Result<T> {
+        let work = async {
+            self.fresh(context, &ReadOptions::default(), &[]).await?;
+            let rights = self.rights(context)?;
+            self.on_view(context, move |view, _| Ok(read(view, &rights)?)).await
+        };
+        self.counted(context, "list", work).await
+    }
+}
+
+/// The texts of an entry that a search looks at, with their names.
+pub(crate) fn searched(entry: &Entry) -> impl Iterator<Item = (&'static str, Cow<'_, str>)> {
+    let value = entry.value.iter().filter_map(Value::json).flat_map(|json| {
+        let (json, mut texts) = (json.as_str(), Vec::new());
+        // People search for characters, not for their escapes.
+        if let Some(tree) = json.contains('\\').then(|| Tree::parse(json)).flatten() {
+            strings(tree, &mut texts);
+        }
+        texts.into_iter().map(Cow::from).chain([json.into()]).map(|text| ("value", text))
+    });
+    let tags = entry.details.tags.iter().map(|tag| ("tag", tag.into()));
+    let names =
+        [("description", entry.details.description.as_str()), ("key", entry.address.key.as_str())];
+    value.chain(tags).chain(names.map(|(name, text)| (name, text.into())))
+}
+
+fn strings(value: Tree, texts: &mut Vec<String>) {
+    match value {
+        Tree::Plain(_) => {}
+        Tree::String(text) => texts.push(text),
+        Tree::Array(items) => items.into_iter().for_each(|item| strings(item, texts)),
+        Tree::Object(members) => {
+            for (name, value) in members {
+                texts.push(name);
+                strings(value, texts);
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+"""Entries of every kind: a long prompt in three scripts, 300 real models, 50 versions, ten namespaces, rollouts."""
+
+import json
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from .nodes import Nodes, until
+
+SOURCE = Path(__file__).parents[3]
+WORD = "w" * 500
+RULES = [
+    "Answer in the customer's language, and name {{shop}} only once.",
+    "أجب بلغة العميل، وكن لطيفا دائما.",
+    "请用客户的语言回答。不要编造订单号。",
+]
+
+
+def prompt(system: str, temperature: float = 0.2) -> dict[str, Any]:
+    return {
+        "messages": [
+            {"role": "system", "content": system},
+            {"type": "placeholder", "name": "history"},
+            {"role": "user", "content": "{{question}}"},
+        ],
+        "variables": {"shop": "The shop's name.", "history": "The chat so far.", "question": "What the customer asks."},
+        "model": "chat",
+        "params": {"temperature": temperature},
+    }
+
+
+def greeting(tone: str, days: int) -> str:
+    rules = (
+        f"- Be kind, and be {tone}.\n- Never invent an order number.\n- Offer a refund within {days} days of delivery."
+    )
+    return f"You answer the customers of {{{{shop}}}}.\n\nRules:\n{rules}\n\n{RULES[1]}\n{RULES[2]}"
+
+
+def fill(nodes: Nodes) -> None:
+    ada, ben = (nodes.new_token(name)["token"] for name in ("ada", "ben"))
+    nodes.put("old", {"temperature": 7})
+    schema = {"properties": {"temperature": {"type": "number", "maximum": 2}}}
+    nodes.call("PUT", "schemas/shop%2Fassistant/old", {"schema": schema})
+    for kind in ("prompt", "model", "router"):
+        body = {"schema": json.loads((SOURCE / "kinds" / f"{kind}.json").read_text())}
+        # Refused until the leader has seen that all members know shared schemas.
+        until(partial(nodes.call, "PUT", f"schemas/shop%2Fassistant/{kind}%2F*", body), "there are schemas")
+    models = json.loads((SOURCE / "server/tests/process/data/llm-models-sample.json").read_text())
+    models = dict(list(models.items())[:300])
+    sets = [{"op": "set", "namespace": "models", "key": key, "value": value} for key, value in models.items()]
+    nodes.call("POST", "txn", {"success": sets})
+    nodes.put("prices", models, "gateway")
+    deployments = [
+        {"litellm_params": {"model": f"{at}/gpt-4o", "rpm": 600, "api_key": f"os.environ/{at.upper()}_KEY"}}
+        for at in ("openai", "azure")
+    ]
+    nodes.put("model/chat", deployments, description="For all prompts.")
+    lines = [f"{at + 1}. {RULES[at % 3]}" for at in range(300)]
+    for version in range(1, 51):
+        if version > 1:
+            lines[version * 5] = (
+                lines[version * 5].replace("once", "twice").replace("لطيفا", "موجزا").replace("订单", "电话")
+            )
+        text = "\n" + "\n".join(lines) + "\n\tThank you.\n"
+        nodes.put(
+            "prompt/support", prompt(text), token=(ada, ben)[version % 2], comment=f"reword rule {version * 5 + 1}"
+        )
+    for name in ("billing", "search", "shop/reviews", "support/triage", "translate", "voice"):
+        nodes.put("default-model", "gpt-4o-mini", name, env="production", comment="cheaper")
+    for value in (WORD, {WORD: WORD + "\u202e"}):
+        nodes.put(WORD, value, "words", comment=WORD, description=WORD, tags=[WORD[:60]])
+    nodes.put(
+        f"rollout/{WORD}", {"value": WORD, "from": 2, "share": 5, "abort_on": [{"a": WORD}]}, "words", comment=WORD
+    )
+    nodes.put("api-key", "sk-0123456789", secret=True)
+    nodes.put("long", "a long line " * 87_000)
+    nodes.put("streaming", True)
+    nodes.put("limits", {"rpm": 600, "tpm": 90_000, "burst": False}, tags=["quota"])
+    nodes.put("limits", {"rpm": 900, "tpm": 90_000, "burst": True}, env="staging")
+    nodes.put("gone", 1)
+    nodes.call("DELETE", "configs/shop%2Fassistant/gone")
+    nodes.put("prompt/greet", prompt(greeting("thorough", 14), 0.7), token=ben, comment="the first one")
+    nodes.put("prompt/greet", prompt(greeting("brief", 30)), token=ada, comment="shorter answers, new refund policy")
+    nodes.put("prompt/greet", prompt(greeting("precise", 30)), token=ada, env="staging")
+    rollout = {
+        "from": 1,
+        "share": 10,
+        "steps": [1, 10, 50, 100],
+        "every": 3600,
+        "abort_on": [{"alertname": "LlmErrors"}],
+    }
+    for key in ("max-tokens", "timeout"):
+        nodes.put(key, 512, env="production")
+        nodes.put(
+            f"rollout/{key}", rollout | {"value": 1024}, token=ada, env="production", comment="answers are cut off"
+        )
+    nodes.put("timeout", 600, token=ben, env="production", comment="hotfix")
