@@ -1,9 +1,10 @@
 //! Reads over namespaces and environments: searches, recent changes, and counts.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use llm_config_domain::search::{self, Found, Search};
-use llm_config_domain::{Action, Entry, Environment, Namespace, Rights, Value, query};
+use llm_config_domain::{Action, Entry, Environment, Namespace, Need, Rights, Value, query};
 use llm_config_kinds::json::Tree;
 use llm_config_replica::View;
 
@@ -24,6 +25,20 @@ impl Service {
     /// The newest revisions: of each one change, and the number of the others.
     pub async fn recent(&self, context: &Context, limit: usize) -> Result<Vec<(Entry, usize)>> {
         self.readable(context, move |view, rights| search::recent(view, rights, limit)).await
+    }
+
+    /// The versions that a revision has made.
+    pub async fn revision(&self, context: &Context, revision: u64) -> Result<Vec<Arc<Entry>>> {
+        let read = move |view: &View, rights: &Rights| {
+            let changes = query::changes(view, revision, 1)?
+                .into_iter()
+                .filter(|one| one.revision == revision);
+            let entries = changes.flat_map(|one| one.changes).map(|change| change.entry);
+            Ok(entries
+                .filter(|entry| rights.meet(&Need::at(Action::Read, &entry.address)))
+                .collect())
+        };
+        self.readable(context, read).await
     }
 
     /// For each namespace, the number of entries in the environments that the caller may read.

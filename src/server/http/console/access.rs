@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::page::Page;
 use super::widgets::{badge, button, table, text, when};
-use super::{Answer, Ask, go_to, link};
+use super::{Answer, Ask, Fields, go_to, link};
 use crate::error::{Result, ServiceError};
 use crate::service::CreateTokenRequest;
 
@@ -15,16 +15,17 @@ const DAYS: [(&str, &str); 4] =
     [("1", "a day"), ("30", "30 days"), ("365", "a year"), ("", "no expiry")];
 
 pub(super) async fn show(ask: Ask) -> Answer {
-    page_of(&ask, None).await
+    page_of(&ask, None, None).await
 }
 
-async fn page_of(ask: &Ask, made: Option<&str>) -> Answer {
+async fn page_of(ask: &Ask, made: Option<&str>, wrong: Option<&str>) -> Answer {
     let context = ask.context();
     let mut tokens = ask.service.tokens(&context).await?;
     tokens.sort_by(|a, b| (&a.name, a.created_at_ms).cmp(&(&b.name, b.created_at_ms)));
     let roles = ask.service.roles(&context).await?;
     let bans = ask.service.bans(&context).await?;
     let here = link(&["access"], &[]);
+    let fresh = Fields::parse(b"days=365");
     let bans: Vec<_> = bans
         .iter()
         .map(|ban| {
@@ -38,6 +39,7 @@ async fn page_of(ask: &Ask, made: Option<&str>) -> Answer {
         })
         .collect();
     let main = html! {
+        @if let Some(wrong) = wrong { p.notice.bad role="alert" { "No token was created. " (text(wrong)) } }
         @if let Some(made) = made {
             div.notice.good role="status" {
                 p { "The new token. Copy it now: it is not shown again." }
@@ -45,7 +47,7 @@ async fn page_of(ask: &Ask, made: Option<&str>) -> Answer {
             }
         }
         (table("Tokens", ["Name", "Roles", "Scope", "Expires", "Created", "Action"], tokens.iter().map(|one| token(ask, one, &here))))
-        (new_token(&roles, &here, tokens.iter().map(|token| token.created_at_ms).max().unwrap_or(0)))
+        (new_token(if wrong.is_some() { &ask.form } else { &fresh }, &roles, &here, tokens.iter().map(|token| token.created_at_ms).max().unwrap_or(0)))
         (table("Roles", ["Name", "Grants", "Description"], roles.iter().map(role)))
         @if bans.is_empty() {
             p { "No address is banned." }
@@ -107,35 +109,36 @@ fn role(role: &Role) -> [Markup; 3] {
     [text(&role.name), grants, text(&role.description)]
 }
 
-fn new_token(roles: &[Role], here: &str, newest_ms: u64) -> Markup {
+fn new_token(form: &Fields, roles: &[Role], here: &str, newest_ms: u64) -> Markup {
     html! {
         form.card method="post" action=(here) {
             h2 { "New token" }
             input type="hidden" name="newest" value=(newest_ms);
             div.field {
                 label for="name" { "Name" }
-                input id="name" name="name" required maxlength="128";
+                input id="name" name="name" value=(form.text("name")) required maxlength="128";
             }
             fieldset {
                 legend { "Roles" }
                 @for role in roles {
-                    label { input type="checkbox" name="role" value=(role.name); " " (role.name) }
+                    label { input type="checkbox" name="role" value=(role.name) checked[form.all("role").contains(&role.name)]; " " (role.name) }
                 }
             }
             fieldset {
                 legend { "Environments (none selected: all)" }
                 @for one in Environment::ALL {
-                    label { input type="checkbox" name="environment" value=(one); " " (one) }
+                    label { input type="checkbox" name="environment" value=(one) checked[form.all("environment").contains(&one.to_string())]; " " (one) }
                 }
+                p.hint { "Without base, the token does not see inherited values. Promoting needs both environments." }
             }
             div.field {
                 label for="namespaces" { "Namespaces, one per line (empty: all)" }
-                textarea id="namespaces" name="namespaces" rows="2" {}
+                textarea id="namespaces" name="namespaces" rows="2" { (form.text("namespaces")) }
             }
             div.field {
                 label for="days" { "Lifetime" }
                 select id="days" name="days" {
-                    @for (days, words) in DAYS { option value=(days) selected[days == "365"] { (words) } }
+                    @for (days, words) in DAYS { option value=(days) selected[days == form.text("days")] { (words) } }
                 }
             }
             button.main name="do" value="create" { "Create the token" }
@@ -147,9 +150,16 @@ pub(super) async fn act(ask: Ask) -> Answer {
     let context = ask.context();
     match ask.form.text("do") {
         "create" => {
-            refuse_repeated(&ask).await?;
-            let new_token = ask.service.create_token(&context, asked(&ask)?).await?;
-            return page_of(&ask, new_token.text.as_deref()).await;
+            let create = async {
+                refuse_repeated(&ask).await?;
+                ask.service.create_token(&context, asked(&ask)?).await
+            };
+            return match create.await {
+                Err(error @ ServiceError::InvalidArgument { .. }) => {
+                    page_of(&ask, None, Some(&error.to_string())).await
+                }
+                token => page_of(&ask, token?.text.as_deref(), None).await,
+            };
         }
         "revoke" if ask.form.text("sure").is_empty() => return ask_to_revoke(&ask).await,
         "revoke" => ask.service.revoke_token(&context, ask.form.text("id")).await?,
@@ -165,7 +175,7 @@ async fn refuse_repeated(ask: &Ask) -> Result<()> {
         (ask.form.text("name").trim(), ask.form.number("newest")?.unwrap_or(u64::MAX));
     let tokens = ask.service.tokens(&ask.context()).await?;
     if tokens.iter().any(|token| token.name == name && token.created_at_ms > newest_ms) {
-        let reason = "this token was created already, and is shown only once; if you have lost it, revoke it under “Access”";
+        let reason = "this token was created already, and is shown only once; if you have lost it, revoke it";
         return Err(ServiceError::invalid("name", reason));
     }
     Ok(())
@@ -190,6 +200,9 @@ async fn ask_to_revoke(ask: &Ask) -> Answer {
 }
 
 fn asked(ask: &Ask) -> Result<CreateTokenRequest> {
+    if !ask.form.has("role") {
+        return Err(ServiceError::invalid("roles", "choose at least one"));
+    }
     let namespaces = ask.form.text("namespaces").split_whitespace();
     Ok(CreateTokenRequest {
         name: ask.form.text("name").trim().to_owned(),

@@ -70,7 +70,7 @@ async fn violations(ask: &Ask, sets: Vec<SetRequest>) -> Result<Vec<(Target, Vio
 }
 
 /// Maps a violation such as `/success/7/value/model` to its entry and the path in its value.
-fn placed(targets: &[Target], violation: Violation) -> Option<(Target, Violation)> {
+pub(super) fn placed(targets: &[Target], violation: Violation) -> Option<(Target, Violation)> {
     let (index, path) = violation.path.strip_prefix("/success/")?.split_once("/value")?;
     let target = targets.get(index.parse::<usize>().ok()?)?.clone();
     Some((target, Violation { path: path.to_owned(), message: violation.message.clone() }))

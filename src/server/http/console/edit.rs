@@ -150,7 +150,7 @@ async fn form(ask: &Ask, draft: &Draft, wrong: &[Violation], notice: Markup) -> 
     };
     let main = html! {
         (notice)
-        @if !wrong.is_empty() { div.notice.bad #faults role="alert" { strong { "Correct these first" } (preview::list(wrong)) } }
+        @if !wrong.is_empty() { div.notice.bad role="alert" { strong { "Correct these first" } (preview::list(wrong)) } }
         @if may_write { (rollouts::warning(ask, target).await?) }
         p.hint {
             @if !may_write { "You may not write here: you can try changes, but not save them." }

@@ -1,7 +1,7 @@
 //! The page of one entry: its value, its other environments, and its versions.
 
 use http::StatusCode;
-use llm_config_domain::{Action, Address, Entry, Environment};
+use llm_config_domain::{Action, Address, Entry};
 use llm_config_kinds::json::Tree;
 use llm_config_kinds::yaml;
 use maud::{Markup, html};
@@ -91,7 +91,7 @@ async fn page_of(ask: &Ask, entry: Option<&Entry>, json: Option<&str>) -> Answer
         div.columns {
             div {
                 @match (entry, &value) {
-                    (None, _) => p.card { "There is no value in " (at.environment) " " @if ask.readable().len() < Environment::ALL.len() { "that you may read" } @else { "now" } "." },
+                    (None, _) => p.card { "There is no value in " (at.environment) "." },
                     (Some(entry), None) => (secret(ask, &entry.address)),
                     (Some(entry), Some(value)) if entry.is_secret() => (value::shown(value)),
                     (Some(_), Some(value)) => (shown(ask, &target, value, json.map_or(0, str::len))),

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use llm_config_domain::{Action, Entry, Environment};
 use maud::{Markup, html};
 
+use super::check::placed;
 use super::difference::Sides;
+use super::overview::revision_link;
 use super::page::Page;
 use super::widgets::{input, next_page, once, select, text, why};
 use super::{Answer, Ask, entry_link, from_cursor, go_to, in_environment, link, rollouts, value};
@@ -34,6 +36,12 @@ fn sides(ask: &Ask) -> Result<[Environment; 2]> {
 }
 
 pub(super) async fn show(ask: Ask) -> Answer {
+    page_of(ask, &[]).await
+}
+
+/// After a refusal, with its reasons and with the choice that was sent.
+async fn page_of(ask: Ask, refusals: &[String]) -> Answer {
+    let chosen = ask.form.all("entry");
     let (namespace, [from, to]) = (ask.namespace()?, sides(&ask)?);
     let (name, prefix) = (namespace.as_str(), ask.query.text("in"));
     let mut pairs = BTreeMap::<String, [Option<Entry>; 2]>::new();
@@ -64,7 +72,10 @@ pub(super) async fn show(ask: Ask) -> Answer {
     let places = || ask.readable().into_iter().map(|place| (place.as_str(), place.as_str()));
     let may_write = ask.may(Action::Write, &namespace, to);
     let main = html! {
-        @if let Some(revision) = ask.query.number("revision")? { p.notice.good role="status" { "Promoted in revision " (revision) "." } }
+        @if let Some(revision) = ask.query.number("revision")? { p.notice.good role="status" { "Promoted in " a href=(revision_link(revision)) { "revision " (revision) } "." } }
+        @if !refusals.is_empty() {
+            div.notice.bad role="alert" { strong { "Nothing was promoted." } ul { @for refusal in refusals { li { (text(refusal)) } } } }
+        }
         form.row {
             (select("From", "from", from.as_str(), places())) (select("To", "to", to.as_str(), places()))
             (input("Key begins with", "in", prefix))
@@ -74,10 +85,10 @@ pub(super) async fn show(ask: Ask) -> Answer {
         form method="post" action=(here("")) {
             @for (key, pair) in pairs.iter().take(SHOWN_MAX) {
                 @let target = Target { namespace: name.to_owned(), key: key.clone(), environment: to.to_string() };
-                div.card { (row(&target, from, pair, may_write)) (rollouts::warning(&ask, &target).await?) }
+                div.card { (row(&target, from, pair, may_write, &chosen)) (rollouts::warning(&ask, &target).await?) }
             }
             @if may_write && !pairs.is_empty() {
-                div.card { (once()) (why("")) button.main { "Promote the selected entries to " (to) } }
+                div.card { (once()) (why(ask.form.text("comment"))) button.main { "Promote the selected entries to " (to) } }
             }
         }
         (next_page("Next page", pairs.keys().nth(SHOWN_MAX).map(|key| here(key))))
@@ -113,7 +124,13 @@ async fn effective(ask: &Ask, namespace: &str, place: Environment) -> Result<Vec
     ))
 }
 
-fn row(target: &Target, from: Environment, pair: &[Option<Entry>; 2], may_write: bool) -> Markup {
+fn row(
+    target: &Target,
+    from: Environment,
+    pair: &[Option<Entry>; 2],
+    may_write: bool,
+    chosen: &[String],
+) -> Markup {
     let [source, current] = pair.each_ref().map(Option::as_ref);
     let own = current.filter(|entry| entry.address.environment.as_str() == target.environment);
     let can_copy = may_write && !pair.iter().flatten().any(Entry::is_secret);
@@ -126,8 +143,8 @@ fn row(target: &Target, from: Environment, pair: &[Option<Entry>; 2], may_write:
             @if let Some(source) = source.filter(|_| can_copy) {
                 label.actions {
                     // With both versions, so that exactly this difference is saved.
-                    input type="checkbox" name="entry" aria-label={ "Promote " (target.key) }
-                        value={ (source.address.environment) " " (source.version) " " (own.map_or(0, |own| own.version)) " " (target.key) };
+                    @let choice = format!("{} {} {} {}", source.address.environment, source.version, own.map_or(0, |own| own.version), target.key);
+                    input type="checkbox" name="entry" aria-label={ "Promote " (target.key) } value=(choice) checked[chosen.contains(&choice)];
                     "Promote"
                 }
             }
@@ -142,16 +159,12 @@ fn row(target: &Target, from: Environment, pair: &[Option<Entry>; 2], may_write:
 
 pub(super) async fn promote(ask: Ask) -> Answer {
     let (namespace, [from, to], chosen) = (ask.namespace()?, sides(&ask)?, ask.form.all("entry"));
-    let wrong = || {
-        ServiceError::invalid(
-            "entry",
-            format!("go back, and select 1 to {SHOWN_MAX} of the entries"),
-        )
-    };
+    let wrong =
+        || ServiceError::invalid("entry", format!("select 1 to {SHOWN_MAX} of the entries"));
     if !(1..=SHOWN_MAX).contains(&chosen.len()) {
-        return Err(wrong().into());
+        return page_of(ask, &["Select the entries first.".into()]).await;
     }
-    let mut success = Vec::new();
+    let (mut success, mut targets) = (Vec::new(), Vec::new());
     for choice in &chosen {
         let [place, version, expected, key] = choice.splitn(4, ' ').collect::<Vec<_>>()[..] else {
             return Err(wrong().into());
@@ -167,6 +180,7 @@ pub(super) async fn promote(ask: Ask) -> Answer {
             ask.entry(&in_environment(&target, place), Some(version?)).await?.ok_or_else(wrong)?;
         let expected = expected?;
         let own = if expected > 0 { ask.entry(&target, Some(expected)).await? } else { None };
+        targets.push(target.clone());
         success.push(TxnOpRequest::Set(SetRequest {
             value: value::json(&source).ok_or_else(wrong)?.to_owned().into(),
             details: own.unwrap_or(source).details.clone(),
@@ -178,7 +192,23 @@ pub(super) async fn promote(ask: Ask) -> Answer {
     }
     let request =
         TxnRequest { success, idempotency_key: ask.form.given("once"), ..TxnRequest::default() };
-    let revision = ask.service.txn(&ask.context(), request).await?.revision.to_string();
+    let revision = match ask.service.txn(&ask.context(), request).await {
+        Err(ServiceError::SchemaViolation { violations, .. }) => {
+            let placed = violations.into_iter().filter_map(|one| placed(&targets, one));
+            let refusals: Vec<_> = placed
+                .map(|(target, one)| format!("{} {}: {}", target.key, one.path, one.message))
+                .collect();
+            return page_of(ask, &refusals).await;
+        }
+        Err(ServiceError::VersionConflict { .. }) => {
+            return page_of(
+                ask,
+                &["An entry has changed meanwhile. Look at it, and select it again.".into()],
+            )
+            .await;
+        }
+        answer => answer?.revision.to_string(),
+    };
     let query = [
         ("from", from.as_str()),
         ("to", to.as_str()),

@@ -124,7 +124,9 @@ fn json(path: String, text: &str, wrong: &mut Vec<Violation>) -> Tree {
         serde_json::from_str::<serde::de::IgnoredAny>(text),
         JsonValue::parse(text.as_bytes()),
     ) {
-        (Err(error), _) => format!("is not a number or other JSON: {error}"),
+        (Err(error), _) => {
+            format!("is neither a number, like 1000 or 0.5, nor other JSON: {error}")
+        }
         (_, Err(error)) => error.to_string().trim_start_matches("value: ").to_owned(),
         (_, Ok(value)) => match Tree::parse(value.as_str()) {
             Some(tree) => return tree,

@@ -67,6 +67,7 @@ pub(super) fn routes() -> Router<Service> {
         .route(SIGN_IN, get(session::form).post(session::sign_in))
         .route("/console/sign-out", post(session::sign_out))
         .route("/console/namespaces", get(browse::namespaces))
+        .route("/console/revision", get(overview::revision))
         .route("/console/search", get(search::show))
         .route("/console/new", get(edit::new))
         .route("/console/ns/{ns}", get(browse::entries))

@@ -11,6 +11,8 @@ use crate::error::Result;
 use crate::service::{rollout, subject};
 
 const REVISIONS: usize = 20;
+const CHANGES_MAX: usize = 1_000;
+const HEADS: [&str; 5] = ["Entry", "Change", "Why", "When", "Revision"];
 
 pub(super) async fn show(ask: Ask) -> Answer {
     let found = rollouts::find(&ask, false).await?;
@@ -27,13 +29,30 @@ pub(super) async fn show(ask: Ask) -> Answer {
         @if recent.is_empty() {
             p.card { "No recent changes that you may read. Create an entry, or bring in a file with " code { "llm-config import" } "." }
         } @else {
-            (table("Recent changes", ["Entry", "Change", "Why", "When", "Revision"], recent.iter().map(change)))
+            (table("Recent changes", HEADS, recent.iter().map(|(entry, others)| change(entry, *others))))
         }
     };
     Ok(Page::new("Overview").actions(browse::new_entry(&ask)).show(&ask, &main))
 }
 
-fn change((entry, others): &(Entry, usize)) -> [Markup; 5] {
+pub(super) fn revision_link(revision: u64) -> String {
+    link(&["revision"], &[("revision", &revision.to_string())])
+}
+
+/// All changes of one revision.
+pub(super) async fn revision(ask: Ask) -> Answer {
+    let revision = ask.query.number("revision")?.unwrap_or(0);
+    let entries = ask.service.revision(&ask.context(), revision).await?;
+    let main = html! {
+        (table(&count(entries.len(), "change"), HEADS, entries.iter().take(CHANGES_MAX).map(|entry| change(entry, 0))))
+        @if entries.len() > CHANGES_MAX { p { "These are the first " (CHANGES_MAX) "." } }
+    };
+    Ok(Page::new(format!("Revision {revision}"))
+        .below("Overview", link(&[""], &[]))
+        .show(&ask, &main))
+}
+
+fn change(entry: &Entry, others: usize) -> [Markup; 5] {
     let is_rollout =
         rollout(entry).is_some() || entry.deleted() && subject(&entry.address).is_some();
     let what = html! {
@@ -41,7 +60,7 @@ fn change((entry, others): &(Entry, usize)) -> [Markup; 5] {
         @else if is_rollout { (badge("", "ended")) }
         @else if entry.deleted() { (badge("bad", "deleted")) }
         @else { a.word href=(entry::changes_link(entry)) { "Version " (entry.version) } }
-        @if *others > 0 { small { "and " (count(*others, "other change")) } }
+        @if others > 0 { small { "and " a href=(revision_link(entry.revision)) { (count(others, "other change")) } } }
     };
     let name = if is_rollout { rollouts::name(entry) } else { place(&entry.address) };
     [name, what, text(shortened(&entry.comment, 200)), changed(entry), text(entry.revision)]

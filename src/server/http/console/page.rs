@@ -2,7 +2,7 @@
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, header};
-use llm_config_domain::Action;
+use llm_config_domain::{Action, Environment};
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::assets::{SCRIPT, SCRIPT_POLICY, STYLE_ADDRESS};
@@ -65,6 +65,12 @@ impl Page {
         let main = html! {
             @if !replica.status().has_quorum {
                 p.notice.bad { "This node has no quorum. The page may be out of date, and changes cannot be saved." }
+            }
+            @if let Some((place, hidden)) = hidden_fallback(ask) {
+                p.notice {
+                    "You may not read " (hidden) ", so the values that " (place) " inherits from there are not shown. "
+                    "An entry in " (place) " overrides them, and deleting it brings them back."
+                }
             }
             (main)
         };
@@ -132,6 +138,13 @@ impl Page {
     }
 }
 
+/// The environment of the page, and one that it falls back to and that the caller may not read.
+fn hidden_fallback(ask: &Ask) -> Option<(Environment, Environment)> {
+    let (place, readable) = (ask.namespace().and(ask.environment()).ok()?, ask.readable());
+    let hidden = place.lookup_order().iter().find(|other| !readable.contains(other))?;
+    (*hidden != place).then_some((place, *hidden))
+}
+
 fn navigation(ask: &Ask) -> Markup {
     let mut pages = vec![
         ("Overview", ""),
@@ -144,6 +157,7 @@ fn navigation(ask: &Ask) -> Markup {
     pages.extend(ask.may_everywhere(Action::Auth).then_some(("Access", "access")));
     let here = match ask.uri.path().split('/').nth(2).unwrap_or_default() {
         "rollout" => "rollouts",
+        "revision" => "",
         "new" => "namespaces",
         _ if ask.namespace().is_ok() => "namespaces",
         page => page,

@@ -57,7 +57,8 @@ impl Visit {
         let main = html! {
             p.notice.bad role="alert" { (text(sentence(error))) }
             @for one in error.violations() { p { code { (text(&one.path)) } " " (text(&one.message)) } }
-            @if error.status() == StatusCode::CONFLICT && !form.has("draft") {
+            // The same form would be refused again.
+            @if matches!(error.status().as_u16(), 400 | 404 | 409 | 422) && !form.0.is_empty() && !form.has("draft") {
                 p { a.button.main href=(address) { "Show the current state" } }
                 @if form.has("comment") { p { "Your reason was: " (text(form.text("comment"))) } }
             } @else if !form.0.is_empty() {

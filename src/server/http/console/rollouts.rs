@@ -84,6 +84,12 @@ fn state(entry: &Entry, rollout: &Rollout<'_>, obstacle: Option<&str>) -> Markup
     }
 }
 
+/// How a rollout has ended, by the comment of its deletion.
+fn ending(end: &Entry) -> Markup {
+    let is_promoted = end.comment.starts_with("rollout by ");
+    html! { @if is_promoted { (badge("good", "Promoted")) " " } (text(&end.comment)) }
+}
+
 fn steps(rollout: &Rollout<'_>) -> Markup {
     let share = rollout.share.as_f64().unwrap_or_default();
     let mut steps: Vec<f64> =
@@ -160,7 +166,7 @@ pub(super) async fn all(ask: Ask) -> Answer {
         (list("Active", rows))
         (search::further(&ask, "rollouts", &found))
         @if !ended.is_empty() {
-            (table("Ended lately", ["Rollout", "Ended", "How"], ended.iter().take(ENDED_SHOWN).map(|entry| [name(entry), changed(entry), text(&entry.comment)])))
+            (table("Ended lately", ["Rollout", "Ended", "How"], ended.iter().take(ENDED_SHOWN).map(|entry| [name(entry), changed(entry), ending(entry)])))
         }
     };
     Ok(Page::new("Rollouts").show(&ask, &main))
@@ -178,7 +184,7 @@ pub(super) async fn show(ask: Ask) -> Answer {
     let main = html! {
         @match versions.first() {
             None => p.card { "This entry has no rollout." },
-            Some(end) if end.deleted() => p.notice role="status" { "The rollout ended " (changed(end)) ". " (text(&end.comment)) },
+            Some(end) if end.deleted() => p.notice role="status" { "Ended " (changed(end)) ". " (ending(end)) },
             Some(entry) => { (list("State", rows(&ask, &versions[..1]).await?)) (decisions(&ask, &target, entry).await) }
         }
         @if let Some((entry, rollout)) = versions.iter().find_map(|entry| Some((entry, rollout(entry)?))) {
@@ -208,22 +214,19 @@ async fn decisions(ask: &Ask, target: &Target, entry: &Entry) -> Markup {
         may(Action::Write) && ask.service.rollout_obstacle(&ask.context(), entry).await == Ok(None);
     let address = entry_link("rollout", target, &[]);
     html! {
-        div.halves {
-            @if can_go_on {
-                form.card method="post" action=(address) {
-                    (hidden([("version", &*entry.version.to_string())]))
-                    p { "Promoting saves the rollout's value in the entry, for all targets." }
-                    div.actions {
-                        @if let Some(share) = next_share(entry) { button name="do" value="advance" { "Advance to " (share) " %" } }
-                        @if may(Action::Delete) { button.main name="do" value="promote" { "Promote" } }
+        @if can_go_on || may(Action::Delete) {
+            form.card method="post" action=(address) {
+                p { "Promoting saves the rollout's value in the entry, for all targets. Aborting gives the entry's value to all." }
+                // The Enter key must not decide.
+                button hidden disabled { "Choose a button" }
+                (hidden([("version", &*entry.version.to_string())])) (once())
+                div.row {
+                    (input("Why", "comment", ""))
+                    @if let Some(share) = next_share(entry).filter(|_| can_go_on) { button name="do" value="advance" { "Advance to " (share) " %" } }
+                    @if may(Action::Delete) {
+                        @if can_go_on { button.main name="do" value="promote" { "Promote" } }
+                        button.danger name="do" value="abort" { "Abort" }
                     }
-                }
-            }
-            @if may(Action::Delete) {
-                form.card method="post" action=(address) {
-                    (once())
-                    p { "Aborting gives the entry's value to all targets." }
-                    div.row { (input("Why", "comment", "")) button.danger name="do" value="abort" { "Abort" } }
                 }
             }
         }
@@ -240,6 +243,10 @@ pub(super) async fn act(ask: Ask) -> Answer {
                 .entry(&target.rollout(), ask.form.number("version")?)
                 .await?
                 .ok_or_else(moved_on)?;
+            let reasons = [reason(&entry.comment, &entry.created_by), ask.form.text("comment")];
+            let comment =
+                reasons.into_iter().filter(|why| !why.is_empty()).collect::<Vec<_>>().join("; ");
+            let entry = Entry { comment, ..Entry::clone(&entry) };
             let next = if does == "promote" {
                 Some(Next::Promotion)
             } else {

@@ -276,12 +276,16 @@ async fn a_rollout_is_started_and_promoted() {
     );
     for button in ["do=advance", "do=promote"] {
         assert_eq!(
-            person.press(&person.open(&address).await, button, &[]).await.status.as_u16(),
+            person
+                .press(&person.open(&address).await, button, &[("comment", "fine")])
+                .await
+                .status
+                .as_u16(),
             303
         );
     }
     let entry = node.get("/api/v1/configs/app/greeting").await.text();
-    for part in [r#""value":"hi""#, r#""description":"new""#, "for everybody: shorter"] {
+    for part in [r#""value":"hi""#, r#""description":"new""#, "for everybody: shorter; fine"] {
         assert!(entry.contains(part), "{part} in {entry}");
     }
 }
@@ -400,6 +404,7 @@ async fn pages_respect_the_callers_rights() {
     for (path, form, statuses) in [
         ("", "", READ),
         ("namespaces", "", READ),
+        ("revision?revision=5", "", READ),
         ("new", "", READ),
         ("ns/app", "", READ),
         ("ns/app?env=base", "", BASE),
@@ -452,7 +457,7 @@ async fn pages_respect_the_callers_rights() {
                 ),
                 ("editor", _) => assert!(!has(">Reveal<") && !has("only-base"), "{path}: {page}"),
                 ("admin", "e/app/key") => assert!(has(">Reveal<")),
-                ("admin", "" | "search?q=script" | "search?deleted=1") => {
+                ("admin", "" | "revision?revision=5" | "search?q=script" | "search?deleted=1") => {
                     assert!(has("only-base"), "{path}")
                 }
                 _ => {}
@@ -566,4 +571,16 @@ async fn a_first_override_is_compared_with_the_inherited_value() {
     let changes = person.open("/console/difference/app/a?env=staging&from=0&to=1").await;
     assert!(conflict.contains("<del>brief</del>") && changes.contains("<del>brief</del>"));
     assert!(changes.contains("Roll back to the inherited value"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_promotion_names_the_entry_and_keeps_the_choice() {
+    let node = alone().await;
+    node.put("/api/v1/configs/app/limit", r#"{"value": 9, "env": "staging"}"#).await.expect(201);
+    node.put("/api/v1/schemas/app/limit", r#"{"schema": {"maximum": 5}}"#).await.expect(201);
+    let form = "entry=staging+1+0+limit&comment=more";
+    let page = Person::nobody(&node).send(Method::POST, "/console/compare/app", form).await.text();
+    for part in ["Nothing was promoted", "<li>limit", "limit\" checked", "value=\"more\""] {
+        assert!(page.contains(part), "{part} in {page}");
+    }
 }

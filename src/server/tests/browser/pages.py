@@ -11,6 +11,7 @@ SHOP = "shop%2Fassistant"
 # Name, path, and a text that is on the page.
 PAGES = [
     ("overview", "", "Stands still"),
+    ("revision", "revision?revision=1", "1 change"),
     ("namespaces", "namespaces", "shop/assistant"),
     ("entries", f"ns/{SHOP}?env=production", "Rollouts"),
     ("folders", "ns/models", "azure/"),
