@@ -104,7 +104,7 @@ impl Draft {
         let flags =
             [("secret", self.secret), ("as_json", self.as_json), ("any_kind", self.any_kind)];
         html! {
-            form #draft method="post" action=(entry_link("edit", &self.target, &[])) data-author=(ask.caller.name) data-sent[!ask.form.0.is_empty()] {
+            form #draft method="post" action=(entry_link("edit", &self.target, &[])) data-author=(ask.caller.name) {
                 (hidden([("draft", &*self.id), ("version", &self.version.to_string())]))
                 (hidden(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, "1"))))
                 (hidden(ask.form.pairs().filter(|(name, _)| name.starts_with(others))))
@@ -207,6 +207,7 @@ fn beginning(key: &str, kind: &str, schema: Option<&Tree>) -> Option<Tree> {
         {
             NEW_PROMPT
         }
+        _ if schema.is_none() && key.starts_with("model/") => NEW_MODEL,
         _ if rule.and_then(Rule::records).is_some() => "[{}]",
         (_, "array") => "[]",
         (_, "boolean") => "false",

@@ -3,6 +3,7 @@
 /** @typedef {{ author: string, address: string, at: number, fields: string }} Draft */
 
 const PREFIX = "llm-config-draft:";
+const SAMPLE = "sample:";
 const KEPT_MS = 14 * 24 * 3600 * 1000;
 const PAUSE_MS = 400;
 
@@ -51,8 +52,18 @@ function keepDrafts(form) {
         // Trying a prompt changes nothing.
         if (!(target instanceof Element && target.closest("#samples"))) keep();
     });
+    const [{ type }] = /** @type {PerformanceNavigationTiming[]} */ (performance.getEntriesByType("navigation"));
+    /** @type {Draft | null} */
+    const stored = JSON.parse(localStorage.getItem(own) ?? "null");
     // A button may have changed it.
-    if ("sent" in form.dataset && localStorage.getItem(own)) keep();
+    if (stored && type === "navigate") keep();
+    // A reload sends an older form again. The newer text becomes a draft of its own.
+    if (stored && type === "reload" && stored.fields !== String(fieldsOf(form))) {
+        const [fields, id] = [new URLSearchParams(stored.fields), String(Math.random())];
+        fields.set("draft", id);
+        localStorage.setItem(PREFIX + id, JSON.stringify({ ...stored, fields: String(fields) }));
+        localStorage.removeItem(own);
+    }
     for (const key of Object.keys(localStorage).filter((key) => key.startsWith(PREFIX))) {
         /** @type {Draft} */
         const draft = JSON.parse(localStorage[key]);
@@ -82,13 +93,14 @@ function showPreview(page) {
 /** @param {HTMLFormElement} form */
 function updatePreview(form) {
     let timer = 0;
-    // A sample outlives a moment in which its variable is misspelt.
-    /** @type {Map<string, string>} */
-    const samples = new Map();
+    // A sample lasts as long as the tab, for every variable of its name.
+    for (const field of form.querySelectorAll("textarea")) {
+        if (field.name.startsWith(SAMPLE)) field.value ||= sessionStorage.getItem(field.name) ?? "";
+    }
     const update = async () => {
         const [asked, body] = [timer, fieldsOf(form)];
-        for (const [name, text] of body) if (name.startsWith("sample:")) samples.set(name, text);
-        for (const [name, text] of samples) body.set(name, text);
+        for (const [name, text] of body) if (name.startsWith(SAMPLE)) sessionStorage.setItem(name, text);
+        for (const [name, text] of Object.entries(sessionStorage)) if (name.startsWith(SAMPLE)) body.set(name, text);
         body.set("do", "try");
         const answer = await fetch(form.action, { method: "POST", body }).catch(() => null);
         const text = answer?.ok ? await answer.text().catch(() => "") : "";

@@ -9,6 +9,7 @@ use super::check::placed;
 use super::difference::Sides;
 use super::overview::revision_link;
 use super::page::Page;
+use super::preview::missing_model;
 use super::widgets::{input, next_page, once, select, text, why};
 use super::{Answer, Ask, entry_link, from_cursor, go_to, in_environment, link, rollouts, value};
 use crate::error::{Result, ServiceError};
@@ -85,7 +86,15 @@ async fn page_of(ask: Ask, refusals: &[String]) -> Answer {
         form method="post" action=(here("")) {
             @for (key, pair) in pairs.iter().take(SHOWN_MAX) {
                 @let target = Target { namespace: name.to_owned(), key: key.clone(), environment: to.to_string() };
-                div.card { (row(&target, from, pair, may_write, &chosen)) (rollouts::warning(&ask, &target).await?) }
+                div.card {
+                    (row(&target, from, pair, may_write, &chosen))
+                    (rollouts::warning(&ask, &target).await?)
+                    @if let Some(source) = pair[0].as_ref().and_then(value::tree) {
+                        @if let Some(model) = missing_model(&ask, &target, &source).await {
+                            p.notice.warn { "This prompt names " (text(model)) ", which " (to) " does not have. Promote both together." }
+                        }
+                    }
+                }
             }
             @if may_write && !pairs.is_empty() {
                 div.card { (once()) (why(ask.form.text("comment"))) button.main { "Promote the selected entries to " (to) } }

@@ -6,6 +6,7 @@ use llm_config_domain::JsonValue;
 use llm_config_kinds::json::Tree;
 
 use super::Fields;
+use super::value::member;
 use crate::error::Violation;
 use crate::schemas::below;
 
@@ -63,6 +64,12 @@ fn group<'f>(
         let (how, index) = (std::mem::take(&mut restore), members.len());
         let at = || if is_array { format!("{path}/{index}") } else { below(path, name) };
         let string = || Tree::String(restored(text, how));
+        let kind = match kind {
+            // `1,000` is a wrong number there, and `os.environ/RPM` a text.
+            "amount" if text.trim_start().starts_with(|char: char| char.is_ascii_digit()) => "json",
+            "amount" => "any",
+            kind => kind,
+        };
         match (kind, members.last_mut()) {
             ("end", _) => break,
             ("restore", _) => restore = text,
@@ -159,7 +166,11 @@ pub(super) fn change(value: &mut Tree, button: &str, used_names: &[String]) {
             list.swap(index - 1, index)
         }
         (Some(Tree::Array(list)), "message", _) => {
-            list.push(texts([("role", "user"), ("content", "")]))
+            let is_answer = list.last().is_some_and(|last| member(last, "role") == "user");
+            list.push(texts([
+                ("role", if is_answer { "assistant" } else { "user" }),
+                ("content", ""),
+            ]));
         }
         (Some(Tree::Array(list)), "placeholder", _) => {
             list.push(texts([("type", "placeholder"), ("name", "history")]))

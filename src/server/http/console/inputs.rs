@@ -65,6 +65,13 @@ impl<'s> Rule<'s> {
         self.get("items").filter(|items| !items.properties().is_empty())
     }
 
+    /// Among several types.
+    fn allows_numbers(self) -> bool {
+        self.get("type").is_some_and(|types| {
+            types.part.items().iter().any(|one| one.as_str() == Some("number"))
+        })
+    }
+
     fn options(self) -> Vec<&'s str> {
         self.get("enum")
             .into_iter()
@@ -175,7 +182,9 @@ impl<'w> Inputs<'w> {
     /// A field for each member, and for each that the schema allows. None if JSON serves better.
     fn object(&self, path: &str, value: &Tree, rule: Rule<'_>) -> Option<Markup> {
         let Tree::Object(members) = value else { return None };
-        let properties = rule.properties();
+        let mut properties = rule.properties();
+        let required = rule.get("required").map_or(&[][..], |names| names.part.items());
+        properties.sort_by_key(|(name, _)| !required.iter().any(|one| one.as_str() == Some(name)));
         let absent =
             properties.iter().map(|(name, _)| *name).filter(|name| value.get(name).is_none());
         let names: Vec<&str> =
@@ -252,6 +261,7 @@ impl<'w> Inputs<'w> {
                 field("json", &json, Control::Code)
             }
             _ if kind == "boolean" => field("json", &json, Control::Choice(vec!["true", "false"])),
+            _ if rule.is_some_and(Rule::allows_numbers) => field("amount", &json, Control::Line),
             _ if kind.is_empty() && rule.is_some() => field("any", &json, Control::Line),
             _ => field("json", &json, Control::Line),
         }

@@ -96,14 +96,9 @@ pub(super) async fn advice(ask: &Ask, draft: &Draft) -> Markup {
     };
     let value = serde_json::from_str(&json).unwrap_or_default();
     let mut wrong = tokio::task::block_in_place(|| contract.violations(&value));
-    if let Some(model) = draft.value.get("model").and_then(Tree::as_str) {
-        let model = Target { key: format!("model/{model}"), ..draft.target.clone() };
-        if ask.effective(&model).await == Ok(None) {
-            wrong.push(Violation {
-                path: "/model".into(),
-                message: format!("there is no entry {}", model.key),
-            });
-        }
+    if let Some(key) = missing_model(ask, &draft.target, &draft.value).await {
+        wrong
+            .push(Violation { path: "/model".into(), message: format!("there is no entry {key}") });
     }
     html! {
         @if !wrong.is_empty() {
@@ -113,6 +108,13 @@ pub(super) async fn advice(ask: &Ask, draft: &Draft) -> Markup {
             }
         }
     }
+}
+
+/// The key of the model that a prompt names, if there is no such entry beside `target`.
+pub(super) async fn missing_model(ask: &Ask, target: &Target, prompt: &Tree) -> Option<String> {
+    let name = value::messages(prompt).and(prompt.get("model"))?.as_str()?;
+    let model = Target { key: format!("model/{name}"), ..target.clone() };
+    (ask.effective(&model).await == Ok(None)).then_some(model.key)
 }
 
 /// Faults, with links to their fields. The form counts messages and items from 1.

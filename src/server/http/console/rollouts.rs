@@ -86,8 +86,12 @@ fn state(entry: &Entry, rollout: &Rollout<'_>, obstacle: Option<&str>) -> Markup
 
 /// How a rollout has ended, by the comment of its deletion.
 fn ending(end: &Entry) -> Markup {
-    let is_promoted = end.comment.starts_with("rollout by ");
-    html! { @if is_promoted { (badge("good", "Promoted")) " " } (text(&end.comment)) }
+    let author =
+        end.comment.strip_prefix("rollout by ").and_then(|rest| rest.split_once(", for everybody"));
+    match author {
+        Some((by, _)) => html! { (badge("good", "Promoted")) " " (text(reason(&end.comment, by))) },
+        None => text(&end.comment),
+    }
 }
 
 fn steps(rollout: &Rollout<'_>) -> Markup {

@@ -168,7 +168,7 @@ fn distance(at_ms: u64, now_ms: u64) -> String {
         _ => (seconds / 86_400, if seconds < 172_800 { "day" } else { "days" }),
     };
     match (count, at_ms > now_ms) {
-        (0, _) => "now".to_owned(),
+        (0, _) => "just now".to_owned(),
         (_, true) => format!("in {count} {unit}"),
         (_, false) => format!("{count} {unit} ago"),
     }
@@ -182,7 +182,7 @@ mod tests {
     fn relative_times_have_one_unit() {
         let now = 1_000_000_000;
         for (at, text) in [
-            (now, "now"),
+            (now, "just now"),
             (now - 59_999, "59 s ago"),
             (now - 60_000, "1 min ago"),
             (now + 7_200_000, "in 2 h"),

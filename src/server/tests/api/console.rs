@@ -554,6 +554,18 @@ async fn prompts_and_models_get_warnings_without_a_schema() {
     for part in ["who is not in variables", "no entry model/caht", "params › temperature"] {
         assert!(review.contains(part), "{part} in {review}");
     }
+    person.press(&review, "do=save", &[]).await;
+    let prompt = r#"{"value": {"messages": [], "model": "fast"}, "env": "staging"}"#;
+    node.put("/api/v1/configs/app/prompt%2Fa", prompt).await.expect(201);
+    assert!(person.open("/console/compare/app").await.contains("names model/fast"));
+    let model = person.open("/console/edit/app/model%2Ffast").await;
+    assert!(
+        person
+            .press(&model, "do=review", &[("amount:rpm", "1,000")])
+            .await
+            .text()
+            .contains("like 1000")
+    );
     node.put("/api/v1/configs/app/greet", r#"{"value": {"model": "chat"}}"#).await.expect(201);
     assert!(person.open("/console/delete/app/model%2Fchat").await.contains(">greet<"));
 }

@@ -33,6 +33,7 @@ def main(server: str, chromium_path: str, firefox_path: str, folder: str = "") -
             inspector.look_at_all(user.page, nodes.addresses[0])
             stories.is_on_call(user)
             stories.tries_compares_and_rolls_back(user)
+            stories.reloads_after_a_button(user)
             stories.finds_and_promotes(user)
             plain = User(chromium.new_page(java_script_enabled=False), nodes)
             plain.open("")

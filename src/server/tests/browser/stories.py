@@ -72,6 +72,16 @@ def tries_compares_and_rolls_back(user: User) -> None:
     user.sees("Be kind, and be brief.")
 
 
+def reloads_after_a_button(user: User) -> None:
+    user.open(f"edit/{SHOP}/prompt%2Fgreet")
+    user.press("Add a message")
+    user.fill("Text", "typed later")
+    user.page.reload()
+    user.press("Restore the draft")
+    user.has_typed("typed later")
+    user.sees("Message 4")
+
+
 def creates_entries_without_a_script(user: User) -> None:
     for key, fields, value in [
         ("temperature", {"Value": "0.2"}, 0.2),
