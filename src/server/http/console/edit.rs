@@ -55,7 +55,7 @@ pub(super) async fn new(ask: Ask) -> Answer {
             (input("Key", "key", if target.key.is_empty() { field("in") } else { &target.key }))
             p.hint { "As in " code { "prompt/greet" } ", " code { "model/chat" } " or " code { "temperature" } "." }
             div.halves { (select("Environment", "env", &target.environment, places)) (select("Kind", "kind", field("kind"), KINDS)) }
-            p.hint { "“Automatic” follows the key's schema, or else the value: a number, a switch, JSON or text." }
+            p.hint { "“Automatic” follows the key and its schema, or else the value: a number, a switch, JSON or text." }
             button.main { "Continue" }
         }
     };
@@ -155,7 +155,10 @@ async fn form(ask: &Ask, draft: &Draft, wrong: &[Violation], notice: Markup) -> 
         p.hint {
             @if !may_write { "You may not write here: you can try changes, but not save them." }
             @else if draft.version > 0 { "Based on version " (draft.version) "." }
-            @else { "Saving gives " (target.environment) " a value of its own." }
+            @else {
+                @if let Some(entry) = draft.before(ask).await? { "The value is inherited from " (entry.address.environment) " so far. " }
+                "Saving gives " (target.environment) " a value of its own."
+            }
         }
         (draft.form(ask, review::FIELDS, &content))
     };

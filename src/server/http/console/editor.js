@@ -109,7 +109,12 @@ function updatePreview(form) {
         const reason = answer?.status === 401 ? "your session has ended" : "the node did not answer";
         document.querySelector("#verdict")?.replaceChildren(notice(`The preview is out of date: ${reason}. Your text is kept.`));
     };
-    form.addEventListener("input", () => {
+    form.addEventListener("input", ({ target }) => {
+        // From now on, the preview judges this field.
+        if (target instanceof Element) {
+            target.removeAttribute("aria-invalid");
+            target.parentElement?.querySelectorAll(".wrong").forEach((fault) => fault.remove());
+        }
         clearTimeout(timer);
         timer = setTimeout(update, PAUSE_MS);
     });

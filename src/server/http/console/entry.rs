@@ -6,6 +6,7 @@ use llm_config_kinds::json::Tree;
 use llm_config_kinds::yaml;
 use maud::{Markup, html};
 
+use super::advice::advice;
 use super::compare::roll_back_form;
 use super::page::Page;
 use super::widgets::{
@@ -94,7 +95,7 @@ async fn page_of(ask: &Ask, entry: Option<&Entry>, json: Option<&str>) -> Answer
                     (None, _) => p.card { "There is no value in " (at.environment) "." },
                     (Some(entry), None) => (secret(ask, &entry.address)),
                     (Some(entry), Some(value)) if entry.is_secret() => (value::shown(value)),
-                    (Some(_), Some(value)) => (shown(ask, &target, value, json.map_or(0, str::len))),
+                    (Some(_), Some(value)) => { (advice(ask, &target, value).await) (shown(ask, &target, value, json.map_or(0, str::len))) }
                 }
             }
             div {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use llm_config_domain::{Action, Entry, Environment};
 use maud::{Markup, html};
 
+use super::advice::advice;
 use super::check::placed;
 use super::difference::Sides;
 use super::overview::revision_link;
 use super::page::Page;
-use super::preview::missing_model;
 use super::widgets::{input, next_page, once, select, text, why};
 use super::{Answer, Ask, entry_link, from_cursor, go_to, in_environment, link, rollouts, value};
 use crate::error::{Result, ServiceError};
@@ -90,9 +90,7 @@ async fn page_of(ask: Ask, refusals: &[String]) -> Answer {
                     (row(&target, from, pair, may_write, &chosen))
                     (rollouts::warning(&ask, &target).await?)
                     @if let Some(source) = pair[0].as_ref().and_then(value::tree) {
-                        @if let Some(model) = missing_model(&ask, &target, &source).await {
-                            p.notice.warn { "This prompt names " (text(model)) ", which " (to) " does not have. Promote both together." }
-                        }
+                        (advice(&ask, &target, &source).await)
                     }
                 }
             }

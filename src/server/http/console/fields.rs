@@ -21,8 +21,10 @@ pub(super) fn texts<const N: usize>(members: [(&str, &str); N]) -> Tree {
 
 /// Browsers change CR and NUL in a field. Returns the text for the field, and how `restored` gets it back; none if it cannot.
 pub(super) fn editable(text: &str) -> Option<(String, &'static str)> {
+    if !text.contains('\r') && !text.contains('\0') {
+        return Some((text.to_owned(), ""));
+    }
     let forms = [
-        (text.to_owned(), ""),
         (text.replace("\r\n", "\n"), "crlf"),
         (text.replace('\r', "␍").replace('\0', "␀"), "signs"),
     ];

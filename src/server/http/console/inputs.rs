@@ -25,6 +25,20 @@ pub(super) fn id(path: &str) -> String {
     format!("value{}", hex(path.as_bytes()))
 }
 
+/// The name of a field in a message. The form counts messages and items from 1.
+pub(super) fn label(path: &str) -> String {
+    let name = |part: &str| match part.parse::<u32>() {
+        Ok(index) => index.saturating_add(1).to_string(),
+        Err(_) if part == "messages" => "message".to_owned(),
+        Err(_) => part.replace("~1", "/").replace("~0", "~"),
+    };
+    if path.is_empty() {
+        "Value".into()
+    } else {
+        path.split('/').skip(1).map(name).collect::<Vec<_>>().join(" › ")
+    }
+}
+
 /// A part of a schema.
 #[derive(Clone, Copy)]
 pub(super) struct Rule<'s> {
@@ -334,7 +348,8 @@ impl<'w> Inputs<'w> {
         let errors: Vec<_> = self.wrong.iter().filter(is_within).collect();
         let (id, invalid) = (id(path), (!errors.is_empty()).then_some("true"));
         let about = format!("{id}-about");
-        let rows = value.lines().map(|line| 1 + line.chars().count() / 80).sum::<usize>();
+        let rows =
+            value.lines().take(ROWS_MAX).map(|line| 1 + line.chars().count() / 80).sum::<usize>();
         html! {
             div.field {
                 label for=(id) { (text(label)) }

@@ -2,6 +2,7 @@
 //! the caller's rights.
 
 mod access;
+mod advice;
 mod assets;
 mod audit;
 mod browse;

@@ -1,20 +1,17 @@
 //! The panel beside the editor: the verdict of the schema, and the request that a model would get. It calls no model.
 
 use std::collections::HashSet;
-use std::sync::LazyLock;
 
 use llm_config_kinds::json::Tree;
-use llm_config_kinds::schemas::{MODEL, PROMPT};
 use llm_config_kinds::template::Prompt;
 use maud::{Markup, html};
 use serde_json::Value;
 
+use super::advice::advice;
 use super::draft::{Draft, faults};
 use super::widgets::{listing, text};
 use super::{Ask, inputs, value};
 use crate::error::{ServiceError, Violation};
-use crate::schemas::Contract;
-use crate::service::Target;
 
 /// Before the name of each field with a sample value.
 pub(super) const FIELDS: &str = "sample:";
@@ -41,7 +38,7 @@ pub(super) async fn panel(
                 // Only on request: the form has to open without a leader, too.
                 @else if ask.form.text("do") == "try" {
                     @if may_write { (verdict(ask, draft).await) }
-                    @if !may_write || draft.schema.is_none() { (advice(ask, draft).await) }
+                    (advice(ask, &draft.target, &draft.value).await)
                 }
             }
             div #samples {
@@ -81,54 +78,12 @@ async fn verdict(ask: &Ask, draft: &Draft) -> Markup {
     }
 }
 
-/// Faults that the usual schema of a prompt or a model would refuse.
-pub(super) async fn advice(ask: &Ask, draft: &Draft) -> Markup {
-    static CONTRACTS: LazyLock<[Option<Contract>; 2]> =
-        LazyLock::new(|| [PROMPT, MODEL].map(|schema| Contract::read(schema.as_bytes()).ok()));
-    let (kind, json) = (value::kind(&draft.value), draft.value.compact());
-    let contract = match (kind, &*CONTRACTS) {
-        ("prompt", [Some(contract), _]) | ("model", [_, Some(contract)])
-            if json.len() <= SHOWN_BYTES_MAX =>
-        {
-            contract
-        }
-        _ => return html! {},
-    };
-    let value = serde_json::from_str(&json).unwrap_or_default();
-    let mut wrong = tokio::task::block_in_place(|| contract.violations(&value));
-    if let Some(key) = missing_model(ask, &draft.target, &draft.value).await {
-        wrong
-            .push(Violation { path: "/model".into(), message: format!("there is no entry {key}") });
-    }
-    html! {
-        @if !wrong.is_empty() {
-            div.notice.warn {
-                "This looks wrong for a " (kind) ":" (list(&wrong))
-                @if draft.schema.is_none() { small { "Nothing refuses it until " code { "llm-config schema put --kind " (kind) } " sets a schema." } }
-            }
-        }
-    }
-}
-
-/// The key of the model that a prompt names, if there is no such entry beside `target`.
-pub(super) async fn missing_model(ask: &Ask, target: &Target, prompt: &Tree) -> Option<String> {
-    let name = value::messages(prompt).and(prompt.get("model"))?.as_str()?;
-    let model = Target { key: format!("model/{name}"), ..target.clone() };
-    (ask.effective(&model).await == Ok(None)).then_some(model.key)
-}
-
-/// Faults, with links to their fields. The form counts messages and items from 1.
+/// Faults, with links to their fields.
 pub(super) fn list(wrong: &[Violation]) -> Markup {
-    let name = |part: &str| match part.parse::<u32>() {
-        Ok(index) => index.saturating_add(1).to_string(),
-        Err(_) if part == "messages" => "message".to_owned(),
-        Err(_) => part.replace("~1", "/").replace("~0", "~"),
-    };
     html! {
         ul {
             @for one in wrong {
-                @let place = one.path.split('/').skip(1).map(name).collect::<Vec<_>>().join(" › ");
-                li { a href={ "#" (inputs::id(&one.path)) } { (text(if place.is_empty() { "Value" } else { &place })) } ": " (text(&one.message)) }
+                li { a href={ "#" (inputs::id(&one.path)) } { (text(inputs::label(&one.path))) } ": " (text(&one.message)) }
             }
         }
     }

@@ -4,6 +4,7 @@ use llm_config_kinds::{PREFIX, Rollout, labels};
 use maud::{Markup, html};
 use serde_json::Number;
 
+use super::advice::advice;
 use super::difference::Sides;
 use super::draft::Draft;
 use super::page::Page;
@@ -124,8 +125,8 @@ async fn show(ask: &Ask, draft: &Draft, wrong: Option<&str>) -> Answer {
     };
     let main = html! {
         @if let Some(wrong) = wrong { p.notice.bad role="alert" { (text(wrong)) } }
-        p.notice { "Not saved yet. " (draft.verdict()) }
-        @if draft.schema.is_none() { (preview::advice(ask, draft).await) }
+        p.notice { "Only the buttons below save this draft. " (draft.verdict()) }
+        (advice(ask, target, &draft.value).await)
         (rollouts::warning(ask, target).await?)
         (sides.values([before.as_deref().and_then(value::tree).as_ref(), Some(&draft.value)]))
         (details::difference(sides, [&before.map(|entry| entry.details.clone()).unwrap_or_default(), &draft.details]))

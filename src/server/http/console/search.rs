@@ -45,7 +45,7 @@ pub(super) async fn show(ask: Ask) -> Answer {
             @let entries: Vec<_> = found.entries.iter().filter(|entry| !deleted || subject(&entry.address).is_none()).collect();
             @let caption = count(entries.len(), "result") + if found.more { " so far" } else { "" };
             @if entries.is_empty() {
-                p.card { "Nothing found" @if found.more { " so far" } "." }
+                p.card { "Nothing found" @if found.more { " so far" } "." @if wanted.contains(' ') { " Several words are searched as one phrase." } }
             } @else if deleted {
                 (table(&caption, ["Entry", "Deleted", "Why", "Action"], entries.into_iter().map(deletion)))
             } @else {

@@ -557,7 +557,8 @@ async fn prompts_and_models_get_warnings_without_a_schema() {
     person.press(&review, "do=save", &[]).await;
     let prompt = r#"{"value": {"messages": [], "model": "fast"}, "env": "staging"}"#;
     node.put("/api/v1/configs/app/prompt%2Fa", prompt).await.expect(201);
-    assert!(person.open("/console/compare/app").await.contains("names model/fast"));
+    assert!(person.open("/console/compare/app").await.contains("model/fast in production"));
+    assert!(person.open("/console/e/app/prompt%2Fa").await.contains("no entry model/caht"));
     let model = person.open("/console/edit/app/model%2Ffast").await;
     assert!(
         person

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from playwright.sync_api import Page, expect
 
 from .data import prompt
-from .nodes import Nodes
+from .nodes import Nodes, until
 from .pages import SHOP
 
 
@@ -171,7 +171,13 @@ def loses_nothing(user: User, name: str) -> None:
         user.press("Save to base")
         user.sees("Your input is kept")
         user.look(user.page, "no-quorum")
-    user.press("Try again")
+
+    def is_saved() -> bool:
+        user.press("Try again")
+        return "saved=" in user.page.url
+
+    # The nodes may hold a second election.
+    until(is_saved, "the change is saved")
     user.sees("is saved")
     entry = nodes.get(key)
     assert (entry["version"], entry["comment"], entry["value"]) == (2, "kept", prompt(text)), entry
