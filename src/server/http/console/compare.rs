@@ -87,11 +87,12 @@ pub(super) async fn show(ask: Ask) -> Answer {
         (sides.entries([from.entry.as_deref(), to.entry.as_deref()]))
         @if let (Some(from), Some(to)) = (&from.entry, &to.entry) { (details::difference(sides, [&from.details, &to.details])) }
         (offer(&ask, &from, &to).await?)
+        @if from.target.environment != to.target.environment { (offer(&ask, &to, &from).await?) }
     };
     Ok(Page::new("Compare").of_entry(target).keeps_input(true).show(&ask, &main))
 }
 
-/// Offers to make the left side the current value of the right one.
+/// Offers to make one side the current value of the other.
 async fn offer(ask: &Ask, from: &Side, to: &Side) -> Result<Markup> {
     let Some(source) = from.entry.as_ref().filter(|entry| !entry.deleted()) else {
         return Ok(html! {});

@@ -152,6 +152,9 @@ async fn form(ask: &Ask, draft: &Draft, wrong: &[Violation], notice: Markup) -> 
         (notice)
         @if !wrong.is_empty() { div.notice.bad role="alert" { strong { "Correct these first" } (preview::list(wrong)) } }
         @if may_write { (rollouts::warning(ask, target).await?) }
+        @if ask.query.has("like") && ask.form.0.is_empty() {
+            p.notice { "The form holds the value of " (text(ask.query.text("like"))) ". Saving it replaces that of " (target.environment) "." }
+        }
         p.hint {
             @if !may_write { "You may not write here: you can try changes, but not save them." }
             @else if draft.version > 0 { "Based on version " (draft.version) "." }

@@ -12,6 +12,11 @@ function fieldsOf(form) {
     return new URLSearchParams([...new FormData(form)].map(([name, text]) => [name, String(text)]));
 }
 
+/** @param {string} fields */
+function contentOf(fields) {
+    return JSON.stringify([...new URLSearchParams(fields)].filter(([name]) => name !== "draft" && !name.startsWith(SAMPLE)));
+}
+
 /** @param {string} text */
 function notice(text) {
     return Object.assign(document.createElement("p"), { className: "notice warn actions", textContent: text });
@@ -56,7 +61,7 @@ function keepDrafts(form) {
     /** @type {Draft | null} */
     const stored = JSON.parse(localStorage.getItem(own) ?? "null");
     // A button may have changed it.
-    if (stored && type === "navigate") keep();
+    if (stored && type === "navigate" && form.querySelector("#preview")) keep();
     // A reload sends an older form again. The newer text becomes a draft of its own.
     if (stored && type === "reload" && stored.fields !== String(fieldsOf(form))) {
         const [fields, id] = [new URLSearchParams(stored.fields), String(Math.random())];
@@ -77,6 +82,13 @@ function keepDrafts(form) {
             };
             offer.append(button("Restore the draft", () => restore(draft)), button("Discard it", discard));
             form.before(offer);
+            // After Back, the browser may have put this very draft into a new form.
+            const adopt = () => {
+                if (contentOf(draft.fields) !== contentOf(String(fieldsOf(form)))) return;
+                discard();
+                keep();
+            };
+            if (type === "back_forward") addEventListener("pageshow", () => setTimeout(adopt));
         }
     }
 }

@@ -584,6 +584,10 @@ async fn a_first_override_is_compared_with_the_inherited_value() {
     let changes = person.open("/console/difference/app/a?env=staging&from=0&to=1").await;
     assert!(conflict.contains("<del>brief</del>") && changes.contains("<del>brief</del>"));
     assert!(changes.contains("Roll back to the inherited value"));
+    let both = person.open("/console/difference/app/a?env=staging&env_from=production").await;
+    assert!(
+        both.contains("from staging to production") && both.contains("from production to staging")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

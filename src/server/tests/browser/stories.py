@@ -155,6 +155,7 @@ def loses_nothing(user: User, name: str) -> None:
     user.press("Review the change")
     user.page.evaluate("history.back()")
     user.has_typed(text)
+    expect(user.page.get_by_role("button", name="Restore the draft")).to_have_count(0)
     closed, user.page = user.page, user.page.context.new_page()
     closed.close()
     user.open(editor)
