@@ -6,7 +6,15 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-${HOME:?}/.cache/llm-config/target}"
-[[ -n ${WORK:-} ]] || WORK=$(mktemp -d) exec unshare --net --mount "$0" # the networks and mounts below end with it
+if [[ -z ${WORK:-} ]]; then
+    # Packages need this machine's network. The networks and mounts of the test end with it.
+    missing=()
+    command -v systemd-nspawn >/dev/null || missing+=(systemd-container)
+    command -v ip >/dev/null || missing+=(iproute2)
+    .ci/deps "${missing[@]}"
+    DEBIAN=$(.ci/debian)
+    DEBIAN=$DEBIAN WORK=$(mktemp -d) exec unshare --net --mount "$0"
+fi
 
 exec 3>&1 >"$WORK/log" 2>&1
 patience=90
@@ -24,7 +32,7 @@ clean_up() {
     for node in "${!machine[@]}"; do
         ((status == 0)) || on "$node" 'journalctl -u "llm-config*" -n 15 --no-pager' || true
     done
-    ((status == 0)) || { tail -n 5 "$WORK"/*/console && tail -n 90 "$WORK/log"; } >&3
+    ((status == 0)) || { tail -n 5 "$WORK"/*/console || true; tail -n 90 "$WORK/log"; } >&3
     for node in "${!machine[@]}"; do
         on "$node" 'systemctl poweroff --force --force' || true
     done
@@ -38,7 +46,7 @@ clean_up() {
 boot() {
     local node=$1 folder=$WORK/$1 group
     mkdir -p "$folder"/{upper,work,root}
-    mount -t overlay -o "lowerdir=$debian,upperdir=$folder/upper,workdir=$folder/work" overlay "$folder/root"
+    mount -t overlay -o "lowerdir=$DEBIAN,upperdir=$folder/upper,workdir=$folder/work" overlay "$folder/root"
     echo "node$node" >"$folder/root/etc/hostname"
     printf '%s\n' '127.0.0.1 localhost' '10.0.0.1 node1' '10.0.0.2 node2' '10.0.0.3 node3' >"$folder/root/etc/hosts"
     # Each systemd manages the control group in which it starts.
@@ -96,11 +104,6 @@ healthy() {
 }
 
 trap clean_up EXIT
-missing=()
-command -v systemd-nspawn || missing+=(systemd-container)
-command -v ip || missing+=(iproute2)
-.ci/deps "${missing[@]}"
-debian=$(.ci/debian)
 mkdir "$WORK/programs"
 for program in llm-config-manager llm-config; do
     strip --strip-debug -o "$WORK/programs/$program" "${CARGO_TARGET_DIR:?}/debug/$program"
