@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 7] = [
     "llmconfig/v1/config.proto",
+    "llmconfig/v1/change.proto",
     "llmconfig/v1/cluster.proto",
     "llmconfig/v1/backup.proto",
     "llmconfig/v1/security.proto",

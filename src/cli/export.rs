@@ -62,6 +62,7 @@ pub(crate) async fn read(setup: &Setup, export: &Export) -> anyhow::Result<v1::R
         source: entry.environment,
         secret: entry.secret,
         version: entry.version,
+        namespace: String::new(),
     });
     Ok(v1::ResolveResponse { revision, values: values.collect(), ..Default::default() })
 }

@@ -222,6 +222,7 @@ mod tests {
             source: "base".into(),
             secret,
             version: 1,
+            namespace: String::new(),
         }
     }
 

@@ -118,6 +118,8 @@ pub enum OpName {
 #[serde(deny_unknown_fields)]
 pub struct OpBody<'a> {
     pub op: OpName,
+    /// Required in a transaction.
+    #[serde(default)]
     pub namespace: String,
     pub key: String,
     /// The environment. Absent: base.
@@ -269,6 +271,10 @@ pub struct Resolved {
     /// The version of the entry that each key's value comes from. With `sources`, it names a variant as OpenFeature's answers
     /// do: `production@7`.
     pub versions: BTreeMap<String, u64>,
+    /// The layer that each key's value comes from. Absent without layers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(required = false)]
+    pub namespaces: BTreeMap<String, String>,
     pub revision: u64,
 }
 
@@ -279,8 +285,10 @@ impl From<v1::ResolveResponse> for Resolved {
         // An older node does not say them.
         let versions = values.iter().filter(|item| item.version > 0);
         let versions = versions.map(|item| (item.key.clone(), item.version)).collect();
+        let layered = values.iter().filter(|item| !item.namespace.is_empty());
+        let namespaces = layered.map(|item| (item.key.clone(), item.namespace.clone())).collect();
         let values = values.into_iter().map(|item| (item.key, item.value.into())).collect();
-        Self { namespace, environment, values, sources, versions, revision }
+        Self { namespace, environment, values, sources, versions, namespaces, revision }
     }
 }
 

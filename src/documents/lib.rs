@@ -4,6 +4,7 @@
 
 mod access;
 mod audit;
+mod change;
 mod cluster;
 mod entry;
 mod json;
@@ -16,6 +17,7 @@ pub use access::{
 pub use audit::{
     AuditBreakView, AuditRecordView, AuditTargetView, AuditVerdictView, RetentionView,
 };
+pub use change::{Approval, Change, ChangeCondition, ChangeOperation, DecideBody, ProposeBody};
 pub use cluster::{Addresses, BackupView, ClusterView, MemberView};
 pub use entry::{
     Diff, Entry, NamespaceItem, OpBody, OpName, Resolved, SetBody, keeping, set_request,

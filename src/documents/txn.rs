@@ -27,6 +27,8 @@ pub struct TxnBody<'a> {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CompareBody {
+    /// Required in a transaction.
+    #[serde(default)]
     pub namespace: String,
     pub key: String,
     /// The environment. Absent: base.

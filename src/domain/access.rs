@@ -29,11 +29,15 @@ pub enum Action {
     Cluster,
     /// Take backups.
     Backup,
+    /// Propose changes that others approve.
+    Propose,
+    /// Approve or decline the changes of others.
+    Approve,
 }
 
 impl Action {
     /// Every action, in the order of their codes.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::Read,
         Self::Write,
         Self::Delete,
@@ -43,6 +47,8 @@ impl Action {
         Self::Auth,
         Self::Cluster,
         Self::Backup,
+        Self::Propose,
+        Self::Approve,
     ];
 
     /// Its name in the API.
@@ -57,6 +63,8 @@ impl Action {
             Self::Auth => "auth",
             Self::Cluster => "cluster",
             Self::Backup => "backup",
+            Self::Propose => "propose",
+            Self::Approve => "approve",
         }
     }
 
@@ -67,6 +75,11 @@ impl Action {
             let reason = format!("{word:?} is no action; allowed are {}", words.join(", "));
             InvalidArgument::new("actions", reason)
         })
+    }
+
+    /// Whether it is for a step of a change. [`Action::Write`] includes these.
+    fn is_step(self) -> bool {
+        matches!(self, Self::Propose | Self::Approve)
     }
 
     /// Its stored number. New actions go last.
@@ -180,6 +193,12 @@ impl Role {
         Self::built_in().iter().any(|role| role.name == name)
     }
 
+    /// The oldest format of commands and records that has all of it.
+    pub(crate) fn format(&self) -> u8 {
+        let mut actions = self.grants.iter().flat_map(|grant| &grant.actions);
+        if actions.any(|action| action.is_step()) { 4 } else { 2 }
+    }
+
     pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
         check_role_name("name", &self.name)?;
         if Self::is_built_in(&self.name) {
@@ -228,6 +247,8 @@ pub enum Credential {
     Hash([u8; 32]),
     /// By a client certificate with this name.
     Certificate(String),
+    /// By a token of the external issuer that has this name for its holder.
+    Subject(String),
 }
 
 /// Access for a client, until it expires or is revoked.
@@ -267,14 +288,22 @@ impl Token {
         (lifetime >= 2 * WEEK_MS).then(|| self.expires_at_ms - WEEK_MS)
     }
 
+    /// The oldest format of commands and records that has all of it.
+    pub(crate) fn format(&self) -> u8 {
+        if matches!(self.credential, Credential::Subject(_)) { 4 } else { 2 }
+    }
+
     pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
         check_line("id", &self.id, limits::TOKEN_ID_BYTES_MAX)?;
         check_line("name", &self.name, limits::TOKEN_NAME_BYTES_MAX)?;
         if self.prefix.len() > limits::TOKEN_ID_BYTES_MAX {
             return Err(InvalidArgument::new("prefix", "is too long"));
         }
-        if let Credential::Certificate(name) = &self.credential {
-            check_line("certificate", name, limits::CERTIFICATE_NAME_BYTES_MAX)?;
+        let max = limits::CREDENTIAL_NAME_BYTES_MAX;
+        match &self.credential {
+            Credential::Hash(_) => {}
+            Credential::Certificate(name) => check_line("certificate", name, max)?,
+            Credential::Subject(name) => check_line("subject", name, max)?,
         }
         check_roles(&self.roles)?;
         self.scope.validate()
@@ -307,7 +336,8 @@ impl Rights {
 
     /// Whether `holds` is true for the principal's own scope and for a grant of the action.
     fn grant(&self, action: Action, holds: impl Fn(&Scope) -> bool) -> bool {
-        let grants = |grant: &Grant| grant.actions.contains(&action) && holds(&grant.scope);
+        let includes = |own: &Action| *own == action || *own == Action::Write && action.is_step();
+        let grants = |grant: &Grant| grant.actions.iter().any(includes) && holds(&grant.scope);
         holds(&self.within) && self.grants.iter().any(grants)
     }
 
@@ -478,6 +508,16 @@ mod tests {
             assert_eq!(of_team.allow(Action::Read, &namespace(name), Base), allowed, "{name}");
         }
         assert!(!of_team.allow(Action::Write, &namespace("team"), Base));
+    }
+
+    #[test]
+    fn write_includes_the_steps_of_a_change_and_they_include_nothing() {
+        let allows = |granted, action| {
+            rights(&[granted], Scope::default(), Scope::default()).allow_everywhere(action)
+        };
+        assert!(allows(Action::Write, Action::Propose) && allows(Action::Write, Action::Approve));
+        assert!(!allows(Action::Approve, Action::Write));
+        assert!(!allows(Action::Propose, Action::Approve));
     }
 
     #[test]

@@ -16,6 +16,7 @@ use crate::event::AuditEvent;
 use crate::limits;
 use crate::names::{Address, Environment, InvalidArgument, Key, Namespace, check_line};
 use crate::sealed::{DataKey, ResealedVersion, Sealed, Value};
+use crate::step::Step;
 use crate::value::JsonValue;
 
 /// One entry of the replicated log.
@@ -251,7 +252,7 @@ pub struct Schema {
 }
 
 /// Compares versions, then runs one of two lists of operations, all or nothing, at one revision.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Txn {
     /// All must hold for `success`.
     pub compare: Vec<Compare>,
@@ -259,6 +260,8 @@ pub struct Txn {
     pub success: Vec<TxnOp>,
     /// Runs if one does not.
     pub failure: Vec<TxnOp>,
+    /// The step of a change that it is, if any.
+    pub step: Option<Step>,
 }
 
 /// Holds if the entry is at the version.
@@ -411,6 +414,17 @@ impl Set {
     }
 }
 
+impl TxnOp {
+    /// The entry that it reads or changes.
+    pub fn address(&self) -> &Address {
+        match self {
+            Self::Set(Set { address, .. })
+            | Self::Delete(Delete { address, .. })
+            | Self::Get(address) => address,
+        }
+    }
+}
+
 impl BanOrder {
     pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
         check_line("address", &self.address, limits::SOURCE_BYTES_MAX)?;
@@ -510,6 +524,7 @@ impl Operation {
             Self::Set(set) => vec![Need::at(Action::Write, &set.address)],
             Self::Delete(delete) => vec![Need::at(Action::Delete, &delete.address)],
             Self::Rollback(rollback) => vec![Need::at(Action::Rollback, &rollback.address)],
+            Self::Txn(txn @ Txn { step: Some(step), .. }) => step.need(txn).into_iter().collect(),
             Self::Txn(txn) => {
                 let compares = txn.compare.iter().map(|c| Need::at(Action::Read, &c.address));
                 let ops = txn.success.iter().chain(&txn.failure).map(|op| match op {
@@ -644,7 +659,7 @@ mod tests {
                 comment: String::new(),
             };
             let failure = vec![TxnOp::Set(set.clone())];
-            let txn = Txn { compare: Vec::new(), success: Vec::new(), failure };
+            let txn = Txn { failure, ..Txn::default() };
             for operation in [Operation::Set(set), Operation::Txn(txn), Operation::PutSchema(put)] {
                 let command = Command::new("a", operation);
                 let result = Command::decode(command.encode());

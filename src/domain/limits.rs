@@ -65,6 +65,8 @@ pub const TIME_STEP_BACK_MS: u64 = 60_000;
 /// Records that one command may evict from each bounded table, beyond the number that it adds.
 pub const EVICTIONS_PER_COMMAND_MAX: usize = 64;
 
+/// Most namespaces that are read as one.
+pub const LAYERS_MAX: usize = 4;
 /// Most entries in a resolved namespace.
 pub const RESOLVE_ENTRIES_MAX: usize = 100_000;
 /// Most bytes of keys and values in a resolved namespace.
@@ -92,8 +94,8 @@ pub const TOKENS_MAX: u64 = 10_000;
 pub const TOKEN_ID_BYTES_MAX: usize = 64;
 /// Longest name of a token, which is the actor of its requests.
 pub const TOKEN_NAME_BYTES_MAX: usize = 128;
-/// Longest name in a client certificate that a token is bound to.
-pub const CERTIFICATE_NAME_BYTES_MAX: usize = 256;
+/// Longest name that a token is bound to: in a client certificate, or at an issuer.
+pub const CREDENTIAL_NAME_BYTES_MAX: usize = 256;
 /// Most roles of a principal.
 pub const PRINCIPAL_ROLES_MAX: usize = 64;
 /// Most roles, without the built-in ones.

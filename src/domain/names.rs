@@ -81,6 +81,10 @@ impl Namespace {
         }
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/');
         match text.chars().find(|c| !is_allowed(*c)) {
+            Some(',') => Err(InvalidArgument::new(
+                FIELD,
+                "names layers, which are only for resolving and watching; name one namespace here",
+            )),
             Some(c) => Err(InvalidArgument::new(
                 FIELD,
                 format!(
@@ -160,7 +164,7 @@ impl Environment {
             _ => Err(InvalidArgument::new(
                 "env",
                 format!(
-                    "{:?} is not an environment; allowed are base, development (dev), staging (stage), production (prod), edge",
+                    "{:?} is not an environment; allowed are base, development (dev), staging (stage), production (prod), edge; for another one use a layer over one of these, see docs/layers.md",
                     text.chars().take(64).collect::<String>()
                 ),
             )),

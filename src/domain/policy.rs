@@ -42,8 +42,8 @@ pub(crate) fn check_authority<R: Reader + ?Sized>(
     }
 }
 
-/// `None` if the token was revoked.
-fn rights_of<R: Reader + ?Sized>(
+/// The present rights of a caller who was authorized earlier. `None` if the token was revoked.
+pub fn rights_of<R: Reader + ?Sized>(
     reader: &R,
     authority: &Authority,
 ) -> Result<Option<Rights>, StoreError> {

@@ -3,6 +3,7 @@
 //! Pages are bounded, and results without pages have a limit. Caches and freshness are up to the server.
 
 use std::collections::BTreeMap;
+use std::iter::{repeat, zip};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -114,6 +115,8 @@ pub struct NamespaceSummary {
 /// A value that a lookup in an environment finds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvedValue {
+    /// The layer that has the entry.
+    pub namespace: Namespace,
     /// The key.
     pub key: Key,
     /// The value.
@@ -387,17 +390,18 @@ pub fn history<R: Reader + ?Sized>(
     Ok(page)
 }
 
-/// All values that lookups in `environment` find in a namespace. `TooLarge` above [`limits::RESOLVE_ENTRIES_MAX`] or
-/// [`limits::RESOLVE_BYTES_MAX`].
+/// All values that lookups in `environment` find in these namespaces; the first that has a key supplies it. `TooLarge`
+/// above [`limits::RESOLVE_ENTRIES_MAX`] or [`limits::RESOLVE_BYTES_MAX`].
 pub fn resolve<R: Reader + ?Sized>(
     reader: &R,
-    namespace: &Namespace,
+    layers: &[Namespace],
     environment: Environment,
 ) -> QueryResult<Resolved> {
     let mut by_key = BTreeMap::new();
     let mut size = 0;
     let mut refusal = None;
-    for environment in environment.lookup_order() {
+    let order = environment.lookup_order();
+    for (namespace, environment) in layers.iter().flat_map(|layer| zip(repeat(layer), order)) {
         let range = keys::head_range(namespace, *environment, "", None);
         visit_entries(reader, range, namespace, *environment, &mut |address, version| {
             if by_key.contains_key(&address.key) {
@@ -405,9 +409,11 @@ pub fn resolve<R: Reader + ?Sized>(
             }
             if let Some(value) = referenced_version(reader, &address, version)?.value {
                 size += address.key.as_str().len() + value.size();
-                let environment = *environment;
-                let key = address.key.clone();
-                by_key.insert(address.key, ResolvedValue { key, value, environment, version });
+                let Address { namespace, key, environment } = address;
+                by_key.insert(
+                    key.clone(),
+                    ResolvedValue { namespace, key, value, environment, version },
+                );
             }
             refusal = resolve_refusal(by_key.len(), size);
             Ok(if refusal.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })

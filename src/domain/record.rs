@@ -19,8 +19,9 @@ use crate::{keys, limits};
 /// node's state.
 ///
 /// 1: as of 0.1. 2: secrets, tokens, roles, bans, keys, schemas and the audit log; every record of format 1 reads the same.
-/// 3: requesters, purged keys, and the metadata record once the cluster follows command format 3.
-pub const RECORD_FORMAT: u8 = 3;
+/// 3: requesters, purged keys, and the metadata record once the cluster follows command format 3. 4: roles with the
+/// actions of changes, tokens for subjects, and the metadata record under command format 4.
+pub const RECORD_FORMAT: u8 = 4;
 /// The oldest record format that this release reads.
 const RECORD_FORMAT_OLDEST: u8 = 1;
 
@@ -238,14 +239,6 @@ pub(crate) fn node_from_bytes(bytes: Bytes) -> Result<Result<Node, RemovedNode>,
 
 pub(crate) fn removed_node_to_bytes(node: &RemovedNode) -> Bytes {
     Removed { id: node.id, incarnation: node.incarnation.clone(), removed: true }.to_bytes()
-}
-
-impl Record for wire::Token {
-    const TABLE: &'static str = "tokens";
-}
-
-impl Record for wire::Role {
-    const TABLE: &'static str = "roles";
 }
 
 impl Record for Ban {

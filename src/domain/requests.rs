@@ -168,6 +168,15 @@ pub(crate) fn find<R: Reader + ?Sized>(
     Ok(Lookup::Known(record))
 }
 
+/// The revision at which a command with this request id and author was applied, if it is remembered.
+pub fn applied_at<R: Reader + ?Sized>(reader: &R, command: &Command) -> QueryResult<Option<u64>> {
+    let Some(request) = &command.request else { return Ok(None) };
+    Ok(match find(&Overlay::new(reader), &query::meta(reader)?, command.requester(), request)? {
+        Lookup::Known(record) => Some(record.revision),
+        Lookup::Absent | Lookup::Stale { .. } => None,
+    })
+}
+
 /// Stores the result of an applied command. `stale_ms` is the time of the expired record that it replaces, if any.
 pub(crate) fn remember<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
@@ -458,6 +467,7 @@ mod tests {
                 });
                 2
             ],
+            step: None,
         };
         let mut forgery =
             Command { request: honest.request, ..Command::new("test", Operation::Txn(txn)) };

@@ -159,11 +159,7 @@ fn token_size(token: &Token) -> usize {
     let namespaces =
         token.scope.namespaces.iter().map(|name| 8 + name.as_str().len()).sum::<usize>();
     // Ids, names and credentials are bounded.
-    4 * MESSAGE_OVERHEAD
-        + limits::CERTIFICATE_NAME_BYTES_MAX
-        + token.name.len()
-        + roles
-        + namespaces
+    4 * MESSAGE_OVERHEAD + limits::CREDENTIAL_NAME_BYTES_MAX + token.name.len() + roles + namespaces
 }
 
 fn role_size(role: &Role) -> usize {
@@ -298,7 +294,7 @@ fn validate_txn(txn: &Txn) -> Result<(), InvalidArgument> {
             })?;
         }
     }
-    Ok(())
+    txn.step.map_or(Ok(()), |step| step.validate(txn))
 }
 
 fn validate_found(found: &Found) -> Result<(), InvalidArgument> {
@@ -368,7 +364,9 @@ mod tests {
             raft: raft.into(),
             version: "1".into(),
         };
-        let txn = |compare, success, failure| Operation::Txn(Txn { compare, success, failure });
+        let txn = |compare, success, failure| {
+            Operation::Txn(Txn { compare, success, failure, step: None })
+        };
         let compare = Compare { address: base.address.clone(), version: 0 };
         let get = TxnOp::Get(base.address.clone());
         let details = |details| Operation::Set(Set { details, ..base.clone() });
@@ -424,9 +422,8 @@ mod tests {
         let megabyte = set(&format!("\"{}\"", "x".repeat(limits::VALUE_BYTES_MAX - 2)));
         let txn = |count| {
             Operation::Txn(Txn {
-                compare: vec![],
                 success: vec![TxnOp::Set(megabyte.clone()); count],
-                failure: vec![],
+                ..Txn::default()
             })
         };
         assert!(Command::new("test", txn(3)).validate().is_ok());

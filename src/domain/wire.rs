@@ -14,6 +14,7 @@ use crate::command::{
 use crate::limits;
 use crate::names::{self, Environment, InvalidArgument, Key, Namespace};
 use crate::sealed::{DataKey, Sealed, Value};
+use crate::step::Step;
 use crate::value::{JsonValue, ValueError};
 
 mod answer;
@@ -30,8 +31,9 @@ pub(crate) use security::*;
 ///
 /// 1: as of 0.1. 2: adds origins (commands with one are authorized again and audited), secrets, tokens, roles, bans, keys
 /// and schemas. Format 1 reads the same. 3: adds [`Operation::Upgrade`]. After it, deleted keys are purged, a full table of
-/// idempotency keys makes room, a wrong log time is set back, and schemas can be shared.
-pub const COMMAND_FORMAT: u8 = 3;
+/// idempotency keys makes room, a wrong log time is set back, and schemas can be shared. 4: adds the steps of changes, their
+/// actions in roles, and tokens for subjects of an issuer.
+pub const COMMAND_FORMAT: u8 = 4;
 /// The oldest format that this release reads. It still writes this one where it is sufficient.
 pub(crate) const COMMAND_FORMAT_OLDEST: u8 = 1;
 
@@ -66,6 +68,7 @@ impl command::Command {
         let operation = match &self.operation {
             Operation::Set(set) => set.format(),
             Operation::Rollback(rollback) if rollback.resealed.is_none() => COMMAND_FORMAT_OLDEST,
+            Operation::Txn(command::Txn { step: Some(_), .. }) => 4,
             Operation::Txn(txn) => {
                 let formats = txn.success.iter().chain(&txn.failure).map(|op| match op {
                     TxnOp::Set(set) => set.format(),
@@ -79,7 +82,9 @@ impl command::Command {
             | Operation::RegisterNode(_)
             | Operation::AddNode(_)
             | Operation::RemoveNode(_) => COMMAND_FORMAT_OLDEST,
-            Operation::Upgrade(_) => 3,
+            Operation::Upgrade(format) => (*format).clamp(3, COMMAND_FORMAT),
+            Operation::PutRole(role) => role.format(),
+            Operation::Bootstrap(token) | Operation::CreateToken(token) => token.format(),
             Operation::PutSchema(put) if crate::schemas::is_shared(&put.key) => 3,
             _ => 2,
         };
@@ -299,6 +304,9 @@ pub(crate) struct Txn {
     success: Vec<Op>,
     #[prost(message, repeated, tag = "3")]
     failure: Vec<Op>,
+    /// 0: no step.
+    #[prost(uint32, tag = "4")]
+    step: u32,
 }
 
 impl From<&command::Txn> for Txn {
@@ -308,6 +316,7 @@ impl From<&command::Txn> for Txn {
             compare: compare.collect(),
             success: txn.success.iter().map(Op::from).collect(),
             failure: txn.failure.iter().map(Op::from).collect(),
+            step: txn.step.map_or(0, |step| step as u32),
         }
     }
 }
@@ -324,6 +333,12 @@ impl TryFrom<Txn> for command::Txn {
             compare: txn.compare.into_iter().map(compare).collect::<Result<_, DecodeError>>()?,
             success: txn.success.into_iter().map(TxnOp::try_from).collect::<Result<_, _>>()?,
             failure: txn.failure.into_iter().map(TxnOp::try_from).collect::<Result<_, _>>()?,
+            step: match txn.step {
+                0 => None,
+                1 => Some(Step::Propose),
+                2 => Some(Step::Approve),
+                other => return Err(DecodeError::Malformed(format!("{other} is no step"))),
+            },
         })
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use llm_config_domain::{Change, Environment, Namespace};
+use llm_config_domain::{Change, Environment, Layers};
 use llm_config_replica::wall_clock_ms;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -68,7 +68,7 @@ pub trait ChangeLog: Send + Sync + 'static {
 
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
-    pub namespace: Option<Namespace>,
+    pub layers: Option<Layers>,
     /// Of namespaces; empty for all.
     pub namespace_prefix: String,
     /// Of keys; empty for all.
@@ -79,7 +79,7 @@ pub struct Filter {
 impl Filter {
     fn accepts(&self, change: &Change) -> bool {
         let address = &change.entry.address;
-        self.namespace.as_ref().is_none_or(|namespace| *namespace == address.namespace)
+        self.layers.as_ref().is_none_or(|layers| layers.contains(&address.namespace))
             && address.namespace.as_str().starts_with(&self.namespace_prefix)
             && self.environment.is_none_or(|environment| environment == address.environment)
             && address.key.as_str().starts_with(&self.prefix)

@@ -74,8 +74,8 @@ impl Fixture {
     }
 
     async fn watch_as(&self, caller: Caller, filter: Filter, from: WatchFrom) -> Result<Watcher> {
-        let (namespace, environment) = (filter.namespace.clone(), filter.environment);
-        let scope = WatchScope::new(self.access.clone(), caller, namespace, environment);
+        let (layers, environment) = (filter.layers.clone(), filter.environment);
+        let scope = WatchScope::new(self.access.clone(), caller, layers, environment);
         self.hub.watch(self.log.clone(), filter, scope, from).await
     }
 }
@@ -159,7 +159,7 @@ async fn the_changes_of_a_revision_arrive_together() {
     let fixture = Fixture::new(limits());
     let filter = Filter {
         namespace_prefix: String::new(),
-        namespace: Some(Namespace::parse("app").unwrap()),
+        layers: Some(Layers::parse("app").unwrap()),
         prefix: "a".into(),
         environment: None,
     };
@@ -196,8 +196,7 @@ async fn an_environment_is_filtered() {
 async fn filtered_changes_advance_the_bookmark() {
     let fixture =
         Fixture::new(WatchLimits { bookmark_interval: Duration::from_millis(20), ..limits() });
-    let filter =
-        Filter { namespace: Some(Namespace::parse("other").unwrap()), ..Filter::default() };
+    let filter = Filter { layers: Some(Layers::parse("other").unwrap()), ..Filter::default() };
     let mut watcher = fixture.watch(filter, WatchFrom::Now).await.unwrap();
     fixture.apply_all(1..=40);
     loop {

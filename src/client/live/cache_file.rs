@@ -293,6 +293,7 @@ mod tests {
             source: "base".into(),
             secret: true,
             version: 1,
+            namespace: String::new(),
         };
         let answer = ResolveResponse {
             namespace: "shop/assistant".into(),

@@ -65,6 +65,7 @@ pub fn apply(
                     source: entry.environment.clone(),
                     secret: entry.secret,
                     version: entry.version,
+                    namespace: String::new(),
                 };
                 match place {
                     Ok(at) => values[at] = value,
@@ -112,6 +113,7 @@ mod tests {
                         source: source.as_str().to_owned(),
                         secret: value % 5 == 0,
                         version: *version,
+                        namespace: String::new(),
                     };
                     values.insert(*key, value);
                 }

@@ -84,6 +84,7 @@ fn resolution<V: Serialize + ?Sized>(values: &V, revision: u64) -> Result<Resolu
         source: environment.to_owned(),
         secret: false,
         version: revision,
+        namespace: String::new(),
     };
     let answer = ResolveResponse {
         namespace: "test".to_owned(),

@@ -56,7 +56,7 @@ impl Resolution {
     pub(super) fn has_values_of(&self, other: &Self) -> bool {
         let [ours, theirs] = [self, other].map(|resolution| &resolution.answer.values);
         let is_same = |(one, other): (&ResolvedValue, &ResolvedValue)| {
-            let ResolvedValue { key, value, source, secret, version: _ } = one;
+            let ResolvedValue { key, value, source, secret, .. } = one;
             // Values that no event has changed share their memory.
             let is_same_text =
                 value.as_ptr() == other.value.as_ptr() && value.len() == other.value.len();

@@ -104,7 +104,7 @@ fn txn_op() -> impl Strategy<Value = TxnOp> {
 fn txn() -> impl Strategy<Value = Txn> {
     let compare = (address(), 0..4_u64).prop_map(|(address, version)| Compare { address, version });
     (vec(compare, 0..2), vec(txn_op(), 0..4), vec(txn_op(), 0..3))
-        .prop_map(|(compare, success, failure)| Txn { compare, success, failure })
+        .prop_map(|(compare, success, failure)| Txn { compare, success, failure, step: None })
 }
 
 fn node() -> impl Strategy<Value = Node> {
@@ -723,6 +723,7 @@ proptest! {
                 for key in ["k", "k/1", "ключ"].map(|key| Key::parse(key).unwrap()) {
                     if let Some(entry) = query::resolve_entry(&store, &namespace, &key, environment).unwrap() {
                         expected.push(ResolvedValue {
+                            namespace: namespace.clone(),
                             key,
                             value: entry.value.unwrap(),
                             environment: entry.address.environment,
@@ -730,8 +731,25 @@ proptest! {
                         });
                     }
                 }
-                prop_assert_eq!(query::resolve(&store, &namespace, environment).unwrap().values, expected);
+                prop_assert_eq!(query::resolve(&store, std::slice::from_ref(&namespace), environment).unwrap().values, expected);
             }
+        }
+    }
+
+    #[test]
+    fn a_nearer_layer_lies_over_the_next(log in log()) {
+        let mut store = MemoryStore::default();
+        run_all(&mut store, &log);
+        for environment in Environment::ALL {
+            let resolve = |layers: &str| {
+                let layers = llm_config_domain::Layers::parse(layers).unwrap();
+                let values = query::resolve(&store, &layers, environment).unwrap().values;
+                let by_key = values.into_iter().map(|value| (value.key.clone(), value));
+                by_key.collect::<std::collections::BTreeMap<_, _>>()
+            };
+            let mut expected = resolve("a");
+            expected.extend(resolve("a/b"));
+            prop_assert_eq!(resolve("a/b,a"), expected);
         }
     }
 

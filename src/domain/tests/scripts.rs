@@ -245,6 +245,7 @@ fn txn(words: &[String]) -> Option<Txn> {
         compare: compare.collect::<Option<_>>()?,
         success: txn_ops(&words[question + 1..colon])?,
         failure: txn_ops(words.get(colon + 1..).unwrap_or_default())?,
+        step: None,
     })
 }
 
@@ -520,7 +521,7 @@ impl Session {
 
     fn resolve(&self, arguments: &Arguments) -> Option<Result<String, QueryError>> {
         let environment = Environment::parse(arguments.word(1)?).ok()?;
-        let result = query::resolve(&self.store, &arguments.namespace()?, environment);
+        let result = query::resolve(&self.store, &[arguments.namespace()?], environment);
         Some(result.map(|resolved| {
             let mut text = format!("r{}", resolved.revision);
             for item in resolved.values {

@@ -7,6 +7,7 @@ use crate::access::{self, Action, Credential};
 use crate::command::{self, DecodeError};
 use crate::event::{self, AuditKind, AuditTarget};
 use crate::names::{Environment, InvalidArgument, Namespace};
+use crate::record::Record;
 use crate::sealed::{DataKey, ResealedVersion};
 
 #[derive(Clone, PartialEq, Message)]
@@ -112,13 +113,24 @@ pub(crate) struct Token {
     created_by: String,
     #[prost(uint64, tag = "10")]
     expires_at_ms: u64,
+    #[prost(string, tag = "11")]
+    subject: String,
+}
+
+impl Record for Token {
+    const TABLE: &'static str = "tokens";
+
+    fn format(&self) -> u8 {
+        access::Token::try_from(self.clone()).map_or(Self::FORMAT, |token| token.format())
+    }
 }
 
 impl From<&access::Token> for Token {
     fn from(token: &access::Token) -> Self {
-        let (hash, certificate) = match &token.credential {
-            Credential::Hash(hash) => (hash.to_vec(), String::new()),
-            Credential::Certificate(name) => (Vec::new(), name.clone()),
+        let (hash, certificate, subject) = match &token.credential {
+            Credential::Hash(hash) => (hash.to_vec(), String::new(), String::new()),
+            Credential::Certificate(name) => (Vec::new(), name.clone(), String::new()),
+            Credential::Subject(name) => (Vec::new(), String::new(), name.clone()),
         };
         Self {
             id: token.id.clone(),
@@ -126,6 +138,7 @@ impl From<&access::Token> for Token {
             prefix: token.prefix.clone(),
             hash,
             certificate,
+            subject,
             roles: token.roles.clone(),
             scope: Some((&token.scope).into()),
             created_at_ms: token.created_at_ms,
@@ -139,9 +152,13 @@ impl TryFrom<Token> for access::Token {
     type Error = InvalidArgument;
 
     fn try_from(token: Token) -> Result<Self, InvalidArgument> {
-        let credential = match (<[u8; 32]>::try_from(token.hash), token.certificate.is_empty()) {
-            (Ok(hash), true) => Credential::Hash(hash),
-            (Err(empty), false) if empty.is_empty() => Credential::Certificate(token.certificate),
+        let has_name = (!token.certificate.is_empty(), !token.subject.is_empty());
+        let credential = match (<[u8; 32]>::try_from(token.hash), has_name) {
+            (Ok(hash), (false, false)) => Credential::Hash(hash),
+            (Err(hash), (true, false)) if hash.is_empty() => {
+                Credential::Certificate(token.certificate)
+            }
+            (Err(hash), (false, true)) if hash.is_empty() => Credential::Subject(token.subject),
             _ => return Err(InvalidArgument::new("id", "a token without a valid credential")),
         };
         Ok(Self {
@@ -175,6 +192,14 @@ pub(crate) struct Role {
     description: String,
     #[prost(message, repeated, tag = "3")]
     grants: Vec<Grant>,
+}
+
+impl Record for Role {
+    const TABLE: &'static str = "roles";
+
+    fn format(&self) -> u8 {
+        access::Role::try_from(self.clone()).map_or(Self::FORMAT, |role| role.format())
+    }
 }
 
 impl From<&access::Role> for Role {

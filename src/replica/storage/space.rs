@@ -233,9 +233,8 @@ mod tests {
         let delete =
             Delete { address: address.clone(), expected_version: None, comment: String::new() };
         let txn = Txn {
-            compare: Vec::new(),
             success: vec![TxnOp::Delete(delete.clone()), TxnOp::Get(address)],
-            failure: Vec::new(),
+            ..Txn::default()
         };
         for frees in [
             Operation::Delete(delete),

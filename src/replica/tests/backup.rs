@@ -32,7 +32,7 @@ fn pair(value: u64) -> Command {
         other => panic!("{other:?}"),
     };
     let success = vec![half("left"), half("right")];
-    let txn = Txn { compare: Vec::new(), success, failure: Vec::new() };
+    let txn = Txn { success, ..Txn::default() };
     Command::new("test", Operation::Txn(txn))
 }
 

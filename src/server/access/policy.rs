@@ -56,6 +56,7 @@ impl Policy {
                 Credential::Certificate(name) => {
                     read.by_certificate.insert(name.clone(), Arc::clone(&principal))
                 }
+                Credential::Subject(_) => None,
             };
             read.by_id.insert(principal.token.id.clone(), principal);
         }

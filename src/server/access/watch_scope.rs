@@ -1,6 +1,6 @@
 //! Checks the rights of a watch again whenever the policy changes, and ends it if the caller is revoked.
 
-use llm_config_domain::{Action, Address, Environment, Namespace};
+use llm_config_domain::{Action, Address, Environment, Layers, Namespace};
 use tokio::sync::watch;
 
 use super::{Access, Caller};
@@ -9,7 +9,7 @@ use crate::error::{Result, ServiceError};
 pub struct WatchScope {
     access: Access,
     caller: Caller,
-    namespace: Option<Namespace>,
+    layers: Option<Layers>,
     environment: Option<Environment>,
     changes: watch::Receiver<u64>,
 }
@@ -18,16 +18,23 @@ impl WatchScope {
     pub fn new(
         access: Access,
         caller: Caller,
-        namespace: Option<Namespace>,
+        layers: Option<Layers>,
         environment: Option<Environment>,
     ) -> Self {
         let changes = access.changes();
-        WatchScope { access, caller, namespace, environment, changes }
+        WatchScope { access, caller, layers, environment, changes }
     }
 
     pub fn denied(&self) -> Option<String> {
+        match &self.layers {
+            Some(layers) => layers.iter().find_map(|layer| self.denied_in(Some(layer))),
+            None => self.denied_in(None),
+        }
+    }
+
+    fn denied_in(&self, namespace: Option<&Namespace>) -> Option<String> {
         let rights = &self.caller.rights;
-        let sees = match (&self.namespace, self.environment) {
+        let sees = match (namespace, self.environment) {
             (Some(namespace), Some(environment)) => {
                 rights.allow(Action::Read, namespace, environment)
             }
@@ -35,7 +42,7 @@ impl WatchScope {
             (None, environment) => rights.allow_anywhere(Action::Read, environment),
         };
         let environment = self.environment.map_or("any", Environment::as_str);
-        let namespace = self.namespace.as_ref().map_or("any", Namespace::as_str);
+        let namespace = namespace.map_or("any", Namespace::as_str);
         (!sees).then(|| format!("read in namespace {namespace}, environment {environment}"))
     }
 

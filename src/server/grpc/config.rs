@@ -151,6 +151,7 @@ impl ConfigService for Handlers {
             environment: message.environment,
             reveal: message.reveal,
             read: self.ok(convert::read_options(message.read))?,
+            change: None,
         };
         let mut answer = self.ok(self.0.resolve(&context, request).await)?;
         if known.is_some_and(|known| known == answer.digest) {

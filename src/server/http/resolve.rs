@@ -25,7 +25,7 @@ query_parameters! {
 #[utoipa::path(
     get, path = "/api/v1/resolve/{ns}", tag = "configs", operation_id = "resolve",
     params(
-        ("ns" = String, Path, description = "Namespace; a `/` in it is written `%2F`"),
+        ("ns" = String, Path, description = "Namespace, or up to four layers joined by commas, nearest first; a `/` in it is written `%2F`"),
         ("If-None-Match" = Option<String>, Header, description = "The `ETag` of an earlier response"),
         ResolveParameters,
     ),
@@ -41,6 +41,7 @@ pub(super) async fn resolve(call: Call<ResolveParameters>, headers: Headers) -> 
         environment: call.query.text(ENV),
         reveal: call.query.flag(REVEAL)?,
         read: call.query.read_options()?,
+        change: None,
     };
     let reveals = request.reveal;
     let answer = call.service.resolve(&call.context(), request).await?;

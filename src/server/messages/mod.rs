@@ -161,9 +161,10 @@ pub(crate) fn resolved(answer: &ResolveAnswer) -> v1::ResolveResponse {
         source: item.environment.as_str().to_owned(),
         secret: item.value.is_secret(),
         version: item.version,
+        namespace: if answer.layers.len() > 1 { item.namespace.to_string() } else { String::new() },
     });
     v1::ResolveResponse {
-        namespace: answer.namespace.as_str().to_owned(),
+        namespace: answer.layers.to_string(),
         environment: answer.environment.as_str().to_owned(),
         values: values.collect(),
         revision: answer.revision,

@@ -11,7 +11,7 @@ use crate::service::{AuditVerdict, KeyRing, KeyState};
 
 pub(crate) fn token(token: domain::Token) -> v1::Token {
     let certificate = match token.credential {
-        Credential::Hash(_) => String::new(),
+        Credential::Hash(_) | Credential::Subject(_) => String::new(),
         Credential::Certificate(name) => name,
     };
     v1::Token {

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use llm_config_domain::{Address, Entry, Environment, JsonValue, Key, Namespace, ResolvedValue};
+use llm_config_domain::{
+    Address, Entry, Environment, JsonValue, Key, Layers, Namespace, ResolvedValue,
+};
 use llm_config_kinds::{PREFIX, Rollout, in_share};
 
-use super::{Context, GetRequest, ReadOptions, ResolveRequest, Service, Target, environment};
+use super::{Context, GetRequest, ResolveRequest, Service, Target, environment};
 use crate::error::Result;
 
 #[derive(Debug)]
@@ -17,6 +19,17 @@ pub struct Flag {
     pub choice: Choice,
     /// The environment of the value, or `rollout`, and the version.
     pub variant: String,
+    namespace: Namespace,
+}
+
+impl Flag {
+    /// Layers count their versions separately, so the variant names the layer.
+    fn among(self, layers: &Layers) -> Self {
+        if layers.len() == 1 {
+            return self;
+        }
+        Flag { variant: format!("{}:{}", self.namespace, self.variant), ..self }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,19 +64,18 @@ impl Service {
         entry: Target,
         target: Option<&str>,
     ) -> Result<FlagAnswer> {
-        let env = environment(&entry.environment)?;
+        let (layers, nearest) = entry.parse_layers()?;
+        let env = nearest.environment;
         // Read the rollout first. Otherwise a promotion in between could return the old value again.
         let rollout = match (target, rollout_key(&entry.key)) {
-            (Some(_), Some(key)) => {
-                self.newest(&Address { key, ..entry.parse()? }, env.lookup_order())?.0
-            }
+            (Some(_), Some(key)) => self.resolved_entry(&layers, &Address { key, ..nearest })?.0,
             _ => None,
         };
         let request = GetRequest { target: entry, resolve: true, ..GetRequest::default() };
         let answer = self.get(context, request).await?;
         let item = Found::of(&answer.entry);
         let flag = choose(item, rollout.as_deref().map(Found::of), env, target);
-        let flag = self.typed(&answer.entry.address.namespace, flag)?;
+        let flag = self.typed(&layers, flag.among(&layers))?;
         let entry = rollout.filter(|_| flag.choice == Choice::Candidate).unwrap_or(answer.entry);
         Ok(FlagAnswer { flag, entry, revision: answer.revision })
     }
@@ -77,8 +89,7 @@ impl Service {
         target: Option<&str>,
     ) -> Result<FlagsAnswer> {
         let env = environment(&place)?;
-        let read = ReadOptions::default();
-        let request = ResolveRequest { namespace, environment: place, reveal: false, read };
+        let request = ResolveRequest { namespace, environment: place, ..ResolveRequest::default() };
         let answer = self.resolve(context, request).await?;
         let rollout_of = |key: &Key| {
             let key = target.and_then(|_| rollout_key(key.as_str()))?;
@@ -86,12 +97,13 @@ impl Service {
             answer.values.get(at).map(Found::from)
         };
         let entries = answer.values.iter().map(Found::from).filter(|item| !item.is_rollout());
-        let flags = entries.map(|item| choose(item, rollout_of(item.key), env, target));
+        let flags = entries
+            .map(|item| choose(item, rollout_of(item.key), env, target).among(&answer.layers));
         let mut flags: Vec<Flag> = flags.filter(|flag| flag.value.is_some()).collect();
         if flags.iter().any(|flag| flag.value.as_ref().is_some_and(is_whole)) {
-            let (service, namespace) = (self.clone(), answer.namespace);
+            let (service, layers) = (self.clone(), answer.layers);
             let typed = self.on_view(context, move |_, _| {
-                flags.into_iter().map(|flag| service.typed(&namespace, flag)).collect()
+                flags.into_iter().map(|flag| service.typed(&layers, flag)).collect()
             });
             flags = typed.await?;
         }
@@ -99,12 +111,15 @@ impl Service {
     }
 
     /// Where the schema takes fractions, a whole number gets one: providers do not read `1` as a float.
-    fn typed(&self, namespace: &Namespace, flag: Flag) -> Result<Flag> {
+    fn typed(&self, layers: &Layers, flag: Flag) -> Result<Flag> {
         let Some(number) = flag.value.as_ref().filter(|text| is_whole(text)) else {
             return Ok(flag);
         };
-        let (namespace, key) = (namespace.clone(), flag.key.clone());
-        let schema = self.schema_of(&Address { namespace, key, environment: Environment::Base })?;
+        let schema_in = |namespace: &Namespace| {
+            let (namespace, key) = (namespace.clone(), flag.key.clone());
+            self.schema_of(&Address { namespace, key, environment: Environment::Base }).transpose()
+        };
+        let schema = layers.iter().find_map(schema_in).transpose()?;
         let contract = schema.map(|schema| self.inner.guards.schemas.contract(&schema));
         if !contract.is_some_and(|contract| contract.is_ok_and(|one| one.takes_fractions())) {
             return Ok(flag);
@@ -124,6 +139,7 @@ fn rollout_key(key: &str) -> Option<Key> {
 /// A value and its environment.
 #[derive(Clone, Copy)]
 struct Found<'a> {
+    namespace: &'a Namespace,
     key: &'a Key,
     json: Option<&'a JsonValue>,
     environment: Environment,
@@ -132,9 +148,9 @@ struct Found<'a> {
 
 impl<'a> Found<'a> {
     fn of(entry: &'a Entry) -> Self {
-        let Address { key, environment, .. } = &entry.address;
+        let Address { namespace, key, environment } = &entry.address;
         let json = entry.value.as_ref().and_then(|value| value.json());
-        Found { key, json, environment: *environment, version: entry.version }
+        Found { namespace, key, json, environment: *environment, version: entry.version }
     }
 
     fn rollout(&self) -> Option<Rollout<'a>> {
@@ -148,8 +164,8 @@ impl<'a> Found<'a> {
 
 impl<'a> From<&'a ResolvedValue> for Found<'a> {
     fn from(resolved: &'a ResolvedValue) -> Self {
-        let ResolvedValue { key, value, environment, version } = resolved;
-        Found { key, json: value.json(), environment: *environment, version: *version }
+        let ResolvedValue { namespace, key, value, environment, version } = resolved;
+        Found { namespace, key, json: value.json(), environment: *environment, version: *version }
     }
 }
 
@@ -164,6 +180,7 @@ fn choose(
         value: found.json.map(JsonValue::bytes),
         choice: Choice::Everybody,
         variant: format!("{}@{}", found.environment.as_str(), found.version),
+        namespace: found.namespace.clone(),
     };
     let (Some(target), Some(_), Some(candidate)) = (target, found.json, candidate) else {
         return everybody;
@@ -177,6 +194,7 @@ fn choose(
             value: Some(Bytes::copy_from_slice(rollout.value.get().as_bytes())),
             choice: Choice::Candidate,
             variant: format!("rollout@{}", candidate.version),
+            namespace: candidate.namespace.clone(),
             ..everybody
         },
         Some(_) => Flag { choice: Choice::Stable, ..everybody },

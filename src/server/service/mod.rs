@@ -9,6 +9,7 @@ mod dry_run;
 mod export;
 mod flags;
 mod keys;
+mod layers;
 mod members;
 mod pages;
 mod propose;
@@ -33,7 +34,7 @@ use std::time::{Duration, Instant};
 
 use http::HeaderValue;
 use llm_config_domain::{
-    Action, Address, Environment, Key, Namespace, Need, QueryError, Rejection,
+    Action, Address, Environment, Key, Layers, Namespace, Need, QueryError, Rejection,
 };
 use llm_config_kinds::PREFIX;
 use llm_config_replica::{Observer as _, Replica, Status, View};
@@ -322,6 +323,14 @@ impl Target {
             key: Key::parse(&self.key)?,
             environment: environment(&self.environment)?,
         })
+    }
+
+    /// The layers, and the entry's address in the nearest.
+    fn parse_layers(&self) -> Result<(Layers, Address)> {
+        let layers = Layers::parse(&self.namespace)?;
+        let (key, environment) = (Key::parse(&self.key)?, environment(&self.environment)?);
+        let nearest = Address { namespace: layers[0].clone(), key, environment };
+        Ok((layers, nearest))
     }
 
     /// The address of this entry's rollout.

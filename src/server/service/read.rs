@@ -6,12 +6,13 @@ use std::time::Instant;
 
 use crate::cache::{Lookup, Slot, Ticket};
 use llm_config_domain::{
-    Action, Address, Entry, Environment, Namespace, Need, QueryError, Rejection, Value, query,
+    Action, Address, Entry, Environment, Layers, Namespace, Need, QueryError, Rejection, Value,
+    query,
 };
 use llm_config_replica::{ReadError, Replay};
 use sha2::{Digest, Sha256};
 
-use super::{Consistency, environment};
+use super::{Consistency, environment, layers};
 use super::{
     Context, GetAnswer, GetRequest, ReadOptions, ResolveAnswer, ResolveRequest, Service, Target,
 };
@@ -24,7 +25,11 @@ impl Service {
     pub async fn get(&self, context: &Context, request: GetRequest) -> Result<GetAnswer> {
         let env_label = super::named(&request.target.environment);
         let work = async {
-            let address: Address = request.target.parse()?;
+            let (layers, address) = if request.resolve {
+                request.target.parse_layers()?
+            } else {
+                request.target.parse().map(|address| (address.namespace.clone().into(), address))?
+            };
             let order = address.environment.lookup_order();
             let environments = if request.resolve { order } else { &order[..1] };
             match request.version {
@@ -35,15 +40,21 @@ impl Service {
                 Some(0) => return Err(ServiceError::invalid("version", "versions count from 1")),
                 _ => {}
             }
-            let needs = needs(&address.namespace, environments, request.reveal);
+            let needs = needs(&layers, environments, request.reveal);
             self.fresh(context, &request.read, &needs).await?;
             let (entry, revision) = match request.version {
                 Some(version) => self.old_version(&address, version)?,
+                None if request.resolve => self.resolved_entry(&layers, &address)?,
                 None => self.newest(&address, environments)?,
             };
             self.await_published(context, revision).await?;
             let entry = entry.ok_or_else(|| ServiceError::NotFound {
-                what: self.missing(context, &address, request.version),
+                what: match layers.len() {
+                    1 => self.missing(context, &address, request.version),
+                    _ => {
+                        format!("{layers} has no entry {} in {}", address.key, address.environment)
+                    }
+                },
                 revision: Some(revision),
             })?;
             let plaintext =
@@ -172,6 +183,16 @@ impl Service {
         }
     }
 
+    /// The entry that a lookup finds in layers. `nearest` is its address in the first.
+    pub(super) fn resolved_entry(&self, layers: &Layers, nearest: &Address) -> Result<Found> {
+        let Address { key, environment, .. } = nearest;
+        if layers.len() == 1 {
+            return self.newest(nearest, environment.lookup_order());
+        }
+        let (view, revision) = self.view()?;
+        Ok((layers::entry(&view, layers, key, *environment)?.map(Arc::new), revision))
+    }
+
     /// The entry in the first of these environments that has one.
     pub(super) fn newest(&self, address: &Address, environments: &[Environment]) -> Result<Found> {
         self.cached(address, environments)
@@ -244,14 +265,14 @@ impl Service {
     ) -> Result<ResolveAnswer> {
         let env_label = super::named(&request.environment);
         let work = async {
-            let namespace = Namespace::parse(&request.namespace)?;
+            let layers = Layers::parse(&request.namespace)?;
             let environment = environment(&request.environment)?;
-            let needs = needs(&namespace, environment.lookup_order(), request.reveal);
+            let needs = needs(&layers, environment.lookup_order(), request.reveal);
             self.fresh(context, &request.read, &needs).await?;
             let resolving = self.on_view(context, move |view, _| {
-                let resolution = query::resolve(view, &namespace, environment)?;
+                let resolution = layers::resolve(view, &layers, environment)?;
                 let mut answer = ResolveAnswer {
-                    namespace,
+                    layers,
                     environment,
                     values: resolution.values,
                     revealed: BTreeMap::new(),
@@ -268,7 +289,7 @@ impl Service {
             if request.reveal {
                 let secrets = answer.values.iter().filter_map(|item| {
                     let address = Address {
-                        namespace: answer.namespace.clone(),
+                        namespace: item.namespace.clone(),
                         key: item.key.clone(),
                         environment: item.environment,
                     };
@@ -285,15 +306,17 @@ impl Service {
     }
 }
 
-/// The rights that reading these environments of a namespace needs: every one that the answer may come from.
-fn needs(namespace: &Namespace, environments: &[Environment], reveal: bool) -> Vec<Need> {
+/// The rights that reading these environments of namespaces needs: every one that the answer may come from.
+fn needs(layers: &[Namespace], environments: &[Environment], reveal: bool) -> Vec<Need> {
     let actions: &[Action] = if reveal { &[Action::Read, Action::Reveal] } else { &[Action::Read] };
-    let at = |action: &Action, environment: &Environment| Need::At {
-        action: *action,
-        namespace: namespace.clone(),
-        environment: *environment,
-    };
-    environments.iter().flat_map(|env| actions.iter().map(move |action| at(action, env))).collect()
+    let mut needs = Vec::new();
+    for namespace in layers {
+        for &environment in environments {
+            let at = |&action| Need::At { action, namespace: namespace.clone(), environment };
+            needs.extend(actions.iter().map(at));
+        }
+    }
+    needs
 }
 
 /// A hash of the content without the revision. Secrets count in their sealed form, which cannot be guessed at.
@@ -303,7 +326,7 @@ fn digest(answer: &ResolveAnswer, reveal: bool) -> String {
         hash.update((bytes.len() as u64).to_be_bytes());
         hash.update(bytes);
     };
-    part(answer.namespace.as_str().as_bytes());
+    part(answer.layers.to_string().as_bytes());
     part(answer.environment.as_str().as_bytes());
     for found in &answer.values {
         part(found.key.as_str().as_bytes());
@@ -316,6 +339,9 @@ fn digest(answer: &ResolveAnswer, reveal: bool) -> String {
         }
         part(found.environment.as_str().as_bytes());
         part(&found.version.to_be_bytes());
+        if answer.layers.len() > 1 {
+            part(found.namespace.as_str().as_bytes());
+        }
     }
     hex(&hash.finalize())
 }
@@ -343,11 +369,12 @@ mod tests {
 
     fn answer(values: &[(&str, &str, Environment)], revision: u64) -> ResolveAnswer {
         ResolveAnswer {
-            namespace: Namespace::parse("app").unwrap(),
+            layers: Layers::parse("app").unwrap(),
             environment: Environment::Production,
             values: values
                 .iter()
                 .map(|(key, value, environment)| ResolvedValue {
+                    namespace: Namespace::parse("app").unwrap(),
                     key: Key::parse(key).unwrap(),
                     value: JsonValue::parse(value.as_bytes()).unwrap().into(),
                     environment: *environment,

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use llm_config_domain::{
-    Details, Entry, Environment, Key, Namespace, Pick, ResolvedValue, Schema, TxnResult,
+    Details, Entry, Environment, Key, Layers, Pick, ResolvedValue, Schema, TxnResult,
 };
 
 use serde::{Deserialize, Serialize};
@@ -195,11 +195,13 @@ pub struct ResolveRequest {
     pub environment: String,
     pub reveal: bool,
     pub read: ReadOptions,
+    /// The id of a change that waits: resolve the state as it would be after it.
+    pub change: Option<String>,
 }
 
 #[derive(Debug)]
 pub struct ResolveAnswer {
-    pub namespace: Namespace,
+    pub layers: Layers,
     pub environment: Environment,
     /// Sorted by key.
     pub values: Vec<ResolvedValue>,

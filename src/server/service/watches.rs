@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use llm_config_domain::{Environment, Namespace, limits, query};
+use llm_config_domain::{Environment, Layers, limits, query};
 use llm_config_replica::Replica;
 
 use super::pages::check_prefix;
@@ -37,7 +37,7 @@ impl Service {
             let scope = WatchScope::new(
                 self.inner.guards.access.clone(),
                 context.caller.clone(),
-                filter.namespace.clone(),
+                filter.layers.clone(),
                 filter.environment,
             );
             if let Some(need) = scope.denied() {
@@ -82,7 +82,7 @@ fn filter(request: &WatchRequest) -> Result<Filter> {
         return Err(ServiceError::invalid("namespace_prefix", reason));
     }
     Ok(Filter {
-        namespace: non_empty(&request.namespace).map(|text| Namespace::parse(&text)).transpose()?,
+        layers: non_empty(&request.namespace).map(|text| Layers::parse(&text)).transpose()?,
         namespace_prefix: request.namespace_prefix.clone(),
         prefix: request.prefix.clone(),
         environment: non_empty(&request.environment)

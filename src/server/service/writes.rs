@@ -131,6 +131,7 @@ impl Service {
                 })?,
                 success: each("success", request.success, txn_op)?,
                 failure: each("failure", request.failure, txn_op)?,
+                step: None,
             };
             // The request is short; what it reads may be megabytes, on every node that passes the answer on.
             let _answer = self.admission().expect(self.bytes_read(&txn)?)?;

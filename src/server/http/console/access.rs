@@ -63,6 +63,7 @@ fn token(ask: &Ask, token: &Token, here: &str) -> [Markup; 6] {
         Credential::Hash(_) if token.prefix.is_empty() => String::new(),
         Credential::Hash(_) => format!("{}…", token.prefix),
         Credential::Certificate(name) => format!("certificate {name}"),
+        Credential::Subject(name) => format!("sign-in as {name}"),
     };
     let ends = when(token.expires_at_ms);
     let now_ms = wall_clock_ms();

@@ -525,7 +525,7 @@ impl ConfigService for Fake {
             }
             let entries = state.live.values.values().map(|entry| shown(entry, request.reveal));
             let value = |Entry { key, value, environment: source, secret, version, .. }| {
-                v1::ResolvedValue { key, value, source, secret, version }
+                v1::ResolvedValue { key, value, source, secret, version, namespace: String::new() }
             };
             entries.map(value).collect()
         };
