@@ -50,7 +50,7 @@ document! {
         operations: Vec<ChangeOperation> => operations,
         /// Other entries that must stay at their versions.
         compare: Vec<ChangeCondition> => all,
-        /// Without the last approval of a change that is done; `decision` names all.
+        /// Later, a change that is done lacks its last approval here; `decision` names all.
         approvals: Vec<Approval> => all,
         /// The missing checks by name, then the missing number: `evals`, `1 approval`.
         waits_for: Vec<String>,

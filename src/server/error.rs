@@ -35,6 +35,11 @@ pub enum ServiceError {
          request's precondition names"
     )]
     PreconditionFailed { current_version: u64 },
+    /// The same for an entry of a change.
+    #[error(
+        "{key} has moved on to version {current_version} (0 means that it does not exist); propose the change anew from there"
+    )]
+    Outdated { key: String, current_version: u64 },
     #[error(
         "idempotency_key: it was used for another request within the last 10 minutes; use a new one"
     )]
@@ -162,6 +167,7 @@ impl ServiceError {
             | E::MethodNotAllowed { .. }   => &codes::INVALID_ARGUMENT,
             E::NotFound { .. }             => &codes::NOT_FOUND,
             E::VersionConflict { .. }
+            | E::Outdated { .. }
             | E::PreconditionFailed { .. } => &codes::VERSION_CONFLICT,
             E::IdempotencyKeyReused        => &codes::IDEMPOTENCY_KEY_REUSED,
             E::MembershipConflict { .. }   => &codes::MEMBERSHIP_CONFLICT,
@@ -274,6 +280,7 @@ impl ServiceError {
     pub fn extensions(&self) -> Vec<(&'static str, u64)> {
         match self {
             ServiceError::VersionConflict { current_version }
+            | ServiceError::Outdated { current_version, .. }
             | ServiceError::PreconditionFailed { current_version } => {
                 vec![("current_version", *current_version)]
             }

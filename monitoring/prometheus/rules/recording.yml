@@ -67,16 +67,16 @@ groups:
       - record: job_operation:config_errors:rate2m
         expr: sum by (job, cluster, operation) (rate(config_errors_total{job="llm-config-manager"}[2m]))
       - record: job_group:config_errors:rate2m
-        expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation=~"delete|rollback|schema_delete|schema_put|set|txn"})
+        expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation=~"decide|delete|propose|rollback|schema_delete|schema_put|set|txn"})
         labels: {group: writes}
       - record: job_group:config_operations:rate2m
-        expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager", operation=~"delete|rollback|schema_delete|schema_put|set|txn"}[2m]))
+        expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager", operation=~"decide|delete|propose|rollback|schema_delete|schema_put|set|txn"}[2m]))
         labels: {group: writes}
       - record: job_group:config_errors:rate2m
-        expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation=~"diff|export|get|history|list|namespaces|resolve|schema_get|schemas"})
+        expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation=~"changes|diff|export|get|history|list|namespaces|resolve|schema_get|schemas"})
         labels: {group: reads}
       - record: job_group:config_operations:rate2m
-        expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager", operation=~"diff|export|get|history|list|namespaces|resolve|schema_get|schemas"}[2m]))
+        expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager", operation=~"changes|diff|export|get|history|list|namespaces|resolve|schema_get|schemas"}[2m]))
         labels: {group: reads}
       - record: job_group:config_errors:rate2m
         expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation="watch"})

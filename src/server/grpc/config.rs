@@ -16,7 +16,7 @@ use crate::error::Result;
 use crate::messages;
 use crate::service::{
     DeleteRequest, DiffRequest, Export, ExportRequest, GetRequest, HistoryRequest, ListRequest,
-    NamespacesRequest, ResolveRequest, RollbackRequest, TxnRequest,
+    NamespacesRequest, RollbackRequest, TxnRequest,
 };
 use crate::watch::Watcher;
 
@@ -146,13 +146,7 @@ impl ConfigService for Handlers {
         let known = request.metadata().get("if-none-match").cloned();
         let compresses = compression::is_accepted(request.metadata()) && !request.get_ref().reveal;
         let (context, message) = self.open(request)?;
-        let request = ResolveRequest {
-            namespace: message.namespace,
-            environment: message.environment,
-            reveal: message.reveal,
-            read: self.ok(convert::read_options(message.read))?,
-            change: None,
-        };
+        let request = self.ok(convert::resolve(message))?;
         let mut answer = self.ok(self.0.resolve(&context, request).await)?;
         if known.is_some_and(|known| known == answer.digest) {
             answer.values.clear();

@@ -9,7 +9,9 @@ use tonic::metadata::MetadataMap;
 
 use crate::error::{Result, ServiceError};
 use crate::messages::{given, shared};
-use crate::service::{Consistency, PageOptions, ReadOptions, WatchFrom, WatchRequest};
+use crate::service::{
+    Consistency, PageOptions, ReadOptions, ResolveRequest, WatchFrom, WatchRequest,
+};
 use crate::watch::WatchBatch;
 
 /// 0 means that there is no limit in the request.
@@ -44,6 +46,11 @@ pub(super) fn read_options(read: Option<v1::ReadOptions>) -> Result<ReadOptions>
         min_revision: read.min_revision,
         max_staleness_ms: read.max_staleness_ms,
     })
+}
+
+pub(super) fn resolve(request: v1::ResolveRequest) -> Result<ResolveRequest> {
+    let v1::ResolveRequest { namespace, environment, read, reveal } = request;
+    Ok(ResolveRequest { namespace, environment, reveal, read: read_options(read)?, change: None })
 }
 
 pub(super) fn watch(request: v1::WatchRequest) -> WatchRequest {

@@ -14,6 +14,7 @@ use http::{Request, Response};
 use http_body::Body;
 use http_body_util::Full;
 use llm_config_proto::v1::backup_service_server::{self as backup_server, BackupServiceServer};
+use llm_config_proto::v1::change_service_server::{self as change_server, ChangeServiceServer};
 use llm_config_proto::v1::cluster_service_server::{self as cluster_server, ClusterServiceServer};
 use llm_config_proto::v1::config_service_server::{self as config_server, ConfigServiceServer};
 use llm_config_proto::v1::schema_service_server::{self as schema_server, SchemaServiceServer};
@@ -35,13 +36,14 @@ use crate::request_id::RequestId;
 use crate::service::Service;
 
 /// Services with a health status. The empty name is the whole node.
-pub(super) const HEALTH_NAMES: [&str; 6] = [
+pub(super) const HEALTH_NAMES: [&str; 7] = [
     "",
     config_server::SERVICE_NAME,
     cluster_server::SERVICE_NAME,
     backup_server::SERVICE_NAME,
     security_server::SERVICE_NAME,
     schema_server::SERVICE_NAME,
+    change_server::SERVICE_NAME,
 ];
 
 /// A response that holds its permit until it has been sent.
@@ -60,6 +62,7 @@ struct Inner {
     backup: BackupServiceServer<Handlers>,
     security: SecurityServiceServer<Handlers>,
     schema: SchemaServiceServer<Handlers>,
+    change: ChangeServiceServer<Handlers>,
     /// Health and reflection. Returns errors for unknown methods.
     others: Routes,
 }
@@ -83,6 +86,9 @@ pub fn gateway(service: &Service) -> (Gateway, HealthReporter) {
         security: SecurityServiceServer::new(handlers.clone())
             .max_encoding_message_size(ANSWER_BYTES_MAX),
         schema: SchemaServiceServer::new(handlers.clone())
+            .max_encoding_message_size(ANSWER_BYTES_MAX),
+        change: ChangeServiceServer::new(handlers.clone())
+            .max_decoding_message_size(REQUEST_BYTES_MAX)
             .max_encoding_message_size(ANSWER_BYTES_MAX),
         others: others.prepare(),
         service: service.clone(),
@@ -156,6 +162,7 @@ impl Inner {
             Some(backup_server::SERVICE_NAME) => self.backup.clone().call(request).await,
             Some(security_server::SERVICE_NAME) => self.security.clone().call(request).await,
             Some(schema_server::SERVICE_NAME) => self.schema.clone().call(request).await,
+            Some(change_server::SERVICE_NAME) => self.change.clone().call(request).await,
             _ => return answered(self.others.clone().call(request.map(TonicBody::new)).await),
         };
         compressed(answered(answer)).await

@@ -4,6 +4,7 @@ mod answer;
 mod backup;
 mod bounds;
 mod call;
+mod change;
 mod cluster;
 mod compression;
 mod config;

@@ -5,6 +5,7 @@ mod backup;
 mod body;
 mod browser;
 mod call;
+mod changes;
 mod cluster;
 mod compression;
 mod configs;

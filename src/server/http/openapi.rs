@@ -10,8 +10,8 @@ use utoipa_axum::routes;
 
 use super::problem::Problem;
 use super::{
-    audit, backup, cluster, configs, history, listings, members, openfeature, resolve, rollouts,
-    schemas, security, txn, watch,
+    audit, backup, changes, cluster, configs, history, listings, members, openfeature, resolve,
+    rollouts, schemas, security, txn, watch,
 };
 use crate::service::Service;
 
@@ -27,6 +27,7 @@ use crate::service::Service;
     components(schemas(Problem, Entry)),
     tags(
         (name = "configs", description = "Entries"),
+        (name = "changes", description = "Changes that others approve"),
         (name = "schemas", description = "JSON Schemas for values"),
         (name = "cluster", description = "Nodes and maintenance"),
         (name = "access", description = "Tokens, roles, bans and encryption keys"),
@@ -53,6 +54,8 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(rollouts::alerts))
         .routes(routes!(txn::txn))
         .routes(routes!(watch::watch))
+        .routes(routes!(changes::list, changes::propose))
+        .routes(routes!(changes::get, changes::decide))
         .routes(routes!(schemas::list))
         .routes(routes!(schemas::get, schemas::put, schemas::delete))
         .routes(routes!(cluster::cluster))

@@ -68,6 +68,11 @@ pub(super) const REVEAL: Param = param(
     Kind::Flag,
     "Return the plaintext of secrets. Requires the right to reveal, and is recorded in the audit log first.",
 );
+pub(super) const CHANGE: Param = param(
+    "change",
+    Kind::Text,
+    "The id of a change that waits: the values as they would be after it.",
+);
 pub(super) const AUDIT_TYPE: Param =
     param("type", Kind::Text, "Only records of this type, for example `config.set`.");
 pub(super) const ACTOR: Param =
@@ -107,7 +112,7 @@ pub(super) const NAMESPACE_PREFIX: Param = param(
     "Only changes in namespaces with this prefix; not together with `namespace`.",
 );
 pub(super) const NAMESPACE: Param =
-    param("namespace", Kind::Text, "Only changes in this namespace.");
+    param("namespace", Kind::Text, "Only changes in this namespace, or in these layers.");
 pub(super) const FROM_REVISION: Param = param(
     "from_revision",
     Kind::Number,

@@ -8,14 +8,14 @@ use super::Answer;
 use super::call::Call;
 use super::compression::Revealed;
 use super::headers::Headers;
-use super::params::{ENV, REVEAL, query_parameters};
+use super::params::{CHANGE, ENV, REVEAL, query_parameters};
 use super::problem::ReadErrors;
 use super::render::{self, AnswerRevision};
 use crate::messages;
 use crate::service::ResolveRequest;
 
 query_parameters! {
-    ResolveParameters: [ENV, REVEAL, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
+    ResolveParameters: [ENV, REVEAL, CHANGE, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
 }
 
 /// Resolve a namespace
@@ -41,7 +41,7 @@ pub(super) async fn resolve(call: Call<ResolveParameters>, headers: Headers) -> 
         environment: call.query.text(ENV),
         reveal: call.query.flag(REVEAL)?,
         read: call.query.read_options()?,
-        change: None,
+        change: call.query.given(CHANGE).map(str::to_owned),
     };
     let reveals = request.reveal;
     let answer = call.service.resolve(&call.context(), request).await?;

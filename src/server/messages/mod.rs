@@ -15,6 +15,7 @@ use crate::service::{
     TxnOpRequest,
 };
 
+pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod security;
 

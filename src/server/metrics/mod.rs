@@ -43,7 +43,7 @@ pub use tls::CertificateSample;
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Values of the label `operation`.
-pub const OPERATIONS: [&str; 41] = [
+pub const OPERATIONS: [&str; 44] = [
     "set",
     "get",
     "delete",
@@ -85,6 +85,9 @@ pub const OPERATIONS: [&str; 41] = [
     "schema_get",
     "schemas",
     "schema_delete",
+    "propose",
+    "decide",
+    "changes",
 ];
 
 /// From a cached read to the default timeout. Includes the target (100 ms) and the alert (200 ms).

@@ -1,6 +1,6 @@
 //! Dry runs of transactions: applied to a copy of the state, which is then discarded.
 
-use llm_config_domain::{Operation, Outcome, Overlay, Rejection, apply};
+use llm_config_domain::{Action, Command, Need, Operation, Outcome, Overlay, Rejection, apply};
 
 use super::propose::unexpected;
 use super::writes::{Choices, check_plaintexts, missing, sets_mut};
@@ -14,7 +14,11 @@ impl Service {
         mut operation: Operation,
         choices: &Choices,
     ) -> Result<TxnAnswer> {
-        self.authorize(context, &operation.needs()).await?;
+        let needs = operation.needs();
+        // Authors check a change before they propose it.
+        let of_author: Vec<_> = needs.iter().cloned().flat_map(as_author).collect();
+        let is_author = context.caller.lacks(&of_author).is_none();
+        self.authorize(context, if is_author { &of_author } else { &needs }).await?;
         self.catch_up(context.deadline).await?;
         check_plaintexts(&operation, choices, &self.secrets_in(&operation, choices)?)?;
         let check = self.check_values(context, &operation).await?;
@@ -23,6 +27,7 @@ impl Service {
         sets_mut(&mut operation).into_iter().for_each(|set| set.declassify = true);
         let what = missing(&operation);
         let command = self.command(context, operation, None)?.checked_by(check.schemas());
+        let command = Command { origin: None, ..command };
         command.validate()?;
         let work = self.on_view(context, move |view, _| {
             let mut copy = Overlay::new(view);
@@ -44,4 +49,13 @@ impl Service {
             Err(rejection) => Err(self.rejected(context, rejection, what).await),
         }
     }
+}
+
+/// The rights to propose what needs this one.
+fn as_author(need: Need) -> Vec<Need> {
+    let Need::At { action: Action::Write | Action::Delete, namespace, environment } = need else {
+        return vec![need];
+    };
+    let at = |action| Need::At { action, namespace: namespace.clone(), environment };
+    vec![at(Action::Read), at(Action::Propose)]
 }

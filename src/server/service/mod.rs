@@ -3,6 +3,8 @@
 mod audit;
 mod authenticate;
 mod backup;
+mod change;
+mod changes;
 mod cursor;
 mod diff;
 mod dry_run;
@@ -52,6 +54,8 @@ use recorder::Recorder;
 
 pub use audit::{AuditRequest, AuditVerdict};
 pub use authenticate::{Admitted, AuthRequest, Denied};
+pub use change::{Change, ChangeState, Edit};
+pub use changes::{DecideRequest, ProposeRequest};
 pub use export::Export;
 pub use flags::{Choice, Flag, FlagAnswer, FlagsAnswer};
 pub use keys::{KeyRing, KeyState, Rotation};

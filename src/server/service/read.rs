@@ -12,7 +12,7 @@ use llm_config_domain::{
 use llm_config_replica::{ReadError, Replay};
 use sha2::{Digest, Sha256};
 
-use super::{Consistency, environment, layers};
+use super::{Consistency, change, environment, layers};
 use super::{
     Context, GetAnswer, GetRequest, ReadOptions, ResolveAnswer, ResolveRequest, Service, Target,
 };
@@ -269,14 +269,20 @@ impl Service {
             let environment = environment(&request.environment)?;
             let needs = needs(&layers, environment.lookup_order(), request.reveal);
             self.fresh(context, &request.read, &needs).await?;
-            let resolving = self.on_view(context, move |view, _| {
-                let resolution = layers::resolve(view, &layers, environment)?;
+            let resolving = self.on_view(context, move |view, revision| {
+                let resolution = match &request.change {
+                    Some(id) => {
+                        let copy = change::preview(view, &layers, environment, id)?;
+                        layers::resolve(&copy, &layers, environment)?
+                    }
+                    None => layers::resolve(view, &layers, environment)?,
+                };
                 let mut answer = ResolveAnswer {
                     layers,
                     environment,
                     values: resolution.values,
                     revealed: BTreeMap::new(),
-                    revision: resolution.revision,
+                    revision,
                     digest: String::new(),
                 };
                 answer.digest = digest(&answer, request.reveal);

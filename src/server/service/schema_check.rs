@@ -44,12 +44,8 @@ impl SchemaCheck {
         self.tell((&schema.namespace, &schema.key), place, violations);
     }
 
-    pub(super) fn add_rollout(
-        &mut self,
-        address: &Address,
-        place: &str,
-        violations: Vec<Violation>,
-    ) {
+    /// Adds violations of a rule that is no stored schema.
+    pub(super) fn bar(&mut self, address: &Address, place: &str, violations: Vec<Violation>) {
         if !violations.is_empty() {
             self.barred = true;
             self.tell((&address.namespace, &address.key), place, violations);

@@ -15,6 +15,7 @@ use serde_json::Value as Json;
 use tokio::sync::Semaphore;
 use zeroize::Zeroize as _;
 
+use super::change;
 use super::cursor::Listing;
 use super::pages::{check_prefix, collect, page_limit};
 use super::propose::unexpected;
@@ -53,7 +54,10 @@ impl Service {
                 check.add(&schema, &place.pointer(), violations);
             }
             let violations = self.check_rollout(context, address, value).await?;
-            check.add_rollout(address, &place.pointer(), violations);
+            check.bar(address, &place.pointer(), violations);
+            if !matches!(operation, Operation::Txn(txn) if txn.step.is_some()) {
+                check.bar(address, &place.pointer(), change::violations(address, value));
+            }
         }
         self.check_deletes(context, references, &mut check).await?;
         Ok(check)
@@ -68,7 +72,7 @@ impl Service {
     ) -> Result<SchemaCheck> {
         let mut check = SchemaCheck::default();
         let schema = self.schema_of(address)?;
-        if schema.is_none() && subject(address).is_none() {
+        if schema.is_none() && subject(address).is_none() && address.namespace.changed().is_none() {
             return Ok(check);
         }
         let view = self.replica().view();
@@ -78,7 +82,8 @@ impl Service {
             Err(error) => return Err(error.into()),
         };
         if let Some(Value::Json(json)) = &entry.value {
-            check.add_rollout(address, "", self.check_rollout(context, address, json).await?);
+            check.bar(address, "", self.check_rollout(context, address, json).await?);
+            check.bar(address, "", change::violations(address, json));
         }
         let Some(schema) = schema else { return Ok(check) };
         let json = match entry.value {

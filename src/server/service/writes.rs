@@ -86,7 +86,7 @@ impl Service {
             let request = self.command(context, plain, request.idempotency_key)?.request;
             let rollback = &rollback;
             let commit = self
-                .propose_sealed(context, request, what, || async move {
+                .propose_built(context, request, what, || async move {
                     let Rollback { address, version, .. } = rollback;
                     let next = next_version(self, address)?;
                     let check = self.check_version(context, address, *version).await?;
@@ -271,7 +271,7 @@ impl Service {
             self.request_of(context, idempotency_key, &[&command.content(), &choice_bytes]).await?;
         let (plain, choices) = (&plain, &choices);
         let build = || self.sealed(context, plain, choices);
-        let commit = self.propose_sealed(context, request, missing(plain), build).await?;
+        let commit = self.propose_built(context, request, missing(plain), build).await?;
         if !commit.replayed {
             self.inner.metrics.secret_access("write");
         }
@@ -302,7 +302,7 @@ impl Service {
     }
 
     /// Proposes what `build` makes of the present state, again and again while other changes come first.
-    async fn propose_sealed<F>(
+    pub(super) async fn propose_built<F>(
         &self,
         context: &Context,
         request: Option<RequestId>,
@@ -480,7 +480,7 @@ fn changes_before(operation: &Operation) -> Vec<u64> {
 }
 
 /// Converts every element; an error names the element it is in.
-fn each<T, U>(
+pub(super) fn each<T, U>(
     list: &'static str,
     elements: Vec<T>,
     convert: impl Fn(T) -> Result<U>,
@@ -517,7 +517,7 @@ fn delete_of(request: DeleteRequest) -> Result<Delete> {
     Ok(Delete { address: target.parse()?, expected_version, comment })
 }
 
-fn txn_op(op: TxnOpRequest) -> Result<TxnOp> {
+pub(super) fn txn_op(op: TxnOpRequest) -> Result<TxnOp> {
     Ok(match op {
         TxnOpRequest::Set(set) => {
             if set.secret == Some(true) {

@@ -1,0 +1,71 @@
+//! `llmconfig.v1.ChangeService`.
+
+use llm_config_proto::v1;
+use llm_config_proto::v1::change_service_server::ChangeService;
+use tonic::{Request, Response};
+
+use super::call::{Handlers, Reply, read};
+use super::convert;
+use crate::error::Result;
+use crate::messages::change::change;
+use crate::messages::{self, given, target};
+use crate::service::{DecideRequest, ProposeRequest, ResolveRequest};
+
+#[tonic::async_trait]
+impl ChangeService for Handlers {
+    async fn propose(&self, request: Request<v1::ProposeRequest>) -> Reply<v1::Change> {
+        let (context, message) = self.open(request)?;
+        let operations = message.operations.into_iter().map(messages::txn_op);
+        let request = ProposeRequest {
+            namespace: message.namespace,
+            environment: message.environment,
+            comment: message.comment,
+            operations: self.ok(operations.collect::<Result<_>>())?,
+            compare: message.compare.into_iter().map(messages::compare).collect(),
+            idempotency_key: given(message.idempotency_key),
+        };
+        Ok(Response::new(change(self.ok(self.0.propose_change(&context, request).await)?)))
+    }
+
+    async fn decide(&self, request: Request<v1::DecideRequest>) -> Reply<v1::Change> {
+        let (context, message) = self.open(request)?;
+        let request = DecideRequest {
+            change: target(message.namespace, message.id, message.environment),
+            decision: message.decision,
+            comment: message.comment,
+            idempotency_key: given(message.idempotency_key),
+        };
+        Ok(Response::new(change(self.ok(self.0.decide(&context, request).await)?)))
+    }
+
+    async fn get_change(&self, request: Request<v1::GetChangeRequest>) -> Reply<v1::Change> {
+        let (context, message) = self.open(request)?;
+        let options = self.ok(convert::read_options(message.read))?;
+        let target = target(message.namespace, message.id, message.environment);
+        Ok(Response::new(change(self.ok(self.0.get_change(&context, &target, &options).await)?)))
+    }
+
+    async fn list_changes(
+        &self,
+        request: Request<v1::ListChangesRequest>,
+    ) -> Reply<v1::ListChangesResponse> {
+        let (context, message) = self.open(request)?;
+        let page = self.ok(convert::page(message.limit, message.cursor, message.read))?;
+        let listing = self.0.changes(&context, &message.namespace, message.environment, page);
+        let answer = self.ok(listing.await)?;
+        let message = v1::ListChangesResponse {
+            items: answer.items.into_iter().map(change).collect(),
+            next_cursor: answer.next_cursor.unwrap_or_default(),
+            revision: answer.revision,
+        };
+        Ok(read(message, answer.revision))
+    }
+
+    async fn preview(&self, request: Request<v1::PreviewRequest>) -> Reply<v1::ResolveResponse> {
+        let (context, message) = self.open(request)?;
+        let resolve = self.ok(convert::resolve(message.resolve.unwrap_or_default()))?;
+        let request = ResolveRequest { change: Some(message.change), ..resolve };
+        let answer = self.ok(self.0.resolve(&context, request).await)?;
+        Ok(read(messages::resolved(&answer), answer.revision))
+    }
+}

@@ -1,0 +1,423 @@
+//! A proposed change as it is stored, and what it still needs.
+//!
+//! A change is the entry `ID` in `NAMESPACE/.changes`, in the environment that it is for. Each approval is a new version, and
+//! the decision deletes it. So it has history, audit, watches and backups like any entry.
+
+use std::iter;
+
+use llm_config_domain::{
+    Action, Address, Authority, CheckedSchema, Command, Compare, Delete, Details, Entry,
+    Environment, JsonValue, Key, Namespace, Operation, Overlay, RULE_KEY, Reader, Set, Txn, TxnOp,
+    Value, apply, policy, query, schemas,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::access::Caller;
+use crate::error::{Result, ServiceError, Violation};
+
+pub(super) const APPROVALS_MAX: usize = 16;
+/// The comment of a carried out change's deletion begins with this.
+pub(super) const APPROVED: &str = "approved by ";
+
+/// The value of a change's entry.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Proposal {
+    pub comment: String,
+    pub operations: Vec<Edit>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub compare: Vec<Condition>,
+    pub by: Person,
+    pub approvals: Vec<Approval>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Edit {
+    op: EditKind,
+    pub key: String,
+    /// Absent in a delete.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub value: Option<Box<RawValue>>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub comment: String,
+    pub expected_version: u64,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum EditKind {
+    Set,
+    Delete,
+}
+
+/// `null` is a value too.
+fn present<'de, D: serde::Deserializer<'de>>(text: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(text).map(Some)
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Condition {
+    pub key: String,
+    pub version: u64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Person {
+    pub name: String,
+    principal: String,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Approval {
+    #[serde(flatten)]
+    pub by: Person,
+    pub comment: String,
+    pub time_ms: u64,
+    /// The token, or the roles from an issuer, that gave the right.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    roles: Vec<String>,
+    /// The right is gone, so it no longer counts.
+    #[serde(skip)]
+    pub lapsed: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ChangeState {
+    Waits,
+    Done,
+    Declined,
+}
+
+/// A change, judged by the present state.
+#[derive(Debug, Clone)]
+pub struct Change {
+    /// The namespace that it changes.
+    pub namespace: Namespace,
+    /// The newest version of its entry. A deletion once it is decided.
+    pub entry: Entry,
+    pub proposal: Proposal,
+    pub waits_for: Vec<String>,
+    /// Keys that are no longer at the expected version, with their current one.
+    pub outdated: Vec<(String, u64)>,
+}
+
+/// The approvals that a change needs.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+struct Rule {
+    #[serde(default = "one")]
+    approvals: usize,
+    /// Names that must approve. They do not count among `approvals`.
+    #[serde(default)]
+    checks: Vec<String>,
+}
+
+fn one() -> usize {
+    1
+}
+
+impl ChangeState {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Waits => "waits",
+            Self::Done => "done",
+            Self::Declined => "declined",
+        }
+    }
+}
+
+impl Person {
+    pub(super) fn of(caller: &Caller) -> Self {
+        Self { name: caller.name.to_string(), principal: caller.principal.to_string() }
+    }
+
+    /// The name counts too, so that a second token is no second person. Without authentication, nobody is known.
+    pub fn is(&self, caller: &Caller) -> bool {
+        !caller.principal.is_empty()
+            && (*self.principal == *caller.principal
+                || self.name.eq_ignore_ascii_case(&caller.name))
+    }
+}
+
+impl Approval {
+    pub(super) fn new(caller: &Caller, comment: &str, time_ms: u64) -> Self {
+        let Authority { token_id: token, roles, .. } =
+            caller.authority().cloned().unwrap_or_default();
+        let (by, comment) = (Person::of(caller), comment.to_owned());
+        Self { by, comment, time_ms, token, roles, lapsed: false }
+    }
+
+    fn has_lapsed<R: Reader + ?Sized>(
+        &self,
+        state: &R,
+        namespace: &Namespace,
+        environment: Environment,
+    ) -> Result<bool> {
+        if self.by.principal.is_empty() {
+            return Ok(false);
+        }
+        let (token_id, roles) = (self.token.clone(), self.roles.clone());
+        let rights =
+            policy::rights_of(state, &Authority { token_id, roles, ..Default::default() })?;
+        Ok(!rights.is_some_and(|rights| rights.allow(Action::Approve, namespace, environment)))
+    }
+}
+
+impl Edit {
+    /// `None` for an operation that a change cannot hold.
+    pub(super) fn of(op: &TxnOp, expected_version: u64) -> Option<Self> {
+        let key = op.address().key.to_string();
+        let (op, value, Details { description, tags }, comment) = match op.clone() {
+            TxnOp::Set(set) => {
+                let value = RawValue::from_string(set.value.json()?.as_str().to_owned()).ok()?;
+                (EditKind::Set, Some(value), set.details, set.comment)
+            }
+            TxnOp::Delete(delete) => (EditKind::Delete, None, Details::default(), delete.comment),
+            TxnOp::Get(_) => return None,
+        };
+        Some(Self { op, key, value, description, tags, comment, expected_version })
+    }
+}
+
+impl Proposal {
+    /// `None` if the value is something else.
+    fn read(value: &JsonValue) -> Option<Self> {
+        serde_json::from_str(value.as_str()).ok()
+    }
+
+    pub(super) fn to_value(&self) -> Result<JsonValue> {
+        let text = serde_json::to_vec(self);
+        Ok(JsonValue::parse(&text.map_err(|error| ServiceError::internal(error.to_string()))?)?)
+    }
+}
+
+impl Change {
+    /// The change at this address of `.changes`, also if it is decided.
+    pub(super) fn find<R: Reader + ?Sized>(state: &R, address: &Address) -> Result<Option<Self>> {
+        let versions = match query::history(state, address, None, 2) {
+            Ok(page) => page.items,
+            Err(query::QueryError::Refused(_)) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        let value = versions.iter().find_map(|version| version.value.as_ref());
+        let proposal = value.and_then(Value::json).and_then(Proposal::read);
+        match proposal.zip(versions.into_iter().next()) {
+            Some((proposal, entry)) => Self::judged(state, entry, proposal).map(Some),
+            None => Ok(None),
+        }
+    }
+
+    pub(super) fn judged<R: Reader + ?Sized>(
+        state: &R,
+        entry: Entry,
+        proposal: Proposal,
+    ) -> Result<Self> {
+        let namespace = entry.address.namespace.changed();
+        let namespace = namespace.ok_or_else(|| ServiceError::internal("not a change"))?;
+        let mut change =
+            Self { namespace, entry, proposal, waits_for: Vec::new(), outdated: Vec::new() };
+        if change.state() != ChangeState::Waits {
+            return Ok(change);
+        }
+        let environment = change.environment();
+        for approval in &mut change.proposal.approvals {
+            approval.lapsed = approval.has_lapsed(state, &change.namespace, environment)?;
+        }
+        change.waits_for = match Rule::at(state, &change.namespace, environment)? {
+            Ok(rule) => rule.missing(&change.proposal.approvals),
+            Err(address) => vec![format!("a valid {address}")],
+        };
+        let Proposal { operations, compare, .. } = &change.proposal;
+        let edited = operations.iter().map(|edit| (&edit.key, edit.expected_version));
+        for (key, expected) in edited.chain(compare.iter().map(|one| (&one.key, one.version))) {
+            let current = query::current_version(state, &change.address(key)?)?;
+            if current != expected {
+                change.outdated.push((key.clone(), current));
+            }
+        }
+        Ok(change)
+    }
+
+    pub fn id(&self) -> &str {
+        self.entry.address.key.as_str()
+    }
+
+    pub fn environment(&self) -> Environment {
+        self.entry.address.environment
+    }
+
+    pub fn state(&self) -> ChangeState {
+        match self.decision() {
+            None => ChangeState::Waits,
+            Some(decision) if decision.starts_with(APPROVED) => ChangeState::Done,
+            Some(_) => ChangeState::Declined,
+        }
+    }
+
+    /// The outcome, with names and reasons.
+    pub fn decision(&self) -> Option<String> {
+        let Entry { comment, updated_by, .. } = &self.entry;
+        let plain_delete = || format!("deleted by {updated_by}");
+        self.entry
+            .deleted()
+            .then(|| if comment.is_empty() { plain_delete() } else { comment.clone() })
+    }
+
+    pub fn is_approved_by(&self, caller: &Caller) -> bool {
+        self.proposal.approvals.iter().any(|one| !one.lapsed && one.by.is(caller))
+    }
+
+    /// The address of an entry that it changes.
+    pub fn address(&self, key: &str) -> Result<Address> {
+        let (namespace, environment) = (self.namespace.clone(), self.environment());
+        Ok(Address { namespace, key: Key::parse(key)?, environment })
+    }
+
+    /// Refuses a change whose entries have moved on: its approvers saw other differences.
+    pub(super) fn check_current(&self) -> Result<()> {
+        match self.outdated.first() {
+            Some((key, current_version)) => {
+                Err(ServiceError::Outdated { key: key.clone(), current_version: *current_version })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The transaction that carries it out. `comment` makes the comment of each entry.
+    pub(super) fn transaction(&self, comment: impl Fn(&Edit) -> String) -> Result<Txn> {
+        let op = |edit: &Edit| {
+            let (address, comment) = (self.address(&edit.key)?, comment(edit));
+            let expected_version = Some(edit.expected_version);
+            let Some(value) = &edit.value else {
+                return Ok(TxnOp::Delete(Delete { address, expected_version, comment }));
+            };
+            let details =
+                Details { description: edit.description.clone(), tags: edit.tags.clone() };
+            let set = Set::new(address, JsonValue::parse(value.get().as_bytes())?);
+            Ok(TxnOp::Set(Set { details, comment, expected_version, ..set }))
+        };
+        let compare = |one: &Condition| {
+            Ok(Compare { address: self.address(&one.key)?, version: one.version })
+        };
+        Ok(Txn {
+            compare: self.proposal.compare.iter().map(compare).collect::<Result<_>>()?,
+            success: self.proposal.operations.iter().map(op).collect::<Result<_>>()?,
+            ..Txn::default()
+        })
+    }
+}
+
+/// A copy of the state in which the change with this id is carried out. It waits in one of the places that a lookup searches.
+pub(super) fn preview<'s, R: Reader + ?Sized>(
+    state: &'s R,
+    layers: &[Namespace],
+    environment: Environment,
+    id: &str,
+) -> Result<Overlay<'s, R>> {
+    let key = parse_id(id)?;
+    for namespace in layers {
+        for &environment in environment.lookup_order() {
+            let address =
+                Address { namespace: namespace.changes()?, key: key.clone(), environment };
+            let Some(change) = Change::find(state, &address)? else { continue };
+            let change = waiting(change)?;
+            change.check_current()?;
+            let txn = change.transaction(|_| String::new())?;
+            // A preview shows also what a newer schema would refuse.
+            let mut checked = Vec::new();
+            for op in &txn.success {
+                let schema = schemas::governing(state, namespace, &op.address().key)?;
+                checked.extend(schema.map(|schema| CheckedSchema {
+                    namespace: schema.namespace,
+                    key: schema.key,
+                    version: schema.version,
+                }));
+            }
+            let command = Command::new("preview", Operation::Txn(txn)).checked_by(checked);
+            let mut copy = Overlay::new(state);
+            let result = apply(&mut copy, 0, &command)?.0.result;
+            result.map_err(|rejection| ServiceError::refused(rejection, String::new))?;
+            return Ok(copy);
+        }
+    }
+    Err(unknown(id, &layers[0], environment))
+}
+
+pub(super) fn parse_id(id: &str) -> Result<Key> {
+    Key::parse(id).map_err(|error| ServiceError::invalid("id", error.reason))
+}
+
+pub(super) fn unknown(id: &str, namespace: &Namespace, environment: Environment) -> ServiceError {
+    let what = format!("there is no change {id} of {namespace} in {environment}");
+    ServiceError::NotFound { what, revision: None }
+}
+
+/// Refuses a change that is decided.
+pub(super) fn waiting(change: Change) -> Result<Change> {
+    let Some(decision) = change.decision() else { return Ok(change) };
+    let what = format!("change {} no longer waits: it was {decision}", change.id());
+    Err(ServiceError::NotFound { what, revision: None })
+}
+
+/// Checks an ordinary write to `.changes`. Only steps write a change, or an approval could outlive an edit.
+pub(super) fn violations(address: &Address, value: &JsonValue) -> Vec<Violation> {
+    let message = match address.namespace.changed() {
+        None => None,
+        Some(_) if address.key.as_str() == RULE_KEY => Rule::read(value).err(),
+        Some(_) => Proposal::read(value).map(|_| "a change cannot be edited; propose anew".into()),
+    };
+    message.map(|message| Violation { path: String::new(), message }).into_iter().collect()
+}
+
+impl Rule {
+    fn read(value: &JsonValue) -> Result<Self, String> {
+        let form = r#"write a rule like {"approvals": 1, "checks": ["evals"]}"#;
+        let rule = serde_json::from_str::<llm_config_documents::JsonObject<Self>>(value.as_str());
+        // The parser's message could quote the value.
+        let rule = rule.map_err(|_| form)?.0;
+        if !(1..=APPROVALS_MAX).contains(&rule.approvals.saturating_add(rule.checks.len())) {
+            return Err(format!("approvals and checks together must be 1 to {APPROVALS_MAX}"));
+        }
+        Ok(rule)
+    }
+
+    /// The rule of a namespace, or of the nearest one above it. The address of one that cannot be read.
+    fn at<R: Reader + ?Sized>(
+        state: &R,
+        namespace: &Namespace,
+        environment: Environment,
+    ) -> Result<Result<Self, Address>> {
+        let name = namespace.as_str();
+        let above = name.rmatch_indices('/').map(|(slash, _)| &name[..slash]);
+        let key = Key::parse(RULE_KEY)?;
+        for name in iter::once(name).chain(above) {
+            let Ok(changes) = Namespace::parse(name).and_then(|one| one.changes()) else {
+                continue;
+            };
+            if let Some(entry) = query::resolve_entry(state, &changes, &key, environment)? {
+                let value = entry.value.as_ref().and_then(Value::json);
+                return Ok(value.and_then(|value| Self::read(value).ok()).ok_or(entry.address));
+            }
+        }
+        Ok(Ok(Self { approvals: one(), checks: Vec::new() }))
+    }
+
+    fn missing(&self, approvals: &[Approval]) -> Vec<String> {
+        let names = || approvals.iter().filter(|one| !one.lapsed).map(|one| &one.by.name);
+        let is_missing = |check: &&String| !names().any(|name| name == *check);
+        let mut missing: Vec<String> = self.checks.iter().filter(is_missing).cloned().collect();
+        let persons = names().filter(|name| !self.checks.contains(name)).count();
+        match self.approvals.saturating_sub(persons) {
+            0 => {}
+            1 => missing.push("1 approval".into()),
+            count => missing.push(format!("{count} approvals")),
+        }
+        missing
+    }
+}
