@@ -1,7 +1,7 @@
 //! Stored formats across releases. The data directory of every release opens with all of its data. A newer format ends the
 //! program with exit code 3 and a message.
 //!
-//! `UPDATE=1 cargo test -p llm-config-server --test process stored_forms` makes the directory of the present release anew.
+//! `UPDATE=1 cargo test -p llm-config-server --test process stored_forms` makes the directory of the present format anew.
 
 use std::fs;
 use std::path::Path;
@@ -14,15 +14,16 @@ use llm_config_proto::internal::replication_client::ReplicationClient;
 use prost::Message as _;
 use serde_json::{Value, json};
 
+const NEXT_COMMANDS: u8 = llm_config_domain::COMMAND_FORMAT + 1;
+const NEXT_RECORDS: u8 = llm_config_domain::RECORD_FORMAT + 1;
 const WAY_OUT: &str = "use the release that wrote it or a newer one";
 
 fn fixtures() -> Vec<std::path::PathBuf> {
     static UPDATED: Once = Once::new();
     UPDATED.call_once(|| {
         if std::env::var_os("UPDATE").is_some() {
-            crate::forms::make_fixture(
-                &Path::new(crate::forms::FIXTURES).join(env!("CARGO_PKG_VERSION")),
-            );
+            let name = format!("format-{}", llm_config_domain::RECORD_FORMAT);
+            crate::forms::make_fixture(&Path::new(crate::forms::FIXTURES).join(name));
         }
     });
     let paths: Vec<_> =
@@ -48,11 +49,9 @@ impl Copy {
         Self { node, expected: serde_json::from_slice(&expected).unwrap(), _folder: folder }
     }
 
-    fn present() -> Self {
-        let present = Path::new(crate::forms::FIXTURES).join(env!("CARGO_PKG_VERSION"));
-        fixtures();
-        assert!(present.exists(), "run with UPDATE=1 to make {}", present.display());
-        Self::of(&present)
+    /// Its log is in RocksDB, where a test can change a record.
+    fn of_0_2() -> Self {
+        Self::of(&Path::new(crate::forms::FIXTURES).join("0.2.0"))
     }
 
     fn log(&self) -> Database {
@@ -128,15 +127,15 @@ fn refused_at(mut copy: Copy, form: &str, format: u32) {
 
 #[test]
 fn newer_files_are_refused() {
-    let copy = Copy::present();
+    let copy = Copy::of_0_2();
     copy.edit("identity", |text| text.replace("format=1", "format=3"));
     refused_at(copy, "identity", 3);
     for pointer in ["CURRENT-STATE", "CURRENT-SNAPSHOT"] {
-        let copy = Copy::present();
+        let copy = Copy::of_0_2();
         copy.edit(pointer, |text| text.replace("format=1", "format=2"));
         refused(copy, pointer);
     }
-    let copy = Copy::present();
+    let copy = Copy::of_0_2();
     let path = copy.node.data_dir.join("watermark");
     let mut slots = fs::read(&path).unwrap();
     for slot in slots.chunks_mut(512) {
@@ -155,57 +154,57 @@ fn newer_records_of_the_log_are_refused() {
         (b"\x00purged", "purged position"),
         (b"\x00committed", "committed position"),
     ] {
-        let copy = Copy::present();
+        let copy = Copy::of_0_2();
         copy.log().change(key, records::raised);
         refused(copy, form);
     }
-    let copy = Copy::present();
+    let copy = Copy::of_0_2();
     let last = copy.log().last_key();
     copy.log().change(&last, records::raised);
     refused(copy, "log entry");
 
-    let copy = Copy::present();
+    let copy = Copy::of_0_2();
     copy.log().change(&last, |record| {
         let mut entry = pb::LogEntry::decode(records::body(record)).unwrap();
         let Some(pb::log_entry::Payload::Normal(normal)) = &mut entry.payload else {
             panic!("the log ends with {entry:?}");
         };
-        normal.command = records::with_first_byte(&normal.command, 4).into();
+        normal.command = records::with_first_byte(&normal.command, NEXT_COMMANDS).into();
         records::sealed(1, &entry.encode_to_vec())
     });
-    refused_at(copy, "command", 4);
+    refused_at(copy, "command", NEXT_COMMANDS.into());
 }
 
 #[test]
 fn newer_records_of_the_state_are_refused() {
     for pointer in ["CURRENT-STATE", "CURRENT-SNAPSHOT"] {
-        let copy = Copy::present();
+        let copy = Copy::of_0_2();
         copy.named(pointer).change(&[1], records::raised);
         refused(copy, "applied record");
-        let copy = Copy::present();
+        let copy = Copy::of_0_2();
         copy.named(pointer).change(&[1], |record| {
             let mut applied_state = pb::AppliedState::decode(records::body(record)).unwrap();
-            applied_state.state_format = 4;
+            applied_state.state_format = NEXT_RECORDS.into();
             records::sealed(1, &applied_state.encode_to_vec())
         });
-        refused_at(copy, "record of the state", 4);
+        refused_at(copy, "record of the state", NEXT_RECORDS.into());
     }
     for (table, name) in [(0x16, "nodes table"), (0x17, "meta table")] {
-        let copy = Copy::present();
+        let copy = Copy::of_0_2();
         let state = copy.named("CURRENT-STATE");
         let key = state.first_key_from(&[table]);
-        state.change(&key, |record| records::with_first_byte(record, 4));
+        state.change(&key, |record| records::with_first_byte(record, NEXT_RECORDS));
         drop(state);
-        refused_at(copy, name, 4);
+        refused_at(copy, name, NEXT_RECORDS.into());
     }
 }
 
 #[test]
 fn a_newer_record_that_a_write_comes_across_ends_the_node() {
-    let mut copy = Copy::present();
+    let mut copy = Copy::of_0_2();
     let state = copy.named("CURRENT-STATE");
     let key = state.first_key_from(&[0x10]);
-    state.change(&key, |record| records::with_first_byte(record, 4));
+    state.change(&key, |record| records::with_first_byte(record, NEXT_RECORDS));
     drop(state);
     copy.node.serve();
     // The heads come sorted by name; this is the first. What must not be a secret is not looked up before it is applied.
@@ -215,8 +214,9 @@ fn a_newer_record_that_a_write_comes_across_ends_the_node() {
     copy.node.ends_with(3);
     let log = copy.node.log();
     assert!(
-        log.contains("ERROR llm_config_manager: a record of the heads table has format 4")
-            && log.contains(WAY_OUT),
+        log.contains(&format!(
+            "ERROR llm_config_manager: a record of the heads table has format {NEXT_RECORDS}"
+        )) && log.contains(WAY_OUT),
         "{log}"
     );
 }
@@ -256,7 +256,7 @@ fn newer_forms_from_a_leader_end_the_node() {
         log_id: Some(pb::LogId { term: 9, node_id: 2, index: 0 }),
         payload: Some(pb::log_entry::Payload::Normal(pb::Normal {
             time_ms: 1,
-            command: vec![4, 0].into(),
+            command: vec![NEXT_COMMANDS, 0].into(),
         })),
     };
     let appends = [

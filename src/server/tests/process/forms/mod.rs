@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{
-    Action, Address, BanOrder, Change, Command, Credential, DataKey, Delete, Environment, Grant,
-    JsonValue, Namespace, Operation, Origin, Reader, Role, Rollback, Scope, Sealed, Set, Token,
-    Value, query,
+    Action, Address, BanOrder, COMMAND_FORMAT, Change, Command, Credential, DataKey, Delete,
+    Environment, Grant, JsonValue, Namespace, Operation, Origin, Reader, Role, Rollback, Scope,
+    Sealed, Set, Step, Token, Txn, TxnOp, Value, query,
 };
 use llm_config_replica::{Advertise, Config, Observer, Replica, Tuning};
 use serde_json::json;
@@ -65,9 +65,8 @@ fn set(key: &str, value: &str) -> Operation {
     })
 }
 
-/// One of each that is kept of who may do what, and a secret.
-fn security() -> Vec<Operation> {
-    let token = |id: &str| Token {
+fn token(id: &str) -> Token {
+    Token {
         id: id.into(),
         name: "somebody".into(),
         prefix: format!("lcm_{id}"),
@@ -77,7 +76,11 @@ fn security() -> Vec<Operation> {
         created_at_ms: 0,
         created_by: String::new(),
         expires_at_ms: 0,
-    };
+    }
+}
+
+/// One of each that is kept of who may do what, and a secret.
+fn security() -> Vec<Operation> {
     let by_certificate =
         Token { credential: Credential::Certificate("robot".into()), ..token("robot") };
     let namespaces = vec![Namespace::parse("test").unwrap()];
@@ -109,6 +112,33 @@ fn security() -> Vec<Operation> {
     ]
 }
 
+/// One of each that format 4 has added.
+fn approvals() -> Vec<Operation> {
+    let grants =
+        vec![Grant { actions: vec![Action::Propose, Action::Approve], scope: Scope::default() }];
+    let role = Role { name: "owner".into(), description: String::new(), grants };
+    let change = json!({
+        "comment": "rounder",
+        "operations": [{"op": "set", "key": "key-0", "value": 100, "expected_version": 4}],
+        "by": {"name": "ada", "principal": "jwt:u-1"},
+        "approvals": [{"name": "ben", "principal": "jwt:u-2", "comment": "", "time_ms": 1, "roles": ["owner"]}],
+    });
+    let address = Address::parse("test/.changes", "k3f9q2", "base").unwrap();
+    let set = Set::new(address, JsonValue::parse(change.to_string().as_bytes()).unwrap());
+    vec![
+        Operation::PutRole(role),
+        Operation::CreateToken(Token {
+            credential: Credential::Subject("ada@example.com".into()),
+            ..token("ada")
+        }),
+        Operation::Txn(Txn {
+            success: vec![TxnOp::Set(set)],
+            step: Some(Step::Propose),
+            ..Txn::default()
+        }),
+    ]
+}
+
 /// Writes a data directory with snapshot, log and history, and beside it the answers of this release.
 pub fn make_fixture(fixture: &Path) {
     let folder = tempfile::tempdir().unwrap();
@@ -131,6 +161,8 @@ pub fn make_fixture(fixture: &Path) {
         "/api/v1/configs/test/deep/history",
         "/api/v1/configs/test/gone/history",
         "/api/v1/namespaces",
+        "/api/v1/changes/test",
+        "/api/v1/auth/roles/owner",
         "/api/v1/resolve/test?env=production",
     ] {
         let reply = node.get(path).unwrap();
@@ -164,6 +196,11 @@ async fn write_directory(data_dir: &Path) {
         tuning: Tuning { snapshot_log_entries: 30, log_entries_kept: 5, ..Tuning::default() },
     };
     let replica = Replica::start(config, Arc::new(Deaf)).await.unwrap();
+    let founded = Instant::now() + Duration::from_secs(30);
+    while !replica.ready() {
+        assert!(Instant::now() < founded, "the cluster was not founded");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
     let propose = async |operation| {
         let deadline = Instant::now() + Duration::from_secs(30);
         let origin = Origin { source: "192.0.2.1".into(), node: 1, ..Origin::default() };
@@ -171,7 +208,8 @@ async fn write_directory(data_dir: &Path) {
         let outcome = replica.propose(command, deadline).await.unwrap();
         outcome.result.unwrap();
     };
-    for operation in security() {
+    propose(Operation::Upgrade(COMMAND_FORMAT)).await;
+    for operation in security().into_iter().chain(approvals()) {
         propose(operation).await;
     }
     for version in 1..=4 {
