@@ -10,6 +10,7 @@ use llm_config_domain::{
     Environment, JsonValue, Key, Namespace, Operation, Overlay, RULE_KEY, Reader, Set, Txn, TxnOp,
     Value, apply, policy, query, schemas,
 };
+use llm_config_kinds::{PREFIX, Rollout};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -183,6 +184,12 @@ impl Edit {
         };
         Some(Self { op, key, value, description, tags, comment, expected_version })
     }
+
+    /// If it writes a rollout: the key of its entry, and the version that it starts from.
+    fn rollout(&self) -> Option<(&str, u64)> {
+        let key = self.key.strip_prefix(PREFIX)?;
+        Some((key, Rollout::read(self.value.as_ref()?.get().as_bytes())?.from))
+    }
 }
 
 impl Proposal {
@@ -234,11 +241,14 @@ impl Change {
             Err(address) => vec![format!("a valid {address}")],
         };
         let Proposal { operations, compare, .. } = &change.proposal;
-        let edited = operations.iter().map(|edit| (&edit.key, edit.expected_version));
-        for (key, expected) in edited.chain(compare.iter().map(|one| (&one.key, one.version))) {
+        let edited = operations.iter().map(|edit| (edit.key.as_str(), edit.expected_version));
+        let compared = compare.iter().map(|one| (one.key.as_str(), one.version));
+        for (key, expected) in
+            edited.chain(compared).chain(operations.iter().filter_map(Edit::rollout))
+        {
             let current = query::current_version(state, &change.address(key)?)?;
-            if current != expected {
-                change.outdated.push((key.clone(), current));
+            if current != expected && change.outdated.iter().all(|(known, _)| known != key) {
+                change.outdated.push((key.to_owned(), current));
             }
         }
         Ok(change)

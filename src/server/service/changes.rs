@@ -422,8 +422,10 @@ impl Service {
 /// The step that ends a change. Its author needs no right to approve.
 fn declination(context: &Context, change: Change, comment: &str) -> (Txn, TxnOp, Proposal) {
     let caller = &context.caller;
+    let may_propose = caller.rights.allow(Action::Propose, &change.namespace, change.environment());
     let (step, verb) = match change.proposal.by.is(caller) {
-        true => (Step::Propose, "withdrawn"),
+        true if may_propose => (Step::Propose, "withdrawn"),
+        true => (Step::Approve, "withdrawn"),
         false => (Step::Approve, "declined"),
     };
     let reason = if comment.is_empty() { String::new() } else { format!(": {comment}") };

@@ -242,6 +242,7 @@ async fn status_health_and_reflection_work() {
         "llmconfig.v1.BackupService",
         "llmconfig.v1.SecurityService",
         "llmconfig.v1.SchemaService",
+        "llmconfig.v1.ChangeService",
     ] {
         let serving = async {
             loop {
@@ -280,6 +281,7 @@ async fn status_health_and_reflection_work() {
         "llmconfig.v1.ConfigService",
         "llmconfig.v1.SecurityService",
         "llmconfig.v1.SchemaService",
+        "llmconfig.v1.ChangeService",
     ];
     assert_eq!(names, public.into());
     alone.node.stop().await;

@@ -1,12 +1,10 @@
 //! Tests schemas with wildcards, references between entries, and dry runs.
 
-use std::time::{Duration, Instant};
-
 use axum::http::Method;
 use llm_config_kinds::schemas::{PROMPT, ROUTER};
 use serde_json::{Value, json};
 
-use crate::http_support::{Alone, PATIENCE, alone, request};
+use crate::http_support::{Alone, alone, request};
 
 fn path(key: &str) -> String {
     format!("/api/v1/configs/app/{}", key.replace('/', "%2F"))
@@ -32,20 +30,12 @@ async fn txn(node: &Alone, query: &str, ops: &[Value]) -> crate::http_support::A
     node.post(&format!("/api/v1/txn{query}"), &json!({"success": ops}).to_string()).await
 }
 
-/// Puts a schema. Wildcards need the newest rules, which the cluster adopts after a moment.
+/// Puts a schema. Wildcards need the newest rules.
 async fn schema(node: &Alone, key: &str, text: &str) {
     let schema: Value = serde_json::from_str(text).unwrap();
     let (path, body) = (path(key).replace("configs", "schemas"), json!({"schema": schema}));
-    let start = Instant::now();
-    loop {
-        let answer = node.put(&path, &body.to_string()).await;
-        if answer.status != 503 {
-            answer.expect(201);
-            return;
-        }
-        assert!(start.elapsed() < PATIENCE, "{}", answer.text());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    node.until_upgraded().await;
+    node.put(&path, &body.to_string()).await.expect(201);
 }
 
 /// A node with schemas for prompts and fallbacks, and with a model.

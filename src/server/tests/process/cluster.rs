@@ -1,8 +1,12 @@
 //! Three real processes: founding, writes through every node, and who leads.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::thread;
+use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, Node, wait_for};
+use crate::support::{Cluster, Node, has, http_with, wait_for};
 use serde_json::json;
 
 #[test]
@@ -102,4 +106,63 @@ fn exactly_one_node_calls_itself_the_leader() {
         assert_eq!(health["node_id"], node.id);
         assert_eq!(health["leader_id"], cluster.nodes[leader].id);
     }
+}
+
+#[test]
+fn killed_leaders_let_each_change_take_effect_once() {
+    let mut cluster = Cluster::started(3);
+    let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.ports.http).collect();
+    // As a client does: the same request at the next node, until one has an answer.
+    let post = |first: usize, path: &str, key: &str, body: &str| {
+        let (header, mut nodes) =
+            (format!("idempotency-key: {key}"), addresses.iter().cycle().skip(first));
+        wait_for(key, || {
+            http_with(*nodes.next()?, "POST", path, &[&header], Some(body))
+                .filter(|reply| reply.status < 500)
+        })
+    };
+    let (done, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let review = |number: usize| {
+        let operations = json!([{"op": "set", "key": "greet", "value": number}]);
+        let body = json!({"comment": "next", "operations": operations}).to_string();
+        let change = post(number, "/api/v1/changes/test", &format!("p{number}"), &body).json();
+        let path = &format!("/api/v1/changes/test/{}", change["id"].as_str().unwrap());
+        let approve = |by: usize| {
+            post(number + by, path, &format!("{by}-{number}"), r#"{"decision": "approve"}"#).status
+        };
+        let mut statuses = thread::scope(|scope| {
+            [0, 1].map(|by| scope.spawn(move || approve(by))).map(|one| one.join().unwrap())
+        });
+        statuses.sort_unstable();
+        assert_eq!(statuses, [200, 404], "change {number}");
+    };
+    thread::scope(|scope| {
+        let reviews = scope.spawn(|| {
+            let deadline = Instant::now() + Duration::from_secs(120);
+            while !is_over.load(SeqCst) && Instant::now() < deadline {
+                review(done.load(SeqCst) + 1);
+                done.fetch_add(1, SeqCst);
+            }
+        });
+        for _ in 0..3 {
+            let (leader, before) = (cluster.leader(), done.load(SeqCst));
+            wait_for("changes are done", || {
+                (done.load(SeqCst) > before + 2 || reviews.is_finished()).then_some(())
+            });
+            cluster.nodes[leader].kill();
+            cluster.nodes[leader].serve();
+        }
+        is_over.store(true, SeqCst);
+    });
+    let read = |path: &str| {
+        wait_for(path, || {
+            cluster.nodes[0]
+                .get(&format!("/api/v1/{path}?consistency=linearizable"))
+                .filter(|reply| reply.status == 200)
+        })
+        .json()
+    };
+    let done = done.into_inner();
+    has(&read("configs/test/greet"), json!({"version": done, "value": done}));
+    assert_eq!(read("changes/test")["items"], json!([]));
 }

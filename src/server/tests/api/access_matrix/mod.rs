@@ -65,6 +65,11 @@ POST /api/v1/txn set <- {"success": [{"op": "set", "namespace": "{ns}", "key": "
 POST /api/v1/txn compare <- {"compare": [{"namespace": "{ns}", "key": "matrix", "env": "{env}", "version": 9999}]}
 POST /api/v1/txn delete in the branch not taken <- {"failure": [{"op": "delete", "namespace": "{ns}", "key": "matrix", "env": "{env}"}]}
 POST /api/v1/rollouts/{ns}/alerts ?env={env} <- {"alerts": []}
+POST /api/v1/changes/{ns} ?env={env} <- {"comment": "why", "operations": [{"op": "delete", "key": "absent"}]}
+GET /api/v1/changes/{ns} ?env={env}
+GET /api/v1/changes/{ns}/{id} ?env={env}
+POST /api/v1/changes/{ns}/{id} ?env={env} <- {"decision": "approve"}
+GET /api/v1/resolve/{ns} ?env={env}&change=77
 GET /api/v1/watch ?namespace={ns}&env={env}
 GET /api/v1/watch
 GET /api/v1/watch ?namespace_prefix=team
@@ -181,6 +186,17 @@ fn grpc_probes() -> Vec<Probe> {
         ("ConfigService/DryRun", transaction),
         ("ConfigService/Export", ask!(ExportRequest namespace environment;)),
         ("ConfigService/Watch", ask!(WatchRequest namespace environment;)),
+        (
+            "ChangeService/Propose",
+            ask!(ProposeRequest namespace environment; comment: "why".into(), operations: vec![absent()]),
+        ),
+        (
+            "ChangeService/Decide",
+            ask!(DecideRequest namespace environment; id: "77".into(), decision: "approve".into()),
+        ),
+        ("ChangeService/GetChange", ask!(GetChangeRequest namespace environment; id: "77".into())),
+        ("ChangeService/ListChanges", ask!(ListChangesRequest namespace environment;)),
+        ("ChangeService/Preview", preview),
         ("ClusterService/Status", ask!(StatusRequest;)),
         (
             "ClusterService/MemberAdd",
@@ -233,6 +249,17 @@ fn transaction(namespace: &str, environment: &str) -> Vec<u8> {
     let get = v1::txn_op::Get { namespace, key: KEY.into(), environment };
     let op = v1::TxnOp { op: Some(v1::txn_op::Op::Get(get)) };
     v1::TxnRequest { success: vec![op], ..Default::default() }.encode_to_vec()
+}
+
+fn absent() -> v1::TxnOp {
+    let delete = v1::txn_op::Delete { key: "absent".into(), ..Default::default() };
+    v1::TxnOp { op: Some(v1::txn_op::Op::Delete(delete)) }
+}
+
+fn preview(namespace: &str, environment: &str) -> Vec<u8> {
+    let (namespace, environment) = (namespace.into(), environment.into());
+    let resolve = Some(v1::ResolveRequest { namespace, environment, ..Default::default() });
+    v1::PreviewRequest { resolve, change: "77".into() }.encode_to_vec()
 }
 
 const RETENTION: v1::AuditRetention =

@@ -14,6 +14,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Method, Request, StatusCode};
 use axum::response::Response;
 use http_body_util::BodyExt;
+use llm_config_domain::{COMMAND_FORMAT, query};
 use llm_config_replica::{Advertise, Config, Join, Replica, Role, Tuning};
 use llm_config_server::access::Access;
 use llm_config_server::http::{Browser, router};
@@ -140,6 +141,12 @@ impl Api {
     pub async fn until_ready(&self) {
         // With authentication, the caller must wait for the first token.
         wait_for("the node is ready", || self.service.replica().ready().then_some(())).await;
+    }
+
+    /// A new cluster adopts the newest rules after a moment.
+    pub async fn until_upgraded(&self) {
+        let rules = || query::meta(&self.service.replica().view()).unwrap().rules;
+        wait_for("the newest rules", || (rules() == COMMAND_FORMAT).then_some(())).await;
     }
 
     pub async fn send(&self, request: Request<Body>) -> Response {

@@ -1,0 +1,88 @@
+//! Several namespaces, read as one.
+
+use axum::http::Method;
+use http_body_util::BodyExt as _;
+use serde_json::{Value, json};
+
+use crate::http_support::secured::{ROOT, secured, with_token};
+use crate::http_support::{Alone, PATIENCE};
+use crate::support::has;
+
+const RESOLVE: &str = "/api/v1/resolve/acme,shop?env=production";
+
+async fn put(node: &Alone, path: &str, body: Value) {
+    node.put_as(ROOT, &format!("/api/v1/configs/{path}"), &body).await.expect(201);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_nearest_layer_has_the_value_and_hides_farther_rollouts() {
+    let node = secured().await;
+    let rollout = json!({"value": "next", "from": 1, "share": 100});
+    put(&node, "shop/model", json!({"value": "small", "env": "production"})).await;
+    put(&node, "shop/rollout%2Fmodel", json!({"value": rollout, "env": "production"})).await;
+    put(&node, "shop/key", json!({"value": "sk-1", "secret": true})).await;
+    put(&node, "acme/model", json!({"value": "large"})).await;
+    let resolved = node.get_as(ROOT, &format!("{RESOLVE}&reveal=true")).await.expect(200);
+    has(
+        &resolved,
+        json!({
+            "namespace": "acme,shop",
+            "values": {"key": "sk-1", "model": "large"},
+            "sources": {"key": "base", "model": "base"},
+            "namespaces": {"key": "shop", "model": "acme"},
+        }),
+    );
+    let get = async |key| {
+        node.get_as(ROOT, &format!("/api/v1/configs/acme,shop/{key}?env=prod&resolve=true")).await
+    };
+    let variants = async || {
+        let path = "/api/v1/openfeature/acme%2Cshop/production/ofrep/v1/evaluate/flags";
+        let context = json!({"context": {"targetingKey": "user-1"}});
+        let one = node.post_as(ROOT, &format!("{path}/model"), &context).await.expect(200);
+        let all = node.post_as(ROOT, path, &context).await.expect(200);
+        assert_eq!(all["flags"][0]["variant"], one["variant"]);
+        one["variant"].clone()
+    };
+    assert_eq!(get("key").await.expect(200)["namespace"], "shop");
+    get("rollout%2Fmodel").await.expect(404);
+    assert_eq!(variants().await, "acme:base@1");
+
+    assert!(node.delete_as(ROOT, "/api/v1/configs/acme/model").await.status.is_success());
+    let values = node.get_as(ROOT, RESOLVE).await.json()["values"].clone();
+    has(&values, json!({"model": "small", "rollout/model": rollout}));
+    get("rollout%2Fmodel").await.expect(200);
+    assert_eq!(variants().await, "shop:rollout@1");
+    let alone = node.get_as(ROOT, "/api/v1/resolve/shop").await.expect(200);
+    assert!(alone.get("namespaces").is_none(), "{alone}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn layers_need_the_right_in_each_and_take_no_writes() {
+    let node = secured().await;
+    let (_, token) = node.make_token("viewer", json!({"namespaces": ["acme"]})).await;
+    put(&node, "acme/k", json!({"value": 1})).await;
+    for path in
+        [RESOLVE, "/api/v1/configs/acme,shop/k?resolve=true", "/api/v1/watch?namespace=acme,shop"]
+    {
+        let refusal = node.get_as(&token, path).await.problem(403, "PERMISSION_DENIED");
+        assert!(refusal["detail"].as_str().unwrap().contains("namespace shop"), "{refusal}");
+    }
+    let write = node.put_as(ROOT, "/api/v1/configs/acme,shop/k", &json!({"value": 1})).await;
+    assert!(write.expect(400)["detail"].as_str().unwrap().contains("name one namespace"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_has_the_changes_of_every_layer() {
+    let node = secured().await;
+    for path in ["acme/a", "bank/b", "shop/c"] {
+        put(&node, path, json!({"value": 1})).await;
+    }
+    let request =
+        with_token(Method::GET, "/api/v1/watch?namespace=acme,shop&from_revision=1", ROOT, "");
+    let (mut body, mut text) = (node.send(request).await.into_body(), String::new());
+    while !text.contains(r#""shop""#) {
+        let frame = tokio::time::timeout(PATIENCE, body.frame()).await.unwrap().unwrap().unwrap();
+        text += str::from_utf8(frame.data_ref().unwrap()).unwrap();
+    }
+    assert!(text.contains(r#""acme""#) && !text.contains("bank"), "{text}");
+}
