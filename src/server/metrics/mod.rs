@@ -101,8 +101,9 @@ static ENVIRONMENTS: std::sync::LazyLock<[&'static str; Environment::ALL.len()]>
     std::sync::LazyLock::new(|| Environment::ALL.map(Environment::as_str));
 
 /// Operations on entries of one environment.
-const ENVIRONMENT_OPERATIONS: [&str; 8] =
-    ["set", "get", "delete", "list", "rollback", "history", "resolve", "export"];
+const ENVIRONMENT_OPERATIONS: [&str; 10] = [
+    "set", "get", "delete", "list", "rollback", "history", "resolve", "export", "propose", "decide",
+];
 
 /// The limits that can reject a request; see `crate::admission`.
 const BOUNDS: [&str; 6] =

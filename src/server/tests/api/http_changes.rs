@@ -6,7 +6,7 @@ use axum::http::Method;
 use serde_json::{Value, json};
 
 use crate::http_support::secured::{ROOT, secured, with_token};
-use crate::http_support::{Alone, Answer, alone};
+use crate::http_support::{Alone, Answer, Cluster, Options, alone};
 use crate::support::has;
 
 const CHANGES: &str = "/api/v1/changes/shop%2Fapp";
@@ -341,4 +341,16 @@ async fn without_authentication_one_person_can_try_it() {
     let body = json!({"comment": "a try", "operations": greet("hi")}).to_string();
     let change = address(&node.post(CHANGES, &body).await.expect(201));
     assert_eq!(node.post(&change, r#"{"decision": "approve"}"#).await.expect(200)["state"], "done");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_leader_no_step_is_taken() {
+    let mut options = Options::default();
+    options.service.request_timeout = std::time::Duration::from_millis(200);
+    let cluster = Cluster::start(1, &options).await;
+    let proposal = json!({"comment": "a try", "operations": greet("hi")});
+    for (path, body) in [("", proposal), ("/k3f9q2", json!({"decision": "approve"}))] {
+        let answer = cluster.nodes[0].post(&format!("{CHANGES}{path}"), &body.to_string()).await;
+        has(&answer.expect(503), json!({"retryable": true, "applied": "no"}));
+    }
 }
