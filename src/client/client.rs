@@ -98,11 +98,17 @@ macro_rules! fields {
 fields! {
     Read, options, read: Option<ReadOptions>,
     GetRequest ListRequest ListNamespacesRequest HistoryRequest DiffRequest ResolveRequest ExportRequest
-    GetSchemaRequest ListSchemasRequest ListAuditRequest
+    GetSchemaRequest ListSchemasRequest ListAuditRequest GetChangeRequest ListChangesRequest
+}
+impl Read for v1::PreviewRequest {
+    fn options(&mut self) -> &mut Option<ReadOptions> {
+        &mut self.resolve.get_or_insert_default().read
+    }
 }
 fields! {
     Write, key, idempotency_key: String,
     SetRequest DeleteRequest RollbackRequest TxnRequest PutSchemaRequest DeleteSchemaRequest
+    ProposeRequest DecideRequest
 }
 
 /// Defines calls that return the message of the node.

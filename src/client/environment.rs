@@ -71,7 +71,10 @@ impl FromStr for Environment {
             "edge" => Ok(Self::Edge),
             _ => Err(Error::InvalidArgument {
                 field: "environment",
-                reason: format!("{text:?} is not base, development, staging, production or edge"),
+                reason: format!(
+                    "{text:?} is not base, development, staging, production or edge; for another one use a layer over \
+                     one of these, see docs/layers.md"
+                ),
             }),
         }
     }
@@ -99,5 +102,6 @@ mod tests {
         assert_eq!("prod".parse::<Environment>().unwrap(), Environment::Production);
         let error = "live".parse::<Environment>().unwrap_err().to_string();
         assert!(error.contains("environment") && error.contains("staging"), "{error}");
+        assert!(error.contains("layer"), "{error}");
     }
 }

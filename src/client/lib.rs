@@ -39,6 +39,7 @@
 
 mod backup;
 mod builder;
+mod changes;
 mod client;
 mod connections;
 mod discovery;
@@ -68,6 +69,9 @@ mod writes;
 
 pub use backup::Backup;
 pub use builder::ClientBuilder;
+pub use changes::Decide;
+#[doc(hidden)] // for `--propose`
+pub use changes::proposal;
 pub use client::Client;
 pub use environment::Environment;
 pub use error::{Error, Rejection, Violation};

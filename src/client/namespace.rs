@@ -26,6 +26,9 @@ pub struct Key {
 
 impl Client {
     /// A namespace, like `shop/assistant`, in the environment `base`. The first call refuses an invalid name.
+    ///
+    /// Layers, like `acme/assistant,shop/assistant`, are read as one namespace, nearest first: by `live`, `resolve`,
+    /// `watch`, and `get` with fallback.
     #[must_use]
     pub fn namespace(&self, name: impl Into<String>) -> Namespace {
         Namespace {

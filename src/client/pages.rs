@@ -128,30 +128,31 @@ impl<T: DeserializeOwned> History<T> {
     }
 }
 
-type Page = (Vec<v1::Entry>, String);
+type Page<M> = (Vec<M>, String);
 
-/// The items of all pages, in order; a [`Stream`]. Made by [`List::stream`] and [`History::stream`].
+/// The items of all pages, in order; a [`Stream`]. Made by [`List::stream`], [`History::stream`] and
+/// [`Namespace::changes`]. `M` is an item as the node sends it.
 #[must_use = "a stream does nothing before it is polled"]
-pub struct Pages<I> {
-    read: Box<dyn Fn(String) -> Answer<Page> + Send>,
-    turn: fn(v1::Entry) -> Result<I, Error>,
-    buffered: VecDeque<v1::Entry>,
+pub struct Pages<I, M = v1::Entry> {
+    read: Box<dyn Fn(String) -> Answer<Page<M>> + Send>,
+    turn: fn(M) -> Result<I, Error>,
+    buffered: VecDeque<M>,
     /// The cursor of the next page; `None` after the last.
     next: Option<String>,
-    reading: Option<Answer<Page>>,
+    reading: Option<Answer<Page<M>>>,
 }
 
-impl<I> fmt::Debug for Pages<I> {
+impl<I, M> fmt::Debug for Pages<I, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = self.buffered.len();
         f.debug_struct("Pages").field("buffered", &count).field("next", &self.next).finish()
     }
 }
 
-impl<I> Pages<I> {
-    fn new(
-        read: impl Fn(String) -> Answer<Page> + Send + 'static,
-        turn: fn(v1::Entry) -> Result<I, Error>,
+impl<I, M: Unpin> Pages<I, M> {
+    pub(crate) fn new(
+        read: impl Fn(String) -> Answer<Page<M>> + Send + 'static,
+        turn: fn(M) -> Result<I, Error>,
     ) -> Self {
         Self {
             read: Box::new(read),
@@ -191,7 +192,7 @@ impl<I> Pages<I> {
     }
 }
 
-impl<I> Stream for Pages<I> {
+impl<I, M: Unpin> Stream for Pages<I, M> {
     type Item = Result<I, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -11,7 +11,7 @@ use crate::client::{Effect, config};
 use crate::error::Error;
 use crate::namespace::{Freshness, Namespace, freshness};
 use crate::v1;
-use crate::value::{Resolved, Versioned, decode_namespace};
+use crate::value::{Resolved, Versioned, decode_namespace, layers};
 use crate::watch::Watch;
 
 /// The future of a typed call.
@@ -33,6 +33,7 @@ pub struct Get<T> {
 pub struct Resolve<T> {
     namespace: Namespace,
     reveal: bool,
+    change: Option<String>,
     freshness: Freshness,
     type_: PhantomData<fn() -> T>,
 }
@@ -77,8 +78,18 @@ impl Namespace {
         Resolve {
             namespace: self.clone(),
             reveal: false,
+            change: None,
             freshness: self.freshness,
             type_: PhantomData,
+        }
+    }
+
+    fn resolve_request(&self, freshness: Freshness, reveal: bool) -> v1::ResolveRequest {
+        v1::ResolveRequest {
+            namespace: self.name().to_owned(),
+            environment: self.environment_name(),
+            read: freshness.options(),
+            reveal,
         }
     }
 
@@ -88,12 +99,7 @@ impl Namespace {
         reveal: bool,
         unless: Option<&AsciiMetadataValue>,
     ) -> Result<tonic::Response<v1::ResolveResponse>, Error> {
-        let request = v1::ResolveRequest {
-            namespace: self.name().to_owned(),
-            environment: self.environment_name(),
-            read: freshness.options(),
-            reveal,
-        };
+        let request = self.resolve_request(freshness, reveal);
         let attempt = |channel, mut request: tonic::Request<_>| async move {
             if let Some(tag) = unless {
                 request.metadata_mut().insert("if-none-match", tag.clone());
@@ -127,7 +133,7 @@ impl crate::Client {
 impl<T> Get<T> {
     freshness!();
 
-    /// Falls back to other environments.
+    /// Falls back to other environments, and through layers.
     pub fn with_fallback(mut self) -> Self {
         self.request.resolve = true;
         self
@@ -165,6 +171,12 @@ impl<T> Resolve<T> {
         self.reveal = true;
         self
     }
+
+    /// Reads the values as they would be after the change with this id, which waits for approvals.
+    pub fn change(mut self, id: impl Into<String>) -> Self {
+        self.change = Some(id.into());
+        self
+    }
 }
 
 impl<T: DeserializeOwned + Send + 'static> IntoFuture for Resolve<T> {
@@ -173,10 +185,17 @@ impl<T: DeserializeOwned + Send + 'static> IntoFuture for Resolve<T> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let answer =
-                self.namespace.resolved(self.freshness, self.reveal, None).await?.into_inner();
+            let Self { namespace, reveal, change, freshness, .. } = self;
+            let answer = match change {
+                Some(change) => {
+                    let resolve = Some(namespace.resolve_request(freshness, reveal));
+                    namespace.client.preview(v1::PreviewRequest { resolve, change }).await?
+                }
+                None => namespace.resolved(freshness, reveal, None).await?.into_inner(),
+            };
             Ok(Resolved {
-                value: decode_namespace(self.namespace.name(), &answer.values, self.reveal)?,
+                value: decode_namespace(namespace.name(), &answer.values, reveal)?,
+                namespaces: layers(&answer.values),
                 revision: answer.revision,
                 sources: answer.values.into_iter().map(|value| (value.key, value.source)).collect(),
             })

@@ -5,6 +5,7 @@ use std::future::IntoFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::changes::proposal;
 use crate::client::Client;
 use crate::error::Error;
 use crate::namespace::Key;
@@ -203,6 +204,31 @@ impl Transaction {
     pub fn dry_run(mut self) -> Self {
         self.dry_run = true;
         self
+    }
+
+    /// Writes nothing yet: stores the transaction as a change that waits for approvals. It has sets and deletes in one
+    /// namespace and one environment, and no secrets.
+    ///
+    /// ```no_run
+    /// # use llm_config_client::{Client, Error, Namespace};
+    /// # async fn example(client: &Client, app: &Namespace) -> Result<(), Error> {
+    /// let change = client.transaction().then(app.key("prompt").set("Be brief.")).propose("shorter").await?;
+    /// println!("{} waits for {:?}", change.id, change.waits_for);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Client::propose`]; [`Error::InvalidArgument`] with `otherwise` or `dry_run`.
+    pub async fn propose(self, comment: impl Into<String>) -> Result<v1::Change, Error> {
+        if let Some(error) = self.broken {
+            return Err(error);
+        }
+        if self.dry_run {
+            let reason = "a proposal has no dry run; leave one of them out".to_owned();
+            return Err(Error::InvalidArgument { field: "dry_run", reason });
+        }
+        self.client.propose(proposal(self.request, comment.into())?).await
     }
 
     fn checked(&mut self, operation: Operation) -> Option<v1::TxnOp> {

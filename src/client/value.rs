@@ -21,6 +21,8 @@ const SECRET: &str = "the secret has another type";
 pub struct Versioned<T> {
     /// The value; `********` for a secret without `reveal`.
     pub value: T,
+    /// The namespace of the entry: one of the layers, if several were read.
+    pub namespace: String,
     /// The key of the entry.
     pub key: String,
     /// The environment of the value.
@@ -78,6 +80,14 @@ pub struct Resolved<T> {
     pub revision: u64,
     /// The environment of each value, by key.
     pub sources: BTreeMap<String, String>,
+    /// The layer of each value, by key; empty without layers.
+    pub namespaces: BTreeMap<String, String>,
+}
+
+/// The layer of each value that has one, by key.
+pub(crate) fn layers(values: &[v1::ResolvedValue]) -> BTreeMap<String, String> {
+    let layered = values.iter().filter(|value| !value.namespace.is_empty());
+    layered.map(|value| (value.key.clone(), value.namespace.clone())).collect()
 }
 
 impl<T> Versioned<T> {
@@ -85,7 +95,7 @@ impl<T> Versioned<T> {
         let time = |at: Option<_>| at.and_then(|at| SystemTime::try_from(at).ok());
         // Names every field, so that a new one cannot be forgotten.
         let v1::Entry {
-            namespace: _,
+            namespace,
             key,
             environment,
             value: _,
@@ -103,6 +113,7 @@ impl<T> Versioned<T> {
         } = entry;
         Self {
             value,
+            namespace,
             key,
             environment,
             version,

@@ -264,6 +264,8 @@ impl Feed {
             };
             self.client.list_namespaces(request).await.is_ok()
         } else {
+            // A listing takes no layers.
+            let namespace = namespace.split(',').next().unwrap_or_default().to_owned();
             let request =
                 ListRequest { namespace, environment, limit: 1, read, ..Default::default() };
             self.client.list(request).await.is_ok()

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use llm_config_kinds::PREFIX;
+
 use super::state::Resolution;
 use crate::environment::Environment;
 use crate::retry::PAUSE_MAX;
@@ -42,38 +44,67 @@ impl Resolution {
     }
 }
 
-/// Puts the events of the next revision into values that were read from these environments, the nearest first. False if all has
-/// to be read again, as the events do not have the value that a deletion uncovers.
+/// Puts the events of the next revision into values that were read from the layers of the answer and these environments, the
+/// nearest first. False if all has to be read again, as the events do not have the value that a deletion uncovers.
 pub fn apply(
     answer: &mut ResolveResponse,
     response: &WatchResponse,
     fallback: &[Environment],
 ) -> bool {
-    let distance = |name: &str| fallback.iter().position(|place| place.as_str() == name);
+    let layers: Vec<&str> = answer.namespace.split(',').collect();
+    // Without layers, values name none.
+    let layer = |name: &str| layers.iter().position(|layer| *layer == name).unwrap_or(0);
+    let distance = |namespace: &str, environment: &str| {
+        let steps = fallback.iter().position(|place| place.as_str() == environment)?;
+        Some((layer(namespace), steps))
+    };
+    let find = |values: &[ResolvedValue], key: &str| {
+        values.binary_search_by(|value| value.key.as_str().cmp(key))
+    };
     let values = &mut answer.values;
     for event in &response.events {
         let Some(entry) = &event.entry else { continue };
-        let Some(steps) = distance(&entry.environment) else { continue };
-        let place = values.binary_search_by(|value| value.key.cmp(&entry.key));
-        let is_hidden = place.is_ok_and(|at| distance(&values[at].source) < Some(steps));
-        match (event.kind(), place) {
-            _ if is_hidden => {}
-            (Kind::Set, place) => {
-                let value = ResolvedValue {
-                    key: entry.key.clone(),
-                    value: entry.value.clone(),
-                    source: entry.environment.clone(),
-                    secret: entry.secret,
-                    version: entry.version,
-                    namespace: String::new(),
-                };
-                match place {
-                    Ok(at) => values[at] = value,
-                    Err(at) => values.insert(at, value),
+        let Some(steps) = distance(&entry.namespace, &entry.environment) else { continue };
+        let place = find(values, &entry.key);
+        let there = place.ok().and_then(|at| distance(&values[at].namespace, &values[at].source));
+        if there.is_some_and(|there| there < steps) {
+            continue;
+        }
+        if event.kind() != Kind::Set {
+            match place {
+                Ok(at) if there == Some((layers.len() - 1, fallback.len() - 1)) => {
+                    values.remove(at)
                 }
+                _ => return false,
+            };
+            continue;
+        }
+        // A rollout does not reach a key that a nearer layer has.
+        if let Ok(at) = find(values, &format!("{PREFIX}{}", entry.key))
+            && layer(&values[at].namespace) > steps.0
+        {
+            values.remove(at);
+        }
+        if let Some(changed) = entry.key.strip_prefix(PREFIX).filter(|_| steps.0 > 0) {
+            // A nearer layer may have that key, itself hidden.
+            if changed.starts_with(PREFIX) {
+                return false;
             }
-            (_, Ok(at)) if steps + 1 == fallback.len() => drop(values.remove(at)),
-            _ => return false,
+            if find(values, changed).is_ok_and(|at| layer(&values[at].namespace) < steps.0) {
+                continue;
+            }
+        }
+        let value = ResolvedValue {
+            key: entry.key.clone(),
+            value: entry.value.clone(),
+            source: entry.environment.clone(),
+            secret: entry.secret,
+            version: entry.version,
+            namespace: if layers.len() > 1 { entry.namespace.clone() } else { String::new() },
+        };
+        match find(values, &entry.key) {
+            Ok(at) => values[at] = value,
+            Err(at) => values.insert(at, value),
         }
     }
     answer.revision = response.revision;
@@ -99,90 +130,116 @@ mod tests {
     const ENVIRONMENTS: [Environment; 4] =
         [Environment::Base, Environment::Staging, Environment::Production, Environment::Edge];
 
-    /// Entries by key and environment, with their values; none is a deletion.
-    type Store = BTreeMap<(u8, usize), (u8, u64)>;
+    const LAYERS: [&str; 3] = ["near", "middle", "far"];
+    const KEYS: [&str; 4] = ["a", "b", "rollout/a", "rollout/rollout/a"];
 
-    fn resolve(store: &Store, environment: Environment, revision: u64) -> Resolution {
-        let mut values: BTreeMap<u8, ResolvedValue> = BTreeMap::new();
-        for source in environment.fallback().iter().rev() {
-            for ((key, at), (value, version)) in store {
-                if ENVIRONMENTS[*at] == *source {
-                    let value = ResolvedValue {
-                        key: key.to_string(),
-                        value: value.to_string().into(),
-                        source: source.as_str().to_owned(),
-                        secret: value % 5 == 0,
-                        version: *version,
-                        namespace: String::new(),
-                    };
-                    values.insert(*key, value);
+    /// Layer, key and environment.
+    type At = (usize, &'static str, usize);
+    /// The entries that are not deleted.
+    type Store = BTreeMap<At, Entry>;
+
+    /// Reads the first `count` layers.
+    fn resolve(store: &Store, count: usize, environment: Environment, revision: u64) -> Resolution {
+        let mut found = BTreeMap::new();
+        for layer in 0..count {
+            for source in environment.fallback() {
+                for (at, entry) in store {
+                    if (at.0, ENVIRONMENTS[at.2]) == (layer, *source) {
+                        found.entry(at.1).or_insert((layer, entry));
+                    }
                 }
             }
         }
-        let values = values.into_values().collect();
-        let answer = ResolveResponse { values, revision, ..Default::default() };
+        let shown = found.iter().filter(|(key, (layer, _))| {
+            let changed = key.strip_prefix(PREFIX).and_then(|key| found.get(key));
+            changed.is_none_or(|(nearest, _)| nearest >= layer)
+        });
+        let values = shown.map(|(_, (_, entry))| ResolvedValue {
+            key: entry.key.clone(),
+            value: entry.value.clone(),
+            source: entry.environment.clone(),
+            secret: entry.secret,
+            version: entry.version,
+            namespace: if count > 1 { entry.namespace.clone() } else { String::new() },
+        });
+        let (namespace, values) = (LAYERS[..count].join(","), values.collect());
+        let answer = ResolveResponse { namespace, values, revision, ..Default::default() };
         Resolution { answer, cluster: String::new(), revealed: false, etag: None }
     }
 
-    fn change(store: &mut Store, at: (u8, usize), value: Option<u8>, revision: u64) -> WatchEvent {
-        let version = revision;
-        let kind = match value {
-            Some(value) => {
-                store.insert(at, (value, version));
-                Kind::Set
-            }
-            None => {
-                store.remove(&at);
-                Kind::Delete
-            }
-        };
+    fn change(store: &mut Store, at: At, value: Option<u8>, revision: u64) -> WatchEvent {
         let entry = Entry {
-            key: at.0.to_string(),
-            environment: ENVIRONMENTS[at.1].as_str().to_owned(),
+            namespace: LAYERS[at.0].to_owned(),
+            key: at.1.to_owned(),
+            environment: ENVIRONMENTS[at.2].as_str().to_owned(),
             value: value.map(|value| value.to_string().into()).unwrap_or_default(),
             secret: value.is_some_and(|value| value % 5 == 0),
-            version,
+            version: revision,
             revision,
             ..Default::default()
+        };
+        let kind = if value.is_some() {
+            store.insert(at, entry.clone());
+            Kind::Set
+        } else {
+            store.remove(&at);
+            Kind::Delete
         };
         WatchEvent { kind: kind.into(), entry: Some(entry) }
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            cases: 500,
+            failure_persistence: None,
+            rng_seed: prop::test_runner::RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
 
         /// Revisions come in batches. A change of a key that has no entry deletes nothing, so the store has no event for it.
         #[test]
         fn events_give_what_is_read_anew(
             batches in prop::collection::vec(
                 prop::collection::vec(
-                    prop::collection::vec(((0..4_u8, 0..ENVIRONMENTS.len()), prop::option::weighted(0.7, any::<u8>())), 1..4),
-                    1..4,
+                    prop::collection::vec(
+                        (
+                            (0..LAYERS.len(), prop::sample::select(&KEYS[..]), 0..ENVIRONMENTS.len()),
+                            prop::option::weighted(0.6, any::<u8>()),
+                        ),
+                        1..4,
+                    ),
+                    1..3,
                 ),
-                1..12,
+                1..24,
             ),
+            count in 1..=LAYERS.len(),
             environment in prop::sample::select(&ENVIRONMENTS[..]),
         ) {
             let (mut store, mut revision) = (Store::new(), 0);
-            let mut state = resolve(&store, environment, revision);
+            let mut state = resolve(&store, count, environment, revision);
             for batch in batches {
                 let mut responses = Vec::new();
-                let mut uncovers = false;
+                let mut may_uncover = false;
                 for changes in batch {
                     revision += 1;
                     let mut events = Vec::new();
-                    for (at, value) in changes {
+                    for ((layer, key, source), value) in changes {
+                        let at = (layer % count, key, source);
                         if value.is_some() || store.contains_key(&at) {
-                            uncovers |= value.is_none() && ENVIRONMENTS[at.1] != Environment::Base;
+                            let is_last = (at.0 + 1, ENVIRONMENTS[source]) == (count, Environment::Base);
+                            may_uncover |= match value {
+                                Some(_) => at.0 > 0 && key == "rollout/rollout/a",
+                                None => !is_last || count > 1 && key.starts_with(PREFIX),
+                            };
                             events.push(change(&mut store, at, value, revision));
                         }
                     }
                     responses.push(WatchResponse { revision, events });
                 }
-                let expected = resolve(&store, environment, revision);
+                let expected = resolve(&store, count, environment, revision);
                 match state.after(&responses, environment) {
-                    Some(now) => prop_assert!(now == expected),
-                    None => prop_assert!(uncovers, "the events are enough"),
+                    Some(now) => prop_assert_eq!(&now.answer, &expected.answer),
+                    None => prop_assert!(may_uncover, "the events are enough"),
                 }
                 state = expected;
             }
@@ -192,12 +249,22 @@ mod tests {
     #[test]
     fn revealed_secrets_are_read() {
         let revealed =
-            Resolution { revealed: true, ..resolve(&Store::new(), Environment::Base, 0) };
+            Resolution { revealed: true, ..resolve(&Store::new(), 1, Environment::Base, 0) };
         let mut store = Store::new();
         for (value, is_enough) in [(5, false), (6, true)] {
-            let events = vec![change(&mut store, (0, 0), Some(value), 1)];
+            let events = vec![change(&mut store, (0, "a", 0), Some(value), 1)];
             let now = revealed.after(&[WatchResponse { revision: 1, events }], Environment::Base);
             assert_eq!(now.is_some(), is_enough);
         }
+    }
+
+    #[test]
+    fn the_same_value_and_version_in_another_layer_is_a_change() {
+        let [near, far] = [0, 1].map(|layer| {
+            let mut store = Store::new();
+            change(&mut store, (layer, "a", 0), Some(1), 1);
+            resolve(&store, 2, Environment::Base, 1)
+        });
+        assert!(!near.is_as(&far));
     }
 }

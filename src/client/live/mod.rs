@@ -82,6 +82,8 @@ pub struct Snapshot<T> {
     pub source: Source,
     /// The environment of each value, by key.
     pub sources: Arc<BTreeMap<String, String>>,
+    /// The layer of each value, by key; empty without layers.
+    pub namespaces: Arc<BTreeMap<String, String>>,
     rollouts: Arc<Rollouts<T>>,
     /// The places of the target's candidates in the rollouts.
     places: Vec<usize>,
@@ -236,6 +238,7 @@ impl<T> Config<T> {
             revision: state.resolution.answer.revision,
             source: state.source,
             sources: Arc::clone(&state.sources),
+            namespaces: Arc::clone(&state.namespaces),
             rollouts: Arc::clone(&state.rollouts),
             places: Vec::new(),
         }

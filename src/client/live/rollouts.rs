@@ -41,6 +41,8 @@ struct Candidate {
     share: Number,
     /// Of the rollout.
     version: u64,
+    /// Of the rollout; empty without layers.
+    layer: String,
 }
 
 /// Without the values.
@@ -81,9 +83,9 @@ impl<T: DeserializeOwned> Rollouts<T> {
                 continue;
             }
             let value = entry.value.slice_ref(rollout.value.get().as_bytes());
-            let version = entry.version;
+            let (version, layer) = (entry.version, entry.namespace.clone());
             let place = read.candidates.len();
-            read.candidates.push(Candidate { at, value, share: rollout.share, version });
+            read.candidates.push(Candidate { at, value, share: rollout.share, version, layer });
             match read.with(&[place]) {
                 Ok(value) => read.keep(vec![place], Some(value)),
                 Err(mut error) => {
@@ -169,17 +171,18 @@ impl<T: DeserializeOwned> Config<T> {
 }
 
 impl<T> Snapshot<T> {
-    /// Where the value of a key comes from and its version, like `production@7` or `rollout@3`, for metrics and traces. None
-    /// without such an entry, or if the node is older than this call.
+    /// Where the value of a key comes from and its version, like `production@7` or `rollout@3`, for metrics and traces. With
+    /// layers it begins with the layer: `acme/assistant:production@7`. None without such an entry, or if the node is older than this call.
     #[must_use]
     pub fn variant(&self, key: &str) -> Option<String> {
         let Rollouts { values, candidates, .. } = &*self.rollouts;
         let at = values.iter().position(|value| value.key == key)?;
         let mut choice = self.places.iter().filter_map(|index| candidates.get(*index));
-        let (source, version) = match choice.find(|candidate| candidate.at == at) {
-            Some(candidate) => ("rollout", candidate.version),
-            None => (&*values[at].source, values[at].version),
+        let (layer, source, version) = match choice.find(|candidate| candidate.at == at) {
+            Some(candidate) => (&candidate.layer, "rollout", candidate.version),
+            None => (&values[at].namespace, &*values[at].source, values[at].version),
         };
-        (version > 0).then(|| format!("{source}@{version}"))
+        let colon = if layer.is_empty() { "" } else { ":" };
+        (version > 0).then(|| format!("{layer}{colon}{source}@{version}"))
     }
 }

@@ -11,6 +11,7 @@ use super::rollouts::Rollouts;
 use super::{Problem, Source};
 use crate::error::{Error, Rejection};
 use crate::v1::{ResolveResponse, ResolvedValue};
+use crate::value::layers;
 
 /// A namespace as a cluster has it.
 #[derive(Clone, PartialEq)]
@@ -29,6 +30,7 @@ pub(super) struct State<T> {
     pub(super) rollouts: Arc<Rollouts<T>>,
     pub(super) resolution: Arc<Resolution>,
     pub(super) sources: Arc<BTreeMap<String, String>>,
+    pub(super) namespaces: Arc<BTreeMap<String, String>>,
     pub(super) source: Source,
     /// Why newer values are not shown.
     pub(super) problem: Option<Problem>,
@@ -56,11 +58,12 @@ impl Resolution {
     pub(super) fn has_values_of(&self, other: &Self) -> bool {
         let [ours, theirs] = [self, other].map(|resolution| &resolution.answer.values);
         let is_same = |(one, other): (&ResolvedValue, &ResolvedValue)| {
-            let ResolvedValue { key, value, source, secret, .. } = one;
+            let ResolvedValue { key, value, source, secret, namespace, .. } = one;
             // Values that no event has changed share their memory.
             let is_same_text =
                 value.as_ptr() == other.value.as_ptr() && value.len() == other.value.len();
-            (key, source, secret) == (&other.key, &other.source, &other.secret)
+            (key, source, secret, namespace)
+                == (&other.key, &other.source, &other.secret, &other.namespace)
                 && (is_same_text || *value == other.value)
         };
         ours.len() == theirs.len() && ours.iter().zip(theirs).all(is_same)
@@ -95,6 +98,7 @@ impl<T: DeserializeOwned> State<T> {
         Ok(Self {
             value,
             sources: Arc::new(sources.collect()),
+            namespaces: Arc::new(layers(&rollouts.values)),
             rollouts: Arc::new(rollouts),
             resolution,
             source,

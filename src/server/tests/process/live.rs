@@ -1,7 +1,9 @@
-//! A live configuration that events keep up equals one that is loaded anew, over random changes, rollouts, restarts and
-//! restores of a real node.
+//! A live configuration that events keep up equals one that is loaded anew, over random changes, rollouts, layers, restarts
+//! and restores of a real node.
 
-use llm_config_client::{Client, Config, Environment};
+use std::time::Duration;
+
+use llm_config_client::{Client, Config, Environment, Source};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -10,18 +12,21 @@ use serde_json::{Value, json};
 use crate::backup::{create, restore};
 use crate::support::{Cluster, Node, http, wait_for};
 
-/// The values for everybody, and for some targets.
+const KEYS: [&str; 3] = ["a", "b", "c"];
+
+/// The values and their variants for everybody, and for some targets.
 fn values(config: &Config<Value>) -> Vec<Value> {
-    let targets = (0..8).map(|target| config.get_for(&target.to_string()));
-    targets.chain([config.get()]).map(|value| (*value).clone()).collect()
+    let targets = (0..8).map(|target| config.snapshot_for(&target.to_string()));
+    let all = targets.chain([config.snapshot()]);
+    all.map(|one| json!([*one.value, KEYS.map(|key| one.variant(key))])).collect()
 }
 
 /// Returns whether the node took it: it refuses to delete nothing, and a rollout without an entry.
 fn change(node: &Node, rng: &mut StdRng) -> bool {
-    let key = ["a", "b", "c"].choose(rng).unwrap();
+    let (layer, key) = (["near", "live"].choose(rng).unwrap(), KEYS.choose(rng).unwrap());
     let env = ["base", "production", "edge", "staging"].choose(rng).unwrap();
     let [entry, rollout] =
-        ["", "rollout%2F"].map(|kind| format!("/api/v1/configs/live/{kind}{key}"));
+        ["", "rollout%2F"].map(|kind| format!("/api/v1/configs/{layer}/{kind}{key}"));
     let put = |path: &str, value: Value| {
         http(node.ports.http, "PUT", path, Some(&json!({"value": value, "env": env}).to_string()))
     };
@@ -45,13 +50,14 @@ fn events_give_what_is_loaded_anew() {
     // An empty namespace in another cluster would count as lost.
     cluster.nodes[0].surely("PUT", "/api/v1/configs/live/stays", r#"{"value": 1}"#);
     let (runtime, address) = (tokio::runtime::Runtime::new().unwrap(), cluster.grpc_addresses());
-    let load = || -> Config<Value> {
+    let load = |name: &str| -> Config<Value> {
         runtime.block_on(async {
             let client = Client::builder().endpoint(&address).build().unwrap();
-            client.namespace("live").environment(Environment::Edge).live().await.unwrap()
+            client.namespace(name).environment(Environment::Edge).live().await.unwrap()
         })
     };
-    let (kept, mut rng, mut changes) = (load(), StdRng::seed_from_u64(1), 0);
+    let kept = ["live", "near,live"].map(|name| (name, load(name)));
+    let (mut rng, mut changes) = (StdRng::seed_from_u64(1), 0);
     let folder = tempfile::tempdir().unwrap();
     for step in 0..150 {
         let backup = folder.path().join(format!("backup-{}", step / 50));
@@ -73,10 +79,50 @@ fn events_give_what_is_loaded_anew() {
         }
         // Not after each step: changes also come while it has no connection.
         if step == 1 || rng.random_bool(0.4) {
-            let expected = values(&load());
-            let is_current = || kept.status().problem.is_none() && values(&kept) == expected;
-            wait_for(&format!("step {step} gives {expected:?}"), || is_current().then_some(()));
+            for (name, kept) in &kept {
+                let expected = values(&load(name));
+                let is_current = || kept.status().problem.is_none() && values(kept) == expected;
+                let what = format!("step {step} gives {name} {expected:?}");
+                wait_for(&what, || is_current().then_some(()));
+            }
         }
     }
     assert!(changes > 60, "only {changes} changes were taken");
+}
+
+#[test]
+fn variants_name_their_layer_as_the_node_does_also_from_the_cache_file() {
+    let mut cluster = Cluster::started(1);
+    let node = &cluster.nodes[0];
+    for (path, value) in [
+        ("far/a", json!(1)),
+        ("far/b", json!(1)),
+        ("far/rollout%2Fa", json!({"value": 2, "from": 1, "share": 100})),
+        ("near/b", json!(3)),
+    ] {
+        node.surely(
+            "PUT",
+            &format!("/api/v1/configs/{path}"),
+            &json!({"value": value}).to_string(),
+        );
+    }
+    let expected = ["a", "b"].map(|key| {
+        let path = format!("/api/v1/openfeature/near,far/base/ofrep/v1/evaluate/flags/{key}");
+        node.surely("POST", &path, r#"{"context": {"targetingKey": "u"}}"#).json()["variant"]
+            .clone()
+    });
+    assert_eq!(expected, ["far:rollout@1", "near:base@1"]);
+    let (runtime, folder) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    for source in [Source::Node, Source::File] {
+        let client = Client::builder().endpoint(cluster.grpc_addresses()).build().unwrap();
+        let mut live =
+            client.namespace("near,far").live::<Value>().cache_file(folder.path().join("cache"));
+        if source == Source::File {
+            cluster.nodes[0].kill();
+            live = live.start_timeout(Duration::from_millis(100));
+        }
+        let snapshot = runtime.block_on(live.into_future()).unwrap().snapshot_for("u");
+        assert_eq!((snapshot.source, &*snapshot.namespaces["b"]), (source, "near"));
+        assert_eq!(["a", "b"].map(|key| json!(snapshot.variant(key))), expected);
+    }
 }
