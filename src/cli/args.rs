@@ -1,5 +1,6 @@
 //! The command line: options, their environment variables and defaults.
 
+mod changes;
 mod cluster;
 mod dashes;
 mod documents;
@@ -15,6 +16,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use llm_config_client::v1;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use changes::{ChangeTarget, Changes, Decide, Propose};
 pub(crate) use cluster::{
     AddMember, Backup, Cluster, CreateBackup, Force, ReplaceMember, RestoreBackup,
 };
@@ -90,6 +92,11 @@ Examples:
   llm-config diff shop/assistant model --from 3 --to 4
   llm-config diff shop/assistant model --env-from staging --env-to production";
 
+const RESOLVE_EXAMPLES: &str = "\
+Examples:
+  llm-config resolve shop/assistant --env production
+  llm-config resolve qa/shop/assistant,shop/assistant --env staging";
+
 const WATCH_EXAMPLES: &str = "\
 Examples:
   llm-config watch shop/assistant --env production --from-revision 120 --output json
@@ -115,7 +122,7 @@ pub(crate) struct Global {
     #[command(flatten)]
     pub(crate) credentials: Credentials,
     /// Environment: base, development (dev), staging (stage), production (prod) or edge [default: that of the context,
-    /// else base; `watch`: all].
+    /// else base; `watch`: all]. For another one, use a layer (`llm-config help resolve`).
     #[arg(long, global = true, value_name = "ENV")]
     pub(crate) env: Option<String>,
     /// The environment of the context.
@@ -232,6 +239,10 @@ pub(crate) enum Command {
     #[command(after_help = DIFF_EXAMPLES)]
     Diff(Diff),
     /// Print a namespace as an application in the environment reads it.
+    ///
+    /// Up to four layers, joined by commas, are read as one namespace: the first that has a key supplies its value. A layer
+    /// overrides values for a customer, a region or a further environment.
+    #[command(after_help = RESOLVE_EXAMPLES)]
     Resolve(Resolve),
     /// Print changes as they happen, until interrupted.
     #[command(after_help = WATCH_EXAMPLES)]
@@ -253,6 +264,12 @@ pub(crate) enum Command {
     /// Print the entries of a namespace at one revision as an object key -> value, without secrets.
     #[command(after_help = documents::EXPORT_EXAMPLES)]
     Export(Export),
+    /// List, show, approve and decline proposed changes.
+    ///
+    /// `--propose WHY` makes one of a set, edit, delete, rollback, txn, import or rollout start. The entry `rule` in the
+    /// namespace NS/.changes says what it needs, like {"approvals": 1, "checks": ["evals"]}; without one, one approval.
+    #[command(subcommand, after_help = changes::EXAMPLES)]
+    Change(Changes),
     /// Try a new value on a share of the users first.
     #[command(subcommand)]
     Rollout(Rollouts),
@@ -261,7 +278,10 @@ pub(crate) enum Command {
     Schema(Schemas),
     /// Find entries that their schema would refuse today, or that name entries that do not exist.
     ///
-    /// They may be older than the schema. The exit code is 1 if there are any. Needs the permission to write.
+    /// They may be older than the schema. The exit code is 1 if there are any. Needs the permission to write or to
+    /// propose.
+    ///
+    /// With layers, the resolved values are checked by the schemas of the last layer, and may name entries of any.
     Check(Check),
     /// Create, list and verify backups of the store.
     #[command(subcommand)]
@@ -391,7 +411,7 @@ pub(crate) struct Get {
     /// Read an old version.
     #[arg(long, value_name = "N", conflicts_with = "resolve")]
     pub(crate) version: Option<u64>,
-    /// Fall back to other environments, as applications do.
+    /// Fall back to other environments, as applications do; NS may then be layers, like `acme,shop`.
     #[arg(long)]
     pub(crate) resolve: bool,
     /// Show the plaintext of a secret; needs the permission, and is audited.
@@ -429,6 +449,8 @@ pub(crate) struct Set {
     #[command(flatten)]
     pub(crate) details: Details,
     #[command(flatten)]
+    pub(crate) propose: Propose,
+    #[command(flatten)]
     pub(crate) write: Write,
 }
 
@@ -463,14 +485,16 @@ pub(crate) struct DeleteEntries {
     #[arg(long, conflicts_with_all = ["expected_version", "idempotency_key"])]
     pub(crate) prefix: Option<String>,
     /// Show the changes without writing them.
-    #[arg(long, conflicts_with = "key")]
+    #[arg(long, conflicts_with_all = ["key", "propose"])]
     pub(crate) dry_run: bool,
     /// Delete without confirmation.
     #[arg(long, conflicts_with = "key")]
     pub(crate) yes: bool,
     /// Delete more than a transaction takes: each is atomic, the whole is not.
-    #[arg(long, conflicts_with = "key")]
+    #[arg(long, conflicts_with_all = ["key", "propose"])]
     pub(crate) in_parts: bool,
+    #[command(flatten)]
+    pub(crate) propose: Propose,
     #[command(flatten)]
     pub(crate) write: Write,
 }
@@ -520,8 +544,10 @@ pub(crate) struct Rollback {
     #[arg(value_name = "VERSION")]
     pub(crate) version: u64,
     /// Show the change without writing it.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "propose")]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) propose: Propose,
     #[command(flatten)]
     pub(crate) write: Write,
 }
@@ -549,9 +575,12 @@ pub(crate) struct Diff {
 
 #[derive(Debug, Args)]
 pub(crate) struct Resolve {
-    /// Namespace.
+    /// Namespace, or layers like `acme,shop`, nearest first.
     #[arg(value_name = "NS")]
     pub(crate) namespace: String,
+    /// Print it as it would be after this proposed change; the read is linearizable.
+    #[arg(long, value_name = "ID", conflicts_with = "consistency")]
+    pub(crate) change: Option<String>,
     /// Show the plaintext of secrets; needs the permission, and is audited.
     #[arg(long)]
     pub(crate) reveal: bool,
@@ -561,7 +590,7 @@ pub(crate) struct Resolve {
 
 #[derive(Debug, Args)]
 pub(crate) struct Watch {
-    /// Namespace.
+    /// Namespace, or layers like `acme,shop`.
     #[arg(value_name = "NS", required_unless_present_any = ["namespace_prefix", "all_namespaces"])]
     pub(crate) namespace: Option<String>,
     /// All namespaces with this prefix.
@@ -658,6 +687,11 @@ mod tests {
             "get ns key --version x",
             "get ns key --version 1 --resolve",
             "set ns key",
+            "set ns key 1 --propose",
+            "edit ns key --propose why --dry-run",
+            "delete ns --prefix p --propose why --in-parts",
+            "import f --namespace n --propose why --in-parts",
+            "change approve ns",
             "diff ns key",
             "diff ns key --from 1",
             "diff ns key --from 1 --to 2 --env-from a --env-to b",

@@ -1,22 +1,75 @@
 //! `check`: lets the nodes judge stored values by the schemas of today. `--dry-run` asks them the same of new ones.
 
-use anyhow::ensure;
-use llm_config_client::v1;
+use std::collections::BTreeSet;
 
-use crate::args::Check;
-use crate::export;
-use crate::import::{Step, parts};
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use llm_config_client::{Client, v1};
+use llm_config_kinds::{PREFIX, Rollout};
+use serde::Serialize;
+
+use crate::args::{Check, Consistency};
+use crate::import::{Step, parts, parts_beside};
 use crate::output::{self, cell, name, table};
 use crate::setup::Setup;
 use crate::violations::{Finding, findings, set};
+use crate::{export, may_not_write};
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Problem {
+    key: String,
+    /// A JSON Pointer into the value.
+    path: String,
+    message: String,
+    /// The layer of the entry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
+}
+
+struct Verdict {
+    problems: Vec<Problem>,
+    checked: usize,
+    secrets: usize,
+}
 
 pub(crate) async fn run(setup: &Setup, args: Check) -> anyhow::Result<()> {
     let (client, namespace, environment) =
         (&setup.client, &args.namespace, &setup.global.environment());
+    let last = namespace.rsplit_once(',').map(|(_, last)| last);
+    let Verdict { problems, checked, secrets } = match last {
+        Some(last) => layers(client, namespace, last, environment).await?,
+        None => stored(client, namespace, environment).await?,
+    };
+    setup.output.print(&problems, |problems| match last {
+        None => table(["KEY", "PLACE", "PROBLEM"], problems, |one| {
+            [name(&one.key), cell(&one.path), cell(&one.message)]
+        }),
+        Some(_) => table(["KEY", "LAYER", "PLACE", "PROBLEM"], problems, |one| {
+            let layer = one.namespace.as_deref().unwrap_or_default();
+            [name(&one.key), name(layer), cell(&one.path), cell(&one.message)]
+        }),
+    })?;
+    if secrets > 0 {
+        say!("{} not checked: secrets", output::entries(secrets));
+    }
+    ensure!(
+        problems.is_empty(),
+        "some entries are not as they should be; there may be more problems"
+    );
+    if checked == 0 {
+        say!("there is no entry to check in this environment; --env names another one");
+    } else {
+        say!("{} as they should be", output::entries(checked));
+    }
+    Ok(())
+}
+
+/// The entries of one namespace in one environment.
+async fn stored(client: &Client, namespace: &str, environment: &str) -> anyhow::Result<Verdict> {
     let snapshot = export::snapshot(client, namespace, environment).await?;
     let (secrets, entries): (Vec<_>, Vec<_>) =
         snapshot.entries.into_iter().partition(|(_, current)| current.entry.secret);
-    let count = entries.len();
+    let checked = entries.len();
     let steps = entries.into_iter().map(|(key, current)| Step {
         compare: v1::Compare::default(),
         op: set((namespace, &key, environment), current.entry.value, false),
@@ -24,26 +77,83 @@ pub(crate) async fn run(setup: &Setup, args: Check) -> anyhow::Result<()> {
     });
     let mut problems = Vec::new();
     for part in parts(steps.collect()) {
-        let success = part.into_iter().map(|step| step.op).collect();
-        let request = v1::TxnRequest { success, ..Default::default() };
-        problems.extend(findings(client, request).await?);
+        let found = judge(client, &part).await?.into_iter();
+        problems.extend(found.map(|Finding { key, path, message, .. }| Problem {
+            key,
+            path,
+            message,
+            namespace: None,
+        }));
     }
-    setup.output.print(&problems, |problems| {
-        table(["KEY", "PLACE", "PROBLEM"], problems, |Finding { key, path, message }| {
-            [name(key), cell(path), cell(message)]
-        })
-    })?;
-    if !secrets.is_empty() {
-        say!("{} not checked: secrets", output::entries(secrets.len()));
+    Ok(Verdict { problems, checked, secrets: secrets.len() })
+}
+
+/// The resolved values, as if they were written to the last layer.
+async fn layers(
+    client: &Client,
+    layers: &str,
+    last: &str,
+    environment: &str,
+) -> anyhow::Result<Verdict> {
+    let request = v1::ResolveRequest {
+        namespace: layers.to_owned(),
+        environment: environment.to_owned(),
+        read: Some(Consistency::Linearizable.options()),
+        reveal: false,
+    };
+    let values = client.resolve(request).await?.values;
+    let step = |value: &v1::ResolvedValue| {
+        // The version that a rollout begins with means nothing in another layer, but its new value does.
+        let (key, json) = candidate(value).unwrap_or((&value.key, value.value.clone()));
+        let op = set((last, key, environment), json, false);
+        Step { key: value.key.clone(), compare: v1::Compare::default(), op }
+    };
+    // Each transaction has the entries of the nearer layers, as any value may name them. For that a secret's mask will do.
+    let (named, others): (Vec<_>, Vec<_>) = values
+        .iter()
+        .filter(|value| value.namespace != last || !value.secret)
+        .partition(|value| value.namespace != last && candidate(value).is_none());
+    let named: Vec<Step> = named.into_iter().map(step).collect();
+    let mut parts =
+        parts_beside(others.into_iter().map(step).collect(), &named).with_context(|| {
+            format!("the layers before {last} have more than 10,000 entries or 4 MiB")
+        })?;
+    if parts.is_empty() && !named.is_empty() {
+        parts.push(Vec::new());
     }
-    ensure!(
-        problems.is_empty(),
-        "some entries are not as they should be; there may be more problems"
-    );
-    if count == 0 {
-        say!("there is no entry to check in this environment; --env names another one");
-    } else {
-        say!("{} as they should be", output::entries(count));
+    let mut problems = BTreeSet::new();
+    for mut part in parts {
+        part.extend(named.iter().cloned());
+        let found = judge(client, &part).await.map_err(|error| match may_not_write(&error) {
+            true => error.context(format!(
+                "the check is a dry run, which needs the right to write or to propose in {last}"
+            )),
+            false => error,
+        })?;
+        for Finding { key, mut path, message, index } in found {
+            let key = index.and_then(|index| part.get(index)).map_or(key, |step| step.key.clone());
+            let value = values.iter().find(|value| value.key == key);
+            if value.is_some_and(|value| value.secret) {
+                continue;
+            }
+            if value.and_then(candidate).is_some() {
+                path.insert_str(0, "/value");
+            }
+            let namespace = value.map(|value| value.namespace.clone());
+            problems.insert(Problem { key, path, message, namespace });
+        }
     }
-    Ok(())
+    let secrets = values.iter().filter(|value| value.secret).count();
+    Ok(Verdict { problems: Vec::from_iter(problems), checked: values.len() - secrets, secrets })
+}
+
+/// The key that a rollout changes, and its new value.
+fn candidate(value: &v1::ResolvedValue) -> Option<(&str, Bytes)> {
+    let key = value.key.strip_prefix(PREFIX)?;
+    Some((key, value.value.slice_ref(Rollout::read(&value.value)?.value.get().as_bytes())))
+}
+
+async fn judge(client: &Client, steps: &[Step]) -> anyhow::Result<Vec<Finding>> {
+    let success = steps.iter().map(|step| step.op.clone()).collect();
+    findings(client, v1::TxnRequest { success, ..Default::default() }).await
 }

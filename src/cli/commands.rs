@@ -3,7 +3,8 @@
 use anyhow::Context as _;
 use clap::CommandFactory as _;
 use llm_config_client::v1;
-use llm_config_documents::{Entry, Json, NamespaceItem, Resolved};
+use llm_config_client::v1::txn_op::Op;
+use llm_config_documents::{Entry, Json, NamespaceItem, Resolved, keeping, set_request};
 use serde::Serialize;
 
 use crate::args::{self, Cli, Command, Format};
@@ -13,9 +14,9 @@ use crate::pages::{self, PAGE_LIMIT};
 use crate::setup::Setup;
 use crate::view::{EntryView, entries_table, history_table, raw, views};
 use crate::{
-    Usage, audit, backup, bans, baseline, check, cluster, contexts, diff, edit, export, follow,
-    import, keys, man, ops, roles, rollouts, schema, settings, status, tokens, txn, value,
-    violations, watch,
+    Usage, audit, backup, bans, baseline, changes, check, cluster, contexts, diff, edit, export,
+    follow, import, keys, man, ops, place, roles, rollouts, schema, settings, status, tokens, txn,
+    value, violations, watch,
 };
 
 const NAMESPACES_PAGE_LIMIT: u32 = 1000;
@@ -49,10 +50,14 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Edit(args) => edit::run(setup, args).await,
         Command::Txn(args) => txn::run(setup, args).await,
         Command::Import(args) => import::run(setup, &args).await,
-        Command::Export(args) => match &args.follow {
-            Some(file) => follow::run(setup, &args, file).await,
-            None => export::run(setup, &args).await,
-        },
+        Command::Export(args) => {
+            place::check_layers(&args.namespace, args.resolve)?;
+            match &args.follow {
+                Some(file) => follow::run(setup, &args, file).await,
+                None => export::run(setup, &args).await,
+            }
+        }
+        Command::Change(command) => changes::run(setup, command).await,
         Command::Rollout(command) => rollouts::run(setup, command).await,
         Command::Schema(command) => schema::run(setup, command).await,
         Command::Check(args) => check::run(setup, args).await,
@@ -72,6 +77,8 @@ pub(crate) async fn run(cli: Cli) -> anyhow::Result<()> {
 }
 
 async fn get(setup: &Setup, args: args::Get) -> anyhow::Result<()> {
+    let is_layered = args.target.namespace.contains(',');
+    place::check_layers(&args.target.namespace, args.resolve)?;
     let request = v1::GetRequest {
         namespace: args.target.namespace,
         key: args.target.key,
@@ -92,8 +99,9 @@ async fn get(setup: &Setup, args: args::Get) -> anyhow::Result<()> {
     }
     setup.output.print_text(&entry, |entry| format!("{}\n", entry.value_text()))?;
     if setup.output.format == Format::Table {
+        let layer = if is_layered { format!("{}:", entry.namespace) } else { String::new() };
         output::remark(&format!(
-            "version {}, revision {}, {}, updated {} by {}",
+            "version {}, revision {}, {layer}{}, updated {} by {}",
             entry.version, entry.revision, entry.env, entry.updated_at, entry.updated_by,
         ));
     }
@@ -119,6 +127,9 @@ async fn set(setup: &Setup, args: args::Set) -> anyhow::Result<()> {
         secret: args.secret,
         ..args.details.request()
     };
+    if let Some(why) = args.propose.why {
+        return changes::propose(setup, changes::setting(request), why).await;
+    }
     let response = setup.client.set(request).await?;
     let entry = response.entry.context("the node's answer has no entry")?;
     print_entry(EntryView::new(entry)?, setup.output)
@@ -131,6 +142,17 @@ async fn delete(setup: &Setup, args: args::DeleteEntries) -> anyhow::Result<()> 
         revision: u64,
     }
     let Some(key) = args.key else { return import::delete(setup, &args).await };
+    if let Some(why) = args.propose.why {
+        let delete = Op::Delete(v1::txn_op::Delete {
+            namespace: args.namespace,
+            key,
+            environment: setup.global.environment(),
+            expected_version: args.write.expected_version,
+            comment: args.write.comment.text,
+        });
+        let txn = changes::single(delete, args.write.idempotency_key);
+        return changes::propose(setup, txn, why).await;
+    }
     let request = v1::DeleteRequest {
         namespace: args.namespace,
         key,
@@ -207,6 +229,9 @@ async fn rollback(setup: &Setup, args: args::Rollback) -> anyhow::Result<()> {
     if args.dry_run {
         return rollback_preview(setup, args).await;
     }
+    if let Some(why) = args.propose.why.clone() {
+        return changes::propose(setup, rollback_as_set(setup, args).await?, why).await;
+    }
     let request = v1::RollbackRequest {
         namespace: args.target.namespace,
         key: args.target.key,
@@ -218,6 +243,36 @@ async fn rollback(setup: &Setup, args: args::Rollback) -> anyhow::Result<()> {
     };
     let entry = setup.client.rollback(request).await?;
     print_entry(EntryView::new(entry)?, setup.output)
+}
+
+/// A change has no rollback, so it sets the old value, and keeps the other fields as a rollback does.
+async fn rollback_as_set(setup: &Setup, args: args::Rollback) -> anyhow::Result<v1::TxnRequest> {
+    let request = v1::GetRequest {
+        namespace: args.target.namespace,
+        key: args.target.key,
+        environment: setup.global.environment(),
+        read: Some(args::Consistency::Linearizable.options()),
+        ..Default::default()
+    };
+    let version = args.version;
+    let old =
+        setup.client.get(v1::GetRequest { version: Some(version), ..request.clone() }).await?;
+    anyhow::ensure!(!old.deleted, "version {version} is a delete; propose `delete` instead");
+    anyhow::ensure!(!old.secret, "version {version} is a secret, which a change cannot hold");
+    let now = match setup.client.get(request).await {
+        Err(error) if error.is_not_found() => old.clone(),
+        now => now?,
+    };
+    let comment = match args.write.comment.text {
+        text if text.is_empty() => format!("rollback to version {version}"),
+        text => text,
+    };
+    Ok(changes::setting(v1::SetRequest {
+        comment,
+        expected_version: args.write.expected_version,
+        idempotency_key: args.write.idempotency_key,
+        ..set_request(keeping(now, old.value))
+    }))
 }
 
 async fn rollback_preview(setup: &Setup, args: args::Rollback) -> anyhow::Result<()> {
@@ -307,11 +362,25 @@ async fn resolve(setup: &Setup, args: args::Resolve) -> anyhow::Result<()> {
         read: Some(args.read.consistency.options()),
         reveal: args.reveal,
     };
-    let config = Resolved::from(setup.client.resolve(request).await?);
-    setup.output.print(&config, |config| {
+    let answer = match args.change {
+        // Another process may just have proposed it.
+        Some(change) => {
+            let read = Some(args::Consistency::Linearizable.options());
+            let resolve = Some(v1::ResolveRequest { read, ..request });
+            setup.client.preview(v1::PreviewRequest { resolve, change }).await?
+        }
+        None => setup.client.resolve(request).await?,
+    };
+    setup.output.print(&Resolved::from(answer), |config| {
         let values = config.values.iter().zip(config.sources.values());
-        table(["KEY", "VALUE", "SOURCE"], values, |((key, value), source)| {
-            [name(key), cell(value.as_str()), cell(source)]
+        if config.namespaces.is_empty() {
+            return table(["KEY", "VALUE", "SOURCE"], values, |((key, value), source)| {
+                [name(key), cell(value.as_str()), cell(source)]
+            });
+        }
+        let values = values.zip(config.namespaces.values());
+        table(["KEY", "VALUE", "SOURCE", "LAYER"], values, |(((key, value), source), layer)| {
+            [name(key), cell(value.as_str()), cell(source), name(layer)]
         })
     })
 }

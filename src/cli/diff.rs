@@ -101,7 +101,7 @@ impl Preview {
 }
 
 impl Change {
-    fn text(&self, paint: Paint) -> String {
+    pub(crate) fn text(&self, paint: Paint) -> String {
         let place =
             format!("{} {} ({})", name(&self.namespace), name(&self.key), cell(&self.environment));
         let (head, was) = match self.action {

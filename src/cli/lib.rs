@@ -10,6 +10,7 @@ mod audit;
 mod backup;
 mod bans;
 mod baseline;
+mod changes;
 mod check;
 mod cluster;
 mod commands;
@@ -77,10 +78,13 @@ impl std::error::Error for Usage {}
 /// Runs a command and returns its exit code. Boxed, so that it is compiled here and not in the program.
 pub fn run(cli: Cli) -> LocalBoxFuture<'static, u8> {
     Box::pin(async move {
-        match commands::run(cli).await {
-            Ok(()) => 0,
-            Err(error) => report(&error),
+        let could_propose = cli.command.could_propose();
+        let Err(error) = commands::run(cli).await else { return 0 };
+        let code = report(&error);
+        if could_propose && may_not_write(&error) {
+            say!("with the right to propose, `--propose WHY` asks others to approve the change");
         }
+        code
     })
 }
 
@@ -100,11 +104,21 @@ fn report(error: &anyhow::Error) -> u8 {
     exit_code(error)
 }
 
+fn rejection(error: &anyhow::Error) -> Option<&llm_config_client::Rejection> {
+    error.chain().find_map(|cause| cause.downcast_ref::<llm_config_client::Error>()?.rejection())
+}
+
 fn violations(error: &anyhow::Error) -> &[llm_config_client::Violation] {
-    let rejection = error.chain().find_map(|cause| {
-        cause.downcast_ref::<llm_config_client::Error>().and_then(|error| error.rejection())
-    });
-    rejection.map_or(&[], |rejection| &rejection.violations)
+    rejection(error).map_or(&[], |rejection| &rejection.violations)
+}
+
+/// Whether the caller lacks a right to change entries, not one to read them.
+fn may_not_write(error: &anyhow::Error) -> bool {
+    rejection(error).is_some_and(|rejection| {
+        let lacks = |action| rejection.message.contains(&format!(": {action} in namespace"));
+        rejection.code == "PERMISSION_DENIED"
+            && ["write", "delete", "rollback"].into_iter().any(lacks)
+    })
 }
 
 fn exit_code(error: &anyhow::Error) -> u8 {

@@ -20,6 +20,16 @@ pub(crate) fn parse(namespace: String, key: Option<String>) -> Result<(String, S
     }
 }
 
+/// Refuses layers without `--resolve`.
+pub(crate) fn check_layers(namespace: &str, resolve: bool) -> Result<(), Usage> {
+    if namespace.contains(',') && !resolve {
+        return Err(Usage(format!(
+            "{namespace:?} names layers; add --resolve, or name one namespace"
+        )));
+    }
+    Ok(())
+}
+
 /// Quotes a name for a shell.
 pub(crate) fn quoted(name: &str) -> String {
     let plain = |char: char| char.is_ascii_alphanumeric() || "._-/:@%+=,[]".contains(char);

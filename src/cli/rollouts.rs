@@ -16,7 +16,7 @@ use crate::output::{cell, name, or_dash, shown, table};
 use crate::pages::{self, PAGE_LIMIT};
 use crate::setup::Setup;
 use crate::violations::{findings, set};
-use crate::{document, txn};
+use crate::{changes, document, txn};
 
 /// More than a node takes, so that the node refuses what is too large.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -69,10 +69,23 @@ async fn start(setup: &Setup, args: StartRollout) -> anyhow::Result<()> {
         expected_version: Some(0),
         ..Default::default()
     };
-    setup.client.set(request).await.map_err(|error| match error.is_version_conflict() {
-        true => anyhow!("{key} has a rollout already; `llm-config rollout abort` ends it"),
-        false => error.into(),
-    })?;
+    let explained =
+        |error: anyhow::Error| match error.downcast_ref().is_some_and(Error::is_version_conflict) {
+            true => anyhow!("{key} has a rollout already; `llm-config rollout abort` ends it"),
+            false => error,
+        };
+    if let Some(why) = args.propose.why {
+        // The change is outdated once the entry has moved on.
+        let entry = v1::Compare {
+            namespace,
+            key: key.clone(),
+            environment: request.environment.clone(),
+            version: rollout.from,
+        };
+        let txn = v1::TxnRequest { compare: vec![entry], ..changes::setting(request) };
+        return changes::propose(setup, txn, why).await.map_err(explained);
+    }
+    setup.client.set(request).await.map_err(|error| explained(error.into()))?;
     list(setup, &namespace).await
 }
 

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::Usage;
 use crate::args::{Consistency, Txn};
+use crate::changes;
 use crate::diff::{Preview, State};
 use crate::document;
 use crate::output::{self, Output, cell, name, table};
@@ -26,7 +27,7 @@ pub(crate) const OPERATIONS_MAX: usize = 10_000;
 pub(crate) const BYTES_MAX: usize = (4 << 20) - (64 << 10);
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
-const READS_IN_FLIGHT: usize = 16;
+pub(crate) const READS_IN_FLIGHT: usize = 16;
 
 #[derive(Debug, Serialize)]
 struct Answer {
@@ -52,6 +53,9 @@ pub(crate) async fn run(setup: &Setup, args: Txn) -> anyhow::Result<()> {
     };
     request.idempotency_key.clone_from(&args.idempotency_key);
     check_size(&request)?;
+    if let Some(why) = args.propose.why {
+        return changes::propose(setup, request, why).await;
+    }
     if !args.allow_empty {
         for op in request.success.iter().chain(&request.failure) {
             if let (Some(Op::Set(set)), Some(place)) = (&op.op, place(op)) {

@@ -12,6 +12,9 @@ pub(crate) struct Finding {
     /// A JSON Pointer into the value.
     pub(crate) path: String,
     pub(crate) message: String,
+    /// The place of the operation in its list.
+    #[serde(skip)]
+    pub(crate) index: Option<usize>,
 }
 
 /// Namespace, key and environment.
@@ -35,7 +38,7 @@ pub(crate) async fn judge(client: &Client, request: v1::TxnRequest) -> anyhow::R
         }
         result => result?,
     };
-    for Finding { key, path, message } in &problems {
+    for Finding { key, path, message, .. } in &problems {
         say!("{key:?} at \"{path}\": {message}");
     }
     if !problems.is_empty() {
@@ -83,13 +86,14 @@ pub(crate) async fn findings(
         let (index, rest) = rest.split_once('/').unwrap_or((rest, ""));
         let [success, failure] = &lists;
         let ops = if list == "success" { success } else { failure };
-        let (_, key, _) = place(ops.get(index.parse::<usize>().ok()?)?)?;
-        Some((key, rest.strip_prefix("value").unwrap_or(rest).to_owned()))
+        let index: usize = index.parse().ok()?;
+        let (_, key, _) = place(ops.get(index)?)?;
+        Some((key, rest.strip_prefix("value").unwrap_or(rest).to_owned(), Some(index)))
     };
     let finding = |violation: &llm_config_client::Violation| {
-        let (key, path) =
-            place_of(&violation.path).unwrap_or_else(|| (String::new(), violation.path.clone()));
-        Finding { key, path, message: violation.message.clone() }
+        let (key, path, index) = place_of(&violation.path)
+            .unwrap_or_else(|| (String::new(), violation.path.clone(), None));
+        Finding { key, path, message: violation.message.clone(), index }
     };
     Ok(rejection.violations.iter().map(finding).collect())
 }

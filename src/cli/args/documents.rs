@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{Comment, Delete, List, ReadTarget, Target, Write};
+use super::{Comment, Delete, List, Propose, ReadTarget, Target, Write};
 
 pub(super) const EDIT_EXAMPLES: &str = "\
 Examples:
@@ -81,10 +81,12 @@ pub(crate) struct Import {
     #[command(flatten)]
     pub(crate) comment: Comment,
     /// Show the changes without writing them.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "propose")]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) propose: Propose,
     /// Encrypt the values of the file, which are strings.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "propose")]
     pub(crate) secret: bool,
     /// Store secrets that are empty.
     #[arg(long)]
@@ -101,7 +103,7 @@ pub(crate) struct Import {
     #[arg(long, requires = "replace")]
     pub(crate) yes: bool,
     /// Split a large file into several transactions: each is atomic, the import is not.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "propose")]
     pub(crate) in_parts: bool,
 }
 
@@ -119,7 +121,7 @@ pub(crate) enum FileFormat {
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// Namespace.
+    /// Namespace; with --resolve also layers, like `acme,shop`.
     #[arg(long, value_name = "NS")]
     pub(crate) namespace: String,
     /// Write the file of another program instead of an object key -> value.
@@ -177,8 +179,10 @@ pub(crate) struct Txn {
     #[command(flatten)]
     pub(crate) comment: Comment,
     /// Show the changes without writing them.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "propose")]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) propose: Propose,
     /// Store secrets that are empty.
     #[arg(long)]
     pub(crate) allow_empty: bool,
@@ -199,13 +203,15 @@ pub(crate) struct Edit {
     #[arg(long)]
     pub(crate) text: bool,
     /// Edit the plaintext of a secret; needs the permission, and is audited.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "propose")]
     pub(crate) reveal: bool,
     #[command(flatten)]
     pub(crate) comment: Comment,
     /// Show the change without writing it.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "propose")]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) propose: Propose,
 }
 
 #[derive(Debug, Subcommand)]
@@ -252,7 +258,7 @@ pub(crate) enum Kind {
 
 #[derive(Debug, Args)]
 pub(crate) struct Check {
-    /// Namespace.
+    /// Namespace, or layers like `acme,shop`.
     #[arg(value_name = "NS")]
     pub(crate) namespace: String,
 }

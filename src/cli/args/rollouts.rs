@@ -8,7 +8,7 @@ use llm_config_kinds::{Labels, labels};
 use serde_json::Number;
 
 use super::security::age;
-use super::{Comment, FileFormat, Target};
+use super::{Comment, FileFormat, Propose, Target};
 
 const START_EXAMPLES: &str = "\
 Examples:
@@ -55,6 +55,8 @@ pub(crate) struct StartRollout {
     /// Abort when an alert with all these labels fires; may be repeated.
     #[arg(long, value_name = "LABEL=VALUE[,…]", value_parser = labels)]
     pub(crate) abort_on: Vec<Labels>,
+    #[command(flatten)]
+    pub(crate) propose: Propose,
     #[command(flatten)]
     pub(crate) comment: Comment,
 }

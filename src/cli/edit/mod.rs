@@ -5,7 +5,7 @@ mod text;
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use llm_config_client::{Error, v1};
 use llm_config_documents::{keeping, set_request};
 use serde_json::value::RawValue;
@@ -16,7 +16,7 @@ use crate::output::{self, Paint};
 use crate::setup::Setup;
 use crate::signals::Signals;
 use crate::view::{EntryView, entries_table, raw};
-use crate::{Usage, json, place, violations};
+use crate::{Usage, changes, json, place, violations};
 use editor::Workspace;
 use text::Form;
 
@@ -31,6 +31,10 @@ pub(crate) async fn run(setup: &Setup, args: Edit) -> anyhow::Result<()> {
         ..Default::default()
     };
     let entry = setup.client.get(request).await?;
+    if entry.secret && args.propose.why.is_some() {
+        let reason = "the entry is a secret, which a change cannot hold; leave out --propose";
+        return Err(Usage(reason.to_owned()).into());
+    }
     if entry.secret && !args.reveal {
         let reason = "the entry is a secret; add --reveal to edit its plaintext";
         return Err(Usage(reason.to_owned()).into());
@@ -57,24 +61,32 @@ pub(crate) async fn run(setup: &Setup, args: Edit) -> anyhow::Result<()> {
         let paint = Paint::stderr(setup.global.color);
         output::say_coloured(diff::values(Some(&before), Some(&after), paint).trim_end());
     }
+    let request = write(&entry, &after, args.comment.text);
+    let verb = if args.propose.why.is_some() { "proposed" } else { "written" };
     let result = tokio::select! {
-        result = setup.client.set(write(&entry, &after, args.comment.text)) => result,
+        result = send(setup, request, args.propose.why) => result,
         () = signals.any() => {
             let hint = kept(workspace.keep(&form.show(&after)));
-            bail!("interrupted; the change may have been written{hint}");
+            bail!("interrupted; the change may have been {verb}{hint}");
         }
     };
-    match result {
-        Ok(response) => {
-            let entry = EntryView::new(response.entry.context("the node's answer has no entry")?)?;
-            setup.output.print(&entry, |entry| entries_table(std::slice::from_ref(entry)))
-        }
-        Err(error) => {
-            let hint = kept(workspace.keep(&form.show(&after)));
-            let next = conflict(&error, &entry).unwrap_or_default();
-            Err(anyhow!(error).context(format!("not written{hint}{next}")))
-        }
+    result.map_err(|error| {
+        // Other errors come after the node has taken the text.
+        let Some(refusal) = error.downcast_ref::<Error>() else { return error };
+        let hint = kept(workspace.keep(&form.show(&after)));
+        let next = conflict(refusal, &entry).unwrap_or_default();
+        error.context(format!("not {verb}{hint}{next}"))
+    })
+}
+
+/// Writes the value, or with a reason proposes it, and prints the answer.
+async fn send(setup: &Setup, request: v1::SetRequest, why: Option<String>) -> anyhow::Result<()> {
+    if let Some(why) = why {
+        return changes::propose(setup, changes::setting(request), why).await;
     }
+    let response = setup.client.set(request).await?;
+    let entry = EntryView::new(response.entry.context("the node's answer has no entry")?)?;
+    setup.output.print(&entry, |entry| entries_table(std::slice::from_ref(entry)))
 }
 
 /// The new value; none if it did not change. Opens the editor again until the text is a value.

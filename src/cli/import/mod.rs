@@ -16,9 +16,9 @@ use crate::json::Tree;
 use crate::output;
 use crate::setup::Setup;
 use crate::txn::OPERATIONS_MAX;
-use crate::{Usage, litellm, value, violations};
+use crate::{Usage, changes, litellm, value, violations};
 use plan::{Place, Plan, Scope, plan};
-pub(crate) use plan::{Step, parts};
+pub(crate) use plan::{Step, parts, parts_beside};
 
 const FILE_BYTES_MAX: u64 = 1 << 30;
 const ATTEMPTS: u32 = 5;
@@ -42,6 +42,8 @@ struct Permission<'a> {
     empty_secrets: bool,
     several_transactions: bool,
     dry_run: bool,
+    /// The reason of a change that is proposed instead.
+    propose: Option<&'a str>,
 }
 
 pub(crate) async fn run(setup: &Setup, import: &Import) -> anyhow::Result<()> {
@@ -86,6 +88,7 @@ pub(crate) async fn run(setup: &Setup, import: &Import) -> anyhow::Result<()> {
         empty_secrets: import.allow_empty,
         several_transactions: import.in_parts,
         dry_run: import.dry_run,
+        propose: import.propose.why.as_deref(),
     };
     apply(setup, &entries, place, permission).await
 }
@@ -106,6 +109,7 @@ pub(crate) async fn delete(setup: &Setup, args: &DeleteEntries) -> anyhow::Resul
         empty_secrets: false,
         several_transactions: args.in_parts,
         dry_run: args.dry_run,
+        propose: args.propose.why.as_deref(),
     };
     apply(setup, &Entries::new(), place, permission).await
 }
@@ -152,6 +156,18 @@ async fn apply(
                 say!("the nodes checked the first transaction of several");
             }
             return Ok(());
+        }
+        // Without a question: the approvers confirm the deletes.
+        if let Some(why) = permission.propose {
+            say!("{}", plan.preview.counts());
+            report_masked();
+            if plan.steps.is_empty() {
+                say!("nothing differs, so nothing was proposed");
+                return Ok(());
+            }
+            let success = plan.steps.into_iter().map(Step::expecting).collect();
+            let txn = v1::TxnRequest { success, ..Default::default() };
+            return changes::propose(setup, txn, why.to_owned()).await;
         }
         if plan.deletes().next().is_some() && !may_delete {
             confirm_deletes(&plan, place)?;

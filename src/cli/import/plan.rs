@@ -33,6 +33,23 @@ pub(crate) struct Step {
     pub(crate) op: v1::TxnOp,
 }
 
+impl Step {
+    /// The operation with the comparison in it.
+    pub(super) fn expecting(mut self) -> v1::TxnOp {
+        match &mut self.op.op {
+            Some(Op::Set(set)) => set.expected_version = Some(self.compare.version),
+            Some(Op::Delete(delete)) => delete.expected_version = Some(self.compare.version),
+            _ => {}
+        }
+        self.op
+    }
+
+    fn bytes(&self) -> usize {
+        // 32 bytes for the headers of the two messages.
+        self.compare.encoded_len() + self.op.encoded_len() + 32
+    }
+}
+
 /// The stored entries that a document is about.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scope<'a> {
@@ -168,12 +185,18 @@ pub(crate) fn parts(steps: Vec<Step>) -> Vec<Vec<Step>> {
     parts_within(steps, OPERATIONS_MAX, BYTES_MAX)
 }
 
+/// Splits the steps into transactions that have room for `others`, too. None if those leave none.
+pub(crate) fn parts_beside(steps: Vec<Step>, others: &[Step]) -> Option<Vec<Vec<Step>>> {
+    let operations = OPERATIONS_MAX.checked_sub(others.len() + 1)? + 1;
+    let bytes = BYTES_MAX.checked_sub(others.iter().map(Step::bytes).sum())?;
+    Some(parts_within(steps, operations, bytes))
+}
+
 fn parts_within(steps: Vec<Step>, operations_max: usize, bytes_max: usize) -> Vec<Vec<Step>> {
     let mut parts: Vec<Vec<Step>> = Vec::new();
     let mut bytes = 0;
     for step in steps {
-        // 32 bytes for the headers of the two messages.
-        let size = step.compare.encoded_len() + step.op.encoded_len() + 32;
+        let size = step.bytes();
         match parts.last_mut() {
             Some(part) if part.len() < operations_max && bytes + size <= bytes_max => {
                 bytes += size;

@@ -262,3 +262,12 @@ async fn a_file_name_that_is_stored_as_text_is_remarked() {
     let words = text(&output.stderr);
     assert!(output.status.success() && words.contains("`- < prompt.txt`"), "{words}");
 }
+
+#[tokio::test]
+async fn an_older_node_takes_no_proposal_and_nothing_is_written_instead() {
+    let store = Store::start().await;
+    for line in ["set n k 1 --propose why", "change list n", "resolve n --change k3f9q2bd"] {
+        fails(&store, line, "", 1, "a release without proposed changes").await;
+    }
+    assert_eq!(store.revision(), 0);
+}

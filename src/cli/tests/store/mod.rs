@@ -238,7 +238,8 @@ impl Store {
             .add_service(SchemaServiceServer::new(schemas::Schemas::default()))
             .add_service(SecurityServiceServer::new(store.security.clone()))
             .into_axum_router()
-            .route_service("/health", tower::service_fn(health));
+            .route_service("/health", tower::service_fn(health))
+            .fallback_service(tower::service_fn(unknown));
         let mut server = tonic::transport::Server::builder().accept_http1(true);
         let server = server.add_routes(routes.into());
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
@@ -533,4 +534,13 @@ impl ConfigService for Store {
         history(_: HistoryRequest) -> HistoryResponse { absent() }
         resolve(_: ResolveRequest) -> ResolveResponse { absent() }
     }
+}
+
+/// As a node answers a call of a later release.
+async fn unknown<B>(
+    _: http::Request<B>,
+) -> Result<http::Response<tonic::body::Body>, std::convert::Infallible> {
+    let mut status = Status::unimplemented("");
+    status.metadata_mut().insert("x-request-id", "r-1".parse().unwrap());
+    Ok(status.into_http())
 }

@@ -24,6 +24,7 @@ mod live;
 mod members;
 mod members_crash;
 mod replay;
+mod reviews;
 mod rolling;
 mod rollouts;
 mod sdk;

@@ -1,0 +1,270 @@
+//! `--propose` and `change`: changes that wait for approvals.
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use llm_config_client::v1::txn_op::Op;
+use llm_config_client::{Client, proposal, v1};
+use llm_config_documents::{Change, ChangeOperation};
+
+use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format};
+use crate::output::{self, Paint, cell, name, one_line, table};
+use crate::pages::{self, PAGE_LIMIT};
+use crate::place::quoted;
+use crate::setup::Setup;
+use crate::txn::READS_IN_FLIGHT;
+use crate::view::{raw, views};
+use crate::{Usage, diff};
+
+pub(crate) async fn run(setup: &Setup, command: Changes) -> anyhow::Result<()> {
+    match command {
+        Changes::List { namespace } => list(setup, &namespace).await,
+        Changes::Show(target) => show(setup, target).await,
+        Changes::Approve(args) => decide(setup, args, "approve").await,
+        Changes::Decline(args) => decide(setup, args, "decline").await,
+    }
+}
+
+/// Proposes a transaction. Instead of a table it prints the id alone, for `id=$(…)`.
+pub(crate) async fn propose(setup: &Setup, txn: v1::TxnRequest, why: String) -> anyhow::Result<()> {
+    let request = proposal(txn, why).map_err(|error| Usage(format!("--propose: {error}")))?;
+    let change = Change::from(setup.client.propose(request).await?);
+    setup.output.print_text(&change, |change| format!("{}\n", cell(&change.id)))?;
+    let Change { id, namespace, environment, .. } = &change;
+    let place = format!("{} {id} --env {environment}", quoted(namespace));
+    say!("{}; see `llm-config change show {place}`", state(&change));
+    Ok(())
+}
+
+/// A transaction of one operation.
+pub(crate) fn single(op: Op, idempotency_key: String) -> v1::TxnRequest {
+    let success = vec![v1::TxnOp { op: Some(op) }];
+    v1::TxnRequest { success, idempotency_key, ..Default::default() }
+}
+
+/// A write as a transaction.
+pub(crate) fn setting(request: v1::SetRequest) -> v1::TxnRequest {
+    let set = v1::txn_op::Set {
+        namespace: request.namespace,
+        key: request.key,
+        environment: request.environment,
+        value: request.value,
+        description: request.description,
+        tags: request.tags,
+        comment: request.comment,
+        expected_version: request.expected_version,
+        secret: request.secret,
+    };
+    single(Op::Set(set), request.idempotency_key)
+}
+
+async fn list(setup: &Setup, namespace: &str) -> anyhow::Result<()> {
+    let changes = pages::all(async |cursor| {
+        let request = v1::ListChangesRequest {
+            namespace: namespace.to_owned(),
+            environment: setup.global.environment(),
+            limit: PAGE_LIMIT,
+            cursor,
+            read: Some(Consistency::Linearizable.options()),
+        };
+        let page = setup.client.list_changes(request).await?;
+        Ok((page.items, page.next_cursor))
+    })
+    .await?;
+    let mut changes: Vec<Change> = views(changes);
+    changes.sort_by(|one, other| one.proposed_at.cmp(&other.proposed_at));
+    setup.output.print(&changes, |changes| {
+        table(["ID", "KEYS", "WAITS FOR", "BY", "PROPOSED", "COMMENT"], changes, |change| {
+            let keys = output::list(change.operations.iter().map(|op| name(&op.key)));
+            let missing = match change.outdated.is_empty() {
+                true => missing(change),
+                false => "(outdated)".to_owned(),
+            };
+            let Change { id, proposed_by, proposed_at, comment, .. } = change;
+            [id, &keys, &missing, proposed_by, proposed_at, comment].map(|text| cell(text))
+        })
+    })?;
+    if changes.is_empty() {
+        let environment = setup.global.environment();
+        output::remark(&format!("no change waits in {environment}; --env names another one"));
+    }
+    Ok(())
+}
+
+async fn decide(setup: &Setup, args: Decide, decision: &str) -> anyhow::Result<()> {
+    let request = v1::DecideRequest {
+        namespace: args.target.namespace,
+        environment: setup.global.environment(),
+        id: args.target.id,
+        decision: decision.to_owned(),
+        comment: args.comment,
+        idempotency_key: args.idempotency_key,
+    };
+    let change = Change::from(setup.client.decide(request).await?);
+    setup.output.print_text(&change, |change| state(change) + "\n")
+}
+
+async fn show(setup: &Setup, target: ChangeTarget) -> anyhow::Result<()> {
+    let request = v1::GetChangeRequest {
+        namespace: target.namespace,
+        environment: setup.global.environment(),
+        id: target.id,
+        read: Some(Consistency::Linearizable.options()),
+    };
+    let change = Change::from(setup.client.get_change(request).await?);
+    if setup.output.format != Format::Table {
+        return setup.output.print_text(&change, head);
+    }
+    let differences: Vec<String> = futures::stream::iter(&change.operations)
+        .map(|op| async {
+            let before = replaced(&setup.client, &change, op).await?;
+            anyhow::Ok(difference(&change, op, before, setup.output.paint))
+        })
+        .buffered(READS_IN_FLIGHT)
+        .try_collect()
+        .await?;
+    output::write(&format!("{}\n{}", head(&change), differences.concat()))
+}
+
+/// The version that an operation replaces. None if the entry is new, or the history no longer has it.
+async fn replaced(
+    client: &Client,
+    change: &Change,
+    op: &ChangeOperation,
+) -> anyhow::Result<Option<v1::Entry>> {
+    if op.expected_version == 0 {
+        return Ok(None);
+    }
+    let request = v1::GetRequest {
+        namespace: change.namespace.clone(),
+        key: op.key.clone(),
+        environment: change.environment.clone(),
+        version: Some(op.expected_version),
+        ..Default::default()
+    };
+    let is_gone = |code: &str| matches!(code, "NOT_FOUND" | "REVISION_COMPACTED");
+    match client.get(request).await {
+        Err(error) if error.rejection().is_some_and(|refusal| is_gone(&refusal.code)) => Ok(None),
+        result => Ok(Some(result?)),
+    }
+}
+
+fn difference(
+    change: &Change,
+    op: &ChangeOperation,
+    before: Option<v1::Entry>,
+    paint: Paint,
+) -> String {
+    let is_lost = before.is_none() && op.expected_version > 0;
+    let before = before.unwrap_or_default();
+    let values = diff::Change {
+        action: match (&op.value, op.expected_version) {
+            (None, _) => "delete",
+            (_, 0) => "add",
+            _ => "change",
+        },
+        namespace: change.namespace.clone(),
+        key: op.key.clone(),
+        environment: change.environment.clone(),
+        version: op.expected_version,
+        secret: before.secret,
+        before: raw(&before.value).ok(),
+        after: op.value.as_ref().and_then(|value| raw(value.as_str().as_bytes()).ok()),
+    };
+    let mut notes = Vec::new();
+    if is_lost {
+        notes.push("(the history no longer has that version)".to_owned());
+    }
+    // A set replaces these, too.
+    if op.value.is_some() && before.description != op.description {
+        notes.push(format!("description: {:?} -> {:?}", before.description, op.description));
+    }
+    if op.value.is_some() && before.tags != op.tags {
+        notes.push(format!("tags: {:?} -> {:?}", before.tags, op.tags));
+    }
+    if !op.comment.is_empty() {
+        notes.push(format!("comment: {}", op.comment));
+    }
+    let notes: String = notes.iter().map(|note| format!("    {}\n", one_line(note))).collect();
+    values.text(paint) + &notes
+}
+
+fn head(change: &Change) -> String {
+    let Change { proposed_by, proposed_at, comment, .. } = change;
+    let mut lines =
+        vec![state(change), format!("proposed by {proposed_by} at {proposed_at}: {comment}")];
+    for approval in &change.approvals {
+        let lapsed = if approval.lapsed { " (no longer counts)" } else { "" };
+        let colon = if approval.comment.is_empty() { "" } else { ": " };
+        let (name, time, comment) = (&approval.name, &approval.time, &approval.comment);
+        lines.push(format!("approved by {name} at {time}{lapsed}{colon}{comment}"));
+    }
+    lines.extend(change.compare.iter().map(|condition| match condition.version {
+        0 => format!("only while there is no {}", condition.key),
+        version => format!("only while {} has version {version}", condition.key),
+    }));
+    lines.iter().map(|line| one_line(line) + "\n").collect()
+}
+
+/// One line that says where a change stands.
+fn state(change: &Change) -> String {
+    let id = &change.id;
+    one_line(&match (&change.decision, change.outdated.is_empty()) {
+        (Some(decision), _) if change.state == "done" => {
+            format!("{id} is done at revision {}: {decision}", change.revision)
+        }
+        (Some(decision), _) => format!("{id} was {decision}"),
+        (None, true) => format!("{id} waits for {}", missing(change)),
+        (None, false) => {
+            let keys = output::list(change.outdated.iter().cloned());
+            format!("{id} is outdated, as {keys} changed since; decline it and propose anew")
+        }
+    })
+}
+
+fn missing(change: &Change) -> String {
+    // The rule was relaxed since the last approval.
+    if change.waits_for.is_empty() {
+        return "an approver to carry it out".to_owned();
+    }
+    change.waits_for.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn change(message: v1::Change) -> Change {
+        let set = v1::txn_op::Set {
+            key: "k".into(),
+            value: "2".into(),
+            expected_version: Some(3),
+            ..Default::default()
+        };
+        let operations = single(Op::Set(set), String::new()).success;
+        v1::Change { id: "k3f9".into(), operations, ..message }.into()
+    }
+
+    #[test]
+    fn a_reviewer_sees_all_that_a_set_replaces() {
+        let change = change(v1::Change::default());
+        let text = |before| difference(&change, &change.operations[0], before, Paint(false));
+        let before = v1::Entry {
+            value: "1".into(),
+            description: "limit".into(),
+            tags: vec!["a".into()],
+            ..Default::default()
+        };
+        let lines = "- 1\n    + 2\n    description: \"limit\" -> \"\"\n    tags: [\"a\"] -> []\n";
+        assert!(text(Some(before)).ends_with(lines));
+        assert!(text(None).contains("changes version 3\n    + 2\n    (the history no longer"));
+    }
+
+    #[test]
+    fn a_comment_cannot_pass_for_an_approval() {
+        let lapsed = v1::Approval { name: "eve".into(), lapsed: true, ..Default::default() };
+        let comment = "why\napproved by ben".to_owned();
+        let text =
+            head(&change(v1::Change { comment, approvals: vec![lapsed], ..Default::default() }));
+        let approvals: Vec<_> = text.lines().filter(|line| line.starts_with("approved")).collect();
+        assert_eq!(approvals, ["approved by eve at 1970-01-01T00:00:00.000Z (no longer counts)"]);
+    }
+}
