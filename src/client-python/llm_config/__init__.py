@@ -39,6 +39,10 @@ from .errors import (
 )
 from .live import AsyncLiveConfig, LiveConfig, Snapshot
 from .models import (
+    Approval,
+    Change,
+    ChangeCondition,
+    ChangeOperation,
     Diff,
     Entry,
     NamespaceCount,
@@ -55,11 +59,15 @@ from .txn import Ops, Txn
 
 __all__ = [
     "TLS",
+    "Approval",
     "AsyncClient",
     "AsyncLiveConfig",
     "AsyncWatch",
     "Banned",
     "CacheError",
+    "Change",
+    "ChangeCondition",
+    "ChangeOperation",
     "Client",
     "Closed",
     "Diff",

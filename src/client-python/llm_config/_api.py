@@ -164,7 +164,9 @@ def _about(at: Path, env: str | None, decode: Callable[[Any], T]) -> Callable[[A
     def decoder(document: Any) -> T:
         result = decode(document)
         for name, value in question.items():
-            if getattr(result, name, value) != value:
+            # An entry is of one of the layers.
+            expected = [value, *value.split(",")] if name == "namespace" else [value]
+            if getattr(result, name, value) not in expected:
                 raise ValueError(f"the answer is about another {name}")
         return result
 

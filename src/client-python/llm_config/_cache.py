@@ -140,7 +140,7 @@ class CacheFile:
 
 def _text(resolved: Resolved) -> bytes:
     """A node's answer for a state made from events. `TypeError` or `ValueError` if it has no JSON form."""
-    names = ("namespace", "environment", "values", "sources", "versions", "revision")
+    names = ("namespace", "environment", "values", "sources", "versions", "namespaces", "revision")
     return _json.dumps({name: getattr(resolved, name) for name in names})
 
 

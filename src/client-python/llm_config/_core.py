@@ -364,7 +364,7 @@ def call(core: Core, request: Request[T]) -> Calling[T]:
                 # An earlier attempt may still succeed, so the write does not count as rejected.
                 if lost:
                     raise OutcomeUnknown(str(outcome.error), request.idempotency_key)
-                raise outcome.error
+                raise _explained(request, outcome.error)
             reason, code = str(outcome.error), outcome.error.code
         else:
             if isinstance(outcome, Lost) and request.write and not lost:
@@ -404,6 +404,16 @@ def again(core: Core, error: Rejected, token: Token | None) -> float | None:
     if error.status != 401 or core.bearer is None or token is None:
         return None
     return core.bearer.refused(token, error)
+
+
+def _explained(request: Request[Any], error: Rejected) -> Rejected:
+    """The refusal of a node that has no changes yet. As it is, it would pass for that of a change that was decided."""
+    lacks_path = request.path.startswith("/api/v1/changes/") and "there is no path" in error.detail
+    lacks_parameter = error.detail.startswith("change: is not a query parameter")
+    if not (lacks_path or lacks_parameter):
+        return error
+    detail = "the node runs a release without proposed changes; upgrade all nodes"
+    return Rejected("UNIMPLEMENTED", detail, status=error.status, request_id=error.request_id)
 
 
 def _conclude(request: Request[Any], lost: bool, reason: str, code: str) -> LlmConfigError:

@@ -44,6 +44,8 @@ class Candidate:
     share: float
     version: int = 0
     """Of the rollout; 0 if the node is older than this."""
+    layer: str | None = None
+    """Of the rollout; None without layers."""
 
     def takes(self, target: str) -> bool:
         """Whether a target is in the share. It stays there while the share grows."""
@@ -104,8 +106,13 @@ def split(resolved: Resolved, environments: tuple[str, ...]) -> tuple[Resolved, 
             # A value that is nearer than the rollout is not the one that it changes.
             distance = [environments.index(resolved.sources[one]) for one in (name, key)]
             if distance[0] <= distance[1]:
-                version = resolved.versions.get(name, 0)
-                yield Candidate(key, rollout["value"], float(rollout["share"]), version)
+                version, layer = resolved.versions.get(name, 0), resolved.namespaces.get(name)
+                yield Candidate(key, rollout["value"], float(rollout["share"]), version, layer)
 
-    stable = replace(resolved, values=without(resolved.values), sources=without(resolved.sources))
+    stable = replace(
+        resolved,
+        values=without(resolved.values),
+        sources=without(resolved.sources),
+        namespaces=without(resolved.namespaces),
+    )
     return stable, list(candidates())

@@ -74,17 +74,23 @@ class Snapshot(Generic[T]):
     )
     #: The candidates that are in the values.
     _chosen: tuple[Candidate, ...] = field(default=(), repr=False, compare=False)
+    #: The layer of each value; empty without layers.
+    namespaces: Mapping[str, str] = field(default_factory=dict)
 
     def variant(self, key: str) -> str | None:
         """The source and version of a value, like `production@7` or `rollout@3`, for metrics and traces.
 
-        None without such an entry, or if the node is older than this call.
+        With layers it begins with the layer: `acme/assistant:production@7`. None without such an entry, or if the node is
+        older than this call.
         """
         source, version = self.sources.get(key), self._versions.get(key)
+        layer = self.namespaces.get(key)
         for candidate in self._chosen:
             if candidate.key == key:
-                source, version = "rollout", candidate.version
-        return f"{source}@{version}" if source and version else None
+                layer, source, version = candidate.layer, "rollout", candidate.version
+        if not (source and version):
+            return None
+        return f"{layer}:{source}@{version}" if layer else f"{source}@{version}"
 
 
 class View(Generic[C, T]):
@@ -106,6 +112,8 @@ class View(Generic[C, T]):
     ) -> None:
         """`parse` is a dataclass, a pydantic model or a callable that takes the values; without it `value` is `values`.
 
+        `namespace` may be layers, nearest first: `acme/assistant,shop/assistant`.
+
         `cache_file` is for starts without a node; with `reveal` it needs `cache_key`, 32 bytes. `on_change` is called
         with each new state, `on_error` with each new error, in the task or thread that follows: neither may block.
         `start_timeout` is how long the cluster gets for the first state: 5 s when the cache file has one, else the
@@ -120,7 +128,8 @@ class View(Generic[C, T]):
         known = ("base", *ENVIRONMENTS.values(), "edge")
         if self._given_values is not None and env not in known:
             raise InvalidOption(
-                f"env: {env!r} is not an environment; allowed are {', '.join(known)}"
+                f"env: {env!r} is not an environment; allowed are {', '.join(known)}; for another "
+                "one use a layer over one of these, see docs/layers.md"
             )
         self._environments = environments_of(env)
         self._parse = parser(parse, secret=reveal)
@@ -304,7 +313,14 @@ class View(Generic[C, T]):
         self._tell_masked(values)
         value = self._parse(values)
         snapshot = Snapshot(
-            value, values, sources, resolved.revision, source, resolved.cluster, resolved.versions
+            value,
+            values,
+            sources,
+            resolved.revision,
+            source,
+            resolved.cluster,
+            resolved.versions,
+            namespaces=FrozenDict(resolved.namespaces),
         )
         good, wrong = [], None
         for one in candidates:

@@ -12,7 +12,18 @@ from ._core import Core, Reply, Request, call
 from ._http import Stream, Transport
 from ._json import ParseFloat
 from ._watch import Emit, WatchReply, WatchRequest, watch
-from .models import Diff, Entry, NamespaceCount, Page, Resolved, Schema, TxnResult, WatchEvent
+from .errors import InvalidOption
+from .models import (
+    Change,
+    Diff,
+    Entry,
+    NamespaceCount,
+    Page,
+    Resolved,
+    Schema,
+    TxnResult,
+    WatchEvent,
+)
 from .options import TLS, Options, Read, ReadPage, Write
 from .txn import Txn
 
@@ -93,7 +104,8 @@ class Client:
     ) -> Entry:
         """One entry; `NotFound` when it is not there.
 
-        `resolve` falls back as the environment does, `version` gives an old one, `reveal` the plaintext of a secret.
+        `resolve` falls back as the environment does, and through layers. `version` gives an old one, `reveal` the plaintext
+        of a secret.
         """
         at = ("configs", namespace, key)
         params = {"env": env, "resolve": resolve, "version": version, "reveal": reveal}
@@ -161,6 +173,59 @@ class Client:
         request = self._api.write(TxnResult, "POST", at, document, write, dry_run=dry_run)
         return self._run(request)
 
+    def propose(
+        self,
+        txn: Txn,
+        comment: str,
+        *,
+        idempotency_key: str | None = None,
+        timeout: float | None = None,
+    ) -> Change:
+        """Stores a transaction as a change that waits for approvals; `comment` says why.
+
+        It has sets and deletes in one namespace and one environment, and no secrets.
+        """
+        namespace, env, document = txn._proposal()
+        write: Write = {"comment": comment, "idempotency_key": idempotency_key, "timeout": timeout}
+        at = ("changes", namespace)
+        return self._run(self._api.write(Change, "POST", at, document, write, env))
+
+    def decide(
+        self,
+        namespace: str,
+        change: str,
+        *,
+        approve: bool,
+        env: str | None = None,
+        comment: str | None = None,
+        idempotency_key: str | None = None,
+        timeout: float | None = None,
+    ) -> Change:
+        """Approves or declines the change with this id. The last missing approval carries it out.
+
+        `NotFound` when it is decided already, `VersionConflict` when it is outdated.
+        """
+        # A text like "decline" must not approve.
+        if approve not in (True, False):
+            raise TypeError("approve: must be True or False")
+        write: Write = {"comment": comment, "idempotency_key": idempotency_key, "timeout": timeout}
+        at = ("changes", namespace, change)
+        document = {"decision": "approve" if approve else "decline"}
+        return self._run(self._api.write(Change, "POST", at, document, write, env))
+
+    def change(
+        self, namespace: str, change: str, *, env: str | None = None, **read: Unpack[Read]
+    ) -> Change:
+        """The change with this id, also for a while after its decision; `NotFound` when it is not there."""
+        at = ("changes", namespace, change)
+        return self._run(self._api.read(Change, at, {"env": env}, read))
+
+    def changes(
+        self, namespace: str, *, env: str | None = None, **read: Unpack[ReadPage]
+    ) -> Page[Change]:
+        """A page of the changes that wait, by id."""
+        return self._run(self._api.page(Change, ("changes", namespace), {"env": env}, read))
+
     def list(
         self, namespace: str, *, env: str | None = None, prefix: str = "", **read: Unpack[ReadPage]
     ) -> Page[Entry]:
@@ -199,10 +264,22 @@ class Client:
         return self._run(self._api.read(Diff, at, params, read))
 
     def resolve(
-        self, namespace: str, *, env: str | None = None, reveal: bool = False, **read: Unpack[Read]
+        self,
+        namespace: str,
+        *,
+        env: str | None = None,
+        reveal: bool = False,
+        change: str | None = None,
+        **read: Unpack[Read],
     ) -> Resolved:
-        """A whole namespace as an application in one environment sees it, secrets masked unless `reveal`."""
-        params = {"env": env, "reveal": reveal}
+        """A whole namespace, or layers, as an application in one environment sees it, secrets masked unless `reveal`.
+
+        With the id of a `change` that waits: as it would be after that.
+        """
+        if change == "":
+            # It would be left out, and the present would pass for the change.
+            raise InvalidOption("change: is empty; give the id of a change, or None")
+        params = {"env": env, "reveal": reveal, "change": change}
         return self._run(self._api.read(Resolved, ("resolve", namespace), params, read))
 
     def put_schema(self, namespace: str, key: str, schema: Any, **write: Unpack[Write]) -> Schema:

@@ -67,6 +67,8 @@ class Resolved:
     """The id of the cluster that answered; empty if the node does not name it."""
     versions: Mapping[str, int] = field(default_factory=dict)
     """The version of the entry that each value comes from; empty if the node is older than this."""
+    namespaces: Mapping[str, str] = field(default_factory=dict)
+    """The layer that each value comes from; empty without layers."""
 
 
 @dataclass(frozen=True)
@@ -106,6 +108,61 @@ class Schema:
     updated_at: datetime | None = None
     updated_by: str = ""
     comment: str = ""
+
+
+@dataclass(frozen=True)
+class ChangeOperation:
+    """A set or a delete of a change. It replaces `expected_version`; 0: the entry is new."""
+
+    op: Literal["set", "delete"]
+    key: str
+    value: Any = field(repr=False, metadata={"absent": None})
+    expected_version: int
+    description: str = ""
+    tags: tuple[str, ...] = ()
+    comment: str = ""
+
+
+@dataclass(frozen=True)
+class ChangeCondition:
+    """Another entry that must stay at its version; 0: it must not exist."""
+
+    key: str
+    version: int
+
+
+@dataclass(frozen=True)
+class Approval:
+    """An approval of a change. One that has `lapsed` no longer counts: its token was revoked, or has lost the right."""
+
+    name: str
+    comment: str
+    time: datetime
+    lapsed: bool = False
+
+
+@dataclass(frozen=True)
+class Change:
+    """A proposed change; `comment` is its reason, and `revision` that of its last step."""
+
+    id: str
+    namespace: str
+    env: str
+    state: Literal["waits", "done", "declined"]
+    comment: str
+    proposed_by: str
+    proposed_at: datetime
+    operations: tuple[ChangeOperation, ...]
+    compare: tuple[ChangeCondition, ...]
+    approvals: tuple[Approval, ...]
+    """Later, a change that is done lacks its last approval here; `decision` names all."""
+    waits_for: tuple[str, ...]
+    """The missing checks by name, then the missing number: `evals`, `1 approval`."""
+    outdated: tuple[str, ...]
+    """Keys whose entries have changed since the proposal. With any, the change can only be declined."""
+    decision: str | None
+    """None while it waits. Then, for example, `approved by evals (score 0.93), ben`."""
+    revision: int
 
 
 @dataclass(frozen=True)

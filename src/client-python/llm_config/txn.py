@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from .errors import InvalidOption
+
 
 def _without_none(**members: Any) -> dict[str, Any]:
     return {name: value for name, value in members.items() if value is not None}
@@ -63,7 +65,7 @@ class Ops:
 
 
 class Txn:
-    """A transaction for `commit`.
+    """A transaction for `commit` or `propose`.
 
     When every `compare` holds, `success` runs, otherwise `failure`; a list happens as a whole, under one revision, or
     not at all.
@@ -86,3 +88,17 @@ class Txn:
             "success": self.success._ops,
             "failure": self.failure._ops,
         }
+
+    def _proposal(self) -> tuple[str, str, dict[str, Any]]:
+        """The namespace and the environment of the first operation, and the members of a proposal."""
+        if self.failure._ops:
+            raise InvalidOption("failure: a change has no such operations; leave them out")
+        if not self.success._ops:
+            raise InvalidOption("success: a change needs a set or a delete")
+        # Without `env`, an operation would take that of the change instead of base.
+        operations, compare = (
+            [{**one, "env": one.get("env") or "base"} for one in members]
+            for members in (self.success._ops, self._compare)
+        )
+        first = operations[0]
+        return first["namespace"], first["env"], {"operations": operations, "compare": compare}

@@ -6,6 +6,7 @@ It keeps what the client's promises rest on (idempotency keys, revisions, watche
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import socket
 import ssl
@@ -405,13 +406,21 @@ class Cluster:
         values: dict[str, Any] = {}
         sources: dict[str, str] = {}
         versions: dict[str, int] = {}
-        for source in reversed(environments_of(env)):
+        layers = namespace.split(",")
+        found: dict[str, dict[str, Any]] = {}
+        for place in itertools.product(layers, environments_of(env)):
             for (ns, key, entry_env), entry in self.entries.items():
-                if (ns, entry_env) == (namespace, source) and not entry.get("deleted"):
-                    shown = entry if request.params.get("reveal") else masked(entry)
-                    values[key], sources[key] = shown["value"], source
-                    versions[key] = entry["version"]
+                if (ns, entry_env) == place and not entry.get("deleted"):
+                    found.setdefault(key, entry)
+        for key, entry in found.items():
+            changed = found.get(key.removeprefix("rollout/"), entry)
+            if layers.index(changed["namespace"]) >= layers.index(entry["namespace"]):
+                shown = entry if request.params.get("reveal") else masked(entry)
+                values[key], sources[key] = shown["value"], entry["env"]
+                versions[key] = entry["version"]
         content = {"values": values, "sources": sources}
+        if len(layers) > 1:
+            content["namespaces"] = {key: found[key]["namespace"] for key in values}
         if self.names_versions:
             content["versions"] = versions
         tag = f'"{hash(json.dumps(content)) & 0xFFFFFFFF:x}"'
@@ -443,7 +452,9 @@ class Cluster:
                 position = max(position, self.revision)
                 # A start that lies ahead has nothing delivered beyond what exists.
                 reached = min(position, self.revision)
-            wanted = [one for one in news if namespace in (None, one[2]["namespace"])]
+            wanted = [
+                one for one in news if not namespace or one[2]["namespace"] in namespace.split(",")
+            ]
             last = {revision: at for at, (revision, *_) in enumerate(wanted)}
             events = [event(*one, more=last[one[0]] != at) for at, one in enumerate(wanted)]
             data = b"".join(events) or bookmark(reached)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 from decimal import Decimal
 from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from llm_config._cache import CacheFile
@@ -21,49 +22,56 @@ from .fake import Cluster, Request, until
 
 ENVIRONMENTS = ["base", "production", "edge", "staging"]
 OPERATIONS = st.tuples(
-    st.sampled_from("abc"),
+    st.sampled_from("nmo"),
+    st.sampled_from(["a", "b", "rollout/a", "rollout/rollout/a"]),
     st.sampled_from(ENVIRONMENTS),
     st.none() | st.sampled_from([0, 1, True, 1.0, None, {"x": 1}]).map(lambda value: [value]),
 )
 
 
-def resolve(cluster: Cluster, env: str) -> Resolved:
-    params = {"env": env}
-    request = Request(1, "GET", "/api/v1/resolve/n", params, {}, b"")
-    return of(Resolved)(cluster._resolve("n", request).document)
+def resolve(cluster: Cluster, layers: str, env: str) -> Resolved:
+    request = Request(1, "GET", "/api/v1/resolve/", {"env": env}, {}, b"")
+    return of(Resolved)(cluster._resolve(layers, request).document)
 
 
-@given(st.lists(st.lists(OPERATIONS, max_size=3, unique_by=lambda one: one[:2]), max_size=8))
+@settings(derandomize=True, max_examples=200)
+@given(st.lists(st.lists(OPERATIONS, max_size=3, unique_by=lambda one: one[:3]), max_size=16))
 def test_events_give_what_a_node_resolves(transactions: Any) -> None:
     with contextlib.closing(Cluster(nodes=0)) as cluster:
-        states = {env: resolve(cluster, env) for env in ENVIRONMENTS}
+        readers = itertools.product(["n", "n,m", "o,m,n"], ENVIRONMENTS)
+        states = {reader: resolve(cluster, *reader) for reader in readers}
         for operations in transactions:
             position = len(cluster.log)
-            gone = {"deleted": True}
             cluster.change(
                 *(
                     {
-                        "namespace": "n",
+                        "namespace": ns,
                         "key": key,
                         "env": env,
                         **({"value": value[0]} if value else {}),
                     }
-                    for key, env, value in operations
-                    if value or cluster.entries.get(("n", key, env), gone) is not gone
+                    for ns, key, env, value in operations
+                    if value or "value" in cluster.entries.get((ns, key, env), {})
                 )
             )
-            events = [
-                of(WatchEvent)({"kind": kind, "revision": revision, "entry": entry})
-                for revision, kind, entry in cluster.log[position:]
-            ]
-            for env, state in states.items():
-                expected = resolve(cluster, env)
+            for (layers, env), state in states.items():
+                log = [one for one in cluster.log[position:] if one[2]["namespace"] in layers]
+                events = [
+                    of(WatchEvent)({"kind": kind, "revision": revision, "entry": entry})
+                    for revision, kind, entry in log
+                ]
+                expected = resolve(cluster, layers, env)
                 result = change(state, events, environments_of(env))
-                if result is not None:
+                if result is None:
+                    assert any(
+                        kind == "delete" or entry["key"] == "rollout/rollout/a"
+                        for _, kind, entry in log
+                    ), "the events are enough"
+                else:
                     assert is_same(result, expected)
                     assert result.versions == expected.versions
                     assert list(result.values) == sorted(expected.values)
-                states[env] = expected
+                states[layers, env] = expected
 
 
 def resolved(cluster: Cluster) -> int:
@@ -100,6 +108,37 @@ def test_a_change_does_not_cost_the_whole_namespace(nodes: Cluster, tmp_path: Pa
     assert content is not None
     assert content.resolved.values == {"b": 3, "c": Decimal("2.5")}
     assert content.resolved.versions == {"b": 2, "c": 3}
+
+
+def test_layers_are_followed_and_kept_in_the_cache_file(nodes: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "cache"
+    rollout = {"value": "new", "from": 1, "share": 100}
+    nodes.put_together("shop", {"model": "small", "rollout/model": rollout}, "production")
+    with nodes.connect().live("acme,shop", env="production", cache_file=file) as live:
+
+        def seen() -> tuple[Any, str]:
+            assert live.wait_for_revision(nodes.revision, 5)
+            snapshot = live.snapshot_for("user-1")
+            return snapshot.values["model"], snapshot.variant("model")
+
+        until(lambda: resolved(nodes) == 2, "the state of the watch")
+        assert seen() == ("new", "shop:rollout@1")
+        nodes.put("acme", "model", "large")
+        nodes.put("shop", "rollout/model", {**rollout, "value": "newer"}, "production")
+        nodes.put("shop", "model", "tiny", "production")
+        assert seen() == ("large", "acme:base@1")
+        assert resolved(nodes) == 2
+        nodes.change({"namespace": "acme", "key": "model"})
+        assert seen() == ("newer", "shop:rollout@2")
+        assert live.snapshot.variant("model") == "shop:production@2"
+        nodes.put("acme", "limit", 7)
+        until(lambda: b'"limit"' in file.read_bytes(), "the cache file")
+    nodes.close()
+    with nodes.connect().live(
+        "acme,shop", env="production", cache_file=file, start_timeout=0.2
+    ) as live:
+        assert live.source == "cache"
+        assert live.snapshot.namespaces == {"limit": "acme", "model": "shop"}
 
 
 def test_a_start_loads_the_namespace_once(nodes: Cluster) -> None:

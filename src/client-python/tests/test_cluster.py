@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 import subprocess
 import sys
 import threading
@@ -191,6 +192,25 @@ def test_a_live_configuration_follows_and_starts_offline(
         assert live.values["model"] == "c"
 
 
+def test_events_of_layers_give_what_a_node_resolves(nodes: RealCluster) -> None:
+    chance, layers = random.Random(1), "t/near,t/far"
+    with Client(options(nodes)) as client, LiveConfig(client, layers, env="edge") as live:
+        for step in range(120):
+            at = chance.choice(layers.split(",")), chance.choice(["a", "b", "rollout/a"])
+            env = chance.choice(["base", "production", "edge"])
+            revision = client.set(*at, step, env=env).revision
+            if chance.random() < 0.6:
+                client.delete(*at, env=env)
+                revision += 1
+            assert live.wait_for_revision(revision, 20)
+            node, kept = client.resolve(layers, env="edge", min_revision=revision), live.snapshot
+            assert kept.values == node.values
+            assert [kept.variant(key) for key in node.values] == [
+                f"{node.namespaces[key]}:{node.sources[key]}@{node.versions[key]}"
+                for key in node.values
+            ]
+
+
 def test_clients_that_run_on_follow_a_restore(nodes: RealCluster, tmp_path: Path) -> None:
     backup = tmp_path / "backup"
     with Client(options(nodes)) as client, client.watch("t/restore", bookmarks=True) as watch:
@@ -226,7 +246,10 @@ def run_example(name: str, endpoints: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.mark.parametrize("example", sorted(path.name for path in EXAMPLES.glob("*.py")))
+# The evaluation needs callers with names: see test_proposals.py.
+@pytest.mark.parametrize(
+    "example", sorted({path.name for path in EXAMPLES.glob("*.py")} - {"evaluate.py"})
+)
 def test_the_examples_do_what_they_claim(nodes: RealCluster, example: str) -> None:
     done = run_example(example, ",".join(nodes.endpoints))
     assert done.returncode == 0, done.stdout + done.stderr
