@@ -25,12 +25,13 @@ const GROUPS: [(&str, &str, &[&str]); 4] = [
     (
         "write_errors_pct",
         "writes",
-        &["delete", "rollback", "schema_delete", "schema_put", "set", "txn"],
+        &["decide", "delete", "propose", "rollback", "schema_delete", "schema_put", "set", "txn"],
     ),
     (
         "read_errors_pct",
         "reads",
         &[
+            "changes",
             "diff",
             "export",
             "get",
