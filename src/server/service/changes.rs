@@ -407,8 +407,8 @@ impl Service {
         self.authorize(context, &[place.need(Action::Read)]).await?;
         let namespace = place.namespace.changes()?.to_string();
         let request = ListRequest { namespace, environment, page, ..ListRequest::default() };
-        let Listed { items, next_cursor, .. } = self.list(context, request).await?;
-        let work = self.on_view(context, move |view, revision| {
+        let Listed { items, next_cursor, revision } = self.list(context, request).await?;
+        let work = self.on_view(context, move |view, _| {
             let found =
                 items.iter().filter_map(|entry| Change::find(view, &entry.address).transpose());
             let mut items = found.collect::<Result<Vec<_>>>()?;
