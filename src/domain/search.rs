@@ -28,6 +28,8 @@ pub struct Search {
     pub environment: Option<Environment>,
     /// Only keys that start with this.
     pub key_prefix: String,
+    /// Only the namespaces in which changes wait.
+    pub changes: bool,
     /// The deletions of deleted entries, in place of the entries that exist.
     pub deleted: bool,
     /// The `next` of the call before.
@@ -67,6 +69,7 @@ pub fn entries<R: Reader + ?Sized>(
             let address = keys::head_address(key)?;
             let Address { namespace, environment, .. } = &address;
             let is_wanted = rights.allow(Action::Read, namespace, *environment)
+                && (!search.changes || namespace.changed().is_some())
                 && search.environment.is_none_or(|wanted| wanted == *environment);
             if !is_wanted || !address.key.as_str().starts_with(&search.key_prefix) {
                 // Jumps to the prefix, or to the next environment.
@@ -114,6 +117,14 @@ pub fn recent<R: Reader + ?Sized>(
             let (address, is_full) = (record.address()?, revisions.len() >= limit);
             match revisions.last_mut() {
                 _ if !rights.allow(Action::Read, &address.namespace, address.environment) => {}
+                // The entries of an approved change say more than its deletion.
+                Some((last, 0))
+                    if last.revision == revision
+                        && last.address.namespace.changed().as_ref()
+                            == Some(&address.namespace) =>
+                {
+                    *last = referenced_version(reader, &address, version)?;
+                }
                 Some((last, others)) if last.revision == revision => *others += 1,
                 _ if is_full => return Ok(Break(())),
                 _ => revisions.push((referenced_version(reader, &address, version)?, 0)),

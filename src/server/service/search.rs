@@ -1,6 +1,7 @@
 //! Reads over namespaces and environments: searches, recent changes, and counts.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use llm_config_domain::search::{self, Found, Search};
@@ -8,8 +9,11 @@ use llm_config_domain::{Action, Entry, Environment, Namespace, Need, Rights, Val
 use llm_config_kinds::json::Tree;
 use llm_config_replica::View;
 
-use super::{Context, ReadOptions, Service};
+use super::{Change, Context, ReadOptions, Service};
 use crate::error::Result;
+
+const CHANGES_MAX: usize = 100;
+const DECIDED_MAX: usize = 20;
 
 impl Service {
     /// The entries that have a text, ignoring case. The values of secrets are not searched.
@@ -20,6 +24,30 @@ impl Service {
         };
         self.readable(context, move |view, rights| search::entries(view, rights, &search, matches))
             .await
+    }
+
+    /// Changes in all namespaces: those that wait, oldest first, or those decided last. Also whether there are more.
+    pub async fn all_changes(
+        &self,
+        context: &Context,
+        decided: bool,
+    ) -> Result<(Vec<Change>, bool)> {
+        // Deletions are small, and only their revisions tell which are the last.
+        let limit = if decided { 100 * CHANGES_MAX } else { CHANGES_MAX };
+        let search = Search { changes: true, deleted: decided, limit, ..Search::default() };
+        let Found { mut entries, more, .. } = self.search(context, search, "").await?;
+        if decided {
+            entries.sort_by_key(|entry| Reverse(entry.revision));
+            entries.truncate(DECIDED_MAX);
+        } else {
+            entries.sort_by_key(|entry| entry.created_at_ms);
+        }
+        self.on_view(context, move |view, _| {
+            let changes =
+                entries.iter().filter_map(|entry| Change::find(view, &entry.address).transpose());
+            Ok((changes.collect::<Result<_>>()?, more))
+        })
+        .await
     }
 
     /// The newest revisions: of each one change, and the number of the others.

@@ -6,7 +6,9 @@ use maud::{Markup, html};
 
 use super::page::Page;
 use super::widgets::{changed, hidden, input, next_page, shortened, table, text};
-use super::{Answer, Ask, check, entry_link, from_cursor, in_environment, link, rollouts, value};
+use super::{
+    Answer, Ask, changes, check, entry_link, from_cursor, in_environment, link, rollouts, value,
+};
 use crate::service::{ListRequest, NamespacesRequest, Target, rollout};
 
 pub(super) async fn namespaces(ask: Ask) -> Answer {
@@ -44,7 +46,7 @@ pub(super) async fn namespaces(ask: Ask) -> Answer {
 }
 
 pub(super) fn new_entry(ask: &Ask) -> Markup {
-    html! { @if ask.caller.rights.allow_anywhere(Action::Write, None) { a.button.main href=(link(&["new"], &[])) { "New entry" } } }
+    html! { @if ask.caller.rights.allow_anywhere(Action::Propose, None) { a.button.main href=(link(&["new"], &[])) { "New entry" } } }
 }
 
 pub(super) async fn entries(ask: Ask) -> Answer {
@@ -77,7 +79,7 @@ pub(super) async fn entries(ask: Ask) -> Answer {
         ("", Some(_)) => (list(Pick::Level, cursor).await?, true),
         _ => (list(Pick::Containing(part.to_owned()), cursor).await?, false),
     };
-    let may_write = ask.may(Action::Write, &namespace, environment);
+    let may_change = ask.may(Action::Propose, &namespace, environment);
     let here = |fields: &[(&str, &str)]| link(&["ns", name], fields);
     let into = |folder| here(&[("env", place), ("in", folder)]);
     let rows = answer.items.iter().filter(|entry| rollout(entry).is_none()).map(|entry| {
@@ -86,7 +88,7 @@ pub(super) async fn entries(ask: Ask) -> Answer {
         }
         let (target, from) = (in_environment(&Target::of(&entry.address), place), entry.address.environment);
         [
-            html! { a href=(entry_link("e", &target, &[])) { (text(&target.key)) } small { (text(shortened(&entry.details.description, 80))) } },
+            html! { a href=(changes::link_of(&entry.address).unwrap_or_else(|| entry_link("e", &target, &[]))) { (text(&target.key)) } small { (text(shortened(&entry.details.description, 80))) } },
             value::summary(entry),
             html! { (entry.version) @if from != environment { small.word { "from " (from) } } },
             changed(entry),
@@ -102,6 +104,7 @@ pub(super) async fn entries(ask: Ask) -> Answer {
             }
         }
         @if ask.query.has("check") { (check::report(&ask, name, place).await?) }
+        (changes::waiting(&ask, name, place, None).await?)
         (rollouts::of_namespace(&ask, name, place).await?)
         form.row {
             (hidden([("env", place), ("in", inside)])) (input("Key, description or tag", "contains", part))
@@ -121,7 +124,7 @@ pub(super) async fn entries(ask: Ask) -> Answer {
         @if counts.len() > 1 { a.button href=(link(&["compare", name], &[("in", inside)])) { "Compare environments" } }
         a.button href=(link(&["search"], &[("namespace", name), ("deleted", "1")])) { "Deleted entries" }
         @if ask.may_everywhere(Action::Audit) { a.button href=(link(&["audit"], &[("namespace", name)])) { "Audit" } }
-        @if may_write {
+        @if may_change {
             a.button href=(here(&[("env", place), ("check", "1")])) { "Validate" }
             a.button.main href=(link(&["new"], &[("namespace", name), ("env", place), ("in", inside)])) { "New entry" }
         }

@@ -71,7 +71,7 @@ async fn violations(ask: &Ask, sets: Vec<SetRequest>) -> Result<Vec<(Target, Vio
 
 /// Maps a violation such as `/success/7/value/model` to its entry and the path in its value.
 pub(super) fn placed(targets: &[Target], violation: Violation) -> Option<(Target, Violation)> {
-    let (index, path) = violation.path.strip_prefix("/success/")?.split_once("/value")?;
+    let (index, path) = violation.path.splitn(3, '/').nth(2)?.split_once("/value")?;
     let target = targets.get(index.parse::<usize>().ok()?)?.clone();
     Some((target, Violation { path: path.to_owned(), message: violation.message.clone() }))
 }

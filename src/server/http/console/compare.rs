@@ -105,7 +105,7 @@ async fn offer(ask: &Ask, from: &Side, to: &Side) -> Result<Markup> {
             @if from.version == Some(0) && current > 0 && may(Action::Delete) {
                 p { a.button href=(entry_link("delete", &to.target, &[])) { "Roll back to the inherited value…" } }
             }
-            @if may(Action::Write) && !source.is_secret() && from.target.environment != to.target.environment {
+            @if may(Action::Propose) && !source.is_secret() && from.target.environment != to.target.environment {
                 @let like = [("like", source.address.environment.as_str()), ("like_version", &version)];
                 p { a.button href=(entry_link("edit", &to.target, &like)) { "Promote from " (from.target.environment) " to " (at.environment) "…" } }
             }
@@ -116,6 +116,9 @@ async fn offer(ask: &Ask, from: &Side, to: &Side) -> Result<Markup> {
             } @else {
                 p { a href=(entry_link("difference", &to.target, &[("from", &version)])) { "Compare version " (version) " with the current one, to roll back" } }
             }
+        } @else if may(Action::Propose) && source.version != current && !source.is_secret() {
+            @let like = [("like", at.environment.as_str()), ("like_version", &version)];
+            p { a.button href=(entry_link("edit", &to.target, &like)) { "Propose to go back to version " (version) "…" } }
         }
     })
 }

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use super::inputs::Rule;
 use super::widgets::hidden;
-use super::{Ask, details, entry_link, fields, in_environment, value};
+use super::{Ask, changes, details, entry_link, fields, in_environment, value};
 use crate::error::{Result, ServiceError, Violation};
 use crate::service::{CompareRequest, SetRequest, Target, TxnOpRequest, TxnRequest, rollout};
 
@@ -49,7 +49,11 @@ impl Draft {
                 let source = source.ok_or_else(|| {
                     ServiceError::invalid("like", "there is no such entry to promote")
                 })?;
-                (Some(source), format!("promoted from {place}"))
+                let comment = match place == target.environment {
+                    true => format!("back to version {}", source.version),
+                    false => format!("promoted from {place}"),
+                };
+                (Some(source), comment)
             }
         };
         let secret =
@@ -65,6 +69,10 @@ impl Draft {
                 .as_deref()
                 .and_then(rollout)
                 .and_then(|old| Tree::of(old.value)),
+        };
+        let (value, comment) = match changes::reused(ask, &target).await? {
+            Some((value, change)) => (Some(value), change.proposal.comment),
+            None => (value, comment),
         };
         Ok(Self {
             id: uuid::Uuid::now_v7().to_string(),

@@ -32,7 +32,7 @@ pub(super) async fn new(ask: Ask) -> Answer {
     let wrong = match target.parse() {
         _ if !ask.query.pairs().any(|(name, _)| name == "key") => None,
         Err(error) => Some(error.to_string()),
-        Ok(at) if !ask.may(Action::Write, &at.namespace, at.environment) => {
+        Ok(at) if !ask.may(Action::Propose, &at.namespace, at.environment) => {
             Some(format!("You may not write to {} in {}.", at.namespace, at.environment))
         }
         // It may have been deleted: its page restores it.
@@ -71,7 +71,9 @@ pub(super) async fn act(ask: Ask) -> Answer {
     let mut notice = html! {};
     wrong.extend(secret_fault(&ask, &draft));
     match ask.form.text("do") {
-        does @ ("review" | "save" | "roll-out") if wrong.is_empty() => {
+        does @ ("review" | "save" | "roll-out" | "propose" | "propose-rollout")
+            if wrong.is_empty() =>
+        {
             match review::act(&ask, &draft, does).await.map_err(|failure| failure.0) {
                 Ok(page) => return Ok(page),
                 Err(ServiceError::VersionConflict { .. }) => {
@@ -122,7 +124,8 @@ async fn conflict(ask: &Ask, draft: &mut Draft) -> Result<Markup> {
 
 async fn form(ask: &Ask, draft: &Draft, wrong: &[Violation], notice: Markup) -> Answer {
     let (target, at) = (&draft.target, draft.target.parse()?);
-    let may_write = ask.may(Action::Write, &at.namespace, at.environment);
+    let action = if draft.secret { Action::Write } else { Action::Propose };
+    let may_write = ask.may(action, &at.namespace, at.environment);
     let value = match Inputs::new(wrong) {
         inputs if draft.secret => inputs.secret(&draft.value),
         inputs if draft.as_json => inputs.json(&draft.value),
@@ -152,8 +155,10 @@ async fn form(ask: &Ask, draft: &Draft, wrong: &[Violation], notice: Markup) -> 
         (notice)
         @if !wrong.is_empty() { div.notice.bad role="alert" { strong { "Correct these first" } (preview::list(wrong)) } }
         @if may_write { (rollouts::warning(ask, target).await?) }
-        @if ask.query.has("like") && ask.form.0.is_empty() {
-            p.notice { "The form holds the value of " (text(ask.query.text("like"))) ". Saving it replaces that of " (target.environment) "." }
+        @if ask.query.has("like_change") && ask.form.0.is_empty() {
+            p.notice { "The form holds the value of change " (text(ask.query.text("like_change"))) ". That change stays as it is: this would be a new one." }
+        } @else if ask.query.has("like") && ask.form.0.is_empty() {
+            p.notice { "The form holds the value of " (text(ask.query.text("like"))) @if ask.query.has("like_version") { ", version " (text(ask.query.text("like_version"))) } ". Saving it replaces that of " (target.environment) "." }
         }
         p.hint {
             @if !may_write { "You may not write here: you can try changes, but not save them." }

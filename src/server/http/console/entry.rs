@@ -13,12 +13,12 @@ use super::widgets::{
     badge, button, changed, exactly, hidden, listing, next_page, once, table, text, why,
 };
 use super::{
-    Answer, Ask, details, entry_link, from_cursor, go_to, in_environment, link, rollouts, search,
-    value,
+    Answer, Ask, changes, details, entry_link, from_cursor, go_to, in_environment, link, rollouts,
+    search, value,
 };
 use crate::error::{Result, ServiceError};
 use crate::http::path::of_entry;
-use crate::service::{DeleteRequest, GetRequest, HistoryRequest, Target};
+use crate::service::{DeleteRequest, GetRequest, HistoryRequest, Target, TxnOpRequest};
 
 /// Of a longer value, only the beginning is shown at first.
 const WHOLE_BYTES_MAX: usize = 256 << 10;
@@ -59,8 +59,8 @@ async fn page_of(ask: &Ask, entry: Option<&Entry>, json: Option<&str>) -> Answer
             @if value.as_ref().and_then(value::messages).is_some() && !entry.is_some_and(Entry::is_secret) {
                 a.button href={ (here("edit")) "#preview" } { "Try" }
             }
-            @if may(Action::Delete) && entry.is_some() && inherited.is_none() { a.button href=(here("delete")) { "Delete" } }
-            @if may(Action::Write) {
+            @if (may(Action::Delete) || may(Action::Propose)) && entry.is_some() && inherited.is_none() { a.button href=(here("delete")) { "Delete" } }
+            @if may(if entry.is_some_and(Entry::is_secret) { Action::Write } else { Action::Propose }) {
                 a.button.main href=(entry_link("edit", &target, &[("kind", ask.query.text("kind"))])) {
                     @if entry.is_none() { "Create" } @else if inherited.is_some() { "Override" } @else { "Edit" }
                 }
@@ -88,6 +88,7 @@ async fn page_of(ask: &Ask, entry: Option<&Entry>, json: Option<&str>) -> Answer
                 (at.environment) " has no value of its own."
             }
         }
+        (changes::waiting(ask, &target.namespace, &target.environment, Some(&target.key)).await?)
         (rollouts::of_entry(ask, &at, inherited).await?)
         div.columns {
             div {
@@ -251,6 +252,7 @@ pub(super) async fn ask_to_delete(ask: Ask) -> Answer {
     let target = ask.target()?;
     let request = GetRequest { target: target.clone(), ..GetRequest::default() };
     let entry = ask.service.get(&ask.context(), request).await?.entry;
+    let may = |action| ask.may(action, &entry.address.namespace, entry.address.environment);
     let main = html! {
         (rollouts::warning(&ask, &target).await?)
         (search::users(&ask, &target).await?)
@@ -263,7 +265,10 @@ pub(super) async fn ask_to_delete(ask: Ask) -> Answer {
             p { (value::summary(&entry)) }
             (hidden([("expected", &*entry.version.to_string())])) (once())
             (why(""))
-            button.danger { "Delete" }
+            div.actions {
+                @if may(Action::Delete) { button.danger { "Delete" } }
+                @if may(Action::Propose) { button name="do" value="propose" { "Propose to delete" } }
+            }
         }
     };
     Ok(Page::new("Delete").of_entry(&target).keeps_input(true).show(&ask, &main))
@@ -277,6 +282,9 @@ pub(super) async fn delete(ask: Ask) -> Answer {
         comment: ask.form.text("comment").to_owned(),
         idempotency_key: ask.form.given("once"),
     };
+    if ask.form.text("do") == "propose" {
+        return changes::propose(&ask, &target, vec![TxnOpRequest::Delete(request)]).await;
+    }
     let revision = ask.service.delete(&ask.context(), request).await?.revision;
     go_to(&entry_link("e", &target, &[("revision", &revision.to_string())]))
 }

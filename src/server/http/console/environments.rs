@@ -11,7 +11,9 @@ use super::difference::Sides;
 use super::overview::revision_link;
 use super::page::Page;
 use super::widgets::{input, next_page, once, select, text, why};
-use super::{Answer, Ask, entry_link, from_cursor, go_to, in_environment, link, rollouts, value};
+use super::{
+    Answer, Ask, changes, entry_link, from_cursor, go_to, in_environment, link, rollouts, value,
+};
 use crate::error::{Result, ServiceError};
 use crate::service::{
     ListRequest, SetRequest, Target, TxnOpRequest, TxnRequest, environment, rollout,
@@ -71,7 +73,8 @@ async fn page_of(ask: Ask, refusals: &[String]) -> Answer {
         )
     };
     let places = || ask.readable().into_iter().map(|place| (place.as_str(), place.as_str()));
-    let may_write = ask.may(Action::Write, &namespace, to);
+    let [may_write, may_change] =
+        [Action::Write, Action::Propose].map(|action| ask.may(action, &namespace, to));
     let main = html! {
         @if let Some(revision) = ask.query.number("revision")? { p.notice.good role="status" { "Promoted in " a href=(revision_link(revision)) { "revision " (revision) } "." } }
         @if !refusals.is_empty() {
@@ -87,15 +90,21 @@ async fn page_of(ask: Ask, refusals: &[String]) -> Answer {
             @for (key, pair) in pairs.iter().take(SHOWN_MAX) {
                 @let target = Target { namespace: name.to_owned(), key: key.clone(), environment: to.to_string() };
                 div.card {
-                    (row(&target, from, pair, may_write, &chosen))
+                    (row(&target, from, pair, may_change, &chosen))
                     (rollouts::warning(&ask, &target).await?)
                     @if let Some(source) = pair[0].as_ref().and_then(value::tree) {
                         (advice(&ask, &target, &source).await)
                     }
                 }
             }
-            @if may_write && !pairs.is_empty() {
-                div.card { (once()) (why(ask.form.text("comment"))) button.main { "Promote the selected entries to " (to) } }
+            @if may_change && !pairs.is_empty() {
+                div.card {
+                    (once()) (why(ask.form.text("comment")))
+                    div.actions {
+                        @if may_write { button.main { "Promote the selected entries to " (to) } }
+                        button.main[!may_write] name="do" value="propose" { "Propose the selected entries" }
+                    }
+                }
             }
         }
         (next_page("Next page", pairs.keys().nth(SHOWN_MAX).map(|key| here(key))))
@@ -135,12 +144,12 @@ fn row(
     target: &Target,
     from: Environment,
     pair: &[Option<Entry>; 2],
-    may_write: bool,
+    may_change: bool,
     chosen: &[String],
 ) -> Markup {
     let [source, current] = pair.each_ref().map(Option::as_ref);
     let own = current.filter(|entry| entry.address.environment.as_str() == target.environment);
-    let can_copy = may_write && !pair.iter().flatten().any(Entry::is_secret);
+    let can_copy = may_change && !pair.iter().flatten().any(Entry::is_secret);
     let page = entry_link("difference", target, &[("env_from", from.as_str())]);
     html! {
         div.heading {
@@ -197,30 +206,33 @@ pub(super) async fn promote(ask: Ask) -> Answer {
             ..SetRequest::default()
         }));
     }
-    let request =
-        TxnRequest { success, idempotency_key: ask.form.given("once"), ..TxnRequest::default() };
-    let revision = match ask.service.txn(&ask.context(), request).await {
+    let promoted = async {
+        if ask.form.text("do") == "propose" {
+            return changes::propose(&ask, &targets[0], success).await;
+        }
+        let idempotency_key = ask.form.given("once");
+        let request = TxnRequest { success, idempotency_key, ..TxnRequest::default() };
+        let revision = ask.service.txn(&ask.context(), request).await?.revision.to_string();
+        let query = [
+            ("from", from.as_str()),
+            ("to", to.as_str()),
+            ("in", ask.query.text("in")),
+            ("revision", &revision),
+        ];
+        go_to(&link(&["compare", namespace.as_str()], &query))
+    };
+    let refusals = match promoted.await.map_err(|failure| failure.0) {
         Err(ServiceError::SchemaViolation { violations, .. }) => {
             let placed = violations.into_iter().filter_map(|one| placed(&targets, one));
-            let refusals: Vec<_> = placed
+            placed
                 .map(|(target, one)| format!("{} {}: {}", target.key, one.path, one.message))
-                .collect();
-            return page_of(ask, &refusals).await;
+                .collect()
         }
         Err(ServiceError::VersionConflict { .. }) => {
-            return page_of(
-                ask,
-                &["An entry has changed meanwhile. Look at it, and select it again.".into()],
-            )
-            .await;
+            vec!["An entry has changed meanwhile. Look at it, and select it again.".into()]
         }
-        answer => answer?.revision.to_string(),
+        Err(error @ ServiceError::InvalidArgument { .. }) => vec![error.to_string()],
+        answer => return Ok(answer?),
     };
-    let query = [
-        ("from", from.as_str()),
-        ("to", to.as_str()),
-        ("in", ask.query.text("in")),
-        ("revision", &revision),
-    ];
-    go_to(&link(&["compare", namespace.as_str()], &query))
+    page_of(ask, &refusals).await
 }

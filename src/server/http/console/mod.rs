@@ -6,6 +6,7 @@ mod advice;
 mod assets;
 mod audit;
 mod browse;
+mod changes;
 mod check;
 mod cluster;
 mod compare;
@@ -73,6 +74,8 @@ pub(super) fn routes() -> Router<Service> {
         .route("/console/new", get(edit::new))
         .route("/console/ns/{ns}", get(browse::entries))
         .route("/console/compare/{ns}", get(environments::show).post(environments::promote))
+        .route("/console/changes", get(changes::all))
+        .route("/console/change/{ns}/{id}", get(changes::show).post(changes::decide))
         .route("/console/rollouts", get(rollouts::all))
         .route("/console/rollout/{ns}/{key}", get(rollouts::show).post(rollouts::act))
         .route("/console/e/{ns}/{key}", get(entry::show).post(entry::reveal))

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::page::Page;
 use super::widgets::{badge, changed, count, place, shortened, table, text};
-use super::{Answer, Ask, browse, cluster, entry, link, rollouts};
+use super::{Answer, Ask, browse, changes, cluster, entry, link, rollouts};
 use crate::error::Result;
 use crate::service::{rollout, subject};
 
@@ -19,9 +19,12 @@ pub(super) async fn show(ask: Ask) -> Answer {
     let rows = rollouts::rows(&ask, &found.entries).await?;
     let (waiting, running): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.needs_somebody);
     let recent = ask.service.recent(&ask.context(), REVISIONS).await?;
+    let (proposed, more) = ask.service.all_changes(&ask.context(), false).await?;
     let main = html! {
         (cluster::Health::read(&ask).await?.notice())
         (expiring(&ask).await?)
+        (changes::list("Changes that wait", &proposed))
+        @if more { p { a href=(changes::all_link()) { "There are more changes" } } }
         @if waiting.is_empty() && running.is_empty() && !found.more { p.hint { "No rollout runs or waits." } }
         (rollouts::list("Needs attention", waiting))
         (rollouts::list("Running rollouts", running))
@@ -56,7 +59,8 @@ fn change(entry: &Entry, others: usize) -> [Markup; 5] {
     let is_rollout =
         rollout(entry).is_some() || entry.deleted() && subject(&entry.address).is_some();
     let what = html! {
-        @if let Some(rollout) = rollout(entry) { (rollout.share) " %" }
+        @if changes::link_of(&entry.address).is_some() { (badge("", "proposal")) }
+        @else if let Some(rollout) = rollout(entry) { (rollout.share) " %" }
         @else if is_rollout { (badge("", "ended")) }
         @else if entry.deleted() { (badge("bad", "deleted")) }
         @else { a.word href=(entry::changes_link(entry)) { "Version " (entry.version) } }

@@ -149,6 +149,7 @@ fn navigation(ask: &Ask) -> Markup {
     let mut pages = vec![
         ("Overview", ""),
         ("Namespaces", "namespaces"),
+        ("Proposals", "changes"),
         ("Rollouts", "rollouts"),
         ("Search", "search"),
         ("Cluster", "cluster"),
@@ -157,6 +158,7 @@ fn navigation(ask: &Ask) -> Markup {
     pages.extend(ask.may_everywhere(Action::Auth).then_some(("Access", "access")));
     let here = match ask.uri.path().split('/').nth(2).unwrap_or_default() {
         "rollout" => "rollouts",
+        "change" => "changes",
         "revision" => "",
         "new" => "namespaces",
         _ if ask.namespace().is_ok() => "namespaces",

@@ -1,5 +1,6 @@
-//! The review of a draft: its differences, and then saving it or starting a rollout.
+//! The review of a draft: its differences, and then saving it, proposing it or starting a rollout.
 
+use llm_config_domain::Action;
 use llm_config_kinds::{PREFIX, Rollout, labels};
 use maud::{Markup, html};
 use serde_json::Number;
@@ -9,9 +10,9 @@ use super::difference::Sides;
 use super::draft::Draft;
 use super::page::Page;
 use super::widgets::{hidden, input, once, text, why};
-use super::{Answer, Ask, details, entry, entry_link, go_to, preview, rollouts, value};
+use super::{Answer, Ask, changes, details, entry, entry_link, go_to, preview, rollouts, value};
 use crate::error::{Result, ServiceError};
-use crate::service::SetRequest;
+use crate::service::{SetRequest, TxnOpRequest};
 
 /// Before the name of each field of a rollout.
 pub(super) const FIELDS: &str = "rollout-";
@@ -35,21 +36,25 @@ pub(super) async fn act(ask: &Ask, draft: &Draft, does: &str) -> Answer {
         return show(ask, draft, None).await;
     }
     let start = async {
-        let set = SetRequest {
-            target: draft.target.rollout(),
-            value: rollout(ask, draft)?.into(),
-            expected_version: Some(0),
-            ..set
+        let set = match does {
+            "propose" => set,
+            _ => SetRequest {
+                target: draft.target.rollout(),
+                value: rollout(ask, draft)?.into(),
+                expected_version: Some(0),
+                ..set
+            },
         };
-        ask.service.set(&ask.context(), set).await
-    };
-    match start.await {
-        Ok(answer) => {
-            let query =
-                [("revision", &*answer.revision.to_string()), ("draft", ask.form.text("draft"))];
-            go_to(&entry_link("rollout", &draft.target, &query))
+        if does.starts_with("propose") {
+            return changes::propose(ask, &draft.target, vec![TxnOpRequest::Set(set)]).await;
         }
-        Err(ServiceError::VersionConflict { .. }) => {
+        let revision = ask.service.set(&ask.context(), set).await?.revision.to_string();
+        let query = [("revision", &*revision), ("draft", ask.form.text("draft"))];
+        go_to(&entry_link("rollout", &draft.target, &query))
+    };
+    match start.await.map_err(|failure| failure.0) {
+        Ok(page) => Ok(page),
+        Err(ServiceError::VersionConflict { .. }) if does != "propose" => {
             show(ask, draft, Some("The entry already has a rollout.")).await
         }
         Err(
@@ -105,6 +110,8 @@ async fn show(ask: &Ask, draft: &Draft, wrong: Option<&str>) -> Answer {
     let can_roll_out = before.is_some()
         && !target.key.starts_with(PREFIX)
         && rollouts::running(ask, target).await?.is_none();
+    let at = target.parse()?;
+    let may_write = ask.may(Action::Write, &at.namespace, at.environment);
     let content = html! {
         // The Enter key in a field of the rollout must not save for all targets.
         button hidden disabled { "Choose a button" }
@@ -114,13 +121,17 @@ async fn show(ask: &Ask, draft: &Draft, wrong: Option<&str>) -> Answer {
         div.halves {
             div.card {
                 h2 { "For all targets at once" }
-                p { "Applications get the new version right away. You can roll it back." }
+                p {
+                    @if may_write { "Applications get a saved version right away, and you can roll it back. " }
+                    "A proposal waits until it is approved."
+                }
                 div.actions {
-                    button.main name="do" value="save" { "Save to " (target.environment) }
+                    @if may_write { button.main name="do" value="save" { "Save to " (target.environment) } }
+                    button.main[!may_write] name="do" value="propose" { "Propose" }
                     button name="do" value="edit" { "Back to editing" }
                 }
             }
-            @if can_roll_out { (rollout_fields(ask)) }
+            @if can_roll_out { (rollout_fields(ask, may_write)) }
         }
     };
     let main = html! {
@@ -139,13 +150,16 @@ async fn show(ask: &Ask, draft: &Draft, wrong: Option<&str>) -> Answer {
         .show(ask, &main))
 }
 
-fn rollout_fields(ask: &Ask) -> Markup {
+fn rollout_fields(ask: &Ask, may_write: bool) -> Markup {
     html! {
         div.card {
             h2 { "For a growing share of the targets" }
             @for field in [STEPS, EVERY, BAKE, ALERT] { (input(field[1], field[0], typed(ask, field))) }
             p.hint { "As in " code { "alertname=LlmErrorRateHigh,app=assistant" } "; a " code { ";" } " separates alerts. Empty: no alert aborts it." }
-            button name="do" value="roll-out" { "Start the rollout" }
+            div.actions {
+                @if may_write { button name="do" value="roll-out" { "Start the rollout" } }
+                button name="do" value="propose-rollout" { "Propose the rollout" }
+            }
         }
     }
 }

@@ -109,6 +109,19 @@ fn steps(rollout: &Rollout<'_>) -> Markup {
     }
 }
 
+/// The steps of a rollout that has not begun.
+pub(super) fn plan(rollout: &Rollout<'_>) -> Markup {
+    html! {
+        (steps(rollout))
+        p.hint {
+            @match rollout.every {
+                Some(seconds) => { "After the approval, it takes a step every " (seconds) " s by itself." }
+                None => "Somebody has to take each step.",
+            }
+        }
+    }
+}
+
 pub(super) async fn of_namespace(ask: &Ask, namespace: &str, place: &str) -> Result<Markup> {
     let request = ListRequest {
         namespace: namespace.to_owned(),
@@ -218,6 +231,9 @@ async fn decisions(ask: &Ask, target: &Target, entry: &Entry) -> Markup {
         may(Action::Write) && ask.service.rollout_obstacle(&ask.context(), entry).await == Ok(None);
     let address = entry_link("rollout", target, &[]);
     html! {
+        @if !may(Action::Delete) && may(Action::Propose) {
+            p { a.button href=(entry_link("delete", &target.rollout(), &[])) { "Propose to abort it…" } }
+        }
         @if can_go_on || may(Action::Delete) {
             form.card method="post" action=(address) {
                 p { "Promoting saves the rollout's value in the entry, for all targets. Aborting gives the entry's value to all." }

@@ -9,7 +9,7 @@ use super::page::Page;
 use super::widgets::{
     badge, changed, count, input, next_page, place, select, shortened, table, text, visible,
 };
-use super::{Answer, Ask, entry_link, link, value};
+use super::{Answer, Ask, changes, entry_link, link, value};
 use crate::error::{Result, ServiceError};
 use crate::service::{Target, searched, subject};
 
@@ -41,8 +41,8 @@ pub(super) async fn show(ask: Ask) -> Answer {
             p.card { "Finds a text in all entries that you may read, ignoring case. The values of secrets are not searched." }
         } @else {
             @let found = ask.service.search(&ask.context(), search, wanted).await?;
-            // Rollouts that have ended have their own list.
-            @let entries: Vec<_> = found.entries.iter().filter(|entry| !deleted || subject(&entry.address).is_none()).collect();
+            // Rollouts and changes that have ended have their own lists.
+            @let entries: Vec<_> = found.entries.iter().filter(|entry| !deleted || subject(&entry.address).is_none() && changes::link_of(&entry.address).is_none()).collect();
             @let caption = count(entries.len(), "result") + if found.more { " so far" } else { "" };
             @if entries.is_empty() {
                 p.card { "Nothing found" @if found.more { " so far" } "." @if wanted.contains(' ') { " Several words are searched as one phrase." } }

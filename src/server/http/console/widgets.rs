@@ -5,7 +5,7 @@ use llm_config_kinds::signs;
 use llm_config_replica::wall_clock_ms;
 use maud::{Markup, Render as _, html};
 
-use super::entry_link;
+use super::{changes, entry_link};
 use crate::messages::timestamp;
 use crate::service::Target;
 
@@ -52,10 +52,12 @@ pub(super) fn badge(tone: &str, words: impl ToString) -> Markup {
 
 /// A link to an entry, and where that is.
 pub(super) fn place(address: &Address) -> Markup {
-    let target = Target::of(address);
+    let (target, change) = (Target::of(address), changes::link_of(address));
+    let namespace = address.namespace.changed().filter(|_| change.is_some());
     html! {
-        a href=(entry_link("e", &target, &[])) { (text(shortened(&target.key, 100))) }
-        small { (text(&target.namespace)) " " (badge(&target.environment, &target.environment)) }
+        @if let Some(change) = change { a href=(change) { "Change " (text(shortened(&target.key, 100))) } }
+        @else { a href=(entry_link("e", &target, &[])) { (text(shortened(&target.key, 100))) } }
+        small { (text(namespace.as_ref().unwrap_or(&address.namespace))) " " (badge(&target.environment, &target.environment)) }
     }
 }
 

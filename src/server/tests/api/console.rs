@@ -601,3 +601,55 @@ async fn a_refused_promotion_names_the_entry_and_keeps_the_choice() {
         assert!(page.contains(part), "{part} in {page}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_author_proposes_and_an_owner_approves() {
+    let node = secured().await;
+    node.until_upgraded().await;
+    let mut people = Vec::new();
+    for (name, action) in [("ada", "propose"), ("ben", "approve")] {
+        let role = json!({"grants": [{"actions": ["read", action]}]});
+        node.put_as(ROOT, &format!("/api/v1/auth/roles/{action}"), &role).await.expect(200);
+        let token = node.make_token(action, json!({"name": name})).await.1;
+        people.push(Person::with(&node, &token).await);
+    }
+    let (ada, ben, entry) = (&people[0], &people[1], "/api/v1/configs/app/greet");
+    node.put_as(ROOT, entry, &json!({"value": "Greet kindly."})).await.expect(201);
+    let editor = ada.open("/console/edit/app/greet?json=1").await;
+    let review =
+        ada.press(&editor, "do=review", &[("whole-json", r#""Greet briefly.""#)]).await.text();
+    assert!(
+        !review.contains(r#"value="save""#) && !review.contains(r#"value="roll-out""#),
+        "{review}"
+    );
+    let review = ada.press(&review, "do=propose", &[]).await.text();
+    assert!(review.contains("tell the approvers why") && review.contains("briefly"), "{review}");
+    let mut changes = Vec::new();
+    for button in ["do=propose", "do=propose-rollout"] {
+        let answer =
+            ada.press(&review, button, &[("comment", "<i>shorter"), ("once", button)]).await;
+        changes.push(answer.header("location").to_owned());
+    }
+    let delete = ada.open("/console/delete/app/greet").await;
+    let answer = ada.press(&delete, "do=propose", &[("comment", "unused")]).await;
+    let delete = ada.open(answer.header("location")).await;
+    assert!(!delete.contains(r#"value="approve""#), "{delete}");
+    let answer = ada.press(&delete, "do=decline", &[]).await;
+    assert!(ada.open(answer.header("location")).await.contains("withdrawn by ada"));
+
+    for path in ["/console/", "/console/changes", "/console/ns/app", "/console/e/app/greet"] {
+        assert!(ben.open(path).await.contains("&lt;i&gt;shorter"), "{path}");
+    }
+    assert!(ben.open(&changes[1]).await.contains("a step every 600 s"));
+    let page = ben.open(&changes[0]).await;
+    assert!(page.contains("briefly</ins>") && page.contains("for 1 approval"), "{page}");
+    let rework = page.split("href=\"").find(|rest| rest.starts_with("/console/edit/")).unwrap();
+    assert!(
+        ben.open(&unescaped(rework.split('"').next().unwrap())).await.contains("Greet briefly.")
+    );
+    let answer = ben.press(&page, "do=approve", &[("comment", "fine")]).await;
+    assert!(ben.open(answer.header("location")).await.contains("approved by ben (fine)"));
+    assert_eq!(node.get_as(ROOT, entry).await.json()["value"], "Greet briefly.");
+    assert!(ben.open("/console/").await.contains("by ada; approved by ben"));
+    assert!(ben.open(&changes[1]).await.contains("Outdated"));
+}

@@ -1,0 +1,283 @@
+//! Changes that wait for approval: their lists, the differences of one, and the buttons that propose and decide.
+
+use llm_config_domain::{Action, Address, Details, RULE_KEY};
+use llm_config_kinds::json::Tree;
+use llm_config_kinds::{PREFIX, Rollout};
+use maud::{Markup, html};
+
+use super::advice::advice;
+use super::difference::Sides;
+use super::page::Page;
+use super::widgets::{
+    badge, changed, exactly, input, next_page, once, shortened, table, text, when,
+};
+use super::{
+    Answer, Ask, details, entry_link, from_cursor, go_to, link, overview, rollouts, value,
+};
+use crate::error::{Result, ServiceError};
+use crate::service::{
+    Change, ChangeState, DecideRequest, Edit, ProposeRequest, ReadOptions, Target, TxnOpRequest,
+};
+
+/// Operations on one page.
+const SHOWN_MAX: usize = 50;
+const KEYS_NAMED: usize = 3;
+
+/// The address of the change that is stored at this address, if one is.
+pub(super) fn link_of(address: &Address) -> Option<String> {
+    let namespace = address.namespace.changed().filter(|_| address.key.as_str() != RULE_KEY)?;
+    Some(entry_link(
+        "change",
+        &Target { namespace: namespace.to_string(), ..Target::of(address) },
+        &[],
+    ))
+}
+
+fn target(change: &Change) -> Target {
+    Target { namespace: change.namespace.to_string(), ..Target::of(&change.entry.address) }
+}
+
+/// Proposes operations with the form's reason, and leads to the change. There the browser forgets its draft.
+pub(super) async fn propose(ask: &Ask, at: &Target, operations: Vec<TxnOpRequest>) -> Answer {
+    let request = ProposeRequest {
+        namespace: at.namespace.clone(),
+        environment: at.environment.clone(),
+        comment: ask.form.text("comment").to_owned(),
+        operations,
+        idempotency_key: ask.form.given("once"),
+        ..ProposeRequest::default()
+    };
+    if request.comment.trim().is_empty() {
+        return Err(ServiceError::invalid("Why this change", "tell the approvers why").into());
+    }
+    let change =
+        ask.service.propose_change(&ask.context(), request).await.map_err(|error| match error {
+            ServiceError::Outdated { current_version, .. } => {
+                ServiceError::VersionConflict { current_version }
+            }
+            other => other,
+        })?;
+    open(ask, &change)
+}
+
+fn open(ask: &Ask, change: &Change) -> Answer {
+    let revision = change.entry.revision.to_string();
+    go_to(&entry_link(
+        "change",
+        &target(change),
+        &[("revision", &revision), ("draft", ask.form.text("draft"))],
+    ))
+}
+
+pub(super) fn list(caption: &str, changes: &[Change]) -> Markup {
+    let rows = changes.iter().map(|change| {
+        let (target, edits) = (target(change), &change.proposal.operations);
+        let keys: Vec<_> = edits.iter().take(KEYS_NAMED).map(|edit| shortened(&edit.key, 60)).collect();
+        [
+            html! {
+                a href=(entry_link("change", &target, &[])) { (text(shortened(&change.proposal.comment, 200))) }
+                small { (text(&target.namespace)) " " (badge(&target.environment, &target.environment)) }
+            },
+            html! { (text(keys.join(", "))) @if edits.len() > KEYS_NAMED { " and " (edits.len() - KEYS_NAMED) " more" } },
+            state(change),
+            html! { (when(change.entry.created_at_ms)) " by " (text(&change.proposal.by.name)) },
+        ]
+    });
+    html! { @if !changes.is_empty() { (table(caption, ["Change", "Entries", "State", "Proposed"], rows)) } }
+}
+
+fn state(change: &Change) -> Markup {
+    let decision = change.decision().unwrap_or_default();
+    html! {
+        @match change.state() {
+            ChangeState::Done => { (badge("good", "Done")) small { (text(decision)) } }
+            ChangeState::Declined => { (badge("", "Declined")) small { (text(decision)) } }
+            ChangeState::Waits if !change.outdated.is_empty() => { (badge("bad", "Outdated")) small { "An entry has changed since" } }
+            ChangeState::Waits if change.waits_for.is_empty() => { (badge("warn", "Waits")) small { "It has all approvals: approve it once more" } }
+            ChangeState::Waits => { (badge("warn", "Waits")) small { "for " (text(change.waits_for.join(", "))) } }
+        }
+    }
+}
+
+/// The changes that wait in a namespace and environment; with a key, those that change it.
+pub(super) async fn waiting(
+    ask: &Ask,
+    namespace: &str,
+    place: &str,
+    key: Option<&str>,
+) -> Result<Markup> {
+    let mut changes = match ask
+        .service
+        .changes(&ask.context(), namespace, place.into(), from_cursor(None, 100))
+        .await
+    {
+        // This namespace cannot have changes.
+        Err(ServiceError::InvalidArgument { .. }) => Vec::new(),
+        listed => listed?.items,
+    };
+    let is_wanted = |edit: &Edit| {
+        key.is_none_or(|key| edit.key == key || edit.key.strip_prefix(PREFIX) == Some(key))
+    };
+    changes.retain(|change| change.proposal.operations.iter().any(is_wanted));
+    changes.sort_by_key(|change| change.entry.created_at_ms);
+    Ok(list("Changes that wait", &changes))
+}
+
+pub(super) async fn all(ask: Ask) -> Answer {
+    let (waiting, more) = ask.service.all_changes(&ask.context(), false).await?;
+    let (decided, _) = ask.service.all_changes(&ask.context(), true).await?;
+    let main = html! {
+        @if waiting.is_empty() { p.card { "No change waits. To propose one, edit an entry and choose “Propose” in the review." } }
+        (list("Changes that wait", &waiting))
+        @if more { p { "There are more: the page of each namespace has its own." } }
+        (list("Decided lately", &decided))
+    };
+    Ok(Page::new("Proposals").show(&ask, &main))
+}
+
+pub(super) async fn show(ask: Ask) -> Answer {
+    let target = ask.target()?;
+    let change = ask.service.get_change(&ask.context(), &target, &ReadOptions::default()).await?;
+    let start = usize::try_from(ask.query.number("start")?.unwrap_or(0)).unwrap_or(usize::MAX);
+    let (proposal, end) = (&change.proposal, start.saturating_add(SHOWN_MAX));
+    let approvals = proposal.approvals.iter().map(|approval| {
+        let lapsed = html! { @if approval.lapsed { " " (badge("bad", "lapsed")) small { "The right to approve is gone" } } };
+        [html! { (text(&approval.by.name)) (lapsed) }, exactly(approval.time_ms), text(&approval.comment)]
+    });
+    let main = html! {
+        dl.card {
+            dt { "Why" } dd { (text(&proposal.comment)) }
+            dt { "Proposed" } dd { (when(change.entry.created_at_ms)) " by " (text(&proposal.by.name)) }
+            dt { "State" } dd { (state(&change)) }
+            @if change.entry.deleted() {
+                dt { "Decided" } dd { (changed(&change.entry)) ", in " a href=(overview::revision_link(change.entry.revision)) { "revision " (change.entry.revision) } }
+            }
+            @for condition in &proposal.compare { dt { "Only while" } dd { (text(&condition.key)) " is at version " (condition.version) } }
+        }
+        @for (key, _) in &change.outdated {
+            p.notice.bad {
+                a href=(entry_link("e", &Target { key: key.clone(), ..target.clone() }, &[])) { (text(key)) }
+                " has changed since this was proposed, so nobody can approve it. Propose it anew, and decline this one."
+            }
+        }
+        @if !change.entry.deleted() && !proposal.approvals.is_empty() { (table("Approvals", ["Who", "When", "Comment"], approvals)) }
+        @if proposal.operations.len() > SHOWN_MAX {
+            p.notice.warn { "This change has " (proposal.operations.len()) " entries, and a page shows " (SHOWN_MAX) ". A decision is for all of them." }
+        }
+        @for (index, edit) in proposal.operations.iter().enumerate().take(end).skip(start) { (difference(&ask, &change, index, edit).await?) }
+        (next_page("More entries of this change", (proposal.operations.len() > end).then(|| entry_link("change", &target, &[("start", &end.to_string())]))))
+        @if !change.entry.deleted() { (decisions(&ask, &change)) }
+    };
+    Ok(Page::new(format!("Change {}", change.id()))
+        .in_namespace(&target.namespace, &target.environment)
+        .script(ask.query.has("draft"))
+        .keeps_input(true)
+        .show(&ask, &main))
+}
+
+/// One operation, beside the value that applications had when it was proposed.
+async fn difference(ask: &Ask, change: &Change, index: usize, edit: &Edit) -> Result<Markup> {
+    let rollout = edit.value.as_ref().and_then(|value| Rollout::read(value.get().as_bytes()));
+    let rollout = edit.key.strip_prefix(PREFIX).zip(rollout);
+    let (key, version, value) = match &rollout {
+        Some((key, rollout)) => (*key, rollout.from, Some(rollout.value)),
+        None => (edit.key.as_str(), edit.expected_version, edit.value.as_deref()),
+    };
+    let target = Target::of(&change.address(key)?);
+    let before = match version {
+        0 => ask.inherited(&target).await?,
+        version => ask.entry(&target, Some(version)).await?,
+    };
+    let name = match &before {
+        Some(entry) => format!("{}, version {}", entry.address.environment, entry.version),
+        None if version == 0 => "No value".to_owned(),
+        None => format!("Version {version} is not stored"),
+    };
+    let (sides, after) = (Sides([&name, "Proposed"], false), value.and_then(Tree::of));
+    let details = Details { description: edit.description.clone(), tags: edit.tags.clone() };
+    let may_reuse = after.is_some() && change.state() != ChangeState::Done;
+    let like = [("like_change", change.id()), ("like_operation", &index.to_string())];
+    Ok(html! {
+        div.card {
+            div.heading {
+                h2 { a href=(entry_link("e", &target, &[])) { (text(key)) } }
+                @if rollout.is_some() { (badge("staging", "rollout")) } @else if after.is_none() { (badge("bad", "delete")) } @else if version == 0 { (badge("good", "new")) }
+                @if may_reuse { a.actions href=(entry_link("edit", &target, &like)) aria-label={ "Try or rework " (key) } { "Try or rework" } }
+            }
+            @if let Some((_, rollout)) = &rollout { (rollouts::plan(rollout)) }
+            @if !change.entry.deleted() {
+                @if rollout.is_none() { (rollouts::warning(ask, &target).await?) }
+                @if let Some(after) = &after { (advice(ask, &target, after).await) }
+            }
+            @if before.as_ref().is_some_and(|entry| entry.is_secret()) { p { "The value so far is a secret." } }
+            (sides.values([before.as_deref().and_then(value::tree).as_ref(), after.as_ref()]))
+            @if after.is_some() && rollout.is_none() {
+                (details::difference(sides, [&before.map(|entry| entry.details.clone()).unwrap_or_default(), &details]))
+            }
+        }
+    })
+}
+
+/// The value of a change's operation, for the editor.
+pub(super) async fn reused(ask: &Ask, at: &Target) -> Result<Option<(Tree, Change)>> {
+    let Some(key) = ask.query.given("like_change") else { return Ok(None) };
+    let change = ask
+        .service
+        .get_change(&ask.context(), &Target { key, ..at.clone() }, &ReadOptions::default())
+        .await?;
+    let index =
+        usize::try_from(ask.query.number("like_operation")?.unwrap_or(0)).unwrap_or(usize::MAX);
+    let value = change.proposal.operations.get(index).and_then(|edit| {
+        let value = edit.value.as_deref()?;
+        Tree::of(if edit.key == at.key {
+            value
+        } else {
+            Rollout::read(value.get().as_bytes())?.value
+        })
+    });
+    Ok(value.map(|value| (value, change)))
+}
+
+fn decisions(ask: &Ask, change: &Change) -> Markup {
+    let may = |action| ask.may(action, &change.namespace, change.environment());
+    let is_own = change.proposal.by.is(&ask.caller);
+    let has_approved = change.is_approved_by(&ask.caller) && !change.waits_for.is_empty();
+    let can_approve =
+        may(Action::Approve) && !is_own && !has_approved && change.outdated.is_empty();
+    if !(may(Action::Approve) || is_own && may(Action::Propose)) {
+        return html! { p.hint { "You may not approve changes here." } };
+    }
+    html! {
+        form.card method="post" action=(entry_link("change", &target(change), &[])) {
+            p {
+                @if is_own { "Somebody else has to approve your change. Send them the address of this page." }
+                @else if has_approved { "You have approved it." }
+                @else if can_approve { "The last missing approval saves all of it in " (change.environment()) ", right away. " }
+                @if !is_own { " Declining ends it for everybody." }
+            }
+            // The Enter key must not decide.
+            button hidden disabled { "Choose a button" }
+            (once())
+            div.row {
+                (input("Comment", "comment", ""))
+                @if can_approve { button.main name="do" value="approve" { "Approve" } }
+                button.danger name="do" value="decline" { (if is_own { "Withdraw" } else { "Decline" }) }
+            }
+        }
+    }
+}
+
+pub(super) async fn decide(ask: Ask) -> Answer {
+    let request = DecideRequest {
+        change: ask.target()?,
+        decision: ask.form.text("do").to_owned(),
+        comment: ask.form.text("comment").to_owned(),
+        idempotency_key: ask.form.given("once"),
+    };
+    open(&ask, &ask.service.decide(&ask.context(), request).await?)
+}
+
+/// The address of the list of all changes.
+pub(super) fn all_link() -> String {
+    link(&["changes"], &[])
+}
