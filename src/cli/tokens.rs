@@ -48,7 +48,19 @@ async fn create(setup: &Setup, args: CreateToken) -> anyhow::Result<()> {
         expires_in_seconds: args.expires_in.map(|time| time.as_secs()),
         certificate: args.certificate,
     };
-    let response = setup.client.create_token(request).await?;
+    let response = match args.subject {
+        None => setup.client.create_token(request).await?,
+        Some(subject) => {
+            let request = v1::CreateSubjectTokenRequest { token: Some(request), subject };
+            match setup.client.create_subject_token(request).await {
+                Err(error) if error.rejection().is_some_and(|why| why.code == "UNIMPLEMENTED") => {
+                    return Err(error)
+                        .context("this node is too old for --subject; upgrade the cluster");
+                }
+                response => response?,
+            }
+        }
+    };
     let info = response.info.context("the node's answer has no token")?;
     let token = Some(response.token).filter(|text| !text.is_empty());
     let view = TokenView { token, ..info.into() };
@@ -59,11 +71,14 @@ async fn create(setup: &Setup, args: CreateToken) -> anyhow::Result<()> {
     } else {
         setup.output.print(&view, |view| tokens_table(std::slice::from_ref(view)))?;
     }
-    let TokenView { id, name, certificate, expires_at, .. } = &view;
+    let TokenView { id, name, certificate, subject, expires_at, .. } = &view;
     let ends = expires_at.as_ref().map_or("never expires".to_owned(), |at| format!("expires {at}"));
-    match certificate {
-        None => say!("token {id} of {name} {ends}; its text cannot be shown again"),
-        Some(certificate) => {
+    match (certificate, subject) {
+        (_, Some(subject)) => {
+            say!("token {id} of {name} {ends}; {subject} has it after signing in")
+        }
+        (None, None) => say!("token {id} of {name} {ends}; its text cannot be shown again"),
+        (Some(certificate), None) => {
             say!("token {id} of {name} {ends}; client certificates of {certificate} have it");
         }
     }
@@ -73,9 +88,10 @@ async fn create(setup: &Setup, args: CreateToken) -> anyhow::Result<()> {
 fn tokens_table(tokens: &[TokenView]) -> Table {
     let header = ["ID", "NAME", "BEGINS", "ROLES", "NAMESPACES", "ENVIRONMENTS", "EXPIRES", "BY"];
     table(header, tokens, |token| {
-        let begins = match &token.certificate {
-            None => or_dash(&token.prefix),
-            Some(certificate) => format!("certificate {}", cell(certificate)),
+        let begins = match (&token.certificate, &token.subject) {
+            (Some(certificate), _) => format!("certificate {}", cell(certificate)),
+            (_, Some(subject)) => format!("subject {}", cell(subject)),
+            (None, None) => or_dash(&token.prefix),
         };
         [
             cell(&token.id),

@@ -11,6 +11,9 @@ impl Client {
         call(Effect::Change) security;
         /// Creates a token. An attempt whose answer was lost may leave an unused token; [`Client::list_tokens`] shows it.
         create_token(CreateTokenRequest) -> CreateTokenResponse;
+        /// Gives roles to a person of the OpenID Connect issuer. Nodes that are older than this call refuse it with the code
+        /// `UNIMPLEMENTED`.
+        create_subject_token(CreateSubjectTokenRequest) -> CreateTokenResponse;
         /// Revokes a token.
         revoke_token(RevokeTokenRequest) -> RevokeTokenResponse;
         /// Creates or replaces a role.

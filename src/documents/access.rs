@@ -18,6 +18,9 @@ pub struct TokenView {
     pub prefix: String,
     /// The certificate name that this token is bound to. Null for a bearer token.
     pub certificate: Option<String>,
+    /// The person of the OpenID Connect issuer that this token is bound to. Absent for other tokens.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
     pub roles: Vec<String>,
     /// Restricts the token to these namespaces. Empty: all.
     pub namespaces: Vec<String>,
@@ -45,6 +48,7 @@ impl From<v1::Token> for TokenView {
             name: token.name,
             prefix: token.prefix,
             certificate: given(token.certificate),
+            subject: given(token.subject),
             roles: token.roles,
             namespaces: token.namespaces,
             environments: token.environments,

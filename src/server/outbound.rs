@@ -1,7 +1,7 @@
 //! HTTP(S) clients for requests to other nodes and issuers.
 
 use bytes::Bytes;
-use http_body_util::Empty;
+use http_body_util::Full;
 use hyper_rustls::{ConfigBuilderExt as _, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -9,7 +9,7 @@ use hyper_util::rt::TokioExecutor;
 use llm_config_net::tls::provider;
 use rustls::{ClientConfig, RootCertStore};
 
-pub type Http = Client<HttpsConnector<HttpConnector>, Empty<Bytes>>;
+pub type Http = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 
 /// The system's CA certificates. Only loaded for HTTPS, because container images may have none.
 pub fn of_the_system(encrypted: bool) -> Result<ClientConfig, String> {

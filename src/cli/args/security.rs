@@ -44,6 +44,9 @@ pub(crate) struct CreateToken {
     /// Authenticate client certificates with this name instead of a text.
     #[arg(long, value_name = "NAME")]
     pub(crate) certificate: Option<String>,
+    /// Give the roles to this person of the OpenID Connect issuer instead of a text, like ada@example.com.
+    #[arg(long, value_name = "NAME", conflicts_with = "certificate")]
+    pub(crate) subject: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]

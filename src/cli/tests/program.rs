@@ -244,6 +244,8 @@ async fn a_token_is_printed_once_for_a_script_to_take() {
     let by_certificate =
         json(&store, "token create ci --role viewer --certificate ci.example").await;
     assert!(by_certificate.get("token").is_none(), "{by_certificate}");
+    fails(&store, "token create ada --role viewer --subject ada@example.com", "", 1, "too old")
+        .await;
 }
 
 #[tokio::test]

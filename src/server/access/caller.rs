@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use llm_config_domain::{Authority, Grant, Need, Origin, Rights, Role, Scope};
 
 use super::policy::Principal;
+use crate::jwt::JwtIdentity;
 
 /// The recorded actor if there is no authentication.
 const ANYONE: &str = "anonymous";
@@ -17,10 +18,8 @@ pub(super) enum Proof {
     Token {
         id: Arc<str>,
     },
-    /// A token of an external issuer, with roles of this store.
-    Issuer {
-        roles: Arc<[String]>,
-    },
+    /// A token of an external issuer. The rights are those of its roles, or of the token that this store has for its name.
+    Issuer(Arc<JwtIdentity>),
 }
 
 #[derive(Clone, Debug)]
@@ -33,6 +32,10 @@ pub struct Caller {
     pub(super) authority: Option<Arc<Authority>>,
     pub source: Option<IpAddr>,
     pub request_id: Arc<str>,
+}
+
+fn principal(identity: &JwtIdentity) -> Arc<str> {
+    format!("jwt:{}", identity.subject).into()
 }
 
 impl Caller {
@@ -73,26 +76,46 @@ impl Caller {
         }
     }
 
+    /// Somebody of the issuer for whom this store has a token. Either of the two tokens ends the access.
+    pub(super) fn of_subject(
+        identity: Arc<JwtIdentity>,
+        owner: &Principal,
+        policy_revision: u64,
+    ) -> Self {
+        let token = &owner.token;
+        let end_ms = if token.expires_at_ms == 0 { u64::MAX } else { token.expires_at_ms };
+        Caller {
+            principal: principal(&identity),
+            authority: Some(Arc::new(Authority {
+                policy_revision,
+                token_id: Some(token.id.clone()),
+                roles: Vec::new(),
+                expires_at_ms: identity.expires_at_ms.min(end_ms),
+            })),
+            proof: Proof::Issuer(identity),
+            ..Self::of_token(owner, policy_revision)
+        }
+    }
+
     pub(super) fn of_issuer(
-        subject: String,
+        identity: Arc<JwtIdentity>,
         roles: Vec<String>,
         rights: Rights,
-        expires_at_ms: u64,
         policy_revision: u64,
     ) -> Self {
         // Commands need at least one role. An unknown one grants nothing.
-        let role_names = if roles.is_empty() { vec!["none".to_owned()] } else { roles.clone() };
+        let role_names = if roles.is_empty() { vec!["none".to_owned()] } else { roles };
         Caller {
-            principal: format!("jwt:{subject}").into(),
-            name: subject.into(),
+            principal: principal(&identity),
+            name: identity.name.as_ref().unwrap_or(&identity.subject).as_str().into(),
             rights: Arc::new(rights),
-            proof: Proof::Issuer { roles: roles.into() },
             authority: Some(Arc::new(Authority {
                 policy_revision,
                 token_id: None,
                 roles: role_names,
-                expires_at_ms,
+                expires_at_ms: identity.expires_at_ms,
             })),
+            proof: Proof::Issuer(identity),
             source: None,
             request_id: "".into(),
         }
@@ -110,13 +133,18 @@ impl Caller {
         match self.proof {
             Proof::Nothing => "none",
             Proof::Token { .. } => "token",
-            Proof::Issuer { .. } => "issuer",
+            Proof::Issuer(_) => "issuer",
         }
     }
 
     /// The caller's authority for the state machine. `None` without authentication.
     pub fn authority(&self) -> Option<&Authority> {
         self.authority.as_deref()
+    }
+
+    /// The token of this store that gives the caller its rights.
+    pub fn token_id(&self) -> Option<&str> {
+        self.authority()?.token_id.as_deref()
     }
 
     /// Expiry in milliseconds since 1970.

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use llm_config_domain::{Authority, Reader, Scope, limits};
+use llm_config_domain::{Reader, Scope, Token, limits};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
@@ -112,6 +112,10 @@ impl Access {
         Arc::clone(&self.inner.policy.read())
     }
 
+    pub fn issuer(&self) -> Option<&JwtVerifier> {
+        self.inner.jwt.as_deref()
+    }
+
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.inner.revision.subscribe()
     }
@@ -164,7 +168,9 @@ impl Access {
         if let Some(verifier) = self.inner.jwt.as_ref().filter(|_| token::looks_like_jwt(text)) {
             return match verifier.verify(text).await {
                 Ok(identity) => {
-                    self.of_issuer(identity, &policy).or_else(|words| refuse("jwt", &words))
+                    // The policy may have changed while the issuer was asked for its keys.
+                    let caller = self.of_issuer(Arc::new(identity), &self.policy(), now_ms);
+                    caller.or_else(|words| refuse("jwt", &words))
                 }
                 // An unreachable issuer must not affect callers with tokens of this store.
                 Err(error) if error.is_of_node() => {
@@ -187,10 +193,39 @@ impl Access {
         }
     }
 
-    fn of_issuer(&self, identity: JwtIdentity, policy: &Policy) -> Result<Caller, String> {
-        let JwtIdentity { subject, roles, expires_at_ms } = identity;
+    /// A token of this store for the name comes first, also an expired one: the issuer's roles must not undo its limits.
+    fn of_issuer(
+        &self,
+        identity: Arc<JwtIdentity>,
+        policy: &Policy,
+        now_ms: u64,
+    ) -> Result<Caller, String> {
+        if let Some(owner) = identity.name.as_ref().and_then(|name| policy.by_subject(name)) {
+            if owner.token.is_expired(now_ms) {
+                let Token { id, name, .. } = &owner.token;
+                return Err(format!(
+                    "the access of {name} has expired (token {id}); ask an administrator"
+                ));
+            }
+            return Ok(Caller::of_subject(identity, owner, policy.revision));
+        }
         // Ignore unknown roles, which grant nothing.
-        let roles: Vec<String> = roles.into_iter().filter(|role| policy.knows(role)).collect();
+        let roles: Vec<String> =
+            identity.roles.iter().filter(|role| policy.knows(role)).cloned().collect();
+        // Anybody may have an account at an issuer for people.
+        if let Some(issuer) = self.issuer().filter(|issuer| issuer.sign_in().is_some())
+            && roles.is_empty()
+        {
+            return Err(match &identity.name {
+                Some(name) => format!(
+                    "{name} has no role here; an administrator gives one under “Access”, or with `llm-config token create --subject`"
+                ),
+                None => format!(
+                    "the issuer's token names no role of this store, and its claim {} is missing or not verified; see --jwt-name-claim",
+                    issuer.name_claim()
+                ),
+            });
+        }
         if roles.len() > limits::PRINCIPAL_ROLES_MAX {
             return Err(format!(
                 "the token has {} roles of this store, more than {}",
@@ -199,7 +234,7 @@ impl Access {
             ));
         }
         let rights = policy.rights(&roles, Scope::default());
-        Ok(Caller::of_issuer(subject, roles, rights, expires_at_ms, policy.revision))
+        Ok(Caller::of_issuer(identity, roles, rights, policy.revision))
     }
 
     pub fn again<'c>(&self, caller: &'c Caller, now_ms: u64) -> Result<Cow<'c, Caller>> {
@@ -219,14 +254,14 @@ impl Access {
                 }
                 None => Err(gone()),
             },
-            Proof::Issuer { roles } => {
-                let rights = policy.rights(roles, Scope::default());
-                let authority = Authority { policy_revision: policy.revision, ..authority.clone() };
-                Ok(Cow::Owned(Caller {
-                    rights: Arc::new(rights),
-                    authority: Some(Arc::new(authority)),
-                    ..caller.clone()
-                }))
+            Proof::Issuer(_) if caller.token_id().is_some_and(|id| policy.by_id(id).is_none()) => {
+                Err(gone())
+            }
+            Proof::Issuer(identity) => {
+                match self.of_issuer(Arc::clone(identity), &policy, now_ms) {
+                    Ok(current) => Ok(Cow::Owned(caller.renewed(current))),
+                    Err(reason) => Err(ServiceError::Unauthenticated { reason }),
+                }
             }
         }
     }

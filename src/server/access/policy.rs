@@ -27,6 +27,7 @@ pub(crate) struct Policy {
     pub(crate) revision: u64,
     by_hash: HashMap<[u8; 32], Arc<Principal>>,
     by_certificate: HashMap<String, Arc<Principal>>,
+    by_subject: HashMap<String, Arc<Principal>>,
     by_id: HashMap<String, Arc<Principal>>,
     roles: BTreeMap<String, Role>,
     /// Ids, the newest last. Applications go on sending such a token until somebody gives them another.
@@ -56,7 +57,9 @@ impl Policy {
                 Credential::Certificate(name) => {
                     read.by_certificate.insert(name.clone(), Arc::clone(&principal))
                 }
-                Credential::Subject(_) => None,
+                Credential::Subject(name) => {
+                    read.by_subject.insert(name.clone(), Arc::clone(&principal))
+                }
             };
             read.by_id.insert(principal.token.id.clone(), principal);
         }
@@ -95,6 +98,10 @@ impl Policy {
 
     pub(crate) fn by_id(&self, id: &str) -> Option<Arc<Principal>> {
         self.by_id.get(id).cloned()
+    }
+
+    pub(super) fn by_subject(&self, name: &str) -> Option<&Principal> {
+        self.by_subject.get(name).map(|owner| &**owner)
     }
 
     pub(super) fn tokens(&self) -> impl Iterator<Item = &Token> {

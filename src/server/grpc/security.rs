@@ -9,7 +9,9 @@ use super::call::{Handlers, Reply, read};
 use super::convert;
 use crate::error::{Result, ServiceError};
 use crate::messages::{given, security as messages};
-use crate::service::{AuditRequest, CreateTokenRequest, GrantRequest, PutRoleRequest, Rotation};
+use crate::service::{
+    AuditRequest, CreateTokenRequest, CreatedToken, GrantRequest, PutRoleRequest, Rotation,
+};
 
 #[tonic::async_trait]
 impl SecurityService for Handlers {
@@ -18,19 +20,18 @@ impl SecurityService for Handlers {
         request: Request<v1::CreateTokenRequest>,
     ) -> Reply<v1::CreateTokenResponse> {
         let (context, message) = self.open(request)?;
-        let request = CreateTokenRequest {
-            name: message.name,
-            roles: message.roles,
-            namespaces: message.namespaces,
-            environments: message.environments,
-            expires_in_seconds: message.expires_in_seconds,
-            certificate: message.certificate,
-        };
-        let new_token = self.ok(self.0.create_token(&context, request).await)?;
-        Ok(Response::new(v1::CreateTokenResponse {
-            info: Some(messages::token(new_token.token)),
-            token: new_token.text.unwrap_or_default(),
-        }))
+        let new_token = self.0.create_token(&context, token_request(message, None)).await;
+        Ok(created(self.ok(new_token)?))
+    }
+
+    async fn create_subject_token(
+        &self,
+        request: Request<v1::CreateSubjectTokenRequest>,
+    ) -> Reply<v1::CreateTokenResponse> {
+        let (context, message) = self.open(request)?;
+        let token = self.ok(present("token", message.token))?;
+        let request = token_request(token, Some(message.subject));
+        Ok(created(self.ok(self.0.create_token(&context, request).await)?))
     }
 
     async fn list_tokens(
@@ -184,6 +185,25 @@ impl SecurityService for Handlers {
 
 fn present<T>(field: &'static str, message: Option<T>) -> Result<T> {
     message.ok_or_else(|| ServiceError::invalid(field, "is missing"))
+}
+
+fn token_request(message: v1::CreateTokenRequest, subject: Option<String>) -> CreateTokenRequest {
+    CreateTokenRequest {
+        name: message.name,
+        roles: message.roles,
+        namespaces: message.namespaces,
+        environments: message.environments,
+        expires_in_seconds: message.expires_in_seconds,
+        certificate: message.certificate,
+        subject,
+    }
+}
+
+fn created(new_token: CreatedToken) -> Response<v1::CreateTokenResponse> {
+    Response::new(v1::CreateTokenResponse {
+        info: Some(messages::token(new_token.token)),
+        token: new_token.text.unwrap_or_default(),
+    })
 }
 
 fn audit_request(message: v1::ListAuditRequest) -> Result<AuditRequest> {

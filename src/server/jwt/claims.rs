@@ -23,33 +23,38 @@ pub(super) fn identity(
         return Err(JwtError::IssuerWrong);
     }
     Ok(JwtIdentity {
-        subject: subject(claims)?,
+        subject: line(claims.get("sub"))
+            .map_err(|reason| JwtError::Claim { claim: "sub", reason })?,
+        name: name(claims, &settings.name_claim),
         roles: roles(claims, &settings.roles_claim)?,
-        expires_at_ms: expiry_s(claims).saturating_add(leeway.as_secs()).saturating_mul(1_000),
+        expires_at_ms: expires_at_ms(claims, leeway),
     })
 }
 
-fn subject(claims: &Map<String, Value>) -> Result<String, JwtError> {
-    let invalid = |reason| JwtError::Claim { claim: "sub", reason };
-    match claims.get("sub").and_then(Value::as_str) {
-        None => Err(invalid("is missing or has the wrong form")),
-        Some("") => Err(invalid("is empty")),
-        Some(subject) if subject.len() > SUBJECT_BYTES_MAX => {
-            Err(invalid("is longer than 200 bytes"))
-        }
-        Some(subject) if subject.chars().any(char::is_control) => {
-            Err(invalid("holds a control character"))
-        }
-        Some(subject) => Ok(subject.to_owned()),
+fn line(claim: Option<&Value>) -> Result<String, &'static str> {
+    match claim.and_then(Value::as_str) {
+        None => Err("is missing or has the wrong form"),
+        Some("") => Err("is empty"),
+        Some(text) if text.len() > SUBJECT_BYTES_MAX => Err("is longer than 200 bytes"),
+        Some(text) if text.chars().any(char::is_control) => Err("holds a control character"),
+        Some(text) => Ok(text.to_owned()),
     }
 }
 
-/// The expiry, which was already validated. Some issuers write a fraction.
-fn expiry_s(claims: &Map<String, Value>) -> u64 {
+/// Many issuers let people type any address. Some write `"true"`, and Entra ID has a claim of its own.
+fn name(claims: &Map<String, Value>, claim: &str) -> Option<String> {
+    let verified = claims.get("email_verified").or_else(|| claims.get("xms_edov"));
+    let is_verified = verified.is_some_and(|value| value == true || value == "true");
+    line(find(claims, claim)).ok().filter(|_| claim != "email" || is_verified)
+}
+
+/// Some issuers write a fraction.
+pub(super) fn expires_at_ms(claims: &Map<String, Value>, leeway: Duration) -> u64 {
     let expiry = claims.get("exp");
     let whole = expiry.and_then(Value::as_u64);
     // The conversion saturates.
-    whole.or_else(|| expiry.and_then(Value::as_f64).map(|seconds| seconds as u64)).unwrap_or(0)
+    let seconds = whole.or_else(|| expiry.and_then(Value::as_f64).map(|seconds| seconds as u64));
+    seconds.unwrap_or(0).saturating_add(leeway.as_secs()).saturating_mul(1_000)
 }
 
 /// An array of strings, or one string with roles separated by spaces. Issuers put in hundreds of groups that are no roles here.
@@ -85,14 +90,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::settings::JwtKeys;
 
     fn read(mut claims: Value, roles_claim: &str) -> Result<JwtIdentity, JwtError> {
         let settings = JwtSettings {
-            keys: JwtKeys::File("unused".into()),
-            issuer: "https://id.example".to_owned(),
-            audience: "unused".to_owned(),
             roles_claim: roles_claim.to_owned(),
+            ..JwtSettings::of_issuer("https://id.example".to_owned())
         };
         for (name, value) in
             [("iss", json!("https://id.example")), ("sub", json!("ann")), ("exp", json!(100))]
@@ -133,6 +135,26 @@ mod tests {
         });
         assert_eq!(roles_of(claims.clone(), "kubernetes.io.serviceaccount.name"), ["app"]);
         assert_eq!(roles_of(claims, "resource_access.app.example.com.roles"), ["editor"]);
+    }
+
+    #[test]
+    fn an_email_is_a_name_only_if_it_is_verified() {
+        let name_in = |claims: Value, claim| name(claims.as_object().unwrap(), claim);
+        for (mut claims, counts) in [
+            (json!({"email_verified": true}), true),
+            (json!({"email_verified": "true"}), true),
+            (json!({"xms_edov": true}), true),
+            (json!({"email_verified": false, "xms_edov": true}), false),
+            (json!({"email_verified": "false"}), false),
+            (json!({}), false),
+        ] {
+            claims["email"] = json!("ada@example.com");
+            assert_eq!(name_in(claims.clone(), "email").is_some(), counts, "{claims}");
+        }
+        assert_eq!(name_in(json!({"user": {"login": "ada"}}), "user.login").unwrap(), "ada");
+        for upn in [json!(""), json!("a\nb"), json!(7), json!("x".repeat(201))] {
+            assert_eq!(name_in(json!({"upn": upn}), "upn"), None);
+        }
     }
 
     #[test]

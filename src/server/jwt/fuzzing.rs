@@ -2,11 +2,12 @@
 
 use serde_json::{Map, Value};
 
+use super::discovery::Description;
 use super::keys::KeySet;
 use super::{Head, JwtError, LEEWAY, TOKEN_BYTES_MAX, claims};
-use crate::settings::{JwtKeys, JwtSettings};
+use crate::settings::JwtSettings;
 
-/// Parses a part of a token or a key set, without a signature. The first byte selects the part.
+/// Parses a part of a token, a key set or an issuer's description, without a signature. The first byte selects the part.
 pub fn jwt(data: &[u8]) {
     let Some((part, data)) = data.split_first() else { return };
     match part {
@@ -14,6 +15,10 @@ pub fn jwt(data: &[u8]) {
         1 => {
             let Ok(keys) = KeySet::parse(data) else { return };
             assert!(keys.len() > 0, "a key set without a key");
+        }
+        b'd' => {
+            let Ok(issuer) = Description::parse(data, "https://id.example") else { return };
+            assert!(issuer.jwks_uri.starts_with("http"));
         }
         _ => {
             let Ok(claims) = serde_json::from_slice(data) else { return };
@@ -33,14 +38,14 @@ fn head(data: &[u8]) {
 
 fn identity(claims: &Map<String, Value>) {
     let settings = JwtSettings {
-        keys: JwtKeys::File("unused".into()),
-        issuer: "https://id.example".to_owned(),
-        audience: "unused".to_owned(),
         roles_claim: "realm.roles".to_owned(),
+        name_claim: "email".to_owned(),
+        ..JwtSettings::of_issuer("https://id.example".to_owned())
     };
     let Ok(identity) = claims::identity(claims, &settings, LEEWAY) else { return };
     assert_eq!(claims.get("iss").and_then(Value::as_str), Some("https://id.example"));
     assert!((1..=200).contains(&identity.subject.len()));
+    assert!(identity.name.is_none_or(|name| (1..=200).contains(&name.len())));
     assert!(!identity.subject.contains(char::is_control));
     assert!(identity.roles.len() <= 64 && !identity.roles.contains(&String::new()));
 }

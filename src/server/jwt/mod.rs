@@ -4,9 +4,12 @@
 //! algorithms, not the token. Permissions of roles are defined elsewhere.
 
 mod claims;
+mod discovery;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod keys;
+mod remote;
+mod sign_in;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -25,8 +28,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
 use crate::settings::{JwtSettings, SettingsError};
+use discovery::Discovery;
 use keys::KeySet;
 use source::{Source, Stamp};
+
+pub use sign_in::{Attempt, BACK, SignIn, SignInError, error_code};
 
 /// With some hundred groups, a token has 10 KiB.
 pub const TOKEN_BYTES_MAX: usize = 16 << 10;
@@ -51,6 +57,8 @@ const INTERVALS: Intervals = Intervals {
 pub struct JwtIdentity {
     /// The claim `sub`: 1 to 200 bytes without control characters.
     pub subject: String,
+    /// The claim of `--jwt-name-claim`, if it has the same form and the issuer vouches for it.
+    pub name: Option<String>,
     /// Roles of the token without duplicates. Empty if the claim is absent.
     pub roles: Vec<String>,
     /// `exp` plus the tolerated clock difference, in milliseconds since the Unix epoch. The token is rejected from then on.
@@ -111,6 +119,7 @@ impl JwtError {
 pub struct JwtVerifier {
     settings: JwtSettings,
     source: Source,
+    sign_in: Option<SignIn>,
     keys: RwLock<Arc<KeySet>>,
     reading: tokio::sync::Mutex<Reading>,
     intervals: Intervals,
@@ -142,7 +151,15 @@ impl JwtVerifier {
         intervals: Intervals,
     ) -> Result<Self, SettingsError> {
         let explain = |reason: String| SettingsError::new(format!("--jwt-keys {reason}"));
-        let source = Source::new(&settings.keys).map_err(explain)?;
+        let ca = settings.ca.as_deref();
+        let discovery = || Discovery::new(&settings.issuer, ca).map(Arc::new);
+        let source = match &settings.keys {
+            Some(keys) => Source::new(keys, ca),
+            None => discovery().map(Source::Issuer),
+        };
+        let source = source.map_err(SettingsError::new)?;
+        let sign_in = settings.sign_in.as_ref().map(|own| SignIn::new(own, settings, discovery()?));
+        let sign_in = sign_in.transpose().map_err(SettingsError::new)?;
         let mut reading = Reading::default();
         let mut keys = KeySet::default();
         if let Source::File(path) = &source {
@@ -155,6 +172,7 @@ impl JwtVerifier {
         Ok(Self {
             settings: settings.clone(),
             source,
+            sign_in,
             keys: RwLock::new(Arc::new(keys)),
             reading: tokio::sync::Mutex::new(reading),
             intervals,
@@ -162,8 +180,20 @@ impl JwtVerifier {
         })
     }
 
+    pub fn sign_in(&self) -> Option<&SignIn> {
+        self.sign_in.as_ref()
+    }
+
+    pub fn name_claim(&self) -> &str {
+        &self.settings.name_claim
+    }
+
     /// Verifies a token. If its key is unknown, the key set is fetched again, at a limited rate.
     pub async fn verify(&self, token: &str) -> Result<JwtIdentity, JwtError> {
+        claims::identity(&self.claims(token).await?, &self.settings, LEEWAY)
+    }
+
+    async fn claims(&self, token: &str) -> Result<Map<String, Value>, JwtError> {
         let head = Head::read(token)?;
         match self.check(token, &head) {
             Err(JwtError::KeyUnknown | JwtError::NoKeys) => {
@@ -193,7 +223,7 @@ impl JwtVerifier {
                     }
                     self.intervals.look
                 }
-                Source::Url(_) => {
+                Source::Url(..) | Source::Issuer(_) => {
                     self.read(&mut reading).await;
                     if reading.failed { self.intervals.retry } else { self.intervals.refresh }
                 }
@@ -201,11 +231,10 @@ impl JwtVerifier {
         }
     }
 
-    fn check(&self, token: &str, head: &Head) -> Result<JwtIdentity, JwtError> {
+    fn check(&self, token: &str, head: &Head) -> Result<Map<String, Value>, JwtError> {
         let keys = Arc::clone(&self.keys.read());
         let key = keys.find(head.key_id.as_deref(), head.algorithm)?;
-        let claims = self.signed_claims(token, key, head.algorithm)?;
-        claims::identity(&claims, &self.settings, LEEWAY)
+        self.signed_claims(token, key, head.algorithm)
     }
 
     /// Verifies the signature and the standard claims, and returns all claims.
@@ -219,7 +248,8 @@ impl JwtVerifier {
         validation.leeway = LEEWAY.as_secs();
         validation.validate_nbf = true;
         validation.set_issuer(&[&self.settings.issuer]);
-        validation.set_audience(&[&self.settings.audience]);
+        let client = self.settings.sign_in.iter().map(|sign_in| &sign_in.client);
+        validation.set_audience(&self.settings.audience.iter().chain(client).collect::<Vec<_>>());
         validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
         match jsonwebtoken::decode(token, key, &validation) {
             Ok(token) => Ok(token.claims),
@@ -253,10 +283,19 @@ impl JwtVerifier {
             Err(reason) => tracing::warn!(
                 source = %self.source,
                 known = self.keys.read().len(),
-                "--jwt-keys: {reason}; the keys that are known stay in force"
+                "the issuer's key set: {reason}; the keys that are known stay in force"
             ),
         }
     }
+}
+
+/// Whether a token says of itself that it has expired. Nothing is verified.
+pub fn has_expired(token: &str) -> bool {
+    let claims = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
+    let claims = claims.and_then(|claims| serde_json::from_slice(&claims).ok());
+    claims.is_some_and(|claims| {
+        claims::expires_at_ms(&claims, LEEWAY) <= llm_config_replica::wall_clock_ms()
+    })
 }
 
 struct Head {

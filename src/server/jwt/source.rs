@@ -1,43 +1,31 @@
-//! Reads the issuer's key set from a file, or from an HTTPS URL (HTTP on loopback).
+//! Reads the issuer's key set from a file, from a URL, or from where the issuer says.
 
 use std::fmt;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::sync::Arc;
+use std::time::SystemTime;
 
 use http::Uri;
-use http_body_util::{BodyExt as _, Limited};
 
-use crate::outbound::{self, Http, causes, of_the_system};
+use super::discovery::Discovery;
+use super::remote::{ANSWER_BYTES_MAX as SET_BYTES_MAX, Remote};
 use crate::settings::JwtKeys;
-
-/// Maximum size of a key set. 64 keys with certificates are much smaller.
-const SET_BYTES_MAX: usize = 1 << 20;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) enum Source {
     File(PathBuf),
-    Url(Box<Address>),
-}
-
-pub(super) struct Address {
-    uri: Uri,
-    client: Http,
+    Url(String, Box<Remote>),
+    Issuer(Arc<Discovery>),
 }
 
 pub(super) type Stamp = (SystemTime, u64);
 
 impl Source {
-    pub(super) fn new(keys: &JwtKeys) -> Result<Self, String> {
-        match keys {
-            JwtKeys::File(path) => Ok(Self::File(path.clone())),
-            JwtKeys::Url(url) => {
-                let uri: Uri = url.parse().map_err(|_| format!("{url:?} is no URL"))?;
-                let client = client(uri.scheme_str() == Some("https"))
-                    .map_err(|reason| format!("{url}: {reason}"))?;
-                Ok(Self::Url(Box::new(Address { uri, client })))
-            }
-        }
+    pub(super) fn new(keys: &JwtKeys, ca: Option<&Path>) -> Result<Self, String> {
+        Ok(match keys {
+            JwtKeys::File(path) => Self::File(path.clone()),
+            JwtKeys::Url(url) => Self::Url(url.clone(), Box::new(Remote::new(url, ca)?)),
+        })
     }
 
     pub(super) async fn read(&self) -> Result<Vec<u8>, String> {
@@ -47,10 +35,8 @@ impl Source {
                 let read = tokio::task::spawn_blocking(move || read_now(&path)).await;
                 read.unwrap_or_else(|error| Err(error.to_string()))
             }
-            Self::Url(address) => match tokio::time::timeout(ANSWER_TIMEOUT, address.get()).await {
-                Ok(answer) => answer,
-                Err(_) => Err(format!("did not answer within {ANSWER_TIMEOUT:?}")),
-            },
+            Self::Url(url, remote) => remote.get(url).await,
+            Self::Issuer(issuer) => issuer.remote.get(&issuer.description().await?.jwks_uri).await,
         }
     }
 }
@@ -60,24 +46,11 @@ impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path) => write!(f, "{}", path.display()),
-            Self::Url(address) => write!(f, "{}", address.uri.host().unwrap_or_default()),
+            Self::Url(url, _) => {
+                f.write_str(url.parse::<Uri>().unwrap_or_default().host().unwrap_or_default())
+            }
+            Self::Issuer(discovery) => f.write_str(&discovery.issuer),
         }
-    }
-}
-
-impl Address {
-    async fn get(&self) -> Result<Vec<u8>, String> {
-        let response = self.client.get(self.uri.clone()).await.map_err(|error| causes(&error))?;
-        // Redirects are not followed, because the settings define the source.
-        let status = response.status();
-        if status != http::StatusCode::OK {
-            return Err(format!("answered {status}"));
-        }
-        let body = Limited::new(response.into_body(), SET_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| {
-            format!("the answer broke off or is larger than {SET_BYTES_MAX} bytes: {error}")
-        })?;
-        Ok(body.to_bytes().to_vec())
     }
 }
 
@@ -103,15 +76,4 @@ pub(super) fn stamp(path: &Path) -> Option<Stamp> {
 pub(super) async fn stamp_of(path: &Path) -> Option<Stamp> {
     let path = path.to_owned();
     tokio::task::spawn_blocking(move || stamp(&path)).await.ok().flatten()
-}
-
-/// Plain HTTP needs no CA certificates, and the system may have none.
-fn client(encrypted: bool) -> Result<Http, String> {
-    let config = of_the_system(encrypted).map_err(|error| {
-        format!(
-            "this machine has no certificates of authorities to check the issuer by ({error}); install them \
-             (package ca-certificates)"
-        )
-    })?;
-    Ok(outbound::client(config, encrypted))
 }

@@ -176,10 +176,9 @@ fn set(keys: &[&Signer]) -> String {
 
 fn settings(keys: JwtKeys) -> JwtSettings {
     JwtSettings {
-        keys,
-        issuer: ISSUER.to_owned(),
-        audience: AUDIENCE.to_owned(),
-        roles_claim: "roles".to_owned(),
+        keys: Some(keys),
+        audience: Some(AUDIENCE.to_owned()),
+        ..JwtSettings::of_issuer(ISSUER.to_owned())
     }
 }
 
@@ -589,14 +588,48 @@ async fn without_a_key_set_the_node_is_not_ready() {
 #[tokio::test]
 async fn large_responses_and_redirects_are_rejected() {
     let large = Issuer::start(" ".repeat((1 << 20) + 1)).await;
-    let address = Source::new(&JwtKeys::Url(large.url.clone())).unwrap();
+    let address = Source::new(&JwtKeys::Url(large.url.clone()), None).unwrap();
     assert!(address.read().await.unwrap_err().contains("larger than"));
-    let missing = Source::new(&JwtKeys::Url(format!("{}/x", large.url))).unwrap();
+    let missing = Source::new(&JwtKeys::Url(format!("{}/x", large.url)), None).unwrap();
     assert!(missing.read().await.unwrap_err().contains("404"));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/keys", listener.local_addr().unwrap());
     drop(listener);
-    let source = Source::new(&JwtKeys::Url(url)).unwrap();
+    let source = Source::new(&JwtKeys::Url(url), None).unwrap();
     assert!(source.read().await.unwrap_err().contains("refused"));
     assert_eq!(source.to_string(), "127.0.0.1", "no more than the host goes into the log");
+}
+
+#[tokio::test]
+async fn an_issuer_is_trusted_by_the_authorities_of_jwt_ca() {
+    use llm_config_net::tls::{File, Files, ServerTls};
+
+    let folder = tempfile::tempdir().unwrap();
+    let file = |name: &str, pem: String| {
+        std::fs::write(folder.path().join(name), pem).unwrap();
+        File { option: "--test", path: folder.path().join(name) }
+    };
+    let [own, other] =
+        [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap());
+    let (certificate, key) =
+        (file("own", own.cert.pem()), file("key", own.signing_key.serialize_pem()));
+    let authorities = [certificate.path.clone(), file("other", other.cert.pem()).path];
+    let tls = ServerTls::for_clients(Files { certificate, key }, None).unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let issuer = format!("https://{}", listener.local_addr().unwrap());
+    let description = json!({"issuer": issuer, "jwks_uri": issuer}).to_string();
+    let router = Router::new().route("/.well-known/openid-configuration", get(description));
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let Ok(stream) = tls.acceptor().accept(stream).await else { continue };
+            let service = hyper_util::service::TowerToHyperService::new(router.clone());
+            let stream = hyper_util::rt::TokioIo::new(stream);
+            tokio::spawn(
+                hyper::server::conn::http1::Builder::new().serve_connection(stream, service),
+            );
+        }
+    });
+    let [trusting, doubting] = authorities.map(|ca| Discovery::new(&issuer, Some(&ca)).unwrap());
+    assert_eq!(trusting.description().await.unwrap().jwks_uri, issuer);
+    assert!(doubting.description().await.unwrap_err().contains("--jwt-ca"));
 }

@@ -10,15 +10,17 @@ use crate::access::Caller;
 use crate::service::{AuditVerdict, KeyRing, KeyState};
 
 pub(crate) fn token(token: domain::Token) -> v1::Token {
-    let certificate = match token.credential {
-        Credential::Hash(_) | Credential::Subject(_) => String::new(),
-        Credential::Certificate(name) => name,
+    let (certificate, subject) = match token.credential {
+        Credential::Hash(_) => (String::new(), String::new()),
+        Credential::Certificate(name) => (name, String::new()),
+        Credential::Subject(name) => (String::new(), name),
     };
     v1::Token {
         id: token.id,
         name: token.name,
         prefix: token.prefix,
         certificate,
+        subject,
         roles: token.roles,
         namespaces: namespaces(&token.scope),
         environments: environments(&token.scope),

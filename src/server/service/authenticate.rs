@@ -13,7 +13,8 @@ use llm_config_domain::{AuditEvent, AuditKind, AuditTarget, Command, Need, Opera
 use super::{Context, Service};
 use crate::access::{Caller, Credentials, Refusal};
 use crate::error::{Result, ServiceError};
-use crate::limits::{BanOrder, Decision};
+use crate::jwt::{Attempt, JwtVerifier, SignIn, SignInError};
+use crate::limits::{BanOrder, ClientAddress, Decision};
 use crate::peer::ClientCertificate;
 use crate::settings::BAN_DURATION_MAX;
 use llm_config_replica::wall_clock_ms;
@@ -48,22 +49,7 @@ impl Service {
         let guards = &self.inner.guards;
         let client = guards.limits.client(request.peer, request.headers);
         let (now, now_ms) = (Instant::now(), wall_clock_ms());
-        if !client.is_exempt()
-            && let Some(ban) = guards.access.ban(client.bucket_key(), now_ms)
-        {
-            self.inner.metrics.auth_failure("banned");
-            let left_ms = ban.until_ms.saturating_sub(now_ms);
-            let error = ServiceError::Banned {
-                until_ms: ban.until_ms,
-                retry_after_s: left_ms.div_ceil(1_000).max(1),
-            };
-            return Err(Denied { error, rate_limit: None });
-        }
-        let address_limit = guards.limits.take_of_address(client, now);
-        if let Some(error) = address_limit.and_then(|decision| decision.refusal()) {
-            self.ban(guards.limits.note_limited(client, now), &request).await;
-            return Err(Denied { error, rate_limit: address_limit });
-        }
+        let address_limit = self.admit_address(&request, client, now, now_ms).await?;
         let source = Some(client.ip());
         let credentials = Credentials {
             authorization: request.headers.get(http::header::AUTHORIZATION).map(|v| v.as_bytes()),
@@ -80,13 +66,8 @@ impl Service {
                     let error = ServiceError::NotReady { reason };
                     return Err(Denied { error, rate_limit: address_limit });
                 }
-                if is_guess {
-                    let attempt = credentials.authorization;
-                    self.ban(guards.limits.note_failure(client, attempt, now), &request).await;
-                }
-                let nobody = Caller::anyone().on(source, request.request_id);
-                let request_line = format!("{} {}", request.verb, request.path);
-                self.record_refusal(&nobody, 401, request_line.trim_start(), &error).await;
+                let guess = is_guess.then_some(credentials.authorization);
+                self.note_failure(&request, client, guess, &error).await;
                 return Err(Denied { error, rate_limit: address_limit });
             }
             // The credentials could not be checked.
@@ -102,6 +83,87 @@ impl Service {
             (one, other) => one.or(other),
         };
         Ok(Admitted { caller, rate_limit })
+    }
+
+    async fn admit_address(
+        &self,
+        request: &AuthRequest<'_>,
+        client: ClientAddress,
+        now: Instant,
+        now_ms: u64,
+    ) -> Result<Option<Decision>, Denied> {
+        let guards = &self.inner.guards;
+        if !client.is_exempt()
+            && let Some(ban) = guards.access.ban(client.bucket_key(), now_ms)
+        {
+            self.inner.metrics.auth_failure("banned");
+            let left_ms = ban.until_ms.saturating_sub(now_ms);
+            let error = ServiceError::Banned {
+                until_ms: ban.until_ms,
+                retry_after_s: left_ms.div_ceil(1_000).max(1),
+            };
+            return Err(Denied { error, rate_limit: None });
+        }
+        let address_limit = guards.limits.take_of_address(client, now);
+        if let Some(error) = address_limit.and_then(|decision| decision.refusal()) {
+            self.ban(guards.limits.note_limited(client, now), request).await;
+            return Err(Denied { error, rate_limit: address_limit });
+        }
+        Ok(address_limit)
+    }
+
+    /// Records credentials that were refused. Only a `guess` leads to a ban.
+    async fn note_failure(
+        &self,
+        request: &AuthRequest<'_>,
+        client: ClientAddress,
+        guess: Option<impl std::hash::Hash>,
+        error: &ServiceError,
+    ) {
+        let limits = &self.inner.guards.limits;
+        let order = guess.and_then(|guess| limits.note_failure(client, guess, Instant::now()));
+        self.ban(order, request).await;
+        let nobody = Caller::anyone().on(Some(client.ip()), request.request_id);
+        let request_line = format!("{} {}", request.verb, request.path);
+        self.record_refusal(&nobody, 401, request_line.trim_start(), error).await;
+    }
+
+    pub fn issuer(&self) -> Option<&JwtVerifier> {
+        self.inner.guards.access.issuer()
+    }
+
+    pub fn sign_in(&self) -> Option<&SignIn> {
+        self.issuer()?.sign_in()
+    }
+
+    /// The ID token for the code that a browser brings from the issuer. `code` may be the reason why there is none.
+    pub async fn redeem(
+        &self,
+        request: AuthRequest<'_>,
+        attempt: &Attempt<'_>,
+        code: Result<&str, String>,
+    ) -> Result<String> {
+        let Some((issuer, sign_in)) = self.issuer().zip(self.sign_in()) else {
+            return Err(ServiceError::internal("this node has no sign-in"));
+        };
+        let client = self.inner.guards.limits.client(request.peer, request.headers);
+        let admitted = self.admit_address(&request, client, Instant::now(), wall_clock_ms()).await;
+        admitted.map_err(|denied| denied.error)?;
+        let token = match code.clone() {
+            Ok(code) => sign_in.redeem(issuer, attempt, code).await,
+            // No guess: another site could get its visitors banned with links.
+            Err(reason) => Err(SignInError::Refused { reason, is_guess: false }),
+        };
+        match token {
+            Ok(token) => Ok(token),
+            Err(SignInError::Unavailable(reason)) => Err(ServiceError::NotReady { reason }),
+            Err(SignInError::Refused { reason, is_guess }) => {
+                self.inner.metrics.auth_failure("jwt");
+                let error = ServiceError::Unauthenticated { reason };
+                self.note_failure(&request, client, is_guess.then_some(code), &error).await;
+                Err(error)
+            }
+        }
     }
 
     /// Refuses what the caller may not do, by the current policy.

@@ -35,11 +35,14 @@ pub struct CreateTokenRequest {
     pub expires_in_seconds: Option<u64>,
     /// A name in the client certificate. Binds the token to that name, instead of a token string.
     pub certificate: Option<String>,
+    /// A person of the OpenID Connect issuer, by the claim of `--jwt-name-claim`. Binds the token to that person, instead of a
+    /// token string.
+    pub subject: Option<String>,
 }
 
 pub struct CreatedToken {
     pub token: Token,
-    /// The token string, shown only once. `None` for a token with a certificate.
+    /// The token string, shown only once. `None` for a token with a certificate or a subject.
     pub text: Option<String>,
 }
 
@@ -99,20 +102,27 @@ impl Service {
                 }
             };
             let NewToken { id, prefix, text, hash } = new_token()?;
-            let (credential, prefix, text) = match request.certificate {
+            let bound = match (request.certificate, request.subject) {
+                (None, None) => None,
+                (Some(name), None) => Some(("certificate", Credential::Certificate(name))),
+                (None, Some(name)) => Some(("subject", Credential::Subject(name))),
+                (Some(_), Some(_)) => {
+                    let reason = "excludes certificate; make a token for each";
+                    return Err(ServiceError::invalid("subject", reason));
+                }
+            };
+            let (credential, prefix, text) = match bound {
                 None => (Credential::Hash(hash), prefix, Some(text)),
-                Some(name) => {
-                    let existing = policy.principals().into_iter().find(|principal| {
-                        principal.token.credential == Credential::Certificate(name.clone())
-                    });
-                    if let Some(existing) = existing {
+                Some((field, credential)) => {
+                    let mut all = policy.principals().into_iter();
+                    if let Some(existing) = all.find(|one| one.token.credential == credential) {
                         let reason = format!(
                             "token {} is registered for it; revoke that first",
                             existing.token.id
                         );
-                        return Err(ServiceError::invalid("certificate", reason));
+                        return Err(ServiceError::invalid(field, reason));
                     }
-                    (Credential::Certificate(name), String::new(), None)
+                    (credential, String::new(), None)
                 }
             };
             let mut token = Token {

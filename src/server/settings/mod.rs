@@ -2,6 +2,7 @@
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod issuer;
 mod options;
 mod parse;
 mod security;
@@ -22,11 +23,13 @@ use crate::address::advertised;
 use crate::logging::Format;
 use options::{Chosen, Input};
 
+pub use issuer::{JwtKeys, JwtSettings, SignInSettings};
+pub(crate) use issuer::{is_loopback, is_safe_url};
 pub use options::{Flags, OPTION_NAMES};
 pub use parse::{members, node_id};
 pub use security::{
-    BAN_DURATION_MAX, BanSettings, CertificateFiles, ClientTls, JwtKeys, JwtSettings,
-    LimitSettings, RaftTls, SecuritySettings,
+    BAN_DURATION_MAX, BanSettings, CertificateFiles, ClientTls, LimitSettings, RaftTls,
+    SecuritySettings,
 };
 
 const DATA_DIR_DEFAULT: &str = "/var/lib/llm-config";

@@ -145,13 +145,23 @@ options! {
     master_key_file "master-key-file" "LLM_CONFIG_MASTER_KEY_FILE" "FILE"
         "The key that wraps the keys of secrets: 32 bytes in base64, older ones on the lines below; without it this node serves everything but secrets" []
     jwt_keys "jwt-keys" "LLM_CONFIG_JWT_KEYS" "FILE|URL"
-        "Key set (JWKS) of an OpenID Connect issuer whose tokens are accepted too" []
+        "Key set (JWKS) of --jwt-issuer [default: the one that the issuer names]" []
     jwt_issuer "jwt-issuer" "LLM_CONFIG_JWT_ISSUER" "URL"
-        "What the claim iss of such a token must be; needed with --jwt-keys" []
+        "OpenID Connect issuer whose tokens are accepted too, exactly as in their claim iss" []
     jwt_audience "jwt-audience" "LLM_CONFIG_JWT_AUDIENCE" "TEXT"
-        "What the claim aud of such a token must hold; needed with --jwt-keys" []
+        "What the claim aud of such a token must hold, unless it holds --sign-in-client" []
     jwt_roles_claim "jwt-roles-claim" "LLM_CONFIG_JWT_ROLES_CLAIM" "NAME"
         "The claim that lists the roles, such as groups or realm_access.roles [default: roles]" []
+    jwt_name_claim "jwt-name-claim" "LLM_CONFIG_JWT_NAME_CLAIM" "NAME"
+        "The claim that names a person in history and audit, and for `token create --subject`, such as email [default: sub]" []
+    jwt_ca "jwt-ca" "LLM_CONFIG_JWT_CA" "FILE"
+        "Authorities (PEM) that vouch for the issuer [default: those of the system]" []
+    sign_in_client "sign-in-client" "LLM_CONFIG_SIGN_IN_CLIENT" "ID"
+        "The console's client id at --jwt-issuer: people then sign in with their accounts there" []
+    sign_in_secret_file "sign-in-secret-file" "LLM_CONFIG_SIGN_IN_SECRET_FILE" "FILE"
+        "The secret of --sign-in-client [default: none, for a public client]" []
+    console_url "console-url" "LLM_CONFIG_CONSOLE_URL" "URL"
+        "Where browsers find the console; register URL/console/sign-in/back with the issuer" []
     rate_limit "rate-limit" "LLM_CONFIG_RATE_LIMIT" "N"
         "Requests a second that each principal may make to this node, twice as many at once; 0 is no limit [default: 20000, with --auth off 0]" []
     rate_limit_address "rate-limit-address" "LLM_CONFIG_RATE_LIMIT_ADDRESS" "N"

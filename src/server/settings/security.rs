@@ -7,8 +7,9 @@ use http::Uri;
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
+use super::issuer::JwtSettings;
 use super::options::{Chosen, Input};
-use super::{SettingsError, interpret, joined, optional, parse};
+use super::{SettingsError, joined, optional, parse};
 
 /// Default request rate: well above what one application needs.
 const RATE_LIMIT_DEFAULT: u32 = 20_000;
@@ -19,7 +20,6 @@ const BAN_DURATION_DEFAULT: Duration = Duration::from_secs(60);
 const BAN_DURATION_MIN: Duration = Duration::from_secs(1);
 /// The longest ban. Each ban of an address is twice as long as the last, up to this.
 pub const BAN_DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
-const JWT_ROLES_CLAIM_DEFAULT: &str = "roles";
 const LIST_MAX: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,24 +53,6 @@ pub struct BanSettings {
     /// Unknown or forged tokens per minute before a ban. 0: no bans.
     pub failures: u32,
     pub duration: Duration,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JwtSettings {
-    pub keys: JwtKeys,
-    /// Required value of the claim `iss`.
-    pub issuer: String,
-    pub audience: String,
-    /// Name of the claim with the roles. Dots separate nested fields.
-    pub roles_claim: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum JwtKeys {
-    /// A file, reloaded when it changes.
-    File(PathBuf),
-    /// A URL, fetched periodically. https, or http on loopback.
-    Url(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,7 +108,7 @@ impl SecuritySettings {
         Ok(Self {
             bootstrap_token_file: optional(&chosen.bootstrap_token_file, file)?,
             master_key_file: optional(&chosen.master_key_file, file)?,
-            jwt: jwt(chosen)?,
+            jwt: JwtSettings::interpret(chosen)?,
             limits: LimitSettings {
                 principal: limit(&chosen.rate_limit)?,
                 address: limit(&chosen.rate_limit_address)?,
@@ -150,23 +132,13 @@ impl SecuritySettings {
     }
 
     /// Fields of the configuration file. Contains paths, never secrets.
-    pub(super) fn fields(&self) -> [(&'static str, Value); 21] {
+    pub(super) fn fields(&self) -> impl Iterator<Item = (&'static str, Value)> {
         let (tls, raft) = (self.tls.as_ref(), self.raft_tls.as_ref());
-        let jwt = self.jwt.as_ref();
-        [
+        let files = [
             ("bootstrap-token-file", json!(self.bootstrap_token_file)),
             ("master-key-file", json!(self.master_key_file)),
-            (
-                "jwt-keys",
-                match jwt.map(|jwt| &jwt.keys) {
-                    Some(JwtKeys::File(path)) => json!(path),
-                    Some(JwtKeys::Url(url)) => json!(url),
-                    None => Value::Null,
-                },
-            ),
-            ("jwt-issuer", json!(jwt.map(|jwt| &jwt.issuer))),
-            ("jwt-audience", json!(jwt.map(|jwt| &jwt.audience))),
-            ("jwt-roles-claim", json!(jwt.map(|jwt| &jwt.roles_claim))),
+        ];
+        let others = [
             ("rate-limit", json!(self.limits.principal)),
             ("rate-limit-address", json!(self.limits.address)),
             ("ban-failures", json!(self.bans.failures)),
@@ -182,11 +154,12 @@ impl SecuritySettings {
             ("raft-tls-cert", json!(raft.map(|tls| &tls.files.certificate))),
             ("raft-tls-key", json!(raft.map(|tls| &tls.files.key))),
             ("raft-tls-ca", json!(raft.map(|tls| &tls.ca))),
-        ]
+        ];
+        files.into_iter().chain(JwtSettings::fields(self.jwt.as_ref())).chain(others)
     }
 }
 
-fn file(text: &str) -> Result<PathBuf, String> {
+pub(super) fn file(text: &str) -> Result<PathBuf, String> {
     if text.is_empty() {
         return Err("is empty; give the path of a file".to_owned());
     }
@@ -232,54 +205,6 @@ fn list<T>(text: &str, each: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T
         return Err(format!("lists {}, at most {LIST_MAX} are allowed", parts.len()));
     }
     parts.into_iter().map(each).collect()
-}
-
-fn jwt(chosen: &Chosen) -> Result<Option<JwtSettings>, SettingsError> {
-    let Some(keys) = optional(&chosen.jwt_keys, jwt_keys)? else {
-        let alone = [&chosen.jwt_issuer, &chosen.jwt_audience, &chosen.jwt_roles_claim];
-        return match alone.into_iter().flatten().next() {
-            Some(input) => Err(SettingsError(format!(
-                "{} means nothing without --jwt-keys, the issuer's key set; add it or remove this",
-                input.origin
-            ))),
-            None => Ok(None),
-        };
-    };
-    let claim = |input: &Option<Input>, flag: &str| match input {
-        Some(input) => interpret(input, |text| match text {
-            "" => Err("is empty; say what the token must claim".to_owned()),
-            text => Ok(text.to_owned()),
-        }),
-        None => Err(SettingsError(format!(
-            "--jwt-keys needs {flag} too: a token of another issuer, or for somebody else, must not be accepted"
-        ))),
-    };
-    Ok(Some(JwtSettings {
-        keys,
-        issuer: claim(&chosen.jwt_issuer, "--jwt-issuer")?,
-        audience: claim(&chosen.jwt_audience, "--jwt-audience")?,
-        roles_claim: optional(&chosen.jwt_roles_claim, |text| match text {
-            "" => Err("is empty; name the claim that lists the roles".to_owned()),
-            text => Ok(text.to_owned()),
-        })?
-        .unwrap_or_else(|| JWT_ROLES_CLAIM_DEFAULT.to_owned()),
-    }))
-}
-
-/// An attacker who replaces the keys could authenticate as anybody. So plain http is only allowed on loopback.
-fn jwt_keys(text: &str) -> Result<JwtKeys, String> {
-    let is_url = text.starts_with("http://") || text.starts_with("https://");
-    if !is_url {
-        return file(text).map(JwtKeys::File);
-    }
-    let uri: Uri = text.parse().map_err(|_| format!("{text:?} is no URL"))?;
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let local = host == "localhost"
-        || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback());
-    if uri.scheme_str() == Some("http") && !local {
-        return Err(format!("{text:?}: keys are fetched over https, or from this machine"));
-    }
-    Ok(JwtKeys::Url(text.to_owned()))
 }
 
 fn client_tls(chosen: &Chosen) -> Result<Option<ClientTls>, SettingsError> {
@@ -350,14 +275,5 @@ mod tests {
         {
             assert!(origins(bad).unwrap_err().contains("is no origin"), "{bad:?}");
         }
-    }
-
-    #[test]
-    fn issuer_keys_need_a_file_or_a_safe_url() {
-        assert_eq!(jwt_keys("/etc/jwks.json"), Ok(JwtKeys::File("/etc/jwks.json".into())));
-        for good in ["https://id.example/keys", "http://127.0.0.1:8/keys", "http://[::1]:8/keys"] {
-            assert_eq!(jwt_keys(good), Ok(JwtKeys::Url(good.to_owned())), "{good}");
-        }
-        assert!(jwt_keys("http://id.example/keys").unwrap_err().contains("https"));
     }
 }

@@ -91,6 +91,13 @@ impl SecurityService for Security {
             Ok(v1::CreateTokenResponse { info: Some(info), token })
         }
 
+        /// As a node of an earlier release.
+        create_subject_token(_: CreateSubjectTokenRequest) -> CreateTokenResponse {
+            let mut status = Status::unimplemented("");
+            status.metadata_mut().insert("x-request-id", "1".parse().unwrap());
+            Err(status)
+        }
+
         list_tokens(_: ListTokensRequest) -> ListTokensResponse {
             Ok(v1::ListTokensResponse { items: this.state.lock().unwrap().tokens.clone() })
         }

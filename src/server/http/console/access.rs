@@ -1,21 +1,47 @@
 //! Pages for tokens, roles and bans.
 
-use llm_config_domain::{Credential, Environment, Role, Scope, Token};
+use http::HeaderMap;
+use llm_config_domain::{Action, Credential, Environment, Role, Scope, Token};
 use llm_config_replica::wall_clock_ms;
 use maud::{Markup, html};
 
+use super::cookies::SESSION;
 use super::page::Page;
-use super::widgets::{badge, button, table, text, when};
+use super::widgets::{badge, button, input, listing, table, text, when};
 use super::{Answer, Ask, Fields, go_to, link};
 use crate::error::{Result, ServiceError};
-use crate::service::CreateTokenRequest;
+use crate::service::{CreateTokenRequest, CreatedToken};
 
 /// Choices for a new token's lifetime, in days.
 const DAYS: [(&str, &str); 4] =
     [("1", "a day"), ("30", "30 days"), ("365", "a year"), ("", "no expiry")];
 
 pub(super) async fn show(ask: Ask) -> Answer {
+    if is_of_issuer(&ask) && !ask.may_everywhere(Action::Auth) {
+        return Ok(Page::new("Access").show(&ask, &own_token(&ask, None)));
+    }
     page_of(&ask, None, None).await
+}
+
+/// Only these are shown their token. The others have typed theirs, and it may hold for years.
+fn is_of_issuer(ask: &Ask) -> bool {
+    ask.caller.method() == "issuer"
+}
+
+fn own_token(ask: &Ask, shown: Option<&str>) -> Markup {
+    html! {
+        div.card {
+            h2 { "Your token for the command line" }
+            p {
+                "It has your rights. Save it in a file for " code { "llm-config --token-file" } "."
+                @if let Some(at_ms) = ask.caller.expires_at_ms() { " It expires " (when(at_ms)) "." }
+            }
+            @match shown {
+                Some(token) => (listing("Your token", token)),
+                None => (button(&link(&["access"], &[]), &[("do", "own")], "Show", "your token")),
+            }
+        }
+    }
 }
 
 async fn page_of(ask: &Ask, made: Option<&str>, wrong: Option<&str>) -> Answer {
@@ -46,8 +72,9 @@ async fn page_of(ask: &Ask, made: Option<&str>, wrong: Option<&str>) -> Answer {
                 pre tabindex="0" { (made) }
             }
         }
+        @if is_of_issuer(ask) { (own_token(ask, None)) }
         (table("Tokens", ["Name", "Roles", "Scope", "Expires", "Created", "Action"], tokens.iter().map(|one| token(ask, one, &here))))
-        (new_token(if wrong.is_some() { &ask.form } else { &fresh }, &roles, &here, tokens.iter().map(|token| token.created_at_ms).max().unwrap_or(0)))
+        (new_token(ask, if wrong.is_some() { &ask.form } else { &fresh }, &roles, &here, tokens.iter().map(|token| token.created_at_ms).max().unwrap_or(0)))
         (table("Roles", ["Name", "Grants", "Description"], roles.iter().map(role)))
         @if bans.is_empty() {
             p { "No address is banned." }
@@ -70,7 +97,7 @@ fn token(ask: &Ask, token: &Token, here: &str) -> [Markup; 6] {
     [
         html! {
             (text(&token.name))
-            @if *ask.caller.principal == *token.id { " " (badge("good", "yours")) }
+            @if ask.caller.token_id() == Some(&token.id) { " " (badge("good", "yours")) }
             small { (text(label)) }
         },
         text(token.roles.join(", ")),
@@ -110,7 +137,7 @@ fn role(role: &Role) -> [Markup; 3] {
     [text(&role.name), grants, text(&role.description)]
 }
 
-fn new_token(form: &Fields, roles: &[Role], here: &str, newest_ms: u64) -> Markup {
+fn new_token(ask: &Ask, form: &Fields, roles: &[Role], here: &str, newest_ms: u64) -> Markup {
     html! {
         form.card method="post" action=(here) {
             h2 { "New token" }
@@ -118,6 +145,9 @@ fn new_token(form: &Fields, roles: &[Role], here: &str, newest_ms: u64) -> Marku
             div.field {
                 label for="name" { "Name" }
                 input id="name" name="name" value=(form.text("name")) required maxlength="128";
+            }
+            @if let Some(issuer) = ask.service.issuer() {
+                (input(&format!("Person who signs in, by the issuer's “{}” (empty: a token to copy)", issuer.name_claim()), "subject", form.text("subject")))
             }
             fieldset {
                 legend { "Roles" }
@@ -147,7 +177,7 @@ fn new_token(form: &Fields, roles: &[Role], here: &str, newest_ms: u64) -> Marku
     }
 }
 
-pub(super) async fn act(ask: Ask) -> Answer {
+pub(super) async fn act(headers: HeaderMap, ask: Ask) -> Answer {
     let context = ask.context();
     match ask.form.text("do") {
         "create" => {
@@ -159,8 +189,15 @@ pub(super) async fn act(ask: Ask) -> Answer {
                 Err(error @ ServiceError::InvalidArgument { .. }) => {
                     page_of(&ask, None, Some(&error.to_string())).await
                 }
+                Ok(CreatedToken { text: None, .. }) => go_to(&link(&["access"], &[])),
                 token => page_of(&ask, token?.text.as_deref(), None).await,
             };
+        }
+        "own" if is_of_issuer(&ask) => {
+            let main = own_token(&ask, SESSION.read(&headers));
+            return Ok(Page::new("Your token")
+                .below("Access", link(&["access"], &[]))
+                .show(&ask, &main));
         }
         "revoke" if ask.form.text("sure").is_empty() => return ask_to_revoke(&ask).await,
         "revoke" => ask.service.revoke_token(&context, ask.form.text("id")).await?,
@@ -193,7 +230,8 @@ async fn ask_to_revoke(ask: &Ask) -> Answer {
     let main = html! {
         p {
             "Whatever uses the token of " strong { (text(&token.name)) } " is refused from now on."
-            @if *ask.caller.principal == *token.id { " It is yours: you will be signed out." }
+            @if ask.caller.token_id() == Some(&token.id) { " It is yours: you will be signed out." }
+            @if matches!(token.credential, Credential::Subject(_)) { " If the issuer names roles for this person, those hold again." }
         }
         (button(&here, &[("do", "revoke"), ("sure", "yes"), ("id", id)], "Revoke it", &token.name))
     };
@@ -212,5 +250,6 @@ fn asked(ask: &Ask) -> Result<CreateTokenRequest> {
         environments: ask.form.all("environment"),
         expires_in_seconds: ask.form.number("days")?.map(|days| days.saturating_mul(86_400)),
         certificate: None,
+        subject: ask.form.given("subject").map(|name| name.trim().to_owned()),
     })
 }

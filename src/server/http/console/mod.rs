@@ -10,6 +10,7 @@ mod changes;
 mod check;
 mod cluster;
 mod compare;
+mod cookies;
 mod details;
 mod difference;
 mod draft;
@@ -18,6 +19,7 @@ mod entry;
 mod environments;
 mod fields;
 mod inputs;
+mod issuer;
 mod overview;
 mod page;
 mod preview;
@@ -48,6 +50,7 @@ use super::path::{ENCODED, decode};
 use super::problem::Failure;
 use crate::access::Caller;
 use crate::error::{Result, ServiceError};
+use crate::jwt::BACK;
 use crate::service::{Context, GetRequest, PageOptions, Service, Target, environment};
 
 pub(super) use assets::POLICY;
@@ -56,6 +59,8 @@ pub(super) use session::with_credentials;
 
 const ROOT: &str = "/console/";
 const SIGN_IN: &str = "/console/sign-in";
+const GO: &str = "/console/sign-in/go";
+const SIGN_OUT: &str = "/console/sign-out";
 const STYLE: &str = "/console/style.css";
 /// Far more than any form has.
 const FIELDS_MAX: usize = 10_000;
@@ -67,7 +72,9 @@ pub(super) fn routes() -> Router<Service> {
         .route(ROOT, get(overview::show))
         .route(STYLE, get(assets::style))
         .route(SIGN_IN, get(session::form).post(session::sign_in))
-        .route("/console/sign-out", post(session::sign_out))
+        .route(GO, get(issuer::go))
+        .route(BACK, get(issuer::back))
+        .route(SIGN_OUT, post(session::sign_out))
         .route("/console/namespaces", get(browse::namespaces))
         .route("/console/revision", get(overview::revision))
         .route("/console/search", get(search::show))
@@ -95,7 +102,7 @@ pub(super) fn is_here(path: &str) -> bool {
 
 /// Whether a page requires a sign-in.
 pub(super) fn is_for_callers(route: &str) -> bool {
-    is_here(route) && route != SIGN_IN && route != STYLE
+    is_here(route) && ![SIGN_IN, GO, BACK, SIGN_OUT, STYLE].contains(&route)
 }
 
 /// A request for a page: the caller, the query and the form.

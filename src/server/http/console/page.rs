@@ -155,7 +155,8 @@ fn navigation(ask: &Ask) -> Markup {
         ("Cluster", "cluster"),
     ];
     pages.extend(ask.may_everywhere(Action::Audit).then_some(("Audit log", "audit")));
-    pages.extend(ask.may_everywhere(Action::Auth).then_some(("Access", "access")));
+    let has_access = ask.may_everywhere(Action::Auth) || ask.caller.method() == "issuer";
+    pages.extend(has_access.then_some(("Access", "access")));
     let here = match ask.uri.path().split('/').nth(2).unwrap_or_default() {
         "rollout" => "rollouts",
         "change" => "changes",

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use super::page::Page;
 use super::widgets::{hidden, listing, text};
-use super::{Ask, Fields, ROOT, SIGN_IN, TXN_BODY_BYTES_MAX, fields, link, read, session};
+use super::{Ask, Fields, ROOT, SIGN_IN, TXN_BODY_BYTES_MAX, fields, issuer, link, read, session};
 use crate::access::Caller;
 use crate::error::{Effect, Result, ServiceError};
 use crate::service::Service;
@@ -18,6 +18,8 @@ use crate::service::Service;
 pub(in crate::http) struct Visit {
     caller: Option<Caller>,
     form: Bytes,
+    /// Whether the issuer may be asked for a new session.
+    is_renewable: bool,
 }
 
 impl Visit {
@@ -27,6 +29,7 @@ impl Visit {
         request: &mut Request,
     ) -> Result<()> {
         self.caller = request.extensions().get::<Caller>().cloned();
+        self.is_renewable = issuer::renewable(service, request.headers()).is_some();
         if request.method() == Method::POST {
             let body = std::mem::take(request.body_mut());
             let form = read(body, TXN_BODY_BYTES_MAX, service.deadline(None)).await?;
@@ -49,10 +52,11 @@ impl Visit {
         let form = Fields::parse(&self.form);
         let address = uri.path_and_query().map_or(ROOT, |uri| uri.as_str());
         if uri.path() == SIGN_IN {
-            return (error.status(), session::again(&form, &error.to_string())).into_response();
+            return (error.status(), session::again(service, &form, &error.to_string()))
+                .into_response();
         }
         if error.status() == StatusCode::UNAUTHORIZED {
-            return session::expired(address, &form);
+            return session::expired(service, address, &form, self.is_renewable);
         }
         let main = html! {
             p.notice.bad role="alert" { (text(sentence(error))) }

@@ -5,55 +5,29 @@ use std::borrow::Cow;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use http::uri::Authority;
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use maud::html;
+use maud::{Markup, html};
 
+use super::cookies::SESSION;
 use super::page::Page;
 use super::refusal::send_again;
-use super::widgets::hidden;
-use super::{Answer, Fields, ROOT, SIGN_IN, go_to, is_here, link};
-use crate::error::ServiceError;
+use super::widgets::{hidden, text};
+use super::{Answer, Fields, ROOT, SIGN_IN, go_to, is_here, issuer, link};
+use crate::error::{Result, ServiceError};
 use crate::peer::{ClientCertificate, PeerAddress};
 use crate::request_id::RequestId;
 use crate::service::{AuthRequest, Service};
+use crate::settings::is_loopback;
 
-/// Browsers only accept a cookie with this prefix if no other host can have set it.
-const COOKIE: &str = "__Host-llm-config";
-/// Safari drops secure cookies at `http://localhost`. This one counts only there.
-const LOCAL_COOKIE: &str = "llm-config-local";
-const ATTRIBUTES: &str = "Path=/; HttpOnly; SameSite=Lax";
 /// Browsers drop a cookie of more than 4,096 bytes.
 const TOKEN_BYTES_MAX: usize = 4_000;
 /// Before the names of the fields that a sign-in passes on.
 const KEPT: &str = "kept:";
 
-fn token(headers: &HeaderMap) -> Option<&str> {
-    let cookie = |wanted| {
-        let cookies =
-            headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-        let mut pairs =
-            cookies.flat_map(|value| value.split(';')).filter_map(|one| one.split_once('='));
-        pairs.find(|(name, _)| name.trim() == wanted).map(|(_, token)| token)
-    };
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-    cookie(COOKIE).or_else(|| cookie(LOCAL_COOKIE).filter(|_| host.is_some_and(is_loopback)))
-}
-
-/// An empty token ends the session.
-fn with_session(mut response: Response, token: &str, is_local: bool) -> Response {
-    let end = if token.is_empty() { "; Max-Age=0" } else { "" };
-    let secure = format!("{COOKIE}={token}; Secure; {ATTRIBUTES}{end}");
-    let local = is_local.then(|| format!("{LOCAL_COOKIE}={token}; {ATTRIBUTES}{end}"));
-    for cookie in [secure].into_iter().chain(local).flat_map(HeaderValue::try_from) {
-        response.headers_mut().append(header::SET_COOKIE, cookie);
-    }
-    response
-}
-
 /// The request's headers, with the cookie's token as a bearer token.
 pub(in crate::http) fn with_credentials(headers: &HeaderMap) -> Cow<'_, HeaderMap> {
-    let Some(token) = token(headers) else { return Cow::Borrowed(headers) };
+    let Some(token) = SESSION.read(headers) else { return Cow::Borrowed(headers) };
     let mut headers = headers.clone();
     if let Some(bearer) = bearer(token.trim()) {
         headers.insert(header::AUTHORIZATION, bearer);
@@ -66,28 +40,40 @@ fn bearer(token: &str) -> Option<HeaderValue> {
 }
 
 /// Leads to the sign-in, and from there back to the page, with the form that was sent to it.
-pub(super) fn expired(next: &str, form: &Fields) -> Response {
-    let response = if form.0.is_empty() {
-        let next = if next == "/console/sign-out" { ROOT } else { next };
-        go_to(&link(&["sign-in"], &[("next", next)])).into_response()
-    } else {
-        let notice = "Your session has ended. Sign in again: your input is kept.";
-        (StatusCode::UNAUTHORIZED, sign_in_page(next, form, Some(notice))).into_response()
+pub(super) fn expired(
+    service: &Service,
+    next: &str,
+    form: &Fields,
+    is_renewable: bool,
+) -> Response {
+    let response = match (form.0.is_empty(), is_renewable) {
+        (true, true) => issuer::renewal(next),
+        (true, false) => go_to(&link(&["sign-in"], &[("next", next)])).into_response(),
+        (false, _) => {
+            let notice = "Your session has ended. Sign in again: your input is kept.";
+            (StatusCode::UNAUTHORIZED, sign_in_page(service, next, form, Some(notice)))
+                .into_response()
+        }
     };
-    with_session(response, "", true)
+    if is_renewable { response } else { SESSION.remove(response) }
 }
 
-pub(super) async fn form(request: Request) -> Answer {
+pub(super) async fn form(State(service): State<Service>, request: Request) -> Answer {
     let query = Fields::parse(request.uri().query().unwrap_or_default().as_bytes());
-    let wrong = match (query.has("done"), token(request.headers())) {
+    let wrong = match (query.has("done"), SESSION.read(request.headers())) {
         (false, _) => None,
+        (true, Some(_)) if query.has("tab") => {
+            let main =
+                html! { p { "Close this tab, and press “Continue” in the one with your input." } };
+            return Ok(Page::new("Signed in").alone(&main));
+        }
         (true, Some(_)) => return go_to(next(&query)),
         (true, None) => Some("Your browser did not keep the session. Allow cookies for this site."),
     };
-    Ok(sign_in_page(next(&query), &Fields::default(), wrong))
+    Ok(sign_in_page(&service, next(&query), &Fields::default(), wrong))
 }
 
-fn next(fields: &Fields) -> &str {
+pub(super) fn next(fields: &Fields) -> &str {
     let is_page = |next: &&str| is_here(next) && next.bytes().all(|byte| byte.is_ascii_graphic());
     Some(fields.text("next")).filter(is_page).unwrap_or(ROOT)
 }
@@ -101,13 +87,34 @@ fn kept(form: &Fields) -> Fields {
 }
 
 /// The page after a sign-in that failed.
-pub(super) fn again(form: &Fields, reason: &str) -> Response {
-    sign_in_page(next(form), &kept(form), Some(reason))
+pub(super) fn again(service: &Service, form: &Fields, reason: &str) -> Response {
+    sign_in_page(service, next(form), &kept(form), Some(reason))
 }
 
-fn sign_in_page(next: &str, kept: &Fields, wrong: Option<&str>) -> Response {
+/// A link, not a form: browsers follow no redirect of a form to another site.
+fn way_to_issuer(next: &str, kept: &Fields) -> Markup {
+    const WORDS: &str = "Sign in with your company account";
+    let go = |next| link(&["sign-in", "go"], &[("next", next)]);
+    let other_tab = link(&["sign-in"], &[("done", "1"), ("tab", "1")]);
+    html! {
+        @if kept.0.is_empty() {
+            p { a.button.main href=(go(next)) { (WORDS) } }
+        } @else {
+            // The input cannot travel through the issuer, so this page stays open.
+            div.card {
+                p { a.button.main href=(go(&other_tab)) target="_blank" { (WORDS) } }
+                p.hint { "That opens a new tab. Then continue here." }
+                (send_again(next, kept, "Continue"))
+            }
+        }
+    }
+}
+
+fn sign_in_page(service: &Service, next: &str, kept: &Fields, wrong: Option<&str>) -> Response {
+    let has_issuer = service.sign_in().is_some();
     Page::new("Sign in").alone(&html! {
-        @if let Some(wrong) = wrong { p.notice.bad role="alert" id="wrong" { (wrong) } }
+        @if let Some(wrong) = wrong { p.notice.bad role="alert" id="wrong" { (text(wrong)) } }
+        @if has_issuer { (way_to_issuer(next, kept)) }
         form.card method="post" action=(SIGN_IN) {
             (hidden([("next", next)]))
             @for (name, text) in kept.pairs() { input type="hidden" name={ (KEPT) (name) } value=(text); }
@@ -116,60 +123,77 @@ fn sign_in_page(next: &str, kept: &Fields, wrong: Option<&str>) -> Response {
                 input type="password" id="token" name="token" required autocomplete="current-password"
                     aria-describedby=[wrong.map(|_| "wrong")];
             }
-            button.main { "Sign in" }
+            button.main[!has_issuer] { "Sign in" }
         }
         p.hint { "Administrators create tokens under “Access” or with " code { "llm-config token create" } "." }
     })
 }
 
-/// Authenticates like any other request, so that failed attempts are counted and lead to a ban.
 pub(super) async fn sign_in(State(service): State<Service>, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
     let form = Fields::sent(body, &service).await?;
-    let failure = |reason: &str| Ok(again(&form, reason));
+    let failure = |reason: &str| Ok(again(&service, &form, reason));
     if !keeps_cookies(&parts.headers) {
         return failure("A session requires https, or localhost. Open this page there.");
     }
     let token = form.text("token").trim();
+    match accept(&service, &parts, token).await {
+        Ok(()) => {}
+        Err(error @ ServiceError::Unauthenticated { .. }) => return failure(&failed(&error)),
+        Err(other) => return Err(other.into()),
+    }
+    let response = match kept(&form) {
+        // That page sees whether the browser has kept the cookie.
+        kept if kept.0.is_empty() => {
+            go_to(&link(&["sign-in"], &[("next", next(&form)), ("done", "1")]))?
+        }
+        kept => Page::new("Signed in").alone(&send_again(next(&form), &kept, "Continue")),
+    };
+    Ok(SESSION.set(response, token, None, plain_origin(&parts.headers).is_some()))
+}
+
+/// Checks a token for a session. Authenticates like any other request, so that failed attempts are counted and lead to a ban.
+pub(super) async fn accept(service: &Service, request: &Parts, token: &str) -> Result<()> {
+    let refuse = |reason: String| Err(ServiceError::Unauthenticated { reason });
     if token.len() > TOKEN_BYTES_MAX {
-        return failure(&format!(
-            "This token has {} bytes, and a browser keeps {TOKEN_BYTES_MAX}. Ask its issuer for fewer claims.",
+        return refuse(format!(
+            "the token has {} bytes, and a browser keeps {TOKEN_BYTES_MAX}; ask its issuer for fewer claims",
             token.len()
         ));
     }
     let Some(bearer) = bearer(token).filter(|_| token.bytes().all(is_plain)) else {
-        return failure(
-            "This is not a valid token. Tokens only have letters, digits and a few symbols.",
+        return refuse(
+            "this is no token; tokens only have letters, digits and a few symbols".into(),
         );
     };
-    let mut headers = parts.headers.clone();
+    let mut headers = request.headers.clone();
     headers.insert(header::AUTHORIZATION, bearer);
-    let id = RequestId::of(&parts.headers);
-    let authentication = service.authenticate(AuthRequest {
-        peer: PeerAddress::ip_of(&parts.extensions),
-        headers: &headers,
-        certificate: parts.extensions.get::<ClientCertificate>(),
+    let id = RequestId::of(&request.headers);
+    let admitted = service.authenticate(auth_request(request, &headers, &id)).await;
+    admitted.map(drop).map_err(|denied| denied.error)
+}
+
+pub(super) fn auth_request<'r>(
+    request: &'r Parts,
+    headers: &'r HeaderMap,
+    id: &'r RequestId,
+) -> AuthRequest<'r> {
+    AuthRequest {
+        peer: PeerAddress::ip_of(&request.extensions),
+        headers,
+        certificate: request.extensions.get::<ClientCertificate>(),
         request_id: id.text(),
-        verb: "POST",
-        path: SIGN_IN,
-    });
-    match authentication.await {
-        Ok(_) => {
-            let response = match kept(&form) {
-                // That page sees whether the browser has kept the cookie.
-                kept if kept.0.is_empty() => {
-                    go_to(&link(&["sign-in"], &[("next", next(&form)), ("done", "1")]))?
-                }
-                kept => Page::new("Signed in").alone(&send_again(next(&form), &kept, "Continue")),
-            };
-            Ok(with_session(response, token, plain_origin(&parts.headers).is_some()))
+        verb: request.method.as_str(),
+        path: request.uri.path(),
+    }
+}
+
+pub(super) fn failed(error: &ServiceError) -> String {
+    match error {
+        ServiceError::Unauthenticated { reason } | ServiceError::NotReady { reason } => {
+            format!("Sign-in failed: {reason}.")
         }
-        Err(denied) => match denied.error {
-            ServiceError::Unauthenticated { reason } => {
-                failure(&format!("Sign-in failed: {reason}."))
-            }
-            other => Err(other.into()),
-        },
+        other => format!("Sign-in failed: {other}."),
     }
 }
 
@@ -188,16 +212,9 @@ fn plain_origin(headers: &HeaderMap) -> Option<&str> {
     headers.get(header::ORIGIN)?.to_str().ok()?.strip_prefix("http://")
 }
 
-fn is_loopback(host: &str) -> bool {
-    let Ok(authority) = host.parse::<Authority>() else { return false };
-    let host = authority.host().trim_matches(['[', ']']);
-    host == "localhost"
-        || host.ends_with(".localhost")
-        || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
-}
-
+/// Needs no valid session: one that has expired must end too, or it would be renewed.
 pub(super) async fn sign_out() -> Answer {
-    let mut response = with_session(go_to(SIGN_IN)?, "", true);
+    let mut response = SESSION.remove(go_to(SIGN_IN)?);
     // Drafts and pages with forms must not stay for the next person at this browser.
     response
         .headers_mut()
@@ -229,7 +246,7 @@ mod tests {
         for (host, expected) in [("localhost:8080", Some("x")), ("config.example", None)] {
             let mut request = headers("cookie", "llm-config-local=x");
             request.extend(headers("host", host));
-            assert_eq!(token(&request), expected);
+            assert_eq!(SESSION.read(&request), expected);
         }
     }
 

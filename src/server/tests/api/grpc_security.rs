@@ -54,6 +54,24 @@ fn with_roles(name: &str, roles: &[&str]) -> v1::CreateTokenRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_token_of_a_subject_has_no_text() {
+    let node = secured().await;
+    node.until_upgraded().await;
+    let mut admin = SecurityServiceClient::new(with_token(&node, ROOT));
+    let request = |subject: &str| v1::CreateSubjectTokenRequest {
+        token: Some(with_roles("ada", &["editor"])),
+        subject: subject.to_owned(),
+    };
+    let reply = admin.create_subject_token(request("ada@example.com")).await.unwrap().into_inner();
+    let info = reply.info.unwrap();
+    assert_eq!([&info.subject, &info.prefix, &reply.token], ["ada@example.com", "", ""]);
+    for wrong in [request(""), v1::CreateSubjectTokenRequest { token: None, ..request("ben") }] {
+        let status = admin.create_subject_token(wrong).await.unwrap_err();
+        assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_token_has_the_rights_of_its_roles_until_revoked() {
     let mut options = options();
     options.security.limits = LimitSettings { principal: 1_000, address: 1_000 };

@@ -29,5 +29,6 @@ mod http_schemas;
 mod http_support;
 mod http_watch;
 mod metrics;
+mod sign_in;
 #[path = "../support/mod.rs"]
 mod support;

@@ -63,6 +63,26 @@ fn wrong_values_are_refused_with_the_flag_and_the_way_out() {
         (&["--node-id=1", "--insecure=maybe"], &["--insecure", "on nor off"]),
         (&["--node-id=1", "--advertise-http=http://a:1"], &["--advertise-http", "HOST:PORT"]),
         (&["--node-id=1", "--advertise-grpc=0.0.0.0:1"], &["--advertise-grpc", "own name or IP"]),
+        (&["--node-id=1", "--jwt-name-claim=email"], &["--jwt-name-claim", "without --jwt-issuer"]),
+        (&["--node-id=1", "--jwt-issuer=https://a"], &["--jwt-audience or --sign-in-client"]),
+        (&["--node-id=1", "--jwt-issuer=http://a", "--jwt-audience=b"], &["--jwt-issuer", "https"]),
+        (
+            &["--node-id=1", "--console-url=https://a"],
+            &["--console-url", "without --sign-in-client"],
+        ),
+        (&["--node-id=1", "--sign-in-client=a"], &["--sign-in-client", "needs --console-url"]),
+        (
+            &["--node-id=1", "--sign-in-client=a", "--console-url=http://a"],
+            &["--console-url", "https"],
+        ),
+        (
+            &["--node-id=1", "--sign-in-client=a", "--console-url=https://a/console"],
+            &["without a path"],
+        ),
+        (
+            &["--node-id=1", "--sign-in-client=a", "--console-url=https://a"],
+            &["without --jwt-issuer"],
+        ),
         (&["--node-id=1", "--config=/nowhere.yaml"], &["--config /nowhere.yaml", "readable YAML"]),
     ] {
         let (code, _, stderr) = serve(flags);
@@ -72,6 +92,20 @@ fn wrong_values_are_refused_with_the_flag_and_the_way_out() {
         for part in parts {
             assert!(stderr.contains(part), "{flags:?}: {part:?} is not in {stderr}");
         }
+    }
+}
+
+#[test]
+fn the_options_of_an_issuer_read_back_as_they_are_printed() {
+    let sign_in = "jwt-issuer: https://id.example/\njwt-ca: ca.pem\nsign-in-client: console\n\
+                   sign-in-secret-file: secret\nconsole-url: https://config.example\n";
+    // An issuer that is never asked needs no address.
+    let with_keys = "jwt-issuer: kubernetes\njwt-keys: keys.json\njwt-audience: store\n";
+    for text in [sign_in, with_keys] {
+        let (code, shown, stderr) = with_file(text, &["--node-id=1"]);
+        assert_eq!(code, Some(0), "{stderr}");
+        assert!(text.lines().all(|line| shown.replace('"', "").contains(line)), "{shown}");
+        assert_eq!(with_file(&shown, &[]).1, shown);
     }
 }
 

@@ -215,6 +215,10 @@ fn grpc_probes() -> Vec<Probe> {
             "SecurityService/CreateToken",
             ask!(CreateTokenRequest; name: "made".into(), roles: vec!["viewer".into()]),
         ),
+        (
+            "SecurityService/CreateSubjectToken",
+            ask!(CreateSubjectTokenRequest; subject: "ada".into(), token: Some(v1::CreateTokenRequest { name: "ada".into(), roles: vec!["viewer".into()], ..Default::default() })),
+        ),
         ("SecurityService/ListTokens", ask!(ListTokensRequest;)),
         ("SecurityService/RevokeToken", ask!(RevokeTokenRequest; id: "nobody".into())),
         ("SecurityService/PutRole", ask!(PutRoleRequest; role: Some(role()))),

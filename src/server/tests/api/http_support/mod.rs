@@ -18,6 +18,7 @@ use llm_config_domain::{COMMAND_FORMAT, query};
 use llm_config_replica::{Advertise, Config, Join, Replica, Role, Tuning};
 use llm_config_server::access::Access;
 use llm_config_server::http::{Browser, router};
+use llm_config_server::jwt::JwtVerifier;
 use llm_config_server::limits::Limits;
 use llm_config_server::metrics::Metrics;
 use llm_config_server::schemas::Schemas;
@@ -69,8 +70,10 @@ impl Options {
             generate_file(&file).unwrap();
             Arc::new(MasterKeys::load(&file).unwrap())
         });
+        let verifier = |jwt| Arc::new(JwtVerifier::new(jwt, Arc::clone(metrics)).unwrap());
+        let jwt = self.security.jwt.as_ref().map(verifier);
         Arc::new(Guards {
-            access: Access::new(self.auth, None, Arc::clone(metrics)),
+            access: Access::new(self.auth, jwt, Arc::clone(metrics)),
             limits: Limits::new(&self.security, Arc::clone(metrics)),
             keys: DataKeys::new(masters),
             schemas: Schemas::default(),
