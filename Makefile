@@ -149,9 +149,9 @@ smoke-test: build ## the same, and other pages, against clusters that are starte
 .PHONY: console-test
 console-test: build ## use every page of the console in browsers. PICTURES=FOLDER keeps pictures of them
 	@.ci/deps chromium firefox-esr
-	@environment="$$(.ci/python-environment monitoring/requirements.txt)"; \
+	@environment="$$(.ci/python-environment monitoring/requirements.txt)"; glewlwyd="$$(.ci/glewlwyd)"; \
 	PYTHONPATH=src/server/tests "$$environment/bin/python" -B -m browser "$(CARGO_TARGET_DIR)/debug/llm-config-manager" \
-		"$$(command -v chromium)" "$$(command -v firefox-esr)" $(PICTURES)
+		"$$(command -v chromium)" "$$(command -v firefox-esr)" "$$glewlwyd" $(PICTURES)
 
 .PHONY: kubernetes-fix
 kubernetes-fix: ## write cluster/kubernetes again from the Helm chart and the alert rules

@@ -1,18 +1,19 @@
-"""python -m browser SERVER CHROMIUM FIREFOX [FOLDER]: the three programs, and where pictures go, if anywhere."""
+"""python -m browser SERVER CHROMIUM FIREFOX GLEWLWYD [FOLDER]: the programs, and where pictures go, if anywhere."""
 
 import sys
 from pathlib import Path
 
 from playwright.sync_api import ConsoleMessage, expect, sync_playwright
 
-from . import stories
+from . import sign_in, stories
 from .data import fill
+from .glewlwyd import glewlwyd
 from .nodes import running
 from .pages import Inspector
 from .stories import User
 
 
-def main(server: str, chromium_path: str, firefox_path: str, folder: str = "") -> None:
+def main(server: str, chromium_path: str, firefox_path: str, glewlwyd_path: str, folder: str = "") -> None:
     inspector = Inspector(Path(folder) if folder else None)
 
     def hear(message: ConsoleMessage) -> None:
@@ -21,9 +22,17 @@ def main(server: str, chromium_path: str, firefox_path: str, folder: str = "") -
             inspector.report(message.text)
 
     expect.set_options(timeout=30_000)
-    with running(server) as nodes, sync_playwright() as playwright:
+    with (
+        glewlwyd(Path(glewlwyd_path)) as issuer,
+        running(server, *issuer.options()) as nodes,
+        sync_playwright() as playwright,
+    ):
+        issuer.register(nodes.console_url)
         fill(nodes)
-        with playwright.chromium.launch(executable_path=chromium_path, args=["--no-sandbox"]) as chromium:
+        with (
+            playwright.chromium.launch(executable_path=chromium_path, args=["--no-sandbox"]) as chromium,
+            sign_in.with_glewlwyd(chromium, nodes, inspector),
+        ):
             user = User(chromium.new_page(), nodes, inspector.look)
             user.page.on("console", hear)
             user.page.on("pageerror", lambda error: inspector.report(str(error)))
@@ -40,6 +49,7 @@ def main(server: str, chromium_path: str, firefox_path: str, folder: str = "") -
             plain.sign_in(nodes.token)
             stories.creates_entries_without_a_script(plain)
             stories.loses_nothing(User(chromium.new_context().new_page(), nodes, inspector.look), "chromium")
+            sign_in.with_the_mock(chromium, server, inspector)
         # Back must work also when the page is no longer in memory.
         preferences: dict[str, str | float | bool] = {"browser.sessionhistory.max_total_viewers": 0}
         with playwright.firefox.launch(

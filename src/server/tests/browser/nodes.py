@@ -17,7 +17,7 @@ from urllib.parse import quote
 
 
 def until(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + 90
     while True:
         with suppress(OSError):
             if condition():
@@ -34,6 +34,7 @@ def free_ports(count: int) -> list[int]:
 class Nodes:
     def __init__(self, ports: list[int]) -> None:
         self.addresses = [f"http://127.0.0.1:{port}" for port in ports]
+        self.console_url = self.addresses[1]
         self.token = secrets.token_urlsafe(32)
         self.processes: list[subprocess.Popen[bytes]] = []
 
@@ -58,6 +59,10 @@ class Nodes:
         self.catch_up()
         return token
 
+    def new_person(self, name: str, subject: str) -> None:
+        body = {"name": name, "roles": ["viewer"], "subject": subject}
+        until(lambda: self.call("POST", "auth/tokens", body), "the new cluster takes subjects")
+
     @contextmanager
     def without_quorum(self) -> Iterator[None]:
         for process in self.processes[1:]:
@@ -77,6 +82,8 @@ def running(server: str, *options: str) -> Iterator[Nodes]:
         nodes = Nodes(ports[:3])
         command = [server, "serve", *options]
         command.append("--initial-cluster=" + ",".join(f"{at + 1}=127.0.0.1:{ports[9 + at]}" for at in range(3)))
+        if any(option.startswith("--sign-in-client") for option in options):
+            command.append(f"--console-url={nodes.console_url}")
         key = base64.b64encode(secrets.token_bytes(32)).decode()
         for file, text in (("bootstrap-token", nodes.token), ("master-key", key)):
             (folder / file).touch(0o600)
