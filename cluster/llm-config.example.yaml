@@ -79,12 +79,21 @@ initial-cluster: 1=127.0.0.1:50061
 # line, until `llm-config keys rotate master` has replaced them. Without it, the node serves no secrets.
 #master-key-file: null
 
-# Tokens of an OpenID Connect issuer: its key set (file or URL), the expected claims `iss` and `aud`, and the claim with
-# the roles, like realm_access.roles.
+# Tokens of an OpenID Connect issuer: its key set (file or URL; by default the one that it names), the expected claims `iss`
+# and `aud`, the claims with the roles (like realm_access.roles) and the name (like email), and the authorities of its
+# certificate.
 #jwt-keys: null
 #jwt-issuer: null
 #jwt-audience: null
 #jwt-roles-claim: null
+#jwt-name-claim: null
+#jwt-ca: null
+
+# Sign-in to the console at that issuer: the client, a file with its secret, and where browsers find the console, like
+# https://config.example. docs/operations/sign-in.md has the steps.
+#sign-in-client: null
+#sign-in-secret-file: null
+#console-url: null
 
 # Requests a second from each principal and from each address, with bursts of twice as many; 0 is no limit.
 #rate-limit: 20000

@@ -337,6 +337,11 @@ class Promises(unittest.TestCase):
             ports = {port["name"]: port for port in one(documents, "Service", "llm-config-manager")["spec"]["ports"]}
             self.assertEqual("appProtocol" in ports["grpc"], scheme == "http")
 
+    def test_the_nodes_reach_an_issuer_when_they_are_allowed_to(self):
+        rule = {"ports": [{"port": 443}]}
+        policies = [d for d in render({"networkPolicy": {"egress": [rule]}}) if d["kind"] == "NetworkPolicy"]
+        self.assertEqual([invalid(policy) for policy in policies if rule in policy["spec"]["egress"]], [[]])
+
     def test_a_new_disk_restarts_no_other_pod_and_an_option_does(self):
         template = lambda values: one(render(values), "StatefulSet")["spec"]["template"]
         self.assertEqual(template({"disks": {"1": 1}}), template({}))

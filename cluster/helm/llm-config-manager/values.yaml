@@ -126,6 +126,8 @@ networkPolicy:
     - namespaceSelector:
         matchLabels:
           kubernetes.io/metadata.name: monitoring
+  # Further egress rules of the nodes, as for an OpenID Connect issuer: [{ports: [{port: 443}]}].
+  egress: []
 
 # Backups on a volume of their own. Each node also keeps its own scheduled backups in /var/lib/llm-config/backups.
 backup:

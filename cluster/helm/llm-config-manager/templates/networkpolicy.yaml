@@ -67,4 +67,7 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
+    {{- with .Values.networkPolicy.egress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end }}
