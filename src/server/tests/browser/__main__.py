@@ -5,7 +5,7 @@ from pathlib import Path
 
 from playwright.sync_api import ConsoleMessage, expect, sync_playwright
 
-from . import sign_in, stories
+from . import approvals, sign_in, stories
 from .data import fill
 from .glewlwyd import glewlwyd
 from .nodes import running
@@ -50,6 +50,7 @@ def main(server: str, chromium_path: str, firefox_path: str, glewlwyd_path: str,
             stories.creates_entries_without_a_script(plain)
             stories.loses_nothing(User(chromium.new_context().new_page(), nodes, inspector.look), "chromium")
             sign_in.with_the_mock(chromium, server, inspector)
+            approvals.walk(chromium, server, inspector)
         # Back must work also when the page is no longer in memory.
         preferences: dict[str, str | float | bool] = {"browser.sessionhistory.max_total_viewers": 0}
         with playwright.firefox.launch(
