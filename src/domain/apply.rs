@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::access::Credential;
 use crate::audit;
 use crate::bans;
 use crate::change_log;
@@ -315,6 +316,14 @@ fn append_audit<R: Reader + ?Sized>(
         (Operation::Record(events), _) => {
             audit::append(writer.store, &mut writer.meta, revision, events.iter().cloned())
         }
+        (Operation::Txn(txn), Some(origin)) if let Some(kind) = txn.step_event() => {
+            let changes = writer.changes();
+            let (entries, change) = changes.split_at(changes.len().saturating_sub(1));
+            let step = audit_event(command, origin, outcome, change);
+            let step = step.map(|event| AuditEvent { kind, detail: String::new(), ..event });
+            let events = step.into_iter().chain(audit_event(command, origin, outcome, entries));
+            audit::append(writer.store, &mut writer.meta, revision, events)
+        }
         (_, Some(origin)) => {
             let event = audit_event(command, origin, outcome, writer.changes());
             audit::append(writer.store, &mut writer.meta, revision, event)
@@ -349,8 +358,11 @@ fn audit_event(
         }
         Operation::Bootstrap(token) => (AuditKind::AuthBootstrap, format!("token {}", token.id)),
         Operation::CreateToken(token) => {
-            let detail =
+            let mut detail =
                 format!("token {} for {}, roles {}", token.id, token.name, token.roles.join(", "));
+            if let Credential::Subject(subject) = &token.credential {
+                detail += &format!(", signs in as {subject}");
+            }
             (AuditKind::AuthTokenCreate, detail)
         }
         Operation::RevokeToken(id) => (AuditKind::AuthTokenRevoke, format!("token {id}")),

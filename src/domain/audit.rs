@@ -107,7 +107,7 @@ pub struct AuditQuery {
     pub kind: Option<AuditKind>,
     /// By the actor with this name or principal.
     pub actor: Option<String>,
-    /// About an entry in this namespace.
+    /// About an entry in this namespace, or a change to it.
     pub namespace: Option<String>,
     /// About an entry with this key.
     pub key: Option<String>,
@@ -131,7 +131,10 @@ impl AuditQuery {
             let equals = |expected: &Option<String>, text: &str| {
                 expected.as_ref().is_none_or(|expected| expected == text)
             };
-            equals(&self.namespace, target.address.namespace.as_str())
+            let namespace = &target.address.namespace;
+            let changes_it =
+                || namespace.changed().is_some_and(|of| equals(&self.namespace, of.as_str()));
+            (equals(&self.namespace, namespace.as_str()) || changes_it())
                 && equals(&self.key, target.address.key.as_str())
         };
         self.kind.is_none_or(|kind| kind == event.kind)

@@ -57,11 +57,17 @@ pub enum AuditKind {
     SchemaPut,
     /// A schema was deleted.
     SchemaDelete,
+    /// A change was proposed.
+    ChangePropose,
+    /// A change was approved.
+    ChangeApprove,
+    /// A change was declined or withdrawn.
+    ChangeDecline,
 }
 
 impl AuditKind {
     /// Every kind, in the order of their codes.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 28] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -87,6 +93,9 @@ impl AuditKind {
         Self::AccessDenied,
         Self::SchemaPut,
         Self::SchemaDelete,
+        Self::ChangePropose,
+        Self::ChangeApprove,
+        Self::ChangeDecline,
     ];
 
     /// Its name in the API.
@@ -117,6 +126,9 @@ impl AuditKind {
             Self::AccessDenied => "access.denied",
             Self::SchemaPut => "schema.put",
             Self::SchemaDelete => "schema.delete",
+            Self::ChangePropose => "change.propose",
+            Self::ChangeApprove => "change.approve",
+            Self::ChangeDecline => "change.decline",
         }
     }
 

@@ -20,7 +20,7 @@ use crate::{keys, limits};
 ///
 /// 1: as of 0.1. 2: secrets, tokens, roles, bans, keys, schemas and the audit log; every record of format 1 reads the same.
 /// 3: requesters, purged keys, and the metadata record once the cluster follows command format 3. 4: roles with the
-/// actions of changes, tokens for subjects, and the metadata record under command format 4.
+/// actions of changes, tokens for subjects, audit events of changes, and the metadata record under command format 4.
 pub const RECORD_FORMAT: u8 = 4;
 /// The oldest record format that this release reads.
 const RECORD_FORMAT_OLDEST: u8 = 1;

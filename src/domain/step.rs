@@ -5,6 +5,7 @@
 
 use crate::access::{Action, Need};
 use crate::command::{Txn, TxnOp};
+use crate::event::AuditKind;
 use crate::names::{Address, InvalidArgument, Namespace};
 
 const CHANGES: &str = "/.changes";
@@ -54,6 +55,18 @@ impl Step {
             }
         }
         Ok(())
+    }
+}
+
+impl Txn {
+    /// The audit event of a step, whose last operation is on the change's entry. A change that is carried out has the event
+    /// of a transaction too.
+    pub fn step_event(&self) -> Option<AuditKind> {
+        Some(match (self.step?, self.success.as_slice()) {
+            (_, [TxnOp::Delete(_)]) => AuditKind::ChangeDecline,
+            (Step::Propose, _) => AuditKind::ChangePropose,
+            (Step::Approve, _) => AuditKind::ChangeApprove,
+        })
     }
 }
 

@@ -20,7 +20,7 @@ const LIMIT_SCOPES: [&str; 2] = ["principal", "address"];
 const SECRET_ACCESS: [&str; 2] = ["reveal", "write"];
 
 /// Types of audit records. Others count as [`OTHER`], to limit the number of series.
-const AUDIT_TYPES: [&str; 24] = [
+const AUDIT_TYPES: [&str; 27] = [
     "access.denied",
     "admin.audit_retention",
     "admin.backup",
@@ -31,6 +31,9 @@ const AUDIT_TYPES: [&str; 24] = [
     "auth.role_put",
     "auth.token_create",
     "auth.token_revoke",
+    "change.approve",
+    "change.decline",
+    "change.propose",
     "cluster.member_add",
     "cluster.member_demote",
     "cluster.member_promote",
