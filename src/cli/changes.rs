@@ -2,8 +2,9 @@
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use llm_config_client::v1::txn_op::Op;
-use llm_config_client::{Client, proposal, v1};
+use llm_config_client::{Client, Environment, proposal, v1};
 use llm_config_documents::{Change, ChangeOperation};
+use llm_config_kinds::PREFIX;
 
 use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format};
 use crate::output::{self, Paint, cell, name, one_line, table};
@@ -56,35 +57,55 @@ pub(crate) fn setting(request: v1::SetRequest) -> v1::TxnRequest {
     single(Op::Set(set), request.idempotency_key)
 }
 
-async fn list(setup: &Setup, namespace: &str) -> anyhow::Result<()> {
-    let changes = pages::all(async |cursor| {
-        let request = v1::ListChangesRequest {
-            namespace: namespace.to_owned(),
-            environment: setup.global.environment(),
+async fn list(setup: &Setup, top: &str) -> anyhow::Result<()> {
+    let read = Some(Consistency::Linearizable.options());
+    let waiting = async |namespace: &str| {
+        pages::all(async |cursor| {
+            let (namespace, environment) = (namespace.to_owned(), setup.global.environment());
+            let request =
+                v1::ListChangesRequest { namespace, environment, limit: PAGE_LIMIT, cursor, read };
+            let page = setup.client.list_changes(request).await?;
+            Ok((page.items, page.next_cursor))
+        })
+        .await
+    };
+    let mut changes = waiting(top).await?;
+    let below = pages::all(async |cursor| {
+        let request = v1::ListNamespacesRequest {
+            prefix: format!("{top}/"),
             limit: PAGE_LIMIT,
             cursor,
-            read: Some(Consistency::Linearizable.options()),
+            read,
         };
-        let page = setup.client.list_changes(request).await?;
+        let page = setup.client.list_namespaces(request).await?;
         Ok((page.items, page.next_cursor))
     })
     .await?;
+    let below = below.iter().filter_map(|item| item.namespace.strip_suffix("/.changes"));
+    for namespace in below.filter(|namespace| *namespace != top) {
+        changes.extend(waiting(namespace).await?);
+    }
     let mut changes: Vec<Change> = views(changes);
     changes.sort_by(|one, other| one.proposed_at.cmp(&other.proposed_at));
     setup.output.print(&changes, |changes| {
-        table(["ID", "KEYS", "WAITS FOR", "BY", "PROPOSED", "COMMENT"], changes, |change| {
-            let keys = output::list(change.operations.iter().map(|op| name(&op.key)));
-            let missing = match change.outdated.is_empty() {
-                true => missing(change),
-                false => "(outdated)".to_owned(),
-            };
-            let Change { id, proposed_by, proposed_at, comment, .. } = change;
-            [id, &keys, &missing, proposed_by, proposed_at, comment].map(|text| cell(text))
-        })
+        table(
+            ["NAMESPACE", "ID", "KEYS", "WAITS FOR", "BY", "PROPOSED", "COMMENT"],
+            changes,
+            |change| {
+                let keys = output::list(change.operations.iter().map(|op| name(&op.key)));
+                let missing = match change.outdated.is_empty() {
+                    true => missing(change),
+                    false => "(outdated)".to_owned(),
+                };
+                let Change { namespace, id, proposed_by, proposed_at, comment, .. } = change;
+                [namespace, id, &keys, &missing, proposed_by, proposed_at, comment]
+                    .map(|text| cell(text))
+            },
+        )
     })?;
     if changes.is_empty() {
         let environment = setup.global.environment();
-        output::remark(&format!("no change waits in {environment}; --env names another one"));
+        say!("no change waits in {environment}; --env names another one");
     }
     Ok(())
 }
@@ -115,8 +136,8 @@ async fn show(setup: &Setup, target: ChangeTarget) -> anyhow::Result<()> {
     }
     let differences: Vec<String> = futures::stream::iter(&change.operations)
         .map(|op| async {
-            let before = replaced(&setup.client, &change, op).await?;
-            anyhow::Ok(difference(&change, op, before, setup.output.paint))
+            let around = around(&setup.client, &change, op).await?;
+            anyhow::Ok(difference(&change, op, around, setup.output.paint))
         })
         .buffered(READS_IN_FLIGHT)
         .try_collect()
@@ -124,37 +145,81 @@ async fn show(setup: &Setup, target: ChangeTarget) -> anyhow::Result<()> {
     output::write(&format!("{}\n{}", head(&change), differences.concat()))
 }
 
-/// The version that an operation replaces. None if the entry is new, or the history no longer has it.
-async fn replaced(
-    client: &Client,
-    change: &Change,
-    op: &ChangeOperation,
-) -> anyhow::Result<Option<v1::Entry>> {
-    if op.expected_version == 0 {
-        return Ok(None);
-    }
-    let request = v1::GetRequest {
+/// The entries beside an operation that a reviewer has to know.
+#[derive(Default)]
+struct Around {
+    /// None if the entry is new, or the history no longer has that version.
+    replaced: Option<v1::Entry>,
+    /// The entry that applications get while the environment has none of its own.
+    inherited: Option<v1::Entry>,
+    has_rollout: bool,
+}
+
+async fn around(client: &Client, change: &Change, op: &ChangeOperation) -> anyhow::Result<Around> {
+    let get = async |request| {
+        let is_absent = |code: &str| {
+            matches!(
+                code,
+                "NOT_FOUND" | "REVISION_COMPACTED" | "PERMISSION_DENIED" | "INVALID_ARGUMENT"
+            )
+        };
+        match client.get(request).await {
+            Err(error) if error.rejection().is_some_and(|refusal| is_absent(&refusal.code)) => {
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    };
+    let here = v1::GetRequest {
         namespace: change.namespace.clone(),
         key: op.key.clone(),
         environment: change.environment.clone(),
-        version: Some(op.expected_version),
         ..Default::default()
     };
-    let is_gone = |code: &str| matches!(code, "NOT_FOUND" | "REVISION_COMPACTED");
-    match client.get(request).await {
-        Err(error) if error.rejection().is_some_and(|refusal| is_gone(&refusal.code)) => Ok(None),
-        result => Ok(Some(result?)),
+    let mut around = Around::default();
+    if op.expected_version > 0 {
+        around.replaced =
+            get(v1::GetRequest { version: Some(op.expected_version), ..here.clone() }).await?;
     }
+    let environment: Environment = change.environment.parse()?;
+    if let Some(next) =
+        environment.fallback().get(1).filter(|_| op.expected_version == 0 || op.value.is_none())
+    {
+        let environment = next.as_str().to_owned();
+        around.inherited =
+            get(v1::GetRequest { environment, resolve: true, ..here.clone() }).await?;
+    }
+    let key = format!("{PREFIX}{}", op.key);
+    if change.decision.is_none() && change.operations.iter().all(|other| other.key != key) {
+        around.has_rollout = get(v1::GetRequest { key, ..here }).await?.is_some();
+    }
+    Ok(around)
 }
 
-fn difference(
-    change: &Change,
-    op: &ChangeOperation,
-    before: Option<v1::Entry>,
-    paint: Paint,
-) -> String {
-    let is_lost = before.is_none() && op.expected_version > 0;
-    let before = before.unwrap_or_default();
+fn difference(change: &Change, op: &ChangeOperation, around: Around, paint: Paint) -> String {
+    let mut notes = Vec::new();
+    if around.replaced.is_none() && op.expected_version > 0 {
+        notes.push("(the history no longer has that version)".to_owned());
+    }
+    if around.has_rollout {
+        notes.push(
+            "(its rollout then stands still, and its targets keep the rollout's value)".to_owned(),
+        );
+    }
+    let mut before = around.replaced.unwrap_or_default();
+    let mut after = op.value.as_ref().and_then(|value| raw(value.as_str().as_bytes()).ok());
+    if let Some(inherited) = around.inherited {
+        let from = inherited.environment.clone();
+        if op.value.is_none() {
+            notes.push(format!("(applications then get the value of {from}, shown with +)"));
+            after = raw(&inherited.value).ok();
+        } else {
+            notes.push(format!(
+                "(overrides the value of {from}, whose changes then no longer arrive)"
+            ));
+            before = inherited;
+        }
+    }
     let values = diff::Change {
         action: match (&op.value, op.expected_version) {
             (None, _) => "delete",
@@ -167,12 +232,8 @@ fn difference(
         version: op.expected_version,
         secret: before.secret,
         before: raw(&before.value).ok(),
-        after: op.value.as_ref().and_then(|value| raw(value.as_str().as_bytes()).ok()),
+        after,
     };
-    let mut notes = Vec::new();
-    if is_lost {
-        notes.push("(the history no longer has that version)".to_owned());
-    }
     // A set replaces these, too.
     if op.value.is_some() && before.description != op.description {
         notes.push(format!("description: {:?} -> {:?}", before.description, op.description));
@@ -246,7 +307,14 @@ mod tests {
     #[test]
     fn a_reviewer_sees_all_that_a_set_replaces() {
         let change = change(v1::Change::default());
-        let text = |before| difference(&change, &change.operations[0], before, Paint(false));
+        let text = |replaced| {
+            difference(
+                &change,
+                &change.operations[0],
+                Around { replaced, ..Around::default() },
+                Paint(false),
+            )
+        };
         let before = v1::Entry {
             value: "1".into(),
             description: "limit".into(),

@@ -36,10 +36,18 @@ pub(crate) async fn run(setup: &Setup, args: Check) -> anyhow::Result<()> {
     let (client, namespace, environment) =
         (&setup.client, &args.namespace, &setup.global.environment());
     let last = namespace.rsplit_once(',').map(|(_, last)| last);
-    let Verdict { problems, checked, secrets } = match last {
-        Some(last) => layers(client, namespace, last, environment).await?,
-        None => stored(client, namespace, environment).await?,
+    let verdict = match (last, args.change) {
+        (None, None) => stored(client, namespace, environment).await,
+        (_, change) => resolved(client, namespace, environment, change).await,
     };
+    let Verdict { problems, checked, secrets } =
+        verdict.map_err(|error| match may_not_write(&error) {
+            true => error.context(format!(
+                "the check is a dry run, which needs the right to write or to propose in {}",
+                last.unwrap_or(namespace)
+            )),
+            false => error,
+        })?;
     setup.output.print(&problems, |problems| match last {
         None => table(["KEY", "PLACE", "PROBLEM"], problems, |one| {
             [name(&one.key), cell(&one.path), cell(&one.message)]
@@ -89,19 +97,38 @@ async fn stored(client: &Client, namespace: &str, environment: &str) -> anyhow::
 }
 
 /// The resolved values, as if they were written to the last layer.
-async fn layers(
+async fn resolved(
     client: &Client,
     layers: &str,
-    last: &str,
     environment: &str,
+    change: Option<String>,
 ) -> anyhow::Result<Verdict> {
-    let request = v1::ResolveRequest {
-        namespace: layers.to_owned(),
+    let last = layers.rsplit(',').next().unwrap_or(layers);
+    let request = |namespace: &str| v1::ResolveRequest {
+        namespace: namespace.to_owned(),
         environment: environment.to_owned(),
         read: Some(Consistency::Linearizable.options()),
         reveal: false,
     };
-    let values = client.resolve(request).await?.values;
+    let mut values = crate::layers::resolve(client, request(layers), change).await?.values;
+    values
+        .iter_mut()
+        .filter(|value| value.namespace.is_empty())
+        .for_each(|value| value.namespace = last.to_owned());
+    let shared = client.resolve(request(last)).await?.values;
+    let find = |key: &str| {
+        values.binary_search_by(|value| value.key.as_str().cmp(key)).ok().map(|at| &values[at])
+    };
+    // The dry run must not see what the change deletes.
+    let deletes =
+        shared.iter().filter(|value| find(&value.key).is_none() && !value.key.starts_with(PREFIX));
+    let deletes = deletes.map(|value| {
+        let (namespace, key, environment) =
+            (last.to_owned(), value.key.clone(), value.source.clone());
+        let delete = v1::txn_op::Delete { namespace, key, environment, ..Default::default() };
+        let op = v1::TxnOp { op: Some(v1::txn_op::Op::Delete(delete)) };
+        Step { key: value.key.clone(), compare: v1::Compare::default(), op }
+    });
     let step = |value: &v1::ResolvedValue| {
         // The version that a rollout begins with means nothing in another layer, but its new value does.
         let (key, json) = candidate(value).unwrap_or((&value.key, value.value.clone()));
@@ -113,7 +140,7 @@ async fn layers(
         .iter()
         .filter(|value| value.namespace != last || !value.secret)
         .partition(|value| value.namespace != last && candidate(value).is_none());
-    let named: Vec<Step> = named.into_iter().map(step).collect();
+    let named: Vec<Step> = named.into_iter().map(step).chain(deletes).collect();
     let mut parts =
         parts_beside(others.into_iter().map(step).collect(), &named).with_context(|| {
             format!("the layers before {last} have more than 10,000 entries or 4 MiB")
@@ -121,18 +148,19 @@ async fn layers(
     if parts.is_empty() && !named.is_empty() {
         parts.push(Vec::new());
     }
-    let mut problems = BTreeSet::new();
+    let overrides = shared.iter().filter(|value| value.secret).filter_map(|value| find(&value.key));
+    let in_clear = overrides.filter(|value| !value.secret).map(|value| Problem {
+        key: value.key.clone(),
+        path: String::new(),
+        message: format!("is a secret in {last}, but here in clear text; replace the secret, and set it with --secret"),
+        namespace: Some(value.namespace.clone()),
+    });
+    let mut problems: BTreeSet<_> = in_clear.collect();
     for mut part in parts {
         part.extend(named.iter().cloned());
-        let found = judge(client, &part).await.map_err(|error| match may_not_write(&error) {
-            true => error.context(format!(
-                "the check is a dry run, which needs the right to write or to propose in {last}"
-            )),
-            false => error,
-        })?;
-        for Finding { key, mut path, message, index } in found {
+        for Finding { key, mut path, message, index } in judge(client, &part).await? {
             let key = index.and_then(|index| part.get(index)).map_or(key, |step| step.key.clone());
-            let value = values.iter().find(|value| value.key == key);
+            let value = find(&key);
             if value.is_some_and(|value| value.secret) {
                 continue;
             }

@@ -132,6 +132,7 @@ async fn set(setup: &Setup, args: args::Set) -> anyhow::Result<()> {
     }
     let response = setup.client.set(request).await?;
     let entry = response.entry.context("the node's answer has no entry")?;
+    rollouts::warn(setup, &entry).await;
     print_entry(EntryView::new(entry)?, setup.output)
 }
 
@@ -242,10 +243,11 @@ async fn rollback(setup: &Setup, args: args::Rollback) -> anyhow::Result<()> {
         idempotency_key: args.write.idempotency_key,
     };
     let entry = setup.client.rollback(request).await?;
+    rollouts::warn(setup, &entry).await;
     print_entry(EntryView::new(entry)?, setup.output)
 }
 
-/// A change has no rollback, so it sets the old value, and keeps the other fields as a rollback does.
+/// A change has no rollback, so it sets the old value with its description and tags.
 async fn rollback_as_set(setup: &Setup, args: args::Rollback) -> anyhow::Result<v1::TxnRequest> {
     let request = v1::GetRequest {
         namespace: args.target.namespace,
@@ -255,14 +257,9 @@ async fn rollback_as_set(setup: &Setup, args: args::Rollback) -> anyhow::Result<
         ..Default::default()
     };
     let version = args.version;
-    let old =
-        setup.client.get(v1::GetRequest { version: Some(version), ..request.clone() }).await?;
+    let old = setup.client.get(v1::GetRequest { version: Some(version), ..request }).await?;
     anyhow::ensure!(!old.deleted, "version {version} is a delete; propose `delete` instead");
     anyhow::ensure!(!old.secret, "version {version} is a secret, which a change cannot hold");
-    let now = match setup.client.get(request).await {
-        Err(error) if error.is_not_found() => old.clone(),
-        now => now?,
-    };
     let comment = match args.write.comment.text {
         text if text.is_empty() => format!("rollback to version {version}"),
         text => text,
@@ -271,7 +268,7 @@ async fn rollback_as_set(setup: &Setup, args: args::Rollback) -> anyhow::Result<
         comment,
         expected_version: args.write.expected_version,
         idempotency_key: args.write.idempotency_key,
-        ..set_request(keeping(now, old.value))
+        ..set_request(keeping(old.clone(), old.value))
     }))
 }
 
@@ -362,15 +359,7 @@ async fn resolve(setup: &Setup, args: args::Resolve) -> anyhow::Result<()> {
         read: Some(args.read.consistency.options()),
         reveal: args.reveal,
     };
-    let answer = match args.change {
-        // Another process may just have proposed it.
-        Some(change) => {
-            let read = Some(args::Consistency::Linearizable.options());
-            let resolve = Some(v1::ResolveRequest { read, ..request });
-            setup.client.preview(v1::PreviewRequest { resolve, change }).await?
-        }
-        None => setup.client.resolve(request).await?,
-    };
+    let answer = crate::layers::resolve(&setup.client, request, args.change).await?;
     setup.output.print(&Resolved::from(answer), |config| {
         let values = config.values.iter().zip(config.sources.values());
         if config.namespaces.is_empty() {

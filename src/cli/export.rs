@@ -10,7 +10,7 @@ use crate::args::{Consistency, Export, ExportFormat, Format};
 use crate::output;
 use crate::setup::Setup;
 use crate::view::raw;
-use crate::{litellm, yaml};
+use crate::{layers, litellm, yaml};
 
 /// The entries of a namespace in one environment, at one revision.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ pub(crate) async fn read(setup: &Setup, export: &Export) -> anyhow::Result<v1::R
     let read = Some(Consistency::Linearizable.options());
     if export.resolve {
         let request = v1::ResolveRequest { namespace, environment, read, reveal: false };
-        return Ok(setup.client.resolve(request).await?);
+        return layers::resolve(&setup.client, request, None).await;
     }
     let request = v1::ExportRequest { namespace, environment, read };
     let llm_config_client::Export { revision, entries, .. } = setup.client.export(request).await?;

@@ -31,6 +31,7 @@ mod import;
 mod input;
 mod keys;
 mod langfuse;
+mod layers;
 mod litellm;
 mod man;
 mod ops;

@@ -1,5 +1,6 @@
 //! `rollout`: gives a new value to a share of the users. The nodes take the steps.
 
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -200,7 +201,11 @@ async fn promote(setup: &Setup, args: EndRollout) -> anyhow::Result<()> {
         version,
     });
     let end = end(setup, &namespace, &key, comment);
-    let succeeded = run_all(setup, compare.into(), vec![Op::Set(set), end]).await?;
+    let txn = transaction(compare.into(), vec![Op::Set(set), end]);
+    if let Some(why) = args.propose.why {
+        return changes::propose(setup, txn, why).await;
+    }
+    let succeeded = setup.client.txn(txn).await?.succeeded;
     ensure!(
         succeeded,
         "{key} or its rollout changed in the meantime; see `llm-config rollout list`"
@@ -221,7 +226,11 @@ fn no_rollout(error: anyhow::Error, key: &str) -> anyhow::Error {
 async fn abort(setup: &Setup, args: EndRollout) -> anyhow::Result<()> {
     let (namespace, key) = (args.target.namespace, args.target.key);
     let end = end(setup, &namespace, &key, args.comment.text);
-    run_all(setup, Vec::new(), vec![end]).await.map_err(|error| no_rollout(error, &key))?;
+    let txn = transaction(Vec::new(), vec![end]);
+    if let Some(why) = args.propose.why {
+        return changes::propose(setup, txn, why).await.map_err(|error| no_rollout(error, &key));
+    }
+    setup.client.txn(txn).await.map_err(|error| no_rollout(error.into(), &key))?;
     say!("nobody has the new value of {key} any more");
     Ok(())
 }
@@ -236,8 +245,25 @@ fn end(setup: &Setup, namespace: &str, key: &str, comment: String) -> Op {
     })
 }
 
-async fn run_all(setup: &Setup, compare: Vec<v1::Compare>, ops: Vec<Op>) -> anyhow::Result<bool> {
+fn transaction(compare: Vec<v1::Compare>, ops: Vec<Op>) -> v1::TxnRequest {
     let success = ops.into_iter().map(|op| v1::TxnOp { op: Some(op) }).collect();
-    let request = v1::TxnRequest { compare, success, ..Default::default() };
-    Ok(setup.client.txn(request).await?.succeeded)
+    v1::TxnRequest { compare, success, ..Default::default() }
+}
+
+/// Tells a person who has changed an entry that its rollout keeps some users from the change. Scripts are spared the call.
+pub(crate) async fn warn(setup: &Setup, changed: &v1::Entry) {
+    if !io::stderr().is_terminal() {
+        return;
+    }
+    let place = (
+        changed.namespace.clone(),
+        format!("{PREFIX}{}", changed.key),
+        changed.environment.clone(),
+    );
+    if let Ok(Some(_)) = txn::current(&setup.client, &place).await {
+        say!(
+            "{} has a rollout, whose users keep its value; `llm-config rollout abort` ends it",
+            name(&changed.key)
+        );
+    }
 }

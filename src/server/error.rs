@@ -37,7 +37,7 @@ pub enum ServiceError {
     PreconditionFailed { current_version: u64 },
     /// The same for an entry of a change.
     #[error(
-        "{key} has moved on to version {current_version} (0 means that it does not exist); propose the change anew from there"
+        "{key} has changed in the meantime, or the value that it inherits; look at it, and propose the change anew"
     )]
     Outdated { key: String, current_version: u64 },
     #[error(

@@ -21,7 +21,7 @@ pub(crate) struct Propose {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Changes {
-    /// List the changes that wait in a namespace and environment.
+    /// List the changes that wait in a namespace and below it, in one environment.
     List {
         /// Namespace.
         #[arg(value_name = "NS")]

@@ -261,6 +261,9 @@ pub(crate) struct Check {
     /// Namespace, or layers like `acme,shop`.
     #[arg(value_name = "NS")]
     pub(crate) namespace: String,
+    /// Check the resolved values as they would be after this proposed change.
+    #[arg(long, value_name = "ID")]
+    pub(crate) change: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -66,6 +66,8 @@ pub(crate) struct EndRollout {
     #[command(flatten)]
     pub(crate) target: Target,
     #[command(flatten)]
+    pub(crate) propose: Propose,
+    #[command(flatten)]
     pub(crate) comment: Comment,
 }
 

@@ -3,7 +3,6 @@
 mod audit;
 mod authenticate;
 mod backup;
-mod change;
 mod changes;
 mod cursor;
 mod diff;
@@ -54,8 +53,7 @@ use recorder::Recorder;
 
 pub use audit::{AuditRequest, AuditVerdict};
 pub use authenticate::{Admitted, AuthRequest, Denied};
-pub use change::{Change, ChangeState, Edit};
-pub use changes::{DecideRequest, ProposeRequest};
+pub use changes::{Change, ChangeState, DecideRequest, Edit, ProposeRequest};
 pub use export::Export;
 pub use flags::{Choice, Flag, FlagAnswer, FlagsAnswer};
 pub use keys::{KeyRing, KeyState, Rotation};

@@ -12,7 +12,7 @@ use llm_config_domain::{
 use llm_config_replica::{ReadError, Replay};
 use sha2::{Digest, Sha256};
 
-use super::{Consistency, change, environment, layers};
+use super::{Consistency, changes, environment, layers};
 use super::{
     Context, GetAnswer, GetRequest, ReadOptions, ResolveAnswer, ResolveRequest, Service, Target,
 };
@@ -272,7 +272,7 @@ impl Service {
             let resolving = self.on_view(context, move |view, revision| {
                 let resolution = match &request.change {
                     Some(id) => {
-                        let copy = change::preview(view, &layers, environment, id)?;
+                        let copy = changes::preview(view, &layers, environment, id)?;
                         layers::resolve(&copy, &layers, environment)?
                     }
                     None => layers::resolve(view, &layers, environment)?,
@@ -314,6 +314,8 @@ impl Service {
 
 /// The rights that reading these environments of namespaces needs: every one that the answer may come from.
 fn needs(layers: &[Namespace], environments: &[Environment], reveal: bool) -> Vec<Need> {
+    // With layers, the right to reveal is checked where the secrets are: a customer reveals its own key only.
+    let reveal = reveal && layers.len() == 1;
     let actions: &[Action] = if reveal { &[Action::Read, Action::Reveal] } else { &[Action::Read] };
     let mut needs = Vec::new();
     for namespace in layers {

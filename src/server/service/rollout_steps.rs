@@ -121,12 +121,18 @@ impl Service {
 
     /// Takes a step of the rollout in an entry now, if it and the entry that it belongs to are unchanged.
     pub async fn step(&self, context: &Context, entry: &Entry, next: Next) -> Result<bool> {
+        let Some(request) = self.step_request(entry, next)? else { return Ok(false) };
+        Ok(self.txn(context, request).await?.succeeded)
+    }
+
+    /// The transaction of a step. `None` if the rollout cannot take one.
+    pub fn step_request(&self, entry: &Entry, next: Next) -> Result<Option<TxnRequest>> {
         let Some((rollout, stable)) = rollout(entry).zip(subject(&entry.address)) else {
-            return Ok(false);
+            return Ok(None);
         };
         let before = query::get(&self.replica().view(), &stable)?;
         if rollout.obstacle(before.as_ref().map_or(0, |before| before.version)).is_some() {
-            return Ok(false);
+            return Ok(None);
         }
         let comment = step_comment(&entry.comment, &entry.created_by, &next);
         let request = match next {
@@ -138,7 +144,7 @@ impl Service {
             }
             Next::Promotion => promotion(&stable, before.as_ref(), entry, &rollout, comment),
         };
-        Ok(self.txn(context, request).await?.succeeded)
+        Ok(Some(request))
     }
 }
 

@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 use tokio::sync::Semaphore;
 use zeroize::Zeroize as _;
 
-use super::change;
+use super::changes;
 use super::cursor::Listing;
 use super::pages::{check_prefix, collect, page_limit};
 use super::propose::unexpected;
@@ -56,7 +56,7 @@ impl Service {
             let violations = self.check_rollout(context, address, value).await?;
             check.bar(address, &place.pointer(), violations);
             if !matches!(operation, Operation::Txn(txn) if txn.step.is_some()) {
-                check.bar(address, &place.pointer(), change::violations(address, value));
+                check.bar(address, &place.pointer(), changes::violations(address, value));
             }
         }
         self.check_deletes(context, references, &mut check).await?;
@@ -83,7 +83,7 @@ impl Service {
         };
         if let Some(Value::Json(json)) = &entry.value {
             check.bar(address, "", self.check_rollout(context, address, json).await?);
-            check.bar(address, "", change::violations(address, json));
+            check.bar(address, "", changes::violations(address, json));
         }
         let Some(schema) = schema else { return Ok(check) };
         let json = match entry.value {

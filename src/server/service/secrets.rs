@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use llm_config_domain::{
-    Address, AuditKind, AuditTarget, Command, DataKey as StoredKey, Entry, JsonValue, MASK,
-    Operation, Rejection, RequestId, Sealed, Value, key_ring, limits, query,
+    Action, Address, AuditKind, AuditTarget, Command, DataKey as StoredKey, Entry, JsonValue, MASK,
+    Need, Operation, Rejection, RequestId, Sealed, Value, key_ring, limits, query,
 };
 
 use super::{Context, Service};
@@ -142,6 +142,8 @@ impl Service {
         context: &Context,
         entries: &[(Address, Sealed)],
     ) -> Result<Vec<Plaintext>> {
+        let needs: Vec<_> = entries.iter().map(|(at, _)| Need::at(Action::Reveal, at)).collect();
+        self.authorize(context, &needs).await?;
         // Decrypt first, so that only readable secrets are recorded.
         let plaintexts = entries.iter().map(|(address, sealed)| self.open(address, sealed));
         let plaintexts = plaintexts.collect::<Result<Vec<_>, _>>()?;

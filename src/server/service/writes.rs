@@ -81,7 +81,7 @@ impl Service {
                 resealed: None,
             };
             let plain = Operation::Rollback(rollback.clone());
-            self.authorize(context, &plain.needs()).await?;
+            self.authorize(context, &super::changes::needs(&plain)).await?;
             // The digest of what was asked; how it is sealed differs from try to try.
             let request = self.command(context, plain, request.idempotency_key)?.request;
             let rollback = &rollback;
@@ -246,7 +246,7 @@ impl Service {
         choices: Choices,
         idempotency_key: Option<String>,
     ) -> Result<Done> {
-        self.authorize(context, &plain.needs()).await?;
+        self.authorize(context, &super::changes::needs(&plain)).await?;
         let mut secret = self.secrets_in(&plain, &choices)?;
         check_plaintexts(&plain, &choices, &secret)?;
         if !secret.contains(&true) {

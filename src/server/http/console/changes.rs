@@ -16,7 +16,8 @@ use super::{
 };
 use crate::error::{Result, ServiceError};
 use crate::service::{
-    Change, ChangeState, DecideRequest, Edit, ProposeRequest, ReadOptions, Target, TxnOpRequest,
+    Change, ChangeState, CompareRequest, DecideRequest, Edit, ProposeRequest, ReadOptions, Target,
+    TxnOpRequest,
 };
 
 /// Operations on one page.
@@ -38,14 +39,19 @@ fn target(change: &Change) -> Target {
 }
 
 /// Proposes operations with the form's reason, and leads to the change. There the browser forgets its draft.
-pub(super) async fn propose(ask: &Ask, at: &Target, operations: Vec<TxnOpRequest>) -> Answer {
+pub(super) async fn propose(
+    ask: &Ask,
+    at: &Target,
+    operations: Vec<TxnOpRequest>,
+    compare: Vec<CompareRequest>,
+) -> Answer {
     let request = ProposeRequest {
         namespace: at.namespace.clone(),
         environment: at.environment.clone(),
         comment: ask.form.text("comment").to_owned(),
         operations,
         idempotency_key: ask.form.given("once"),
-        ..ProposeRequest::default()
+        compare,
     };
     if request.comment.trim().is_empty() {
         return Err(ServiceError::invalid("Why this change", "tell the approvers why").into());
@@ -193,8 +199,16 @@ async fn difference(ask: &Ask, change: &Change, index: usize, edit: &Edit) -> Re
         None if version == 0 => "No value".to_owned(),
         None => format!("Version {version} is not stored"),
     };
-    let (sides, after) = (Sides([&name, "Proposed"], false), value.and_then(Tree::of));
+    let after = value.and_then(Tree::of);
+    let uncovered = if after.is_none() { ask.inherited(&target).await? } else { None };
+    let other_name = uncovered.as_ref().map_or_else(
+        || "Proposed".to_owned(),
+        |entry| format!("Then inherited from {}", entry.address.environment),
+    );
+    let sides = Sides([&name, &other_name], false);
     let details = Details { description: edit.description.clone(), tags: edit.tags.clone() };
+    let ends_rollout =
+        change.proposal.operations.iter().any(|other| other.key == target.rollout().key);
     let may_reuse = after.is_some() && change.state() != ChangeState::Done;
     let like = [("like_change", change.id()), ("like_operation", &index.to_string())];
     Ok(html! {
@@ -206,11 +220,12 @@ async fn difference(ask: &Ask, change: &Change, index: usize, edit: &Edit) -> Re
             }
             @if let Some((_, rollout)) = &rollout { (rollouts::plan(rollout)) }
             @if !change.entry.deleted() {
-                @if rollout.is_none() { (rollouts::warning(ask, &target).await?) }
+                @if rollout.is_none() && !ends_rollout { (rollouts::warning(ask, &target).await?) }
                 @if let Some(after) = &after { (advice(ask, &target, after).await) }
             }
+            @if let Some(entry) = &uncovered { p.notice.warn { "Applications keep this key, with the value of " (entry.address.environment) "." } }
             @if before.as_ref().is_some_and(|entry| entry.is_secret()) { p { "The value so far is a secret." } }
-            (sides.values([before.as_deref().and_then(value::tree).as_ref(), after.as_ref()]))
+            (sides.values([before.as_deref().and_then(value::tree).as_ref(), after.as_ref().or(uncovered.as_deref().and_then(value::tree).as_ref())]))
             @if after.is_some() && rollout.is_none() {
                 (details::difference(sides, [&before.map(|entry| entry.details.clone()).unwrap_or_default(), &details]))
             }

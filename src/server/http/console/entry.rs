@@ -283,7 +283,8 @@ pub(super) async fn delete(ask: Ask) -> Answer {
         idempotency_key: ask.form.given("once"),
     };
     if ask.form.text("do") == "propose" {
-        return changes::propose(&ask, &target, vec![TxnOpRequest::Delete(request)]).await;
+        return changes::propose(&ask, &target, vec![TxnOpRequest::Delete(request)], Vec::new())
+            .await;
     }
     let revision = ask.service.delete(&ask.context(), request).await?.revision;
     go_to(&entry_link("e", &target, &[("revision", &revision.to_string())]))

@@ -208,7 +208,7 @@ pub(super) async fn promote(ask: Ask) -> Answer {
     }
     let promoted = async {
         if ask.form.text("do") == "propose" {
-            return changes::propose(&ask, &targets[0], success).await;
+            return changes::propose(&ask, &targets[0], success, Vec::new()).await;
         }
         let idempotency_key = ask.form.given("once");
         let request = TxnRequest { success, idempotency_key, ..TxnRequest::default() };

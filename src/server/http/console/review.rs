@@ -46,7 +46,8 @@ pub(super) async fn act(ask: &Ask, draft: &Draft, does: &str) -> Answer {
             },
         };
         if does.starts_with("propose") {
-            return changes::propose(ask, &draft.target, vec![TxnOpRequest::Set(set)]).await;
+            return changes::propose(ask, &draft.target, vec![TxnOpRequest::Set(set)], Vec::new())
+                .await;
         }
         let revision = ask.service.set(&ask.context(), set).await?.revision.to_string();
         let query = [("revision", &*revision), ("draft", ask.form.text("draft"))];

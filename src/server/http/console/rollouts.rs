@@ -9,9 +9,11 @@ use maud::{Markup, html};
 use super::difference::Sides;
 use super::page::Page;
 use super::widgets::{badge, changed, exactly, hidden, input, once, shortened, table, text, when};
-use super::{Answer, Ask, entry, entry_link, from_cursor, go_to, search, value};
+use super::{Answer, Ask, changes, entry, entry_link, from_cursor, go_to, search, value};
 use crate::error::{Result, ServiceError};
-use crate::service::{DeleteRequest, ListRequest, Target, rollout, subject};
+use crate::service::{
+    DeleteRequest, ListRequest, Target, TxnOpRequest, TxnRequest, rollout, subject,
+};
 
 const LISTED: usize = 100;
 const ENDED_SHOWN: usize = 20;
@@ -231,8 +233,16 @@ async fn decisions(ask: &Ask, target: &Target, entry: &Entry) -> Markup {
         may(Action::Write) && ask.service.rollout_obstacle(&ask.context(), entry).await == Ok(None);
     let address = entry_link("rollout", target, &[]);
     html! {
-        @if !may(Action::Delete) && may(Action::Propose) {
-            p { a.button href=(entry_link("delete", &target.rollout(), &[])) { "Propose to abort it…" } }
+        @if !may(Action::Write) && !may(Action::Delete) && may(Action::Propose) {
+            form.card method="post" action=(address) {
+                button hidden disabled { "Choose a button" }
+                (hidden([("version", &*entry.version.to_string())])) (once())
+                div.row {
+                    (input("Why this change", "comment", ""))
+                    button.main name="do" value="propose-promotion" { "Propose to promote" }
+                    button name="do" value="propose-abortion" { "Propose to abort" }
+                }
+            }
         }
         @if can_go_on || may(Action::Delete) {
             form.card method="post" action=(address) {
@@ -275,6 +285,17 @@ pub(super) async fn act(ask: Ask) -> Answer {
             if !ask.service.step(&context, &entry, next.ok_or_else(moved_on)?).await? {
                 return Err(moved_on().into());
             }
+        }
+        "propose-promotion" => {
+            let entry = ask.entry(&target.rollout(), ask.form.number("version")?).await?;
+            let step = ask.service.step_request(&*entry.ok_or_else(moved_on)?, Next::Promotion)?;
+            let TxnRequest { compare, success, .. } = step.ok_or_else(moved_on)?;
+            return changes::propose(&ask, &target, success, compare).await;
+        }
+        "propose-abortion" => {
+            let end = DeleteRequest { target: target.rollout(), ..DeleteRequest::default() };
+            return changes::propose(&ask, &target, vec![TxnOpRequest::Delete(end)], Vec::new())
+                .await;
         }
         "abort" => {
             let request = DeleteRequest {

@@ -3,14 +3,16 @@
 //! A change is the entry `ID` in `NAMESPACE/.changes`, in the environment that it is for. Each approval is a new version, and
 //! the decision deletes it. So it has history, audit, watches and backups like any entry.
 
+use std::collections::BTreeMap;
 use std::iter;
 
 use llm_config_domain::{
-    Action, Address, Authority, CheckedSchema, Command, Compare, Delete, Details, Entry,
-    Environment, JsonValue, Key, Namespace, Operation, Overlay, RULE_KEY, Reader, Set, Txn, TxnOp,
-    Value, apply, policy, query, schemas,
+    Action, Address, Authority, CheckedSchema, Command, Compare, Credential, Delete, Details,
+    Entry, Environment, JsonValue, Key, Namespace, Need, Operation, Overlay, RULE_KEY, Reader, Set,
+    Txn, TxnOp, Value, apply, policy, query, schemas,
 };
 use llm_config_kinds::{PREFIX, Rollout};
+use llm_config_replica::wall_clock_ms;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -46,6 +48,9 @@ pub struct Edit {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub comment: String,
     pub expected_version: u64,
+    /// The revision of the inherited value that it overrides or uncovers; 0 without one.
+    #[serde(default)]
+    inherited: u64,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -138,11 +143,17 @@ impl Person {
         Self { name: caller.name.to_string(), principal: caller.principal.to_string() }
     }
 
-    /// The name counts too, so that a second token is no second person. Without authentication, nobody is known.
+    /// The name counts too, so that a second token is no second person: `ada` is `ada@example.com`. Without authentication,
+    /// nobody is known.
     pub fn is(&self, caller: &Caller) -> bool {
+        let names = |name: &str, other: &str| {
+            let mailbox = other.split('@').next().unwrap_or(other);
+            name.eq_ignore_ascii_case(other) || name.eq_ignore_ascii_case(mailbox)
+        };
         !caller.principal.is_empty()
             && (*self.principal == *caller.principal
-                || self.name.eq_ignore_ascii_case(&caller.name))
+                || names(&self.name, &caller.name)
+                || names(&caller.name, &self.name))
     }
 }
 
@@ -163,7 +174,15 @@ impl Approval {
         if self.by.principal.is_empty() {
             return Ok(false);
         }
-        let (token_id, roles) = (self.token.clone(), self.roles.clone());
+        let (mut token_id, roles) = (self.token.clone(), self.roles.clone());
+        // A token that was made for the person since replaces the issuer's roles. An expired one shuts them out.
+        if token_id.is_none() {
+            let subject = Credential::Subject(self.by.name.clone());
+            match policy::tokens(state)?.into_iter().find(|token| token.credential == subject) {
+                Some(token) if token.is_expired(wall_clock_ms()) => return Ok(true),
+                token => token_id = token.map(|token| token.id),
+            }
+        }
         let rights =
             policy::rights_of(state, &Authority { token_id, roles, ..Default::default() })?;
         Ok(!rights.is_some_and(|rights| rights.allow(Action::Approve, namespace, environment)))
@@ -171,8 +190,13 @@ impl Approval {
 }
 
 impl Edit {
-    /// `None` for an operation that a change cannot hold.
-    pub(super) fn of(op: &TxnOp, expected_version: u64) -> Option<Self> {
+    /// An operation on the entry at this version.
+    pub(super) fn new<R: Reader + ?Sized>(state: &R, op: &TxnOp, version: u64) -> Result<Self> {
+        let edit = Self::of(op, version).ok_or_else(|| ServiceError::internal("not an edit"))?;
+        Ok(Self { inherited: edit.inherited_now(state, op.address())?, ..edit })
+    }
+
+    fn of(op: &TxnOp, expected_version: u64) -> Option<Self> {
         let key = op.address().key.to_string();
         let (op, value, Details { description, tags }, comment) = match op.clone() {
             TxnOp::Set(set) => {
@@ -182,7 +206,18 @@ impl Edit {
             TxnOp::Delete(delete) => (EditKind::Delete, None, Details::default(), delete.comment),
             TxnOp::Get(_) => return None,
         };
-        Some(Self { op, key, value, description, tags, comment, expected_version })
+        Some(Self { op, key, value, description, tags, comment, expected_version, inherited: 0 })
+    }
+
+    /// `place` has the namespace and environment of the change.
+    fn inherited_now<R: Reader + ?Sized>(&self, state: &R, place: &Address) -> Result<u64> {
+        let (key, version) = self.rollout().unwrap_or((&self.key, self.expected_version));
+        let next = place.environment.lookup_order().get(1);
+        let Some(next) = next.filter(|_| version == 0 || self.value.is_none()) else {
+            return Ok(0);
+        };
+        let entry = query::resolve_entry(state, &place.namespace, &Key::parse(key)?, *next)?;
+        Ok(entry.map_or(0, |entry| entry.revision))
     }
 
     /// If it writes a rollout: the key of its entry, and the version that it starts from.
@@ -198,15 +233,32 @@ impl Proposal {
         serde_json::from_str(value.as_str()).ok()
     }
 
-    pub(super) fn to_value(&self) -> Result<JsonValue> {
-        let text = serde_json::to_vec(self);
-        Ok(JsonValue::parse(&text.map_err(|error| ServiceError::internal(error.to_string()))?)?)
+    /// Whether an entry holds the same proposal, whatever its approvals.
+    pub(super) fn is_in(&self, entry: &Entry) -> bool {
+        let content =
+            |one: &Self| serde_json::to_vec(&(&one.comment, &one.operations, &one.compare)).ok();
+        let stored = entry.value.as_ref().and_then(Value::json).and_then(Self::read);
+        stored.is_some_and(|stored| {
+            stored.comment == self.comment && content(&stored) == content(self)
+        })
+    }
+
+    pub(super) fn to_value(&self, bytes_max: usize) -> Result<JsonValue> {
+        let text =
+            serde_json::to_vec(self).map_err(|error| ServiceError::internal(error.to_string()))?;
+        if text.len() > bytes_max {
+            return Err(ServiceError::PayloadTooLarge {
+                what: "operations".into(),
+                limit: bytes_max as u64,
+            });
+        }
+        Ok(JsonValue::parse(&text)?)
     }
 }
 
 impl Change {
     /// The change at this address of `.changes`, also if it is decided.
-    pub(super) fn find<R: Reader + ?Sized>(state: &R, address: &Address) -> Result<Option<Self>> {
+    pub fn find<R: Reader + ?Sized>(state: &R, address: &Address) -> Result<Option<Self>> {
         let versions = match query::history(state, address, None, 2) {
             Ok(page) => page.items,
             Err(query::QueryError::Refused(_)) => return Ok(None),
@@ -240,18 +292,28 @@ impl Change {
             Ok(rule) => rule.missing(&change.proposal.approvals),
             Err(address) => vec![format!("a valid {address}")],
         };
-        let Proposal { operations, compare, .. } = &change.proposal;
-        let edited = operations.iter().map(|edit| (edit.key.as_str(), edit.expected_version));
-        let compared = compare.iter().map(|one| (one.key.as_str(), one.version));
-        for (key, expected) in
-            edited.chain(compared).chain(operations.iter().filter_map(Edit::rollout))
-        {
-            let current = query::current_version(state, &change.address(key)?)?;
-            if current != expected && change.outdated.iter().all(|(known, _)| known != key) {
-                change.outdated.push((key.to_owned(), current));
-            }
-        }
+        change.outdated = change.moved(state)?.into_iter().collect();
         Ok(change)
+    }
+
+    /// The entries that are no longer as the approvers see them, with their current versions.
+    fn moved<R: Reader + ?Sized>(&self, state: &R) -> Result<BTreeMap<String, u64>> {
+        let mut moved = BTreeMap::new();
+        let mut check = |key: &str, expected: u64, inherits_other: bool| {
+            let current = query::current_version(state, &self.address(key)?)?;
+            if current != expected || inherits_other {
+                moved.insert(key.to_owned(), current);
+            }
+            Ok::<_, ServiceError>(())
+        };
+        for edit in &self.proposal.operations {
+            let inherited = edit.inherited_now(state, &self.address(&edit.key)?)?;
+            let (key, version) = edit.rollout().unwrap_or((&edit.key, edit.expected_version));
+            check(key, version, inherited != edit.inherited)?;
+            check(&edit.key, edit.expected_version, false)?;
+        }
+        self.proposal.compare.iter().try_for_each(|one| check(&one.key, one.version, false))?;
+        Ok(moved)
     }
 
     pub fn id(&self) -> &str {
@@ -324,7 +386,7 @@ impl Change {
 }
 
 /// A copy of the state in which the change with this id is carried out. It waits in one of the places that a lookup searches.
-pub(super) fn preview<'s, R: Reader + ?Sized>(
+pub fn preview<'s, R: Reader + ?Sized>(
     state: &'s R,
     layers: &[Namespace],
     environment: Environment,
@@ -376,13 +438,33 @@ pub(super) fn waiting(change: Change) -> Result<Change> {
 }
 
 /// Checks an ordinary write to `.changes`. Only steps write a change, or an approval could outlive an edit.
-pub(super) fn violations(address: &Address, value: &JsonValue) -> Vec<Violation> {
+pub fn violations(address: &Address, value: &JsonValue) -> Vec<Violation> {
     let message = match address.namespace.changed() {
         None => None,
         Some(_) if address.key.as_str() == RULE_KEY => Rule::read(value).err(),
+        Some(_) if Rule::read(value).is_ok() => Some(format!("the key of a rule is `{RULE_KEY}`")),
         Some(_) => Proposal::read(value).map(|_| "a change cannot be edited; propose anew".into()),
     };
     message.map(|message| Violation { path: String::new(), message }).into_iter().collect()
+}
+
+/// The rights for a write. A rule needs `write` also to be deleted or rolled back, or an owner could relax it alone.
+pub fn needs(operation: &Operation) -> Vec<Need> {
+    let mut needs = operation.needs();
+    let of_rules = needs.iter().filter_map(|need| match need {
+        Need::At { action: Action::Delete | Action::Rollback, namespace, environment }
+            if namespace.changed().is_some() =>
+        {
+            Some(Need::At {
+                action: Action::Write,
+                namespace: namespace.clone(),
+                environment: *environment,
+            })
+        }
+        _ => None,
+    });
+    needs.extend(of_rules.collect::<Vec<_>>());
+    needs
 }
 
 impl Rule {

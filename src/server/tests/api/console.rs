@@ -652,4 +652,15 @@ async fn an_author_proposes_and_an_owner_approves() {
     assert_eq!(node.get_as(ROOT, entry).await.json()["value"], "Greet briefly.");
     assert!(ben.open("/console/").await.contains("by ada; approved by ben"));
     assert!(ben.open(&changes[1]).await.contains("Outdated"));
+
+    let rollout = json!({"value": {"value": "Hi.", "from": 2, "share": 5}});
+    node.put_as(ROOT, "/api/v1/configs/app/rollout%2Fgreet", &rollout).await.expect(201);
+    for (button, decision) in
+        [("do=propose-abortion", "do=decline"), ("do=propose-promotion", "do=approve")]
+    {
+        let page = ada.open("/console/rollout/app/greet").await;
+        let answer = ada.press(&page, button, &[("comment", "enough")]).await;
+        ben.press(&ben.open(answer.header("location")).await, decision, &[]).await;
+    }
+    assert_eq!(node.get_as(ROOT, entry).await.json()["value"], "Hi.");
 }

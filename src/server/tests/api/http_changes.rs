@@ -30,7 +30,7 @@ impl Team {
         team.role("of-bank", "approve", "bank", "production").await;
         for (label, name, role) in [
             ("ada", "ada", "author"),
-            ("ada again", "Ada", "owner"),
+            ("ada again", "Ada@example.com", "owner"),
             ("al", "al", "author"),
             ("ben", "ben", "owner"),
             ("ben again", "ben", "owner"),
@@ -80,7 +80,8 @@ impl Team {
 
     /// The address of a new change of `greet` by Ada.
     async fn proposed(&self) -> String {
-        address(&self.propose("ada", greet("hi")).await.expect(201))
+        let text = uuid::Uuid::new_v4().to_string();
+        address(&self.propose("ada", greet(&text)).await.expect(201))
     }
 
     async fn decide(&self, caller: &str, change: &str, decision: &str) -> Answer {
@@ -177,6 +178,18 @@ async fn a_change_waits_for_its_rule_and_the_history_names_everybody() {
     assert_eq!(team.get(resolve).await.json()["values"], after.json()["values"]);
     has(&team.get(&change).await.expect(200), json!({"state": "done", "proposed_by": "ada"}));
     assert_eq!(team.get(CHANGES).await.json()["items"], json!([]));
+    let audit =
+        team.node.get_as(ROOT, "/api/v1/audit?namespace=shop/app&order=oldest").await.json();
+    let records = audit["items"].as_array().unwrap().iter().skip(2);
+    let records: Vec<_> = records.map(|one| json!([one["type"], one["actor"]])).collect();
+    let expected = json!([
+        ["change.propose", "ada"],
+        ["change.approve", "ben"],
+        ["change.approve", "evals"],
+        ["change.approve", "cleo"],
+        ["config.txn", "cleo"],
+    ]);
+    assert_eq!(json!(records), expected);
     let late = team.decide("editor", &change, "approve").await.problem(404, "NOT_FOUND");
     assert!(detail(&late).contains(decision), "{late}");
 }
@@ -219,7 +232,7 @@ async fn an_outdated_change_stays_until_it_is_declined() {
     team.decide("ben", &first, "approve").await.expect(200);
     for change in [&second, &conditional] {
         let refusal = team.decide("ben", change, "approve").await.problem(409, "VERSION_CONFLICT");
-        assert!(detail(&refusal).starts_with("greet has moved on to version 2"), "{refusal}");
+        assert!(detail(&refusal).starts_with("greet has changed"), "{refusal}");
         has(&team.get(change).await.json(), json!({"state": "waits", "outdated": ["greet"]}));
     }
     team.post("ada", CHANGES, body, None).await.problem(409, "VERSION_CONFLICT");
@@ -238,6 +251,11 @@ async fn a_retry_takes_no_second_step() {
     let propose = async || team.post("ada", CHANGES, body.clone(), Some("p")).await.expect(201);
     let change = address(&propose().await);
     assert_eq!(address(&propose().await), change);
+    assert_eq!(
+        address(&team.propose("ada", greet("hi")).await.expect(201)),
+        change,
+        "without a key"
+    );
     for (caller, state) in [("ben", "waits"), ("ben", "waits"), ("cleo", "done"), ("cleo", "done")]
     {
         let answer = team.post(caller, &change, json!({"decision": "approve"}), Some("d")).await;
@@ -253,7 +271,7 @@ async fn a_retry_takes_no_second_step() {
 async fn a_change_is_checked_when_proposed_and_when_carried_out() {
     let team = Team::new().await;
     let change = team.proposed().await;
-    let schema = json!({"schema": {"type": "string", "minLength": 5}});
+    let schema = json!({"schema": {"type": "string", "minLength": 99}});
     team.node.put_as(ROOT, "/api/v1/schemas/shop%2Fapp/greet", &schema).await.expect(201);
     for answer in
         [team.propose("ada", greet("hi")).await, team.decide("ben", &change, "approve").await]
@@ -261,7 +279,7 @@ async fn a_change_is_checked_when_proposed_and_when_carried_out() {
         let problem = answer.problem(422, "SCHEMA_VIOLATION");
         assert!(detail(&problem).contains("/operations/0/value"), "{problem}");
     }
-    let secret = json!({"value": "sk-1", "secret": true, "env": "production"});
+    let secret = json!({"value": "sk-1", "secret": true});
     team.node.put_as(ROOT, "/api/v1/configs/shop%2Fapp/key", &secret).await.expect(201);
     let set = |key: &str| json!({"op": "set", "key": key, "value": "sk-2"});
     let large = |key| json!({"op": "set", "key": key, "value": "x".repeat(600_000)});
@@ -295,6 +313,12 @@ async fn no_write_edits_a_change_and_no_step_the_rule() {
     }
     team.put("/api/v1/configs/shop%2Fapp%2F.changes/rule", json!({})).await.expect(201);
     team.decide("ben", &format!("{CHANGES}/rule"), "decline").await.expect(404);
+    team.put(&format!("{RULE}s"), json!({"approvals": 2})).await.problem(422, "SCHEMA_VIOLATION");
+    team.put(RULE, json!({})).await.expect(201);
+    team.role("of-bank", "rollback", "shop", "production").await;
+    team.post("of bank", &format!("{RULE}/rollback/1"), json!({}), None).await.expect(403);
+    team.role("of-bank", "delete", "shop", "production").await;
+    team.node.delete_as(&team.tokens["of bank"].1, &format!("{RULE}?env=prod")).await.expect(403);
     let change = team.proposed().await;
     let entry = change.replace(CHANGES, "/api/v1/configs/shop%2Fapp%2F.changes");
     let stored = team.get(&entry).await.expect(200);
@@ -352,5 +376,24 @@ async fn without_a_leader_no_step_is_taken() {
     for (path, body) in [("", proposal), ("/k3f9q2", json!({"decision": "approve"}))] {
         let answer = cluster.nodes[0].post(&format!("{CHANGES}{path}"), &body.to_string()).await;
         has(&answer.expect(503), json!({"retryable": true, "applied": "no"}));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_is_outdated_by_the_value_that_it_overrides_or_uncovers() {
+    let team = Team::new().await;
+    let rollout = json!({"value": 2, "from": 0, "share": 5});
+    for (key, operation) in [
+        ("limit", json!({"op": "set", "key": "limit", "value": 2})),
+        ("limit", json!({"op": "set", "key": "rollout/limit", "value": rollout})),
+        ("greet", json!({"op": "delete", "key": "greet"})),
+    ] {
+        let base = format!("/api/v1/configs/shop%2Fapp/{key}");
+        team.node.put_as(ROOT, &base, &json!({"value": 1})).await;
+        let change = team.propose("ada", json!([operation])).await.expect(201);
+        assert_eq!(change["outdated"], json!([]));
+        team.node.put_as(ROOT, &base, &json!({"value": "hotfix"})).await.expect(200);
+        team.decide("ben", &address(&change), "approve").await.problem(409, "VERSION_CONFLICT");
+        assert_eq!(team.get(&address(&change)).await.json()["outdated"], json!([key]));
     }
 }

@@ -86,3 +86,28 @@ async fn a_watch_has_the_changes_of_every_layer() {
     }
     assert!(text.contains(r#""acme""#) && !text.contains("bank"), "{text}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_customer_reveals_its_own_secrets_only() {
+    let node = secured().await;
+    let grants = json!([{"actions": ["read"]}, {"actions": ["reveal"], "namespaces": ["acme"]}]);
+    node.put_as(ROOT, "/api/v1/auth/roles/acme", &json!({"grants": grants})).await.expect(200);
+    let (_, token) = node.make_token("acme", json!({})).await;
+    let paths = [
+        format!("{RESOLVE}&reveal=true"),
+        "/api/v1/configs/acme,shop/key?resolve=true&reveal=true".into(),
+    ];
+    for (layer, status) in [("shop", 403), ("acme", 200)] {
+        put(
+            &node,
+            &format!("{layer}/key"),
+            json!({"value": format!("sk-{layer}"), "secret": true}),
+        )
+        .await;
+        for path in &paths {
+            let answer = node.get_as(&token, path).await;
+            answer.expect(status);
+            assert_eq!(answer.text().contains("sk-"), status == 200, "{path}");
+        }
+    }
+}

@@ -452,9 +452,18 @@ async fn an_expired_token_shuts_out_somebody_with_roles_of_the_issuer() {
     let ada = issuer.token(&json!({}));
     let watch = node.send(with_token(Method::GET, "/api/v1/watch?namespace=app", &ada, "")).await;
     assert_eq!(watch.status(), StatusCode::OK);
-    let body = json!({"name": "ada", "roles": ["viewer"], "subject": "ada@example.com", "expires_in_seconds": 1});
+    node.put_as(ROOT, "/api/v1/configs/app%2F.changes/rule", &json!({"value": {"approvals": 2}}))
+        .await
+        .expect(201);
+    let proposal = json!({"comment": "why", "operations": [{"op": "set", "key": "k", "value": 1}]});
+    let change = node.post_as(ROOT, "/api/v1/changes/app", &proposal).await.expect(201);
+    let change = format!("/api/v1/changes/app/{}", change["id"].as_str().unwrap());
+    let approved = node.post_as(&ada, &change, &json!({"decision": "approve"})).await.expect(200);
+    assert_eq!(approved["waits_for"], json!(["1 approval"]));
+    let body = json!({"name": "ada", "roles": ["editor"], "subject": "ada@example.com", "expires_in_seconds": 1});
     node.post_as(ROOT, TOKENS, &body).await.expect(201);
     node.until_unknown(&ada).await;
+    assert_eq!(node.get_as(ROOT, &change).await.json()["waits_for"], json!(["2 approvals"]));
     let events = tokio::time::timeout(PATIENCE, watch.into_body().collect()).await.unwrap();
     assert!(String::from_utf8_lossy(&events.unwrap().to_bytes()).contains("UNAUTHENTICATED"));
 }

@@ -120,6 +120,26 @@ fn a_change_is_proposed_read_and_approved() {
 }
 
 #[test]
+fn a_reviewer_sees_inherited_values_and_rollouts() {
+    let team = Team::start();
+    team.file("new.json", "9");
+    for line in [
+        "set shop a 1",
+        "set shop b 2",
+        "set shop b 3 --env prod",
+        "rollout start shop a new.json --env prod",
+    ] {
+        team.done("root", line);
+    }
+    let id = team.done("ada", "txn --set shop a 4 --delete shop b --env prod --propose why");
+    let shown = team.done("ben", &format!("change show shop {id} --env prod"));
+    assert_shows(
+        &shown,
+        &["- 1\n    + 4", "overrides the value of base", "stands still", "- 3\n    + 2"],
+    );
+}
+
+#[test]
 fn every_command_that_writes_can_propose() {
     let team = Team::start();
     team.done("root", "set shop a 1 --description kept");
@@ -127,6 +147,7 @@ fn every_command_that_writes_can_propose() {
     team.file("new.json", "4");
     let values = || team.json("ada", "export --namespace shop");
     let rollout = json!({"value": 4, "from": 4, "share": 5, "steps": [5]});
+    let again = json!({"value": 4, "from": 5, "share": 5, "steps": [5]});
     for (line, after) in [
         ("edit shop a", json!({"a": 7})),
         ("txn --compare shop a 2 --set shop b 2", json!({"a": 7, "b": 2})),
@@ -134,6 +155,9 @@ fn every_command_that_writes_can_propose() {
         ("delete shop --prefix old/", json!({"a": 3})),
         ("rollback shop a 1", json!({"a": 1})),
         ("rollout start shop a new.json --steps 5", json!({"a": 1, "rollout/a": rollout})),
+        ("rollout promote shop a", json!({"a": 4})),
+        ("rollout start shop a new.json --steps 5", json!({"a": 4, "rollout/a": again})),
+        ("rollout abort shop a", json!({"a": 4})),
     ] {
         let before = values();
         let id = team.done("ada", &format!("{line} --propose why"));
@@ -145,6 +169,9 @@ fn every_command_that_writes_can_propose() {
     assert_eq!(team.done("ada", "delete shop --prefix none/ --propose why"), "");
 
     team.done("root", "set shop key hunter2 --string --secret");
+    team.done("root", "rollout start shop a new.json");
+    team.done("ada", "set shop/app a 1 --propose below");
+    assert_shows(&team.done("ben", "change list shop"), &["shop/app", "below"]);
     for (line, words) in [
         ("rollout start shop a new.json", "has a rollout already"),
         ("txn --set shop a 1 --set acme a 1", "a change stays in shop"),
@@ -211,6 +238,18 @@ fn layers_are_checked_by_the_schemas_of_the_last() {
     let check = "check acme,shop --env production";
     team.done("ada", check);
     team.fails("ben", check, "to write or to propose in shop");
+
+    team.fails("ada", "check acme,shop --env production --change none", "no change");
+    team.done("root", "set shop model/spare 3");
+    team.done("root", "set acme use/e spare --string");
+    let id = team.done("ada", "delete shop model/spare --propose unused");
+    team.done("ada", &format!("check shop --change {id}"));
+    assert_shows(&team.fails("ada", &format!("{check} --change {id}"), "not as"), &["use/e"]);
+    team.done("root", "set shop key hunter2 --string --secret");
+    team.done("root", "set acme key hunter3 --string");
+    assert_shows(&team.fails("ada", check, "not as"), &["in clear text"]);
+    team.done("root", "delete acme key");
+    assert_shows(&team.run("root", "resolve acne,shop").2, &["the layer acne supplies no value"]);
 
     team.done("ada", "set acme use/a 5");
     team.done("ada", "rollout start acme use/b new.json");
