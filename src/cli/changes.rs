@@ -259,7 +259,7 @@ fn head(change: &Change) -> String {
         lines.push(format!("approved by {name} at {time}{lapsed}{colon}{comment}"));
     }
     lines.extend(change.compare.iter().map(|condition| match condition.version {
-        0 => format!("only while there is no {}", condition.key),
+        0 => format!("only while {} has no value of its own here", condition.key),
         version => format!("only while {} has version {version}", condition.key),
     }));
     lines.iter().map(|line| one_line(line) + "\n").collect()

@@ -175,3 +175,8 @@ impl Caller {
         }
     }
 }
+
+/// The form in which the name of a person is stored and looked up. Issuers keep an address as somebody once typed it.
+pub(crate) fn subject(name: &str) -> String {
+    if name.contains('@') { name.to_ascii_lowercase() } else { name.to_owned() }
+}

@@ -26,6 +26,7 @@ use policy::{BanTable, Policy};
 
 pub use bootstrap::Bootstrap;
 pub use caller::Caller;
+pub(crate) use caller::subject;
 pub use token::{NewToken, TOKEN_TEXT_BYTES_MAX, fingerprint, new_token};
 pub use watch_scope::WatchScope;
 

@@ -101,7 +101,7 @@ impl Policy {
     }
 
     pub(super) fn by_subject(&self, name: &str) -> Option<&Principal> {
-        self.by_subject.get(name).map(|owner| &**owner)
+        self.by_subject.get(&super::subject(name)).map(|owner| &**owner)
     }
 
     pub(super) fn tokens(&self) -> impl Iterator<Item = &Token> {

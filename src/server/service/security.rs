@@ -105,7 +105,9 @@ impl Service {
             let bound = match (request.certificate, request.subject) {
                 (None, None) => None,
                 (Some(name), None) => Some(("certificate", Credential::Certificate(name))),
-                (None, Some(name)) => Some(("subject", Credential::Subject(name))),
+                (None, Some(name)) => {
+                    Some(("subject", Credential::Subject(crate::access::subject(&name))))
+                }
                 (Some(_), Some(_)) => {
                     let reason = "excludes certificate; make a token for each";
                     return Err(ServiceError::invalid("subject", reason));

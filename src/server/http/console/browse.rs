@@ -88,7 +88,7 @@ pub(super) async fn entries(ask: Ask) -> Answer {
         }
         let (target, from) = (in_environment(&Target::of(&entry.address), place), entry.address.environment);
         [
-            html! { a href=(changes::link_of(&entry.address).unwrap_or_else(|| entry_link("e", &target, &[]))) { (text(&target.key)) } small { (text(shortened(&entry.details.description, 80))) } },
+            html! { a href=(entry_link("e", &target, &[])) { (text(&target.key)) } small { (text(shortened(&entry.details.description, 80))) } },
             value::summary(entry),
             html! { (entry.version) @if from != environment { small.word { "from " (from) } } },
             changed(entry),

@@ -7,17 +7,18 @@ use maud::{Markup, html};
 
 use super::advice::advice;
 use super::difference::Sides;
+use super::draft::Draft;
 use super::page::Page;
 use super::widgets::{
     badge, changed, exactly, input, next_page, once, shortened, table, text, when,
 };
 use super::{
-    Answer, Ask, details, entry_link, from_cursor, go_to, link, overview, rollouts, value,
+    Answer, Ask, details, entry_link, from_cursor, go_to, link, overview, review, rollouts, value,
 };
 use crate::error::{Result, ServiceError};
 use crate::service::{
-    Change, ChangeState, CompareRequest, DecideRequest, Edit, ProposeRequest, ReadOptions, Target,
-    TxnOpRequest,
+    self, Change, ChangeState, CompareRequest, DecideRequest, Edit, ProposeRequest, ReadOptions,
+    Target, TxnOpRequest,
 };
 
 /// Operations on one page.
@@ -199,6 +200,16 @@ async fn difference(ask: &Ask, change: &Change, index: usize, edit: &Edit) -> Re
         None if version == 0 => "No value".to_owned(),
         None => format!("Version {version} is not stored"),
     };
+    if let Some(ended) = before.as_deref().filter(|_| value.is_none()).and_then(service::rollout) {
+        let of = Target { key: key.trim_start_matches(PREFIX).to_owned(), ..target };
+        let is_promotion = change.proposal.operations.iter().any(|other| other.key == of.key);
+        return Ok(html! {
+            div.card {
+                h2 { (if is_promotion { "End " } else { "Abort " }) a href=(entry_link("rollout", &of, &[])) { "the rollout of " (text(&of.key)) } }
+                p { (ended.share) " % of the targets have its value. Afterwards all have the value of the entry." }
+            }
+        });
+    }
     let after = value.and_then(Tree::of);
     let uncovered = if after.is_none() { ask.inherited(&target).await? } else { None };
     let other_name = uncovered.as_ref().map_or_else(
@@ -233,24 +244,28 @@ async fn difference(ask: &Ask, change: &Change, index: usize, edit: &Edit) -> Re
     })
 }
 
-/// The value of a change's operation, for the editor.
-pub(super) async fn reused(ask: &Ask, at: &Target) -> Result<Option<(Tree, Change)>> {
-    let Some(key) = ask.query.given("like_change") else { return Ok(None) };
-    let change = ask
-        .service
-        .get_change(&ask.context(), &Target { key, ..at.clone() }, &ReadOptions::default())
-        .await?;
-    let index =
-        usize::try_from(ask.query.number("like_operation")?.unwrap_or(0)).unwrap_or(usize::MAX);
-    let value = change.proposal.operations.get(index).and_then(|edit| {
-        let value = edit.value.as_deref()?;
-        Tree::of(if edit.key == at.key {
-            value
-        } else {
-            Rollout::read(value.get().as_bytes())?.value
-        })
-    });
-    Ok(value.map(|value| (value, change)))
+/// Puts the operation that the query names into a new draft.
+pub(super) async fn rework(ask: &Ask, draft: &mut Draft) -> Result<()> {
+    let Some(key) = ask.query.given("like_change") else { return Ok(()) };
+    let target = Target { key, ..draft.target.clone() };
+    let change = ask.service.get_change(&ask.context(), &target, &ReadOptions::default()).await?;
+    let index = usize::try_from(ask.query.number("like_operation")?.unwrap_or(0));
+    let edit = index.ok().and_then(|index| change.proposal.operations.get(index));
+    let Some((edit, value)) = edit.and_then(|edit| Some((edit, edit.value.as_deref()?))) else {
+        return Ok(());
+    };
+    let rollout = Rollout::read(value.get().as_bytes()).filter(|_| edit.key != draft.target.key);
+    let value = Tree::of(rollout.as_ref().map_or(value, |rollout| rollout.value));
+    let Some(value) = value.filter(|_| !draft.secret) else { return Ok(()) };
+    let details = Details { description: edit.description.clone(), tags: edit.tags.clone() };
+    if rollout.is_none() || details != Details::default() {
+        draft.details = details;
+    }
+    draft.plan = rollout.iter().flat_map(review::fields).collect();
+    draft.is_behind =
+        rollout.map_or(edit.expected_version, |rollout| rollout.from) != draft.version;
+    (draft.value, draft.any_kind, draft.comment) = (value, false, change.proposal.comment);
+    Ok(())
 }
 
 fn decisions(ask: &Ask, change: &Change) -> Markup {

@@ -31,6 +31,10 @@ pub(super) struct Draft {
     pub(super) details: Details,
     pub(super) comment: String,
     pub(super) schema: Option<Tree>,
+    /// The fields of the rollout that it reworks.
+    pub(super) plan: Vec<(&'static str, String)>,
+    /// It reworks a proposal for an older version.
+    pub(super) is_behind: bool,
 }
 
 impl Draft {
@@ -70,11 +74,7 @@ impl Draft {
                 .and_then(rollout)
                 .and_then(|old| Tree::of(old.value)),
         };
-        let (value, comment) = match changes::reused(ask, &target).await? {
-            Some((value, change)) => (Some(value), change.proposal.comment),
-            None => (value, comment),
-        };
-        Ok(Self {
+        let mut draft = Self {
             id: uuid::Uuid::now_v7().to_string(),
             version: own.map_or(0, |entry| entry.version),
             any_kind: value.is_none() && !secret,
@@ -85,7 +85,11 @@ impl Draft {
             comment,
             target,
             schema,
-        })
+            plan: Vec::new(),
+            is_behind: false,
+        };
+        changes::rework(ask, &mut draft).await?;
+        Ok(draft)
     }
 
     /// From the form, with the fields that cannot be read.
@@ -103,6 +107,8 @@ impl Draft {
             schema: schema(ask, &target).await?,
             value,
             target,
+            plan: Vec::new(),
+            is_behind: false,
         };
         Ok((draft, wrong))
     }
@@ -116,6 +122,7 @@ impl Draft {
                 (hidden([("draft", &*self.id), ("version", &self.version.to_string())]))
                 (hidden(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, "1"))))
                 (hidden(ask.form.pairs().filter(|(name, _)| name.starts_with(others))))
+                (hidden(self.plan.iter().map(|(name, text)| (*name, text.as_str()))))
                 (content)
             }
         }

@@ -155,6 +155,9 @@ async fn form(ask: &Ask, draft: &Draft, wrong: &[Violation], notice: Markup) -> 
         (notice)
         @if !wrong.is_empty() { div.notice.bad role="alert" { strong { "Correct these first" } (preview::list(wrong)) } }
         @if may_write { (rollouts::warning(ask, target).await?) }
+        @if draft.is_behind {
+            p.notice.warn { "The entry has changed since that proposal. The form lacks the newer edits, and saving it would undo them." }
+        }
         @if ask.query.has("like_change") && ask.form.0.is_empty() {
             p.notice { "The form holds the value of change " (text(ask.query.text("like_change"))) ". That change stays as it is: this would be a new one." }
         } @else if ask.query.has("like") && ask.form.0.is_empty() {

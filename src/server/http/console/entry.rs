@@ -27,6 +27,9 @@ const VERSIONS: u64 = 20;
 
 pub(super) async fn show(ask: Ask) -> Answer {
     let target = ask.target()?;
+    if let Some(change) = changes::link_of(&target.parse()?) {
+        return go_to(&change);
+    }
     let entry = match ask.query.number("version")? {
         None => ask.effective(&target).await?,
         version => ask.entry(&target, version).await?.filter(|entry| !entry.deleted()),

@@ -1,7 +1,9 @@
 //! The review of a draft: its differences, and then saving it, proposing it or starting a rollout.
 
+use std::slice;
+
 use llm_config_domain::Action;
-use llm_config_kinds::{PREFIX, Rollout, labels};
+use llm_config_kinds::{Labels, PREFIX, Rollout, labels};
 use maud::{Markup, html};
 use serde_json::Number;
 
@@ -67,6 +69,25 @@ pub(super) async fn act(ask: &Ask, draft: &Draft, does: &str) -> Answer {
 
 fn typed<'a>(ask: &'a Ask, [name, _, default]: [&'a str; 3]) -> &'a str {
     ask.form.pairs().find(|(known, _)| *known == name).map_or(default, |(_, text)| text.trim())
+}
+
+/// The fields that give this rollout again.
+pub(super) fn fields(rollout: &Rollout<'_>) -> [(&'static str, String); 4] {
+    let steps =
+        if rollout.steps.is_empty() { slice::from_ref(&rollout.share) } else { &rollout.steps };
+    let steps: Vec<_> = steps.iter().map(Number::to_string).collect();
+    let minutes =
+        |time: Option<u64>| time.map_or_else(String::new, |time| time.div_ceil(60).to_string());
+    let alert = |labels: &Labels| {
+        labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",")
+    };
+    let alerts: Vec<_> = rollout.abort_on.iter().map(alert).collect();
+    [
+        (STEPS[0], steps.join(", ")),
+        (EVERY[0], minutes(rollout.every)),
+        (BAKE[0], minutes(rollout.bake)),
+        (ALERT[0], alerts.join(";")),
+    ]
 }
 
 fn rollout(ask: &Ask, draft: &Draft) -> Result<Vec<u8>> {

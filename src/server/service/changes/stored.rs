@@ -16,8 +16,9 @@ use llm_config_replica::wall_clock_ms;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::access::Caller;
+use crate::access::{Caller, subject};
 use crate::error::{Result, ServiceError, Violation};
+use crate::service::rollout;
 
 pub(super) const APPROVALS_MAX: usize = 16;
 /// The comment of a carried out change's deletion begins with this.
@@ -177,7 +178,7 @@ impl Approval {
         let (mut token_id, roles) = (self.token.clone(), self.roles.clone());
         // A token that was made for the person since replaces the issuer's roles. An expired one shuts them out.
         if token_id.is_none() {
-            let subject = Credential::Subject(self.by.name.clone());
+            let subject = Credential::Subject(subject(&self.by.name));
             match policy::tokens(state)?.into_iter().find(|token| token.credential == subject) {
                 Some(token) if token.is_expired(wall_clock_ms()) => return Ok(true),
                 token => token_id = token.map(|token| token.id),
@@ -218,6 +219,20 @@ impl Edit {
         };
         let entry = query::resolve_entry(state, &place.namespace, &Key::parse(key)?, *next)?;
         Ok(entry.map_or(0, |entry| entry.revision))
+    }
+
+    /// If it ends a rollout that has only taken steps since: the version of its present step.
+    fn later_step<R: Reader + ?Sized>(&self, state: &R, address: &Address) -> Result<Option<u64>> {
+        if self.value.is_some() || !self.key.starts_with(PREFIX) {
+            return Ok(None);
+        }
+        let plan = |entry: &Entry| {
+            let plan = Rollout { share: 0.into(), ..rollout(entry)? };
+            Some((entry.created_at_ms, serde_json::to_vec(&plan).ok()?))
+        };
+        let seen = query::get_version(state, address, self.expected_version).ok();
+        let (seen, now) = (seen.as_ref().and_then(plan), query::get(state, address)?);
+        Ok(now.filter(|now| seen.is_some() && plan(now) == seen).map(|now| now.version))
     }
 
     /// If it writes a rollout: the key of its entry, and the version that it starts from.
@@ -292,6 +307,12 @@ impl Change {
             Ok(rule) => rule.missing(&change.proposal.approvals),
             Err(address) => vec![format!("a valid {address}")],
         };
+        for index in 0..change.proposal.operations.len() {
+            let edit = &change.proposal.operations[index];
+            if let Some(version) = edit.later_step(state, &change.address(&edit.key)?)? {
+                change.proposal.operations[index].expected_version = version;
+            }
+        }
         change.outdated = change.moved(state)?.into_iter().collect();
         Ok(change)
     }

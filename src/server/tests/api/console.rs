@@ -626,8 +626,13 @@ async fn an_author_proposes_and_an_owner_approves() {
     assert!(review.contains("tell the approvers why") && review.contains("briefly"), "{review}");
     let mut changes = Vec::new();
     for button in ["do=propose", "do=propose-rollout"] {
-        let answer =
-            ada.press(&review, button, &[("comment", "<i>shorter"), ("once", button)]).await;
+        let plan = [
+            ("rollout-alert", "alertname=Bad"),
+            ("rollout-bake", "60"),
+            ("description", "Opens a chat"),
+        ];
+        let fields = [&plan[..], &[("comment", "<i>shorter"), ("once", button)]].concat();
+        let answer = ada.press(&review, button, &fields).await;
         changes.push(answer.header("location").to_owned());
     }
     let delete = ada.open("/console/delete/app/greet").await;
@@ -643,15 +648,21 @@ async fn an_author_proposes_and_an_owner_approves() {
     assert!(ben.open(&changes[1]).await.contains("a step every 600 s"));
     let page = ben.open(&changes[0]).await;
     assert!(page.contains("briefly</ins>") && page.contains("for 1 approval"), "{page}");
-    let rework = page.split("href=\"").find(|rest| rest.starts_with("/console/edit/")).unwrap();
-    assert!(
-        ben.open(&unescaped(rework.split('"').next().unwrap())).await.contains("Greet briefly.")
-    );
+    let rework = async |change: &str| {
+        let page = ada.open(change).await;
+        let link = page.split("href=\"").find(|rest| rest.starts_with("/console/edit/")).unwrap();
+        ada.open(&unescaped(link.split('"').next().unwrap())).await
+    };
+    let review = ada.press(&rework(&changes[1]).await, "do=review", &[]).await.text();
+    for kept in ["briefly", "alertname=Bad", r#"value="60""#, "Opens a chat"] {
+        assert!(review.contains(kept), "{kept}: {review}");
+    }
     let answer = ben.press(&page, "do=approve", &[("comment", "fine")]).await;
     assert!(ben.open(answer.header("location")).await.contains("approved by ben (fine)"));
     assert_eq!(node.get_as(ROOT, entry).await.json()["value"], "Greet briefly.");
     assert!(ben.open("/console/").await.contains("by ada; approved by ben"));
     assert!(ben.open(&changes[1]).await.contains("Outdated"));
+    assert!(rework(&changes[1]).await.contains("would undo them"));
 
     let rollout = json!({"value": {"value": "Hi.", "from": 2, "share": 5}});
     node.put_as(ROOT, "/api/v1/configs/app/rollout%2Fgreet", &rollout).await.expect(201);

@@ -397,3 +397,16 @@ async fn a_change_is_outdated_by_the_value_that_it_overrides_or_uncovers() {
         assert_eq!(team.get(&address(&change)).await.json()["outdated"], json!([key]));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_end_of_a_rollout_survives_its_steps_but_not_another_value() {
+    let team = Team::new().await;
+    let path = "/api/v1/configs/shop%2Fapp/rollout%2Fgreet";
+    for (later, status) in [("hi", 200), ("hey", 409)] {
+        team.put(path, json!({"value": "hi", "from": 1, "share": 5})).await.expect(201);
+        let end = json!([{"op": "delete", "key": "rollout/greet"}]);
+        let change = address(&team.propose("ada", end).await.expect(201));
+        team.put(path, json!({"value": later, "from": 1, "share": 50})).await.expect(200);
+        team.decide("ben", &change, "approve").await.expect(status);
+    }
+}

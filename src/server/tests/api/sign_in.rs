@@ -460,7 +460,7 @@ async fn an_expired_token_shuts_out_somebody_with_roles_of_the_issuer() {
     let change = format!("/api/v1/changes/app/{}", change["id"].as_str().unwrap());
     let approved = node.post_as(&ada, &change, &json!({"decision": "approve"})).await.expect(200);
     assert_eq!(approved["waits_for"], json!(["1 approval"]));
-    let body = json!({"name": "ada", "roles": ["editor"], "subject": "ada@example.com", "expires_in_seconds": 1});
+    let body = json!({"name": "ada", "roles": ["editor"], "subject": "Ada@Example.com", "expires_in_seconds": 1});
     node.post_as(ROOT, TOKENS, &body).await.expect(201);
     node.until_unknown(&ada).await;
     assert_eq!(node.get_as(ROOT, &change).await.json()["waits_for"], json!(["2 approvals"]));
