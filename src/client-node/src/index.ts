@@ -1,0 +1,50 @@
+// Client of the LLM Config Manager. It finds the leader, retries safely, never reads older data than before, and
+// watches changes without gaps or duplicates. A live configuration keeps a namespace in memory.
+
+export { Client } from "./client.js";
+export {
+  Banned,
+  CacheError,
+  Closed,
+  IdempotencyKeyReused,
+  InvalidArgument,
+  InvalidOption,
+  LlmConfigError,
+  NotFound,
+  NotSent,
+  OutcomeUnknown,
+  ParseError,
+  PayloadTooLarge,
+  PermissionDenied,
+  Rejected,
+  RevisionCompacted,
+  SchemaViolation,
+  SecretsUnavailable,
+  StorageFull,
+  Unauthenticated,
+  VersionConflict,
+} from "./errors.js";
+export { type Json, JsonText, type Values } from "./json.js";
+export { LiveConfig, type LiveOptions, type Logger, type Target } from "./live.js";
+export type {
+  Approval,
+  Bookmark,
+  Change,
+  ChangeCondition,
+  ChangeOperation,
+  Diff,
+  Entry,
+  NamespaceCount,
+  Page,
+  Resolved,
+  Schema,
+  TxnOpResult,
+  TxnResult,
+  WatchEvent,
+} from "./models.js";
+export type { Options, PageOptions, ReadOptions, Signal, TLS, WatchOptions, WriteOptions } from "./options.js";
+export { type ChatRequest, Prompt } from "./prompt.js";
+export type { Snapshot } from "./snapshot.js";
+export { Ops, Txn } from "./txn.js";
+export { version } from "./version.js";
+export { Watch } from "./watch.js";

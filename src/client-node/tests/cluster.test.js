@@ -1,0 +1,170 @@
+// The promises against real nodes that are killed, restored and emptied.
+
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import * as sdk from "../dist/index.js";
+import { RealCluster, SERVER } from "./real.js";
+import { chooser, failure, folder, reaches, rollout, test, until } from "./support.js";
+
+const { NotFound, Txn, VersionConflict } = sdk;
+const { deepEqual, equal, ok } = assert;
+const env = "production";
+
+test("every call is understood", async (t) => {
+  const client = (await (await RealCluster.start(t)).ready()).connect();
+  const at = ["t/calls", "bedrock/claude-3:0"];
+  const value = { price: new sdk.JsonText("1.10"), seed: 2n ** 70n, ["__proto__"]: { admin: true } };
+  const first = await client.set(...at, value, { env, description: "d", tags: ["x"], comment: "why" });
+  deepEqual([first.version, first.tags, first.comment, first.description], [1, ["x"], "why", "d"]);
+  ok(Math.abs(first.createdAt - Date.now()) < 3_600_000);
+  deepEqual(first.value, { price: 1.1, seed: String(2n ** 70n), ["__proto__"]: { admin: true } });
+  equal((await failure(client.set(...at, 1, { env, expectedVersion: 0 }), VersionConflict)).currentVersion, 1);
+  const once = { env, idempotencyKey: "once" };
+  deepEqual(await client.set(...at, 2, once), await client.set(...at, 2, once));
+  await failure(client.set(...at, 3, once), sdk.IdempotencyKeyReused);
+  const back = await client.rollback(...at, 1, { env: "prod", comment: "back", expectedVersion: 2 });
+  equal(back.text, '{"price":1.10,"seed":1180591620717411303424,"__proto__":{"admin":true}}');
+  const versions = [];
+  const history = client.paginate((cursor) => client.history(...at, { env, limit: 2, cursor }));
+  for await (const { version } of history) versions.push(version);
+  deepEqual(versions, [3, 2, 1]);
+  equal((await client.diff(...at, { env, fromVersion: 1, toVersion: 2 })).patch[0].op, "replace");
+  const txn = new Txn().compare("t/calls", "other", 0);
+  txn.success.set("t/calls", "other", [1, 2.5, null, 1e20], { expectedVersion: 0 }).get("t/calls", "none");
+  ok((await client.commit(txn, { dryRun: true })).succeeded);
+  deepEqual((await client.commit(txn)).results.map(({ entry }) => entry?.value), [[1, 2.5, null, 1e20], undefined]);
+  equal((await client.get("t/calls", "other", { env: "edge", resolve: true })).env, "base");
+  deepEqual((await client.list("t/calls", { limit: 1 })).items.map(({ key }) => key), ["other"]);
+  deepEqual((await client.namespaces({ prefix: "t/" })).items, [{ namespace: "t/calls", entries: 2 }]);
+  const resolved = await client.resolve("t/calls", { env, consistency: "linearizable" });
+  deepEqual(resolved.sources, { "bedrock/claude-3:0": env, other: "base" });
+  await client.delete("t/calls", "other", { comment: "gone", expectedVersion: 1 });
+  await failure(client.get("t/calls", "other", { maxStalenessMs: 10_000 }), NotFound);
+  await failure(client.set("t/calls", "large", "x".repeat(1 << 20)), sdk.PayloadTooLarge);
+  const escapes = '"'.repeat(500_000);
+  equal((await client.set("t/calls", "large", escapes)).value, escapes);
+  equal((await client.get(...at, { env, version: 1 })).revision, first.revision);
+
+  const schema = await client.putSchema("t/calls", "limit", { type: "integer" }, { comment: "why" });
+  deepEqual([await client.getSchema("t/calls", "limit")], (await client.listSchemas("t/calls")).items);
+  ok((await failure(client.set("t/calls", "limit", "five"), sdk.SchemaViolation)).violations[0].message);
+  await client.deleteSchema("t/calls", "limit", { expectedVersion: schema.version });
+  const watch = client.watch(undefined, { namespacePrefix: "t/", prefix: "lim", env: "base", fromRevision: 1 });
+  await client.set("u", "limit", 5);
+  await client.set("t/calls", "limit", "five");
+  equal((await watch.next()).value.entry.value, "five");
+}, SERVER);
+
+test("writes happen once and are watched once while leaders are killed", async (t) => {
+  const nodes = await (await RealCluster.start(t, 3)).ready();
+  const client = nodes.connect();
+  const watch = nodes.connect().watch("n", { fromRevision: 1 });
+  const watched = Promise.all(Array.from({ length: 40 }, () => watch.next()));
+  const live = await nodes.live("n");
+  const written = [];
+  for (let number = 1; number <= 40; number++) {
+    const leader = number % 15 === 0 && (await nodes.leader());
+    const [{ revision }] = await Promise.all([client.set("n", "k", number), leader && leader.kill()]);
+    written.push([revision, number]);
+    equal((await client.get("n", "k")).value, number, "a write is seen by the next read");
+    await reaches(live, revision);
+    equal(live.values.k, number);
+    if (leader) leader.start();
+  }
+  deepEqual((await watched).map(({ value }) => [value.revision, value.entry.version]), written);
+}, SERVER);
+
+test("clients that run on follow a restore, and keep their state in an emptied cluster", async (t) => {
+  const nodes = await (await RealCluster.start(t)).ready();
+  const [backup, cacheFile] = [join(folder(t), "backup"), join(folder(t), "cache")];
+  const client = nodes.connect();
+  const begin = async (from) => {
+    await nodes.kill();
+    await nodes.nodes[0].loseDisk(from);
+    nodes.start();
+  };
+  await client.set("n", "k", "kept");
+  const answer = await fetch(`http://${nodes.endpoints[0]}/api/v1/admin/backup`, { method: "POST" });
+  writeFileSync(backup, Buffer.from(await answer.arrayBuffer()));
+  for (let number = 0; number < 5; number++) await client.set("n", "k", number);
+  const watch = client.watch("n", { fromRevision: client.revision });
+  await watch.next();
+  const live = await nodes.live("n", { cacheFile });
+  equal(live.values.k, 4);
+
+  await begin(backup);
+  await until(() => live.values.k === "kept");
+  await failure(watch.next(), sdk.RevisionCompacted, /restored/);
+  equal((await client.get("n", "k")).value, "kept");
+
+  await begin(undefined);
+  await until(() => /another cluster/.test(live.lastError));
+  const restarted = await nodes.live("n", { cacheFile });
+  deepEqual([live.values.k, restarted.values.k, restarted.source], ["kept", "kept", "cache"]);
+  await client.set("n", "k", "imported");
+  await until(() => [live, restarted].every(({ values, lastError }) => values.k === "imported" && !lastError));
+}, SERVER);
+
+test("events of layers give what a node resolves", async (t) => {
+  const nodes = await (await RealCluster.start(t)).ready();
+  const client = nodes.connect();
+  const choose = chooser(1);
+  const live = await nodes.live("near,far", { env: "edge" });
+  for (let step = 0; step < 80; step++) {
+    const at = [choose("near", "far"), choose("a", "__proto__", "rollout/a")];
+    const options = { env: choose("base", "production", "edge") };
+    let { revision } = await client.set(...at, choose(step, 2n ** 60n + BigInt(step), { share: step }), options);
+    if (choose(true, false)) revision = await client.delete(...at, options).then(() => revision + 1);
+    await reaches(live, revision);
+    const { values, namespaces, sources, versions } = await client.resolve("near,far", { env: "edge" });
+    deepEqual(live.values, values, `step ${step}`);
+    for (const key in values) equal(live.snapshot.variant(key), `${namespaces[key]}:${sources[key]}@${versions[key]}`);
+  }
+}, SERVER);
+
+test("a rollout reaches the users that the node chooses", async (t) => {
+  const nodes = await (await RealCluster.start(t)).ready();
+  const client = nodes.connect();
+  await client.set("n", "k", "old");
+  await client.set("n", "rollout/k", rollout("new", 50));
+  const live = await nodes.live("n");
+  const seen = new Set();
+  for (let user = 0; user < 30; user++) {
+    const request = { method: "POST", headers: { "content-type": "application/json" } };
+    const url = `http://${nodes.endpoints[0]}/api/v1/openfeature/n/base/ofrep/v1/evaluate/flags/k`;
+    const answer = await fetch(url, { ...request, body: JSON.stringify({ context: { targetingKey: `${user}` } }) });
+    const { value, variant } = await answer.json();
+    deepEqual([live.valuesFor(user).k, live.snapshotFor(user).variant("k")], [value, variant]);
+    seen.add(value);
+  }
+  equal(seen.size, 2);
+}, SERVER);
+
+test("a change is proposed previewed and approved", async (t) => {
+  const [token, tokenFile] = [`lcm_${"7".repeat(48)}`, join(folder(t), "token")];
+  writeFileSync(tokenFile, token, { mode: 0o600 });
+  const nodes = await RealCluster.start(t, 1, ["--ban-failures=0", `--bootstrap-token-file=${tokenFile}`]);
+  const member = async (name, action) => nodes.connect({ token: await nodes.admit(token, { name }, ["read", action]) });
+  const [ada, ben] = [await member("ada", "propose"), await member("ben", "approve")];
+  const evals = await member("evals", "approve");
+  await nodes.connect({ tokenFile }).set("shop/.changes", "rule", { approvals: 1, checks: ["evals"] });
+  const propose = (limit) => {
+    const txn = new Txn().compare("shop", "other", 0, { env });
+    txn.success.set("shop", "limit", limit, { env });
+    return ada.propose(txn, "more");
+  };
+  const [change, late] = [await propose(2), await propose(3)];
+  deepEqual([change.proposedBy, change.waitsFor, change.compare[0].key], ["ada", ["evals", "1 approval"], "other"]);
+  deepEqual((await ben.changes("shop", { env })).items.map(({ id }) => id), [change.id, late.id].sort());
+  const after = await ben.resolve("acme,shop", { env, change: change.id });
+  deepEqual([after.values, after.namespaces], [{ limit: 2 }, { limit: "shop" }]);
+  await failure(ada.decide("shop", change.id, { env, approve: true }), sdk.PermissionDenied);
+  const { approvals } = await ben.decide("shop", change.id, { env, approve: true, comment: "fine" });
+  deepEqual([approvals[0].name, approvals[0].comment], ["ben", "fine"]);
+  const done = await evals.decide("shop", change.id, { env, approve: true });
+  deepEqual([done.state, (await ben.get("shop", "limit", { env })).revision], ["done", done.revision]);
+  deepEqual((await ben.change("shop", late.id, { env })).outdated, ["limit"]);
+  await failure(ben.decide("shop", late.id, { env, approve: true }), VersionConflict);
+  equal((await ben.decide("shop", late.id, { env, approve: false })).decision, "declined by ben");
+}, SERVER);

@@ -1,0 +1,75 @@
+// The package as others get it: installed outside the checkout, from its file and from a git URL.
+
+import assert from "node:assert/strict";
+import { cpSync, readdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { version } from "../dist/index.js";
+import { RealCluster, SERVER } from "./real.js";
+import { folder, install, PACKAGE, ROOT, run, test, text } from "./support.js";
+
+const HERE = join(ROOT, "src/client-node");
+
+async function reachesNode(t, home) {
+  const { endpoints } = await RealCluster.start(t);
+  const use = `
+    const client = new Client("${endpoints}", { timeoutMs: 60000 });
+    client.set("n", "k", "read").then(() => LiveConfig.start(client, "n")).then((live) => console.log(live.values.k));`;
+  writeFileSync(join(home, "app.mjs"), `import { Client, LiveConfig } from "llm-config-client";${use}`);
+  writeFileSync(join(home, "app.cjs"), `const { Client, LiveConfig } = require("llm-config-client");${use}`);
+  for (const file of process.features.require_module ? ["app.mjs", "app.cjs"] : ["app.mjs"]) {
+    assert.equal((await run(process.execPath, [file], { cwd: home })).stdout, "read\n");
+  }
+}
+
+test("it is installed from its file and reaches a node", async (t) => {
+  const home = await install(t, process.env[PACKAGE]);
+  assert.deepEqual(readdirSync(join(home, "node_modules")), [".package-lock.json", "llm-config-client"]);
+  await reachesNode(t, home);
+}, SERVER, PACKAGE);
+
+/** A repository with the sources as they are now, committed or not. */
+async function repository(t) {
+  const cwd = folder(t);
+  for (const path of [".gitignore", "package.json", "src/client-node"]) {
+    cpSync(join(ROOT, path), join(cwd, path), { recursive: true });
+  }
+  // In a hook, git's variables would name the project's own repository.
+  const env = Object.fromEntries(Object.keys(process.env).filter((name) => /^GIT_/.test(name)).map((name) => [name]));
+  const author = ["-c", "user.name=test", "-c", "user.email=test@localhost", "-c", "commit.gpgsign=false"];
+  for (const args of [["init"], ["add", "."], [...author, "commit", "-m", "all"]]) await run("git", args, { cwd, env });
+  assert.doesNotMatch((await run("git", ["ls-files"], { cwd, env })).stdout, /dist\//);
+  return cwd;
+}
+
+test("it is installed from a git URL and reaches a node", async (t) => {
+  await reachesNode(t, await install(t, `git+file://${await repository(t)}`));
+}, SERVER);
+
+test("a build without tsc says how to get it", async (t) => {
+  const cwd = await repository(t);
+  const built = run(process.execPath, ["src/client-node/build.js"], { cwd, env: { PATH: cwd } });
+  await assert.rejects(built, { code: 1, stderr: /^error: tsc is not on the PATH.*node-typescript/ });
+});
+
+test("an application gets its types without a cast", async (t) => {
+  const cwd = await install(t, process.env[PACKAGE]);
+  cpSync(join(HERE, "tests/types"), cwd, { recursive: true });
+  const strict = ["--noEmit", "--strict", "--exactOptionalPropertyTypes", "--module", "node16", "--target", "es2022"];
+  await Promise.all([
+    run("tsc", [...strict, "--lib", "es2022", "application.mts"], { cwd }),
+    run("tsc", [...strict, "--lib", "es2022,dom", "--skipLibCheck", "platform.mts"], { cwd }),
+  ]);
+  // Anything global could clash with @types/node.
+  const dist = join(cwd, "node_modules/llm-config-client/dist");
+  for (const file of readdirSync(dist).filter((name) => name.endsWith(".d.ts"))) {
+    assert.match(text(dist, file), /^export /m, file);
+    assert.doesNotMatch(text(dist, file), /declare (global|module)|<reference/, file);
+  }
+}, PACKAGE);
+
+test("all places name the same release", () => {
+  const [top, own] = [ROOT, HERE].map((path) => JSON.parse(text(path, "package.json")));
+  for (const member of ["name", "version", "license", "engines"]) assert.deepEqual(top[member], own[member]);
+  assert.equal(version, own.version);
+  assert.equal(version, /^version = "(.*)"/m.exec(text(ROOT, "Cargo.toml"))[1]);
+});

@@ -1,0 +1,66 @@
+// An application gets its types without a cast. This is compiled against the packed package, and never run.
+
+import { Client, LiveConfig, NotFound, OutcomeUnknown, Prompt, Txn, VersionConflict } from "llm-config-client";
+import type { Entry, Json, Signal, Snapshot, Values } from "llm-config-client";
+
+type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
+/** Unlike an assignment, it does not take `any`. */
+declare function is<Expected>(): <T>(value: T, ...same: Same<T, Expected> extends true ? [] : [never]) => void;
+
+interface Settings {
+  model: string;
+  limit?: number;
+}
+
+// As zod, React and OpenAI declare them.
+declare const schema: { parse(data: unknown, params?: { async: boolean }): Settings };
+declare function useSyncExternalStore<T>(subscribe: (changed: () => void) => () => void, get: () => T): T;
+type Message = { role: "user" | "system"; content: string } | { role: "tool"; tool_call_id: string };
+declare function create(body: { model: string; messages: Message[]; top_p?: number | null; stream?: false }): "whole";
+declare function create(body: { model: string; messages: Message[]; top_p?: number | null; stream: true }): "chunks";
+
+declare const variables: Record<string, string | undefined>;
+declare const settings: Settings;
+declare const history: Message[];
+declare const signal: Signal;
+
+const client = new Client(["127.0.0.1:8080"], { token: variables.TOKEN, tls: { caFile: variables.CA } });
+const live = await LiveConfig.start(client, "n", {
+  parse: schema.parse,
+  onChange: (snapshot) => is<Settings>()(snapshot.value),
+  onError: async (error) => is<string>()(error.message),
+});
+is<Settings>()(live.valueFor(42));
+is<Snapshot<Settings>>()(useSyncExternalStore(live.subscribe, () => live.snapshot));
+is<LiveConfig<Settings>>()(await LiveConfig.start(settings, "n", { parse: schema.parse }));
+is<Values>()((await LiveConfig.start(client, "n", { env: "production" })).value);
+
+const greeting = await LiveConfig.start(client, "n", { parse: (values) => new Prompt(values["prompt/greet"]) });
+is<"whole">()(create(greeting.value.request({ history, question: "?" })));
+is<"chunks">()(create({ ...greeting.value.request(settings), stream: true }));
+
+is<Json>()((await client.set("n", "k", settings, { tags: ["a"], signal })).value);
+new Txn().compare("n", "k", 0).success.set("n", "k", settings).delete("n", "other");
+for await (const entry of client.paginate((cursor) => client.list("n", { cursor }))) is<Entry>()(entry);
+for await (const event of client.watch("n", { signal })) is<Entry>()(event.entry);
+for await (const event of client.watch("n", { bookmarks: true })) {
+  if (event.kind === "bookmark") is<null>()(event.entry);
+  else is<Entry>()(event.entry);
+}
+
+await client.delete("n", "k").catch((error: unknown) => {
+  if (error instanceof VersionConflict) is<number | undefined>()(error.currentVersion);
+  else if (error instanceof OutcomeUnknown) is<string>()(error.idempotencyKey);
+  else if (error instanceof NotFound) is<string>()(error.code);
+});
+
+// @ts-expect-error: a misspelt option
+await client.set("n", "k", 1, { expectedVerison: 1 });
+// @ts-expect-error: a type that no `parse` checks
+await LiveConfig.start<Settings>(client, "n", {});
+// @ts-expect-error: values are read-only
+live.values.model = "other";
+// @ts-expect-error: a user is named by an id
+live.valueFor(settings);
+// @ts-expect-error: the inner parts are not published
+client.core;

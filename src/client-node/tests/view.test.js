@@ -1,0 +1,175 @@
+// The state that a live configuration shows: secrets, values that cannot be changed, rollouts, values for tests.
+
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { inspect } from "node:util";
+import { InvalidOption, LiveConfig, ParseError } from "../dist/index.js";
+import { bucket, isRollout, takes } from "../dist/share.js";
+import { Cluster } from "./fake.js";
+import { failure, folder, reaches, rollout, ROOT, settings, test, text, until } from "./support.js";
+
+const { deepEqual, equal, match, ok } = assert;
+const given = (values, options) => LiveConfig.start(values, "n", { logger: { warn() {}, info() {} }, ...options });
+
+function shout(values) {
+  if (values.limit !== 1) throw new RangeError(`no:\n    at ${values.key}:1\n`);
+  return values;
+}
+
+/** Fails as a schema of zod does. */
+function validate(values) {
+  if (values.limit === 1) return values;
+  const issues = [{ path: ["limit"], code: "custom", message: `${values.key} is blocked` }];
+  throw Object.assign(new Error(JSON.stringify(issues)), { issues });
+}
+
+test("no error quotes a revealed secret", async (t) => {
+  const throwsText = (values) => (values.limit === 1 ? values : (() => { throw values.key; })());
+  for (const [parse, words] of [
+    [shout, /^RangeError at shout \(.*view.test.js:\d+/],
+    [validate, /^limit: custom$/],
+    [throwsText, /^an error$/],
+  ]) {
+    const nodes = await Cluster.start(t);
+    nodes.putTogether("n", { key: "sk-canary", limit: 1 });
+    const live = await nodes.live("n", { parse, reveal: true, onChange: ({ values }) => parse({ key: values.key }) });
+    nodes.put("n", "limit", -1);
+    const errors = [await until(() => live.lastError)];
+    errors.push(await failure(nodes.live("n", { parse, reveal: true }), ParseError));
+    match(nodes.told[0], /a callback failed/);
+    match(errors[1].detail, words);
+    assert.doesNotMatch(inspect([nodes.told, errors, live], { depth: null }), /canary/);
+  }
+  await failure(given({ key: "plain" }, { parse: validate }), ParseError, /limit: plain is blocked/);
+});
+
+test("a masked secret is told once", async (t) => {
+  const nodes = await Cluster.start(t);
+  for (const key of ["api-key", "other"]) nodes.change({ namespace: "n", key, value: "sk-canary", secret: true });
+  const live = await nodes.live("n");
+  await reaches(live, nodes.put("n", "k", 1));
+  equal(live.values["api-key"], "********");
+  equal((await nodes.live("n", { reveal: true })).values["api-key"], "sk-canary");
+  const words = "n: the application gets ******** in place of these secrets: api-key, other; reveal: true gives them";
+  deepEqual(nodes.told, [words]);
+});
+
+test("every reader of a rollout makes the same choice", () => {
+  const { buckets, taken, rollouts, others } = JSON.parse(text(ROOT, "src/kinds/vectors.json"));
+  for (const [key, target, expected] of buckets) equal(bucket(key, target), expected);
+  equal(Array.from({ length: taken.of }, (_, n) => `u${n}`).filter((one) => takes(taken, one)).length, taken.count);
+  ok(rollouts.every(isRollout));
+  ok(!others.some(isRollout));
+});
+
+test("a share of the targets gets the value of a rollout", async (t) => {
+  for (const parse of [undefined, settings]) {
+    const nodes = await Cluster.start(t);
+    const options = { parse, cacheFile: join(folder(t), "cache") };
+    nodes.putTogether("n", { model: "a", "rollout/model": rollout("b") });
+    const live = await nodes.live("n", options);
+    deepEqual([live.values, live.valueFor("user-1")], [{ model: "a" }, { model: "b" }]);
+    await reaches(live, nodes.put("n", "rollout/model", rollout("b", 0)));
+    equal(live.valueFor("user-1"), live.value);
+    await reaches(live, nodes.put("n", "rollout/model", rollout(7)));
+    equal(live.valueFor("user-1").model, parse ? "a" : 7, "a value that does not parse goes to nobody");
+    match(String(live.lastError), parse ? /rollout\/model/ : /undefined/);
+    await live.close();
+    nodes.stop();
+    equal((await nodes.live("n", { ...options, startTimeoutMs: 50 })).valuesFor("user-1").model, parse ? "a" : 7);
+  }
+});
+
+test("a snapshot names the variant of each value", async (t) => {
+  const nodes = await Cluster.start(t);
+  nodes.putTogether("n", { k: "old", other: 1, "rollout/other": rollout(3) });
+  nodes.putTogether("n", { k: "old", "rollout/k": rollout("new"), other: 2 }, "production");
+  const live = await nodes.live("n", { env: "production" });
+  const seen = (target, key) => [live.valuesFor(target)[key], live.snapshotFor(target).variant(key)];
+  deepEqual([seen(null, "k"), seen("user-1", "k")], [["old", "production@1"], ["new", "rollout@1"]]);
+  deepEqual(seen("user-1", "other"), [2, "production@1"], "a rollout does not reach a nearer value");
+  for (const key of ["rollout/k", "none", "constructor"]) equal(live.snapshotFor("user-1").variant(key), undefined);
+  await reaches(live, nodes.put("n", "rollout/k", rollout("new", 99.99), "production"));
+  deepEqual(seen("user-1", "k"), ["new", "rollout@2"]);
+});
+
+test("an older node leaves the variant unknown", async (t) => {
+  const nodes = await Cluster.start(t, { namesVersions: false });
+  nodes.putTogether("n", { k: 1, "rollout/k": rollout(2) });
+  const live = await nodes.live("n");
+  equal(live.valuesFor("user-1").k, 2);
+  for (const target of [null, "user-1"]) equal(live.snapshotFor(target).variant("k"), undefined);
+});
+
+test("new values that do not fit together are parsed once", async () => {
+  let parsed = 0;
+  const parse = (values) => (parsed++, values.a + values.b < 4 ? values : assert.fail("too much"));
+  const live = await given({ a: 1, b: 1, "rollout/a": rollout(2), "rollout/b": rollout(2) }, { parse });
+  for (let again = 0; again < 3; again++) deepEqual(live.valueFor("user-1"), { a: 1, b: 1 });
+  equal(parsed, 4, "of everybody, of each rollout, and of both");
+});
+
+test("no request can change the values of the next", async (t) => {
+  const nodes = await Cluster.start(t);
+  const content = { limits: { rpm: 1 }, tools: [{ name: "mail" }] };
+  nodes.putTogether("n", { limits: content.limits });
+  const live = await nodes.live("n", { parse: (values) => ({ ...values }) });
+  await reaches(live, nodes.putTogether("n", { tools: content.tools, "rollout/limits": rollout({ rpm: 1 }) }));
+  for (const values of [live.values, live.value, live.valuesFor("u"), live.valueFor("u")]) {
+    for (const part of [values, values.limits, values.tools, values.tools[0]]) {
+      assert.throws(() => (part[0] = 2), TypeError);
+    }
+    structuredClone(values).tools.push(1);
+    deepEqual(JSON.parse(JSON.stringify(values)), content);
+  }
+});
+
+test("a callable gets values of its own", async () => {
+  const tools = [];
+  const live = await given({ tools }, { parse: (values) => (values.tools.push(1), { ...values, memo: new Map() }) });
+  tools.push(2);
+  deepEqual([live.value.tools, live.values.tools], [[1], []]);
+  equal(live.value.memo.set("objects of a class", "stay as they are").size, 1);
+});
+
+test("who a value is for is checked with and without a rollout", async () => {
+  for (const more of [{}, { "rollout/k": rollout("new") }]) {
+    const live = await given({ k: "old", ...more });
+    const expected = more["rollout/k"] ? "new" : "old";
+    for (const target of ["u", "", "\ud800", 0, 4.5, 7n]) equal(live.valueFor(target).k, expected);
+    for (const target of [null, undefined]) equal(live.valueFor(target).k, "old");
+    for (const wrong of [true, ["u"], {}]) assert.throws(() => live.valueFor(wrong), /^TypeError: target/);
+  }
+  const live = await given({ k: "old", "rollout/k": rollout("new", 50) });
+  for (let user = 0; user < 50; user++) equal(live.valueFor(user), live.valueFor(String(user)));
+});
+
+test("an application is tested with given values", async () => {
+  const changes = [];
+  const live = await given({ model: "a" }, { parse: settings, onChange: ({ value }) => changes.push(value.model) });
+  live.replaceValues({ model: "a", "rollout/model": rollout("c") });
+  deepEqual([live.value.model, live.valueFor("u").model], ["a", "c"]);
+  live.replaceValues({ model: 5 });
+  deepEqual([live.lastError.constructor, live.value.model], [ParseError, "a"]);
+  const waiting = reaches(live, live.revision + 1);
+  live.replaceValues({ model: "d" });
+  await waiting;
+  deepEqual([live.lastError, changes], [undefined, ["a", "a", "d"]]);
+  await failure(given({}, { parse: settings }), ParseError, /model/);
+});
+
+test("given values are refused as the cluster would", async () => {
+  for (const wrong of [{ from: undefined }, { share: 500 }, { share: "50" }, { from: -1 }, { until: 3 }]) {
+    await failure(given({ k: "a", "rollout/k": { ...rollout("b"), ...wrong } }), InvalidOption, /rollout\/k/);
+  }
+  await failure(given({ "rollout/none": rollout("b") }), InvalidOption, /there is no entry none/);
+  await failure(given({ model: "a" }, { env: "prd" }), InvalidOption, /"prd" is not an environment/);
+  await failure(given("http://127.0.0.1:8080"), TypeError, /give a Client/);
+  await failure(given({}, { parse: { parse() {} } }), TypeError, /^parse/);
+  deepEqual((await given({ "rollout/model": { value: "b" } })).values, { "rollout/model": { value: "b" } });
+});
+
+test("what a cluster has cannot be replaced", async (t) => {
+  const live = await (await Cluster.start(t)).live("n");
+  assert.throws(() => live.replaceValues({}), /^TypeError.*cluster/);
+});
