@@ -55,11 +55,15 @@ run: build ## start a three-node cluster on this machine; Ctrl-C stops it
 .PHONY: test
 test: deps ## run every test
 	$(CARGO) test --locked --workspace
-	@$(MAKE) --no-print-directory python-test
+	@$(MAKE) --no-print-directory python-test node-test
 
 .PHONY: python-test
 python-test: build ## test the Python client, also against real nodes
 	@LLM_CONFIG_SERVER="$(CARGO_TARGET_DIR)/debug/llm-config-manager" .ci/python test
+
+.PHONY: node-test
+node-test: build ## test the Node client and the examples, also against real nodes
+	@LLM_CONFIG_SERVER="$(CARGO_TARGET_DIR)/debug/llm-config-manager" .ci/node test
 
 .PHONY: test-monitoring
 test-monitoring: build ## break a cluster and see every documented alert come and go; ten minutes, wants root
@@ -70,7 +74,7 @@ test-monitoring-short: build ## the part of it that takes less than three minute
 	@.ci/monitoring --short --allow-skips $(MONITORING_ARGS)
 
 .PHONY: verify
-verify: deps verify-format verify-lint verify-layers verify-docs verify-rules verify-units verify-python verify-monitoring verify-script ## all the checks that are not tests
+verify: deps verify-format verify-lint verify-layers verify-docs verify-rules verify-units verify-python verify-node verify-monitoring verify-script ## all the checks that are not tests
 
 .PHONY: verify-format
 verify-format:
@@ -103,6 +107,10 @@ verify-units:
 .PHONY: verify-python
 verify-python:
 	@.ci/python check
+
+.PHONY: verify-node
+verify-node:
+	@.ci/node check
 
 # The form and types of the Python below monitoring/.
 .PHONY: verify-monitoring
@@ -184,8 +192,13 @@ load: release
 	$(CARGO) build --locked --release --package llm-config-benches
 
 .PHONY: package
-package: release ## make wheels and a Debian package, then install and use them; the latter as root
+package: release ## make the folder of a release, then install and use its files; some need root and Docker
 	@.ci/package
+	@cluster/test/package.sh
+
+.PHONY: from-git-test
+from-git-test: deps ## install the programs and both clients from this repository's URL, and use them
+	@cluster/test/from-git.sh
 
 .PHONY: bench
 bench: load ## measure a cluster of three processes on this machine. BENCH_ARGS='run --help'

@@ -58,7 +58,7 @@ COPY --from=manifests /build .
 RUN cargo build --locked --release --package llm-config-server --package llm-config-cli
 # Files keep the time of the checkout, which may be older than the layer above; cargo goes by the time.
 COPY . .
-RUN find proto src jepsen-lite/bugs -name '*.rs' -exec touch {} + \
+RUN find proto src -name '*.rs' -exec touch {} + \
     && cargo build --locked --release --package llm-config-server --package llm-config-cli \
     && install -d /programs \
     && for program in llm-config-manager llm-config; do \

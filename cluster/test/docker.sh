@@ -6,7 +6,7 @@
 #   make docker-test-short  without the faults
 #   KEEP=1 make docker-test leaves the cluster running
 #
-# It needs no image registry. The base image is what .ci/debian makes, our image with the target `prebuilt` of
+# It needs no image registry. The base image is what .ci/debian-image makes, our image with the target `prebuilt` of
 # cluster/Dockerfile, Prometheus' and Alertmanager's from Debian's packages. Grafana is not in Debian and not started.
 # Everything is published on 127.77.0.1, so that it does not meet another cluster on this machine.
 set -euo pipefail
@@ -17,7 +17,6 @@ export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$HOME/.cache/llm-config/target}"
 export PUBLISH_ADDRESS=127.77.0.1
 export LLM_CONFIG_IMAGE=llm-config-test/llm-config-manager
 export PROMETHEUS_IMAGE=llm-config-test/prometheus ALERTMANAGER_IMAGE=llm-config-test/alertmanager
-base=llm-config-test/debian:bookworm
 project=llm-config-test
 nodes=(llm-config-manager llm-config-manager-2 llm-config-manager-3)
 ports=(8080 8081 8082)
@@ -61,11 +60,8 @@ clean_up() {
 # --- images ---------------------------------------------------------------------------------------------------------
 
 build_images() {
-    local folder="$work/context"
-    if ! docker image inspect "$base" >/dev/null 2>&1; then
-        say "making the base image"
-        tar -C "$(.ci/debian)" --one-file-system -c . | docker import - "$base" >/dev/null || fail "no container runs here"
-    fi
+    local folder="$work/context" base
+    base=$(.ci/debian-image) || fail "no container runs here"
     docker run --rm --network none "$base" true || fail "no container runs here"
     mkdir -p "$folder"
     for program in llm-config-manager llm-config; do

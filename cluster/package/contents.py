@@ -1,0 +1,71 @@
+"""contents.py VERSION FOLDER CRATES DEBS: prints the bill of materials of a release, in CycloneDX.
+
+CRATES is the output of `cargo tree` for the programs, DEBS that of `dpkg-query --show` in the image.
+"""
+
+import email
+import hashlib
+import sys
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from cyclonedx.contrib.license.factories import LicenseFactory
+from cyclonedx.model import HashAlgorithm, HashType
+from cyclonedx.model.bom import Bom
+from cyclonedx.model.component import Component, ComponentType
+from cyclonedx.output.json import JsonV1Dot6
+from cyclonedx.schema import SchemaVersion
+from cyclonedx.validation.json import JsonStrictValidator
+from packageurl import PackageURL
+
+
+def library(kind: str, name: str, version: str, licence: str = "", vendor: str | None = None) -> Component:
+    purl = PackageURL(kind, vendor, name, version)
+    licences = [LicenseFactory().make_from_string(licence)] if licence else []
+    return Component(name=name, version=version, purl=purl, bom_ref=str(purl), licenses=licences)
+
+
+def crates(tree: str) -> Iterator[Component]:
+    # A crate that was listed before ends with (*).
+    for line in {line.removesuffix(" (*)") for line in tree.splitlines() if line}:
+        crate, licence = line.split("|")
+        name, version = crate.split()[:2]
+        yield library("cargo", name, version.removeprefix("v"), licence.replace("/", " OR "))
+
+
+def wheel(path: Path) -> Component:
+    with zipfile.ZipFile(path) as archive:
+        (name,) = (name for name in archive.namelist() if name.endswith(".dist-info/METADATA"))
+        fields = email.message_from_bytes(archive.read(name))
+    licence = fields.get("License-Expression") or fields.get("License", "")
+    return library("pypi", fields["Name"], fields["Version"], licence)
+
+
+def main(version: str, folder: Path, tree: Path, debs: Path) -> None:
+    bom = Bom()
+    release = Component(name="llm-config-manager", version=version, type=ComponentType.APPLICATION)
+    bom.metadata.component = release
+    compiled = list(crates(tree.read_text()))
+    lines = (line.split() for line in debs.read_text().splitlines())
+    system = [library("deb", name.split(":")[0], number, vendor="debian") for name, number in lines]
+    for path in sorted(path for path in folder.rglob("*") if path.is_file()):
+        name = str(path.relative_to(folder))
+        digest = HashType(alg=HashAlgorithm.SHA_256, content=hashlib.sha256(path.read_bytes()).hexdigest())
+        file = Component(name=name, bom_ref=name, type=ComponentType.FILE, hashes=[digest])
+        parts = [wheel(path)] if name.endswith(".whl") else []
+        if name.endswith((".deb", ".tar.gz")) or name.startswith("llm_config_manager"):
+            parts += compiled
+        if name.endswith("-image.tar.gz"):
+            parts += system
+        bom.components.update([file, *parts])
+        bom.register_dependency(file, parts)
+        bom.register_dependency(release, [file])
+    text = JsonV1Dot6(bom).output_as_string(indent=1)
+    if fault := JsonStrictValidator(SchemaVersion.V1_6).validate_str(text):
+        sys.exit(str(fault))
+    print(text)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], *map(Path, sys.argv[2:]))

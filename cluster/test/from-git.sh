@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Installs the programs and both clients from this repository's last commit, with the commands of docs/install.md, and uses them.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+git clone --quiet --bare . "$work/repository"
+# Without optimisation, and with the RocksDB of `make`, the programs compile in minutes.
+cluster/test/block docs/install.md 'cargo install' | sed 's/cargo install/& --debug/' >"$work/install"
+cluster/test/block docs/install.md 'Node reads' | grep -v ' install \| venv ' >"$work/use"
+cd "$work"
+python3 -m venv .venv
+export URL=file://$work/repository PATH=$work/.venv/bin:$work/bin:$PATH
+CARGO_INSTALL_ROOT=$work CARGO_TARGET_DIR=${CARGO_TARGET_DIR:?}/../from-git bash -euo pipefail install
+unshare --map-root-user --net --pid --fork bash -euo pipefail -c '
+    ip link set lo up
+    llm-config-manager dev &
+    llm-config --timeout 60 set shop/assistant temperature 0.2
+    source use' | tee output
+[[ $(grep -cx '\(Node\|Python\) reads 0.2' output) == 2 ]]

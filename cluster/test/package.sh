@@ -1,0 +1,83 @@
+#!/usr/bin/env bash
+# Installs and uses each file of $CARGO_TARGET_DIR/packages where nothing else of ours is, with the commands of docs/install.md.
+# Every cluster has a network of its own, where no other has the ports.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+packages=${CARGO_TARGET_DIR:?}/packages
+work=$(mktemp -d)
+trap 'status=$?; ((status == 0)) || cat "$work/log" >&2; rm -rf --one-file-system "$work"' EXIT
+
+check_lists() {
+    cd "$packages"
+    sha256sum --check --strict SHA256SUMS
+    diff <(jq -r '.components[] | select(.type == "file") | "\(.hashes[0].content)  \(.name)"' contents.cdx.json | sort) \
+        <(grep -v contents.cdx.json SHA256SUMS | sort)
+    jq -e '[.components[].name] | contains(["openraft", "librocksdb-sys", "httpx"])' contents.cdx.json
+}
+
+check_wheels() {
+    python3 -m venv "$work/python"
+    "$work/python/bin/pip" install --no-index "$packages"/llm_config_manager-*.whl
+    PATH=$work/python/bin:$PATH unshare --map-root-user --net sh -c 'ip link set lo up && cluster/package/check src/server/tests/fixtures'
+}
+
+# No Kubernetes runs here. `make kubernetes-test` checks the chart's source, and the file must make the same of it.
+check_chart() {
+    local helm
+    helm=$(cluster/test/tools.sh)/helm
+    local options=(--kube-version 1.33.0 --set monitoring.dashboards.enabled=true)
+    "$helm" template llm-config "$packages"/llm-config-manager-*.tgz "${options[@]}" >"$work/manifests"
+    diff "$work/manifests" <("$helm" template llm-config cluster/helm/llm-config-manager "${options[@]}")
+}
+
+check_image() {
+    local image
+    image=$(docker load --input "$packages"/*-image.tar.gz | sed -n 's/^Loaded image: //p')
+    grep "image: \"\?$image" "$work/manifests"
+    # The image's user is not the owner of the checkout.
+    cp -r src/server/tests/fixtures "$work" && chmod -R a+rX "$work/fixtures"
+    docker run --rm --interactive --network none --volume "$work/fixtures:/fixtures:ro" \
+        --entrypoint bash "$image" -s /fixtures <cluster/package/check
+}
+
+# with_debian NAME PACKAGE...: a copy of the empty Debian, with the release in /root.
+with_debian() {
+    debian=$work/$1
+    shift
+    command -v systemd-nspawn || .ci/deps systemd-container
+    cp -a "$(.ci/debian)" "$debian"
+    cp -r "$packages"/* "$debian/root"
+    chroot "$debian" sh -c "cd /root && apt-get update && apt-get install --yes --no-install-recommends $*"
+}
+
+check_first_minute() {
+    with_debian newcomer nodejs npm python3-venv
+    { cluster/test/block docs/install.md 'llm-config-manager dev &' && cluster/test/block docs/install.md 'npm install ./'; } >"$debian/root/page"
+    local started=$SECONDS
+    systemd-nspawn --directory "$debian" --private-network --register=no --keep-unit --chdir /root --pipe \
+        bash -euo pipefail page </dev/null | tee "$work/output"
+    grep -x 'Node reads 0.2' "$work/output"
+    grep -x 'Python reads 0.2' "$work/output"
+    echo "the commands of docs/install.md took $((SECONDS - started)) s" >&3
+}
+
+check_debian_package() {
+    with_debian operator './*.deb'
+    cp -r cluster/package/check{,-debian} src/server/tests/fixtures "$debian/root"
+    systemd-nspawn --directory "$debian" --boot --private-network --register=no --keep-unit </dev/null \
+        systemd.run=/root/check-debian systemd.run_success_action=exit systemd.run_failure_action=exit
+}
+
+run() {
+    echo "$1" >&2
+    ("$1") 3>&2 >"$work/log" 2>&1
+}
+.ci/deps jq 2>&1 | tee "$work/log"
+for step in check_lists check_wheels check_chart; do run "$step"; done
+if compgen -G "$packages/*-image.tar.gz" >/dev/null; then run check_image; fi
+if ((EUID == 0)); then
+    run check_first_minute
+    run check_debian_package
+else
+    echo "warning: the programs, the clients and the Debian package are not checked: only root can make an empty Debian" >&2
+fi
