@@ -22,7 +22,8 @@ async function standIn(t, host) {
     response.end(JSON.stringify({ choices: [{ message: { content } }] }));
   });
   await once(model.listen(0, host), "listening");
-  t.defer(() => model.close().closeAllConnections());
+  t.defer(() => model.closeAllConnections());
+  t.defer(() => model.close());
   return model;
 }
 

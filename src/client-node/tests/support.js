@@ -23,9 +23,8 @@ export function test(name, body, ...needs) {
   const skip = absent && `${absent} is not set; see .ci/node`;
   plainTest(name, { timeout: 3 * LIMIT_MS, skip }, (t) => {
     const deferred = [];
-    t.after(async () => {
-      for (const step of deferred.reverse()) await step();
-    });
+    // A step that fails must not leave the processes of the others running.
+    t.after(() => deferred.reduceRight((before, step) => before.finally(step), Promise.resolve()));
     return body({ mock: t.mock, defer: (step) => deferred.push(step) });
   });
 }
