@@ -1,6 +1,6 @@
 //! Changes that wait for approval: their lists, the differences of one, and the buttons that propose and decide.
 
-use llm_config_domain::{Action, Address, Details, RULE_KEY};
+use llm_config_domain::{Action, Address, Details, Environment, RULE_KEY};
 use llm_config_kinds::json::Tree;
 use llm_config_kinds::{PREFIX, Rollout};
 use maud::{Markup, html};
@@ -161,6 +161,9 @@ pub(super) async fn show(ask: Ask) -> Answer {
             }
             @for condition in &proposal.compare { dt { "Only while" } dd { (text(&condition.key)) " is at version " (condition.version) } }
         }
+        @if change.environment() == Environment::Base && !change.entry.deleted() {
+            p.notice { "This is for base, so it reaches every environment without a value of its own, also production." }
+        }
         @for (key, _) in &change.outdated {
             p.notice.bad {
                 a href=(entry_link("e", &Target { key: key.clone(), ..target.clone() }, &[])) { (text(key)) }
@@ -218,6 +221,10 @@ async fn difference(ask: &Ask, change: &Change, index: usize, edit: &Edit) -> Re
     );
     let sides = Sides([&name, &other_name], false);
     let details = Details { description: edit.description.clone(), tags: edit.tags.clone() };
+    let running = match edit.expected_version {
+        version @ 1.. if rollout.is_some() => ask.entry(&target.rollout(), Some(version)).await?,
+        _ => None,
+    };
     let ends_rollout =
         change.proposal.operations.iter().any(|other| other.key == target.rollout().key);
     let may_reuse = after.is_some() && change.state() != ChangeState::Done;
@@ -229,7 +236,12 @@ async fn difference(ask: &Ask, change: &Change, index: usize, edit: &Edit) -> Re
                 @if rollout.is_some() { (badge("staging", "rollout")) } @else if after.is_none() { (badge("bad", "delete")) } @else if version == 0 { (badge("good", "new")) }
                 @if may_reuse { a.actions href=(entry_link("edit", &target, &like)) aria-label={ "Try or rework " (key) } { "Try or rework" } }
             }
-            @if let Some((_, rollout)) = &rollout { (rollouts::plan(rollout)) }
+            @if let Some((_, rollout)) = &rollout {
+                @if let Some(now) = running.as_deref().and_then(service::rollout) {
+                    p.notice { "The rollout runs already. This takes it from " (now.share) " % to " (rollout.share) " %." }
+                }
+                (rollouts::plan(rollout))
+            }
             @if !change.entry.deleted() {
                 @if rollout.is_none() && !ends_rollout { (rollouts::warning(ask, &target).await?) }
                 @if let Some(after) = &after { (advice(ask, &target, after).await) }
@@ -280,7 +292,8 @@ fn decisions(ask: &Ask, change: &Change) -> Markup {
     html! {
         form.card method="post" action=(entry_link("change", &target(change), &[])) {
             p {
-                @if is_own { "Somebody else has to approve your change. Send them the address of this page." }
+                @if !change.outdated.is_empty() { "It is outdated." }
+                @else if is_own { "Somebody else has to approve your change. Send them the address of this page." }
                 @else if has_approved { "You have approved it." }
                 @else if can_approve { "The last missing approval saves all of it in " (change.environment()) ", right away. " }
                 @if !is_own { " Declining ends it for everybody." }

@@ -239,6 +239,7 @@ async fn decisions(ask: &Ask, target: &Target, entry: &Entry) -> Markup {
                 (hidden([("version", &*entry.version.to_string())])) (once())
                 div.row {
                     (input("Why this change", "comment", ""))
+                    @if let Some(share) = next_share(entry) { button name="do" value="propose-step" { "Propose " (share) " %" } }
                     button.main name="do" value="propose-promotion" { "Propose to promote" }
                     button name="do" value="propose-abortion" { "Propose to abort" }
                 }
@@ -286,9 +287,16 @@ pub(super) async fn act(ask: Ask) -> Answer {
                 return Err(moved_on().into());
             }
         }
-        "propose-promotion" => {
-            let entry = ask.entry(&target.rollout(), ask.form.number("version")?).await?;
-            let step = ask.service.step_request(&*entry.ok_or_else(moved_on)?, Next::Promotion)?;
+        does @ ("propose-promotion" | "propose-step") => {
+            let entry = ask
+                .entry(&target.rollout(), ask.form.number("version")?)
+                .await?
+                .ok_or_else(moved_on)?;
+            let next = match does {
+                "propose-step" => Next::Share(next_share(&entry).ok_or_else(moved_on)?),
+                _ => Next::Promotion,
+            };
+            let step = ask.service.step_request(&entry, next)?;
             let TxnRequest { compare, success, .. } = step.ok_or_else(moved_on)?;
             return changes::propose(&ask, &target, success, compare).await;
         }

@@ -303,7 +303,7 @@ impl Change {
         for approval in &mut change.proposal.approvals {
             approval.lapsed = approval.has_lapsed(state, &change.namespace, environment)?;
         }
-        change.waits_for = match Rule::at(state, &change.namespace, environment)? {
+        change.waits_for = match Rule::reaching(state, &change.namespace, environment)? {
             Ok(rule) => rule.missing(&change.proposal.approvals),
             Err(address) => vec![format!("a valid {address}")],
         };
@@ -498,6 +498,30 @@ impl Rule {
             return Err(format!("approvals and checks together must be 1 to {APPROVALS_MAX}"));
         }
         Ok(rule)
+    }
+
+    /// All that the rules ask in the environments that a change reaches. Otherwise production's could be avoided through base.
+    fn reaching<R: Reader + ?Sized>(
+        state: &R,
+        namespace: &Namespace,
+        environment: Environment,
+    ) -> Result<Result<Self, Address>> {
+        let mut all = Self { approvals: 0, checks: Vec::new() };
+        for heir in
+            Environment::ALL.into_iter().filter(|one| one.lookup_order().contains(&environment))
+        {
+            let rule = match Self::at(state, namespace, heir)? {
+                Ok(rule) => rule,
+                Err(address) => return Ok(Err(address)),
+            };
+            all.approvals = all.approvals.max(rule.approvals);
+            for check in rule.checks {
+                if !all.checks.contains(&check) {
+                    all.checks.push(check);
+                }
+            }
+        }
+        Ok(Ok(all))
     }
 
     /// The rule of a namespace, or of the nearest one above it. The address of one that cannot be read.

@@ -664,14 +664,18 @@ async fn an_author_proposes_and_an_owner_approves() {
     assert!(ben.open(&changes[1]).await.contains("Outdated"));
     assert!(rework(&changes[1]).await.contains("would undo them"));
 
-    let rollout = json!({"value": {"value": "Hi.", "from": 2, "share": 5}});
+    let rollout = json!({"value": {"value": "Hi.", "from": 2, "share": 5, "steps": [5, 50]}});
     node.put_as(ROOT, "/api/v1/configs/app/rollout%2Fgreet", &rollout).await.expect(201);
-    for (button, decision) in
-        [("do=propose-abortion", "do=decline"), ("do=propose-promotion", "do=approve")]
-    {
+    for (button, decision) in [
+        ("do=propose-abortion", "do=decline"),
+        ("do=propose-step", "do=approve"),
+        ("do=propose-promotion", "do=approve"),
+    ] {
         let page = ada.open("/console/rollout/app/greet").await;
         let answer = ada.press(&page, button, &[("comment", "enough")]).await;
-        ben.press(&ben.open(answer.header("location")).await, decision, &[]).await;
+        let page = ben.open(answer.header("location")).await;
+        assert_eq!(page.contains("from 5 % to 50 %"), button == "do=propose-step", "{page}");
+        ben.press(&page, decision, &[]).await;
     }
     assert_eq!(node.get_as(ROOT, entry).await.json()["value"], "Hi.");
 }

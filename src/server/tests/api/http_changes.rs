@@ -410,3 +410,16 @@ async fn the_end_of_a_rollout_survives_its_steps_but_not_another_value() {
         team.decide("ben", &change, "approve").await.expect(status);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_needs_the_rules_of_the_environments_that_inherit_it() {
+    let team = Team::new().await;
+    team.put(RULE, json!({"approvals": 2, "checks": ["evals"]})).await.expect(201);
+    let body = json!({"comment": "why", "operations": greet("hi")});
+    for (env, missing) in
+        [("base", json!(["evals", "2 approvals"])), ("staging", json!(["1 approval"]))]
+    {
+        let change = team.node.post_as(ROOT, &format!("{CHANGES}?env={env}"), &body).await;
+        assert_eq!(change.expect(201)["waits_for"], missing, "{env}");
+    }
+}

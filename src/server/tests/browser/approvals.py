@@ -72,7 +72,7 @@ def walk(browser: Browser, server: str, inspector: Inspector) -> None:
         ben.look(ben.page, "change-done")
 
         of_acme = typed("resolve acme/assistant")
-        assert "briefly" in of_acme and "azure/gpt-4o" in of_acme and "mini" not in of_acme, of_acme
+        assert [text in of_acme for text in ("briefly", "azure/gpt-4o", "mini")] == [True, True, False], of_acme
         assert "by ada; approved by evals, ben" in typed("history shop/assistant")
         for user in (ada, ben):
             user.page.context.close()
