@@ -38,7 +38,7 @@ def wheel(path: Path) -> Component:
     with zipfile.ZipFile(path) as archive:
         (name,) = (name for name in archive.namelist() if name.endswith(".dist-info/METADATA"))
         fields = email.message_from_bytes(archive.read(name))
-    licence = fields.get("License-Expression") or fields.get("License", "")
+    licence = fields.get("License-Expression") or fields.get("License") or ""
     return library("pypi", fields["Name"], fields["Version"], licence)
 
 

@@ -11,7 +11,7 @@ import type { Schema, TxnResult, WatchEvent } from "./models.js";
 import { known } from "./options.js";
 import type { CallOptions, EntryOptions, EnvOption, OnceOptions, Optional, Options } from "./options.js";
 import type { PageOptions, ReadOptions, WatchOptions, WriteOptions } from "./options.js";
-import type { Txn } from "./txn.js";
+import { type Txn, whole } from "./txn.js";
 import { Watch } from "./watch.js";
 
 type PrefixOption = Optional<{ prefix: string }>;
@@ -80,7 +80,7 @@ export class Client {
   /** Carries a transaction out, all or nothing. `dryRun` changes nothing, and an error says what would be wrong. */
   async commit(txn: Txn, options: OnceOptions & Optional<{ dryRun: boolean }> = {}): Promise<TxnResult> {
     const params = membersOf(options, ["dryRun", ...ONCE]);
-    return this.#write("POST", ["txn"], { params, document: txn.document() }, options, decode.txnResult);
+    return this.#write("POST", ["txn"], { params, document: whole(txn).document() }, options, decode.txnResult);
   }
 
   /**
@@ -88,7 +88,7 @@ export class Client {
    * It has sets and deletes in one namespace and one environment, and no secrets.
    */
   async propose(txn: Txn, comment: string, options: OnceOptions = {}): Promise<Change> {
-    const { namespace, env, document } = txn.proposal();
+    const { namespace, env, document } = whole(txn).proposal();
     const content = { params: { env }, document: { ...document, comment } };
     return this.#write("POST", ["changes", namespace], content, known(options, ONCE), decode.change);
   }

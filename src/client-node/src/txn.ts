@@ -42,6 +42,11 @@ export class Txn {
   readonly failure = new Ops();
   readonly #compare: Step[] = [];
 
+  constructor(...options: []) {
+    // Ignored, `{ env }` would let the operations go to base.
+    if (options.length > 0) throw new InvalidOption("Txn takes no options; give `env` to each operation");
+  }
+
   /** The entry must be at this version; 0: it must not exist. */
   compare(namespace: string, key: string, version: number, options: EnvOption = {}): this {
     this.#compare.push({ namespace, key, version, ...membersOf(options, ["env"]) });
@@ -63,4 +68,10 @@ export class Txn {
     if (!first) throw new InvalidOption("success: a change needs a set or a delete");
     return { namespace: first.namespace, env: first.env, document: { operations, compare: placed(this.#compare) } };
   }
+}
+
+/** Chained calls end with a list, which JavaScript lets pass for its transaction. */
+export function whole(txn: Txn): Txn {
+  if (txn instanceof Txn) return txn;
+  throw new InvalidOption("txn: give the Txn itself, not its `success`");
 }

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { inspect } from "node:util";
-import { Client, InvalidOption, JsonText } from "../dist/index.js";
+import { Client, InvalidOption, JsonText, Txn } from "../dist/index.js";
 import { members, read, write } from "../dist/json.js";
 import { Nodes } from "../dist/nodes.js";
 import { chooser, folder, test } from "./support.js";
@@ -92,4 +92,12 @@ test("learned addresses are bounded checked and replaced", () => {
   equal(nodes.all.length, 17);
   nodes.discovered([{ id: 7, http: "seven:1" }], 7);
   deepEqual([nodes.all.length, nodes.pick(true).address, nodes.pick(false).address], [2, "seven:1", "a:1"]);
+});
+
+test("a transaction refuses options and its own list", async () => {
+  assert.throws(() => new Txn({ env: "production" }), /give `env` to each operation/);
+  const [client, list] = [new Client("127.0.0.1:1"), new Txn().success.set("shop", "limit", 1)];
+  await assert.rejects(client.commit(list), /the Txn itself/);
+  await assert.rejects(client.propose(list, "why"), /the Txn itself/);
+  client.close();
 });

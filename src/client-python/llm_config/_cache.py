@@ -74,7 +74,8 @@ class CacheFile:
         try:
             _replace(self.path, header + body)
         except OSError as error:
-            raise CacheError(f"{self.path}: cannot be written: {error}") from error
+            # The whole message names the temporary file, and would pass for a new error each time.
+            raise CacheError(f"{self.path}: cannot be written: {error.strerror}") from error
 
     def load(self, parse_float: ParseFloat | None) -> Cached | None:
         """The content; None when there is no file. `CacheError` says why a file cannot be used."""

@@ -179,6 +179,7 @@ def test_a_cache_that_cannot_be_used_or_written_is_told(nodes: Cluster, tmp_path
     with client.live("n", cache_file=nowhere) as live:
         assert live.values["k"] == 1
         until(lambda: isinstance(live.last_error, CacheError), "the error")
+        assert str(live.last_error) == f"{nowhere}: cannot be written: No such file or directory"
 
 
 def test_revealed_secrets_are_only_written_encrypted(nodes: Cluster, tmp_path: Path) -> None:
