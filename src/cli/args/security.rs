@@ -88,7 +88,7 @@ pub(crate) struct PutRole {
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) description: String,
     /// Permission, like read,write@team/app:production,staging; may be repeated. Actions: read, write, delete, rollback,
-    /// reveal, audit, auth, cluster, backup. Without namespaces or environments it holds everywhere.
+    /// propose, approve, reveal, audit, auth, cluster, backup. Without namespaces or environments it holds everywhere.
     #[arg(
         long = "grant",
         value_name = "ACTION[,ACTION…][@NS[,NS…]][:ENV[,ENV…]]",

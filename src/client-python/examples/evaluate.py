@@ -50,7 +50,8 @@ def evaluate(client: Client, namespace: str, env: str, check: str, change_id: st
         return f"left to its author: {', '.join(change.outdated)} changed since"
     after = client.resolve(namespace, env=env, change=change.id).values
     scores = []
-    for key in (one.key for one in change.operations if one.op == "set"):
+    # A delete counts too if it uncovers an inherited prompt.
+    for key in (one.key for one in change.operations if one.key in after):
         if key.startswith("prompt/"):
             scores.append(score(after[key]))
         elif key.startswith("rollout/prompt/"):

@@ -3,7 +3,8 @@
 use llm_config_domain::{Action, Delete, Operation, Set, Step, Txn, TxnOp, limits};
 use llm_config_replica::wall_clock_ms;
 
-use super::stored::{self, APPROVALS_MAX, APPROVED, Approval, Change, Proposal};
+use super::rule::APPROVALS_MAX;
+use super::stored::{self, APPROVED, Approval, Change, Proposal};
 use super::{Place, check_comment, identified, in_operations};
 use crate::error::{Result, ServiceError};
 use crate::service::secrets::ATTEMPTS_MAX;
@@ -81,7 +82,7 @@ impl Service {
                 .await);
         }
         change.check_current()?;
-        let Change { entry, mut proposal, .. } = change;
+        let Change { entry, mut proposal, waits_for: missing, .. } = change;
         proposal.approvals.retain(|approval| !approval.lapsed);
         if !is_repeated {
             proposal.approvals.push(Approval::new(caller, comment, wall_clock_ms()));
@@ -91,8 +92,8 @@ impl Service {
             (change.entry.address.clone(), Some(change.entry.version));
         let step = Some(Step::Approve);
         if !change.waits_for.is_empty() {
-            if change.proposal.approvals.len() > APPROVALS_MAX {
-                let reason = format!("{id} has {APPROVALS_MAX} approvals, and needs no more");
+            if change.proposal.approvals.len() > APPROVALS_MAX && change.waits_for == missing {
+                let reason = format!("{id} has {APPROVALS_MAX} approvals, and waits for others");
                 return Err(ServiceError::invalid("decision", reason));
             }
             let set = Set::new(address, change.proposal.to_value(limits::VALUE_BYTES_MAX)?);

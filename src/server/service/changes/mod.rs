@@ -5,6 +5,7 @@
 
 mod decide;
 mod propose;
+mod rule;
 mod stored;
 
 use std::sync::Arc;
@@ -22,8 +23,9 @@ use crate::error::{Result, ServiceError};
 
 pub use decide::DecideRequest;
 pub use propose::ProposeRequest;
+pub(super) use rule::{needs, violations};
+pub(super) use stored::preview;
 pub use stored::{Change, ChangeState, Edit};
-pub(super) use stored::{needs, preview, violations};
 
 const COMMENT_BYTES_MAX: usize = 1_024;
 
@@ -73,14 +75,18 @@ impl Service {
             || async { Ok((operation.clone(), self.check_values(context, operation).await?)) };
         let commit =
             match self.propose_built(context, asked.request.clone(), String::new(), build).await {
-                // An earlier attempt may have taken another step than this one.
-                Ok(commit) if commit.replayed => return Ok(None),
-                Ok(commit) => commit,
-                Err(
-                    ServiceError::VersionConflict { .. }
-                    | ServiceError::NotFound { .. }
-                    | ServiceError::IdempotencyKeyReused,
-                ) => return Ok(None),
+                Ok(commit) if !commit.replayed => commit,
+                // An earlier attempt took a step, perhaps another one. No later error may say that nothing happened.
+                Ok(_) | Err(ServiceError::IdempotencyKeyReused) => {
+                    let unknown = |error: ServiceError| ServiceError::OutcomeUnknown {
+                        reason: error.to_string(),
+                        idempotent: true,
+                    };
+                    return self.catch_up(context.deadline).await.map(|()| None).map_err(unknown);
+                }
+                Err(ServiceError::VersionConflict { .. } | ServiceError::NotFound { .. }) => {
+                    return Ok(None);
+                }
                 Err(error) => return Err(error),
             };
         events.for_each(|kind| self.changed(kind, &commit));
@@ -94,7 +100,7 @@ impl Service {
         }
     }
 
-    /// Catches up with the leader. Returns the change as it is now if this request was already carried out.
+    /// The change as it is now, if this request was already carried out. Otherwise this node has caught up with the leader.
     async fn recall(
         &self,
         context: &Context,
@@ -102,11 +108,11 @@ impl Service {
         place: &Place,
         id: &str,
     ) -> Result<Option<Change>> {
-        self.catch_up(context.deadline).await?;
-        match applied_at(&self.replica().view(), asked)? {
-            Some(_) => self.find_change(context, place, id).await.map(Some),
-            None => Ok(None),
+        let is_done = || applied_at(&self.replica().view(), asked).map(|at| at.is_some());
+        if !is_done()? {
+            self.catch_up(context.deadline).await?;
         }
+        if is_done()? { place.find(&self.replica().view(), id).map(Some) } else { Ok(None) }
     }
 
     async fn find_change(&self, context: &Context, place: &Place, id: &str) -> Result<Change> {
