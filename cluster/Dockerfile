@@ -1,13 +1,13 @@
 # The server and the command line client in one small image. From the root of the repository:
 #
-#   docker build -f cluster/Dockerfile -t llm-config-manager .
+#   docker build -f cluster/Dockerfile -t llm-config-manager:0.2.0 .
 #
 # The first build compiles RocksDB, about half an hour on two cores; after that its layer is kept until Cargo.lock or a
 # Cargo.toml changes. It needs no BuildKit.
 #
 # Programs that were built elsewhere, on Debian 12 or with an older C library, go into the same image with
 #
-#   docker build -f cluster/Dockerfile --target prebuilt -t llm-config-manager FOLDER-WITH-BOTH-PROGRAMS
+#   docker build -f cluster/Dockerfile --target prebuilt -t llm-config-manager:0.2.0 FOLDER-WITH-BOTH-PROGRAMS
 ARG BASE_IMAGE=debian:bookworm-slim
 ARG BUILD_IMAGE=rust:1.95-bookworm
 

@@ -1,15 +1,15 @@
-"""contents.py VERSION FOLDER CRATES DEBS: prints the bill of materials of a release, in CycloneDX.
+"""contents.py VERSION FOLDER DEBS: prints the bill of materials of a release, in CycloneDX.
 
-CRATES is the output of `cargo tree` for the programs, DEBS that of `dpkg-query --show` in the image.
+DEBS is the output of `dpkg-query --show` in the image.
 """
 
 import email
 import hashlib
 import sys
 import zipfile
-from collections.abc import Iterator
 from pathlib import Path
 
+import compiled
 from cyclonedx.contrib.license.factories import LicenseFactory
 from cyclonedx.model import HashAlgorithm, HashType
 from cyclonedx.model.bom import Bom
@@ -26,14 +26,6 @@ def library(kind: str, name: str, version: str, licence: str = "", vendor: str |
     return Component(name=name, version=version, purl=purl, bom_ref=str(purl), licenses=licences)
 
 
-def crates(tree: str) -> Iterator[Component]:
-    # A crate that was listed before ends with (*).
-    for line in {line.removesuffix(" (*)") for line in tree.splitlines() if line}:
-        crate, licence = line.split("|")
-        name, version = crate.split()[:2]
-        yield library("cargo", name, version.removeprefix("v"), licence.replace("/", " OR "))
-
-
 def wheel(path: Path) -> Component:
     with zipfile.ZipFile(path) as archive:
         (name,) = (name for name in archive.namelist() if name.endswith(".dist-info/METADATA"))
@@ -42,11 +34,11 @@ def wheel(path: Path) -> Component:
     return library("pypi", fields["Name"], fields["Version"], licence)
 
 
-def main(version: str, folder: Path, tree: Path, debs: Path) -> None:
+def main(version: str, folder: Path, debs: Path) -> None:
     bom = Bom()
     release = Component(name="llm-config-manager", version=version, type=ComponentType.APPLICATION)
     bom.metadata.component = release
-    compiled = list(crates(tree.read_text()))
+    linked = [library(part.kind, part.name, part.version, part.licence) for part in compiled.parts()]
     lines = (line.split() for line in debs.read_text().splitlines())
     system = [library("deb", name.split(":")[0], number, vendor="debian") for name, number in lines]
     for path in sorted(path for path in folder.rglob("*") if path.is_file()):
@@ -55,7 +47,7 @@ def main(version: str, folder: Path, tree: Path, debs: Path) -> None:
         file = Component(name=name, bom_ref=name, type=ComponentType.FILE, hashes=[digest])
         parts = [wheel(path)] if name.endswith(".whl") else []
         if name.endswith((".deb", ".tar.gz")) or name.startswith("llm_config_manager"):
-            parts += compiled
+            parts += linked
         if name.endswith("-image.tar.gz"):
             parts += system
         bom.components.update([file, *parts])

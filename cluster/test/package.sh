@@ -12,7 +12,9 @@ check_lists() {
     sha256sum --check --strict SHA256SUMS
     diff <(jq -r '.components[] | select(.type == "file") | "\(.hashes[0].content)  \(.name)"' contents.cdx.json | sort) \
         <(grep -v contents.cdx.json SHA256SUMS | sort)
-    jq -e '[.components[].name] | contains(["openraft", "librocksdb-sys", "httpx"])' contents.cdx.json
+    jq -e '[.components[].name] | contains(["openraft", "librocksdb-sys", "httpx", "swagger-ui-dist"])' contents.cdx.json
+    for file in *-linux-*.tar.gz llm-config-client-*.tgz; do tar -tzf "$file" | grep /LICENSE; done
+    for file in *.whl; do python3 -m zipfile --list "$file" | grep /LICENSE; done
 }
 
 check_wheels() {

@@ -1,7 +1,7 @@
 // Compiles src to dist. npm runs it before it packs, and when it installs from a git URL.
 
 import { spawnSync } from "node:child_process";
-import { rmSync } from "node:fs";
+import { cpSync, rmSync } from "node:fs";
 
 const cwd = new URL(".", import.meta.url);
 // The output of a deleted source must not be packed.
@@ -15,4 +15,6 @@ if (error?.code === "ENOENT") {
 } else if (error) {
   console.error(`error: tsc cannot be started: ${error.message}`);
 }
+// npm packs no link, and nothing from above the package.
+if (status === 0) cpSync(new URL("../../LICENSE", cwd), new URL("dist/LICENSE", cwd));
 process.exitCode = status ?? 1;

@@ -30,7 +30,7 @@ test("it is installed from its file and reaches a node", async (t) => {
 /** A repository with the sources as they are now, committed or not. */
 async function repository(t) {
   const cwd = folder(t);
-  for (const path of [".gitignore", "package.json", "src/client-node"]) {
+  for (const path of [".gitignore", "LICENSE", "package.json", "src/client-node"]) {
     cpSync(join(ROOT, path), join(cwd, path), { recursive: true });
   }
   // In a hook, git's variables would name the project's own repository.
