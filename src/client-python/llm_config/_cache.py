@@ -75,7 +75,9 @@ class CacheFile:
             _replace(self.path, header + body)
         except OSError as error:
             # The whole message names the temporary file, and would pass for a new error each time.
-            raise CacheError(f"{self.path}: cannot be written: {error.strerror}") from error
+            raise CacheError(
+                f"{self.path}: cannot be written: {error.strerror or error}"
+            ) from error
 
     def load(self, parse_float: ParseFloat | None) -> Cached | None:
         """The content; None when there is no file. `CacheError` says why a file cannot be used."""
