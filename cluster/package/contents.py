@@ -30,7 +30,8 @@ def wheel(path: Path) -> Component:
     with zipfile.ZipFile(path) as archive:
         (name,) = (name for name in archive.namelist() if name.endswith(".dist-info/METADATA"))
         fields = email.message_from_bytes(archive.read(name))
-    licence = fields.get("License-Expression") or fields.get("License") or ""
+    classes = (one.split(" :: ")[-1] for one in fields.get_all("Classifier", []) if one.startswith("License"))
+    licence = fields.get("License-Expression") or fields.get("License") or next(classes, "")
     return library("pypi", fields["Name"], fields["Version"], licence)
 
 
