@@ -78,7 +78,7 @@ fn event(change: Change, is_brief: bool) -> v1::WatchEvent {
         ChangeKind::Set => v1::watch_event::Kind::Set,
         ChangeKind::Delete => v1::watch_event::Kind::Delete,
     };
-    let entry = if is_brief { brief(&change.entry) } else { shared(change.entry) };
+    let entry = if is_brief { brief(&change.entry, None) } else { shared(change.entry) };
     v1::WatchEvent { kind: kind.into(), entry: Some(entry) }
 }
 

@@ -104,14 +104,14 @@ pub(crate) fn shared(of: Arc<Entry>) -> v1::Entry {
 }
 
 /// An entry without authors, times and details.
-pub(crate) fn brief(entry: &Entry) -> v1::Entry {
+pub(crate) fn brief(entry: &Entry, revealed: Option<&Plaintext>) -> v1::Entry {
     v1::Entry {
         namespace: entry.address.namespace.as_str().to_owned(),
         key: entry.address.key.as_str().to_owned(),
         environment: entry.address.environment.as_str().to_owned(),
         deleted: entry.value.is_none(),
         secret: entry.value.as_ref().is_some_and(Value::is_secret),
-        value: entry.value.as_ref().map(|of| value(of, None)).unwrap_or_default(),
+        value: entry.value.as_ref().map(|of| value(of, revealed)).unwrap_or_default(),
         version: entry.version,
         revision: entry.revision,
         ..Default::default()
@@ -119,10 +119,9 @@ pub(crate) fn brief(entry: &Entry) -> v1::Entry {
 }
 
 pub(crate) fn shown(entry: Entry, revealed: Option<&Plaintext>) -> v1::Entry {
-    let brief = brief(&entry);
+    let brief = brief(&entry, revealed);
     let Details { description, tags } = entry.details;
     v1::Entry {
-        value: entry.value.map(|of| value(&of, revealed)).unwrap_or_default(),
         created_at: Some(timestamp(entry.created_at_ms)),
         created_by: entry.created_by,
         updated_at: Some(timestamp(entry.updated_at_ms)),
