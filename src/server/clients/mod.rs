@@ -11,6 +11,7 @@ use llm_config_proto::v1::{ReportRequest, ReportedClient};
 use parking_lot::Mutex;
 
 use crate::error::{Result, ServiceError};
+use crate::metrics::CLIENT_STATES;
 pub(crate) use last_changes::LastChanges;
 
 const CLIENTS_MAX: usize = 10_000;
@@ -34,11 +35,7 @@ impl State {
     pub(crate) const ALL: [Self; 3] = [Self::Refused, Self::Behind, Self::Current];
 
     pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Refused => "refused",
-            Self::Behind => "behind",
-            Self::Current => "current",
-        }
+        CLIENT_STATES[self as usize]
     }
 
     pub(crate) fn parse(word: &str) -> Result<Self> {

@@ -27,7 +27,6 @@ use prometheus::{
     Registry, TextEncoder,
 };
 
-use crate::clients::State;
 use crate::{cache, codes};
 use backup::BackupNumbers;
 use family::{counter, gauge};
@@ -110,6 +109,9 @@ const ENVIRONMENT_OPERATIONS: [&str; 10] = [
 /// The limits that can reject a request; see `crate::admission`.
 const BOUNDS: [&str; 6] =
     ["requests", "request_bytes", "watches", "watch_bytes", "backups", "exports"];
+
+/// In the order of their counts.
+pub(crate) const CLIENT_STATES: [&str; 3] = ["refused", "behind", "current"];
 
 const REPORTS: [&str; 3] = [
     "/api/v1/clients/{ns}/{id}",
@@ -249,7 +251,7 @@ impl Metrics {
         for bound in BOUNDS {
             self.overloaded.with_label_values(&[bound]);
         }
-        self.clients(State::ALL.into_iter().map(|state| (state.as_str(), 0)));
+        self.clients([0; 3]);
         for method in http::METHODS {
             self.http_known_route(method, "unmatched");
         }
@@ -380,8 +382,8 @@ impl Metrics {
         self.watchers.set(i64::try_from(open).unwrap_or(i64::MAX));
     }
 
-    pub fn clients(&self, counts: impl Iterator<Item = (&'static str, usize)>) {
-        for (state, count) in counts {
+    pub fn clients(&self, counts: [usize; 3]) {
+        for (state, count) in CLIENT_STATES.into_iter().zip(counts) {
             self.clients.with_label_values(&[state]).set(i64::try_from(count).unwrap_or(i64::MAX));
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{Action, Environment, Namespace, Need};
+use llm_config_domain::{Action, Environment, Namespace, Need, Rights};
 use llm_config_proto::v1::{
     ListClientsRequest, ListClientsResponse, ReportRequest, ReportedClient, Unanswered,
 };
@@ -11,7 +11,7 @@ use prost::Message as _;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::{Context, ReadOptions, Service, Shared, environment};
+use super::{Context, ReadOptions, Service, Shared, environment, read};
 use crate::clients::{Place, State};
 use crate::error::{Result, ServiceError};
 use crate::messages::given;
@@ -112,33 +112,51 @@ impl Service {
                 });
                 let mut list = merged(others.chain([(service.replica().node_id(), Ok(own))]));
                 (list.revision, list.cluster) = (revision, service.cluster_id());
-                let mut judged = Vec::new();
-                for mut client in std::mem::take(&mut list.items) {
-                    let Some(report) = &client.report else { continue };
-                    let place = Place::of(report)?;
-                    let is_readable = needs(&place).iter().all(|need| rights.meet(need));
-                    let is_reached = |name| rights.allow(Action::Read, name, place.environment());
-                    if !is_readable && !namespace.as_ref().is_some_and(is_reached) {
-                        continue;
-                    }
-                    client.wanted_revision = service.last_change(&place)?;
-                    let now = State::of(report, &list.cluster, client.wanted_revision);
-                    if now.as_str() != client.state {
-                        (client.state, client.state_ms) = (now.as_str().to_owned(), 0);
-                    }
-                    if !is_readable {
-                        hide(&mut client, &request.namespace);
-                    }
-                    judged.extend(state.is_none_or(|state| state == now).then_some((now, client)));
-                }
-                judged
-                    .sort_by(|one, other| (one.0, order(&one.1)).cmp(&(other.0, order(&other.1))));
-                list.items = judged.into_iter().map(|(_, client)| client).collect();
+                list.items = service.judged(
+                    list.items,
+                    &list.cluster,
+                    &rights,
+                    namespace.as_ref(),
+                    state,
+                )?;
                 Ok(list)
             })
             .await
         };
         self.counted(context, "clients", work).await
+    }
+
+    /// The clients that the caller may see, with the states that they have now, in the order of the list.
+    fn judged(
+        &self,
+        clients: Vec<ReportedClient>,
+        cluster: &str,
+        rights: &Rights,
+        namespace: Option<&Namespace>,
+        state: Option<State>,
+    ) -> Result<Vec<ReportedClient>> {
+        let mut judged = Vec::new();
+        for mut client in clients {
+            let Some(report) = &client.report else { continue };
+            let place = Place::of(report)?;
+            let is_readable = needs(&place).iter().all(|need| rights.meet(need));
+            let reached =
+                namespace.filter(|name| rights.allow(Action::Read, name, place.environment()));
+            if !is_readable && reached.is_none() {
+                continue;
+            }
+            client.wanted_revision = self.last_change(&place)?;
+            let now = State::of(report, cluster, client.wanted_revision);
+            if now.as_str() != client.state {
+                (client.state, client.state_ms) = (now.as_str().to_owned(), 0);
+            }
+            if let Some(namespace) = reached.filter(|_| !is_readable) {
+                hide(&mut client, namespace.as_str());
+            }
+            judged.extend(state.is_none_or(|state| state == now).then_some((now, client)));
+        }
+        judged.sort_by(|one, other| (one.0, order(&one.1)).cmp(&(other.0, order(&other.1))));
+        Ok(judged.into_iter().map(|(_, client)| client).collect())
     }
 
     /// Keeps the states of this node's clients, and their metric, up to date.
@@ -162,7 +180,7 @@ impl Service {
             unknown.extend(wanted_revision.is_none().then(|| place.clone()));
             Some(State::of(report, &cluster, wanted_revision?))
         });
-        self.inner.metrics.clients(State::ALL.map(State::as_str).into_iter().zip(counts));
+        self.inner.metrics.clients(counts);
         // Without the lock of the reports. The next count knows them.
         unknown.iter().try_for_each(|place| self.last_change(place).map(drop))?;
         shared.last_changes.forget_unused();
@@ -207,13 +225,7 @@ fn filter(request: &ListClientsRequest) -> Result<(Option<Namespace>, Option<Env
 }
 
 fn needs(place: &Place) -> Vec<Need> {
-    let environment = place.environment();
-    let need = |layer: &Namespace| Need::At {
-        action: Action::Read,
-        namespace: layer.clone(),
-        environment,
-    };
-    place.layers.iter().map(need).collect()
+    read::needs(&place.layers, &[place.environment()], false)
 }
 
 /// The lists of all nodes as one. A client that has changed its node stands once, with its last report.

@@ -313,7 +313,7 @@ impl Service {
 }
 
 /// The rights that reading these environments of namespaces needs: every one that the answer may come from.
-fn needs(layers: &[Namespace], environments: &[Environment], reveal: bool) -> Vec<Need> {
+pub(super) fn needs(layers: &[Namespace], environments: &[Environment], reveal: bool) -> Vec<Need> {
     // With layers, the right to reveal is checked where the secrets are: a customer reveals its own key only.
     let reveal = reveal && layers.len() == 1;
     let actions: &[Action] = if reveal { &[Action::Read, Action::Reveal] } else { &[Action::Read] };
