@@ -140,13 +140,17 @@ impl ClientList {
         counts.collect::<Vec<_>>().join(", ")
     }
 
+    /// Whether a client runs the values of another cluster, and has refused none of this one.
+    pub fn is_stranger(&self, client: &ClientView) -> bool {
+        client.problem.is_none() && client.cluster != self.cluster
+    }
+
     /// The problem of a client, and other reasons why it may be behind.
     pub fn problem(&self, client: &ClientView) -> String {
-        let is_stranger = client.problem.is_none() && client.cluster != self.cluster;
         let is_silent = client.state != "current" && client.silent_ms > SILENT_MS;
         let remarks = [
             client.problem.clone(),
-            is_stranger.then(|| "its values are not from this cluster".to_owned()),
+            self.is_stranger(client).then(|| "its values are not from this cluster".to_owned()),
             is_silent.then(|| format!("no report for {} s", client.silent_ms / 1_000)),
         ];
         remarks.into_iter().flatten().collect::<Vec<_>>().join("; ")

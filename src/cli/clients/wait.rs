@@ -1,16 +1,17 @@
-//! `clients` and `--wait`: which applications run the newest values.
+//! `--wait`: returns when the applications have taken or refused a write.
 
 use std::collections::HashSet;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use anyhow::{anyhow, ensure};
-use llm_config_client::{Client, Error, v1};
+use anyhow::ensure;
+use llm_config_client::{Client, v1};
 use llm_config_documents::{ClientList, ClientView};
 use llm_config_kinds::PREFIX;
 
-use crate::args::{Clients, Consistency, Wait};
-use crate::output::{self, cell, name, one_line, or_dash, span, table};
+use super::{list, refusals, summary};
+use crate::args::Wait;
+use crate::output::{self, name, span};
 use crate::setup::Setup;
 
 const PAUSE: Duration = Duration::from_millis(500);
@@ -32,26 +33,6 @@ impl fmt::Display for NotTaken {
 }
 
 impl std::error::Error for NotTaken {}
-
-pub(crate) async fn run(setup: &Setup, args: Clients) -> anyhow::Result<()> {
-    // A node that lags does not know what to wait for.
-    let consistency = args.wait.limit.map_or(args.read.consistency, |_| Consistency::Linearizable);
-    let request = v1::ListClientsRequest {
-        namespace: args.namespace.unwrap_or_default(),
-        environment: setup.global.env.clone().unwrap_or_default(),
-        state: args.state.unwrap_or_default(),
-        read: Some(consistency.options()),
-    };
-    let first = list(&setup.client, &request).await?;
-    let Some(mut goal) = Goal::of(&args.wait, first.revision, Write::Any) else {
-        print(setup, &first)?;
-        say!("{}", summary(&first, &request));
-        return Ok(());
-    };
-    let last = goal.settled(setup, &request).await?;
-    print(setup, &last)?;
-    goal.verdict(&last, &request)
-}
 
 /// The entries that one revision has changed.
 pub(crate) struct Written {
@@ -108,40 +89,15 @@ pub(crate) async fn wait(setup: &Setup, written: Written, wait: Wait) -> anyhow:
     Ok(result.await.map_err(explained)?)
 }
 
-/// The counts of a namespace's clients and their refusals, in words.
-pub(crate) async fn of_namespace(
-    client: &Client,
-    namespace: String,
-    environment: String,
-) -> anyhow::Result<String> {
-    let request = v1::ListClientsRequest { namespace, environment, ..Default::default() };
-    let list = list(client, &request).await?;
-    let refusals =
-        refusals(list.items.iter().filter_map(|client| Some((client, client.problem.as_deref()?))));
-    let words = if refusals.is_empty() { "" } else { "\nrefused by " };
-    Ok(format!("{}{words}{refusals}", summary(&list, &request)))
-}
-
-async fn list(client: &Client, request: &v1::ListClientsRequest) -> anyhow::Result<ClientList> {
-    let is_older =
-        |error: &Error| error.rejection().is_some_and(|refusal| refusal.code == "UNIMPLEMENTED");
-    match client.list_clients(request.clone()).await {
-        Err(error) if is_older(&error) => {
-            Err(anyhow!("the node runs a release without a list of clients; upgrade all nodes"))
-        }
-        list => Ok(list?.into()),
-    }
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Write {
+pub(super) enum Write {
     Any,
     /// It gives no rollout a value. So a client that runs its revision has taken it, whatever else it refuses.
     WithoutRollout,
 }
 
 /// The end of a wait.
-struct Goal {
+pub(super) struct Goal {
     revision: u64,
     write: Write,
     limit: Duration,
@@ -153,13 +109,13 @@ struct Goal {
 }
 
 impl Goal {
-    fn of(wait: &Wait, revision: u64, write: Write) -> Option<Self> {
+    pub(super) fn of(wait: &Wait, revision: u64, write: Write) -> Option<Self> {
         let (limit, expected) = (wait.limit?, wait.expect.unwrap_or(0));
         Some(Self { revision, write, limit, expected, late: Vec::new(), lost: Vec::new() })
     }
 
     /// The first list in which every client has judged the revision, or the last one within the limit.
-    async fn settled(
+    pub(super) async fn settled(
         &mut self,
         setup: &Setup,
         request: &v1::ListClientsRequest,
@@ -205,8 +161,7 @@ impl Goal {
     /// Whether it has neither taken nor refused the revision. An older refusal does not count: the revision may mend it.
     fn is_late(&self, list: &ClientList, client: &ClientView) -> bool {
         let judged = client.revision.max(client.refused_revision.unwrap_or(0));
-        let is_stranger = client.cluster != list.cluster && client.problem.is_none();
-        is_stranger || judged < self.revision.min(client.wanted_revision)
+        list.is_stranger(client) || judged < self.revision.min(client.wanted_revision)
     }
 
     /// Why it does not have the write.
@@ -216,7 +171,11 @@ impl Goal {
         client.problem.as_deref().filter(|_| !runs_it || self.write == Write::Any)
     }
 
-    fn verdict(&self, list: &ClientList, request: &v1::ListClientsRequest) -> anyhow::Result<()> {
+    pub(super) fn verdict(
+        &self,
+        list: &ClientList,
+        request: &v1::ListClientsRequest,
+    ) -> anyhow::Result<()> {
         say!("{}", summary(list, request));
         let judged = list.items.iter().filter(|client| !self.is_late(list, client));
         let refusing: Vec<_> =
@@ -254,57 +213,8 @@ impl Goal {
     }
 }
 
-fn refusals<'c>(problems: impl Iterator<Item = (&'c ClientView, &'c str)>) -> String {
-    let words = |(client, problem): (&ClientView, _)| {
-        format!("{} ({})", name(&client.name), one_line(problem))
-    };
-    let mut refusals: Vec<String> = problems.map(words).collect();
-    // Workers have one name.
-    refusals.dedup();
-    output::list(refusals.into_iter())
-}
-
 fn names(clients: &[ClientView]) -> String {
     output::list(clients.iter().map(|client| name(&client.name)))
-}
-
-fn summary(list: &ClientList, request: &v1::ListClientsRequest) -> String {
-    let mut lines = vec![match (list.summary(), &*request.state) {
-        (none, "") if none.is_empty() => {
-            "no client reports there; live configurations and followed files do, unless their release is older".to_owned()
-        }
-        (none, state) if none.is_empty() => format!("no client is in the state {state}"),
-        (counts, _) => format!("clients: {counts}"),
-    }];
-    for gap in &list.unanswered {
-        lines.push(format!(
-            "clients of node {} may be missing: {}",
-            gap.node,
-            one_line(&gap.reason)
-        ));
-    }
-    lines.join("\n")
-}
-
-fn print(setup: &Setup, list: &ClientList) -> anyhow::Result<()> {
-    setup.output.print(list, |list| {
-        let header = ["CLIENT", "NAMESPACE", "ENV", "STATE", "FOR", "REVISION", "PROBLEM"];
-        table(header, &list.items, |client| {
-            [
-                name(&client.name),
-                name(&client.namespace),
-                cell(&client.environment),
-                cell(&client.state),
-                client.duration(),
-                client.revision.to_string(),
-                // Whole, as it is the reason to look.
-                match &*list.problem(client) {
-                    "" => or_dash(""),
-                    problem => one_line(problem),
-                },
-            ]
-        })
-    })
 }
 
 #[cfg(test)]
