@@ -20,8 +20,6 @@ use crate::system::{Reads, System};
 const LEADER_KILL: &str = "leader-kill";
 const FULL_STORE: &str = "full-store";
 const FAN_OUT: &str = "fan-out";
-/// The applications also report what they run, which watchers of etcd do not.
-const FAN_OUT_REPORTED: &str = "fan-out-reported";
 
 const KILLS: usize = 5;
 /// Between two writes to each node that is left.
@@ -50,7 +48,7 @@ pub struct Options {
 }
 
 fn rows() -> impl Iterator<Item = &'static str> {
-    LOADS.iter().map(|(name, _)| *name).chain([FAN_OUT, FAN_OUT_REPORTED, LEADER_KILL, FULL_STORE])
+    LOADS.iter().map(|(name, _)| *name).chain([FAN_OUT, LEADER_KILL, FULL_STORE])
 }
 
 /// Measures and their values.
@@ -81,7 +79,7 @@ pub async fn run(options: &Options) -> anyhow::Result<Vec<String>> {
 async fn measure(row: &str, system: System, options: &Options) -> anyhow::Result<Sample> {
     let mut cluster = Cluster::start(system, &options.programs).await?;
     match row {
-        FAN_OUT | FAN_OUT_REPORTED => fan_out(&cluster, system, row == FAN_OUT_REPORTED).await,
+        FAN_OUT => fan_out(&cluster, system).await,
         LEADER_KILL => leader_kill(&mut cluster).await,
         FULL_STORE => full_store(&mut cluster, system, options).await,
         _ => load(row, &cluster, system, options.scale).await,
@@ -112,9 +110,8 @@ async fn load(
     Ok(measures.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
-async fn fan_out(cluster: &Cluster, system: System, reports: bool) -> anyhow::Result<Sample> {
-    let Cost { last_ms, server_cpu_ms, sent_kb } =
-        fan_out::measure(cluster, system, reports).await?;
+async fn fan_out(cluster: &Cluster, system: System) -> anyhow::Result<Sample> {
+    let Cost { last_ms, server_cpu_ms, sent_kb } = fan_out::measure(cluster, system).await?;
     let last = median(last_ms).map(|last| ("last application ms", last));
     let spent = [("server CPU ms/change", server_cpu_ms), ("sent KB/change", sent_kb)];
     Ok(last.into_iter().chain(spent).collect())

@@ -18,7 +18,8 @@ use crate::values::{NUMBERED_BYTES_MIN, number_in, numbered};
 const APPLICATIONS: usize = 1000;
 /// 2 MB of prompts.
 const PROMPTS: Scale = Scale { value_bytes: 5000, keys: 400, seconds: 0, warmup: 0, seed: 0 };
-const CHANGES: u64 = 30;
+/// They last as long as the pause between two regular reports, so the idle time has as many of those.
+const CHANGES: u64 = 50;
 /// Longer than a change takes, so that the changes last as long as the idle time that is subtracted.
 const PACE: Duration = Duration::from_millis(600);
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -41,7 +42,7 @@ pub struct Cost {
     pub sent_kb: f64,
 }
 
-pub async fn measure(cluster: &Cluster, system: System, reports: bool) -> anyhow::Result<Cost> {
+pub async fn measure(cluster: &Cluster, system: System) -> anyhow::Result<Cost> {
     let nodes = cluster.addresses();
     preload(system, &nodes, PROMPTS).await?;
     let mut link = cluster.link(cluster.leader().await?).await?;
@@ -49,7 +50,7 @@ pub async fn measure(cluster: &Cluster, system: System, reports: bool) -> anyhow
     let (tell, mut told) = channel(APPLICATIONS);
     let mut applications = JoinSet::new();
     let mut started = stream::iter(nodes.iter().cycle().take(APPLICATIONS))
-        .map(|node| Application::start(system, node, reports))
+        .map(|node| Application::start(system, node))
         .buffer_unordered(STARTING);
     while let Some(application) = started.try_next().await? {
         applications.spawn(application.follow(tell.clone()));
@@ -86,12 +87,12 @@ enum Application {
 }
 
 impl Application {
-    async fn start(system: System, node: &str, reports: bool) -> anyhow::Result<Self> {
+    async fn start(system: System, node: &str) -> anyhow::Result<Self> {
         if system == System::Etcd {
             return Ok(Self::Watch(Box::new(Link::open(system, node).await?)));
         }
         let client = Client::builder().endpoint(node).follow_members(false).build()?;
-        Ok(Self::Live(Box::new(client.namespace(NAMESPACE).live().report(reports).await?)))
+        Ok(Self::Live(Box::new(client.namespace(NAMESPACE).live().await?)))
     }
 
     /// Tells the numbers that it gets.

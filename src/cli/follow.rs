@@ -58,13 +58,14 @@ struct Entries {
 
 impl Entries {
     /// Waits for the next changes. False if they have to be read.
-    async fn change(&mut self, stays: &str) -> anyhow::Result<bool> {
+    async fn change(&mut self, stays: &str, reporter: &Reporter) -> anyhow::Result<bool> {
         let (mut changes, mut is_silent) = (0, false);
         while changes < AT_ONCE_MAX {
             let pause = if changes > 0 { Duration::ZERO } else { SILENCE_MAX };
             match timeout(pause, self.watch.next()).await {
                 Ok(answer) => {
                     let answer = answer.context("the watch has ended")??;
+                    reporter.hear(&answer);
                     is_silent = false;
                     changes += usize::from(!answer.events.is_empty());
                     if !apply(&mut self.now, &answer, &self.environments) {
@@ -253,7 +254,7 @@ impl Follower<'_> {
         let stays = self.stays();
         let Some(entries) = &mut self.entries else { return Ok(()) };
         let is_enough = tokio::select! {
-            result = entries.change(&stays) => result,
+            result = entries.change(&stays, self.reporter) => result,
             () = received(&mut self.hang_up) => Ok(false),
         };
         if !matches!(is_enough, Ok(true)) {

@@ -18,9 +18,9 @@ use crate::v1::client_service_client::ClientServiceClient;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A report waits up to this time after a change, so that it does not delay the change's way to the other clients.
+/// An urgent report waits up to this time, as all clients have one at once.
 const DELAY_MAX: Duration = Duration::from_secs(1);
-/// Between two reports that changes cause.
+/// Between two urgent reports.
 const CHANGE_INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -46,11 +46,28 @@ fn clients(link: Link) -> ClientServiceClient<Link> {
     ClientServiceClient::new(link).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
+#[derive(Debug, Default)]
+struct News {
+    report: v1::ReportRequest,
+    /// The revision that a node has asked about.
+    asked: u64,
+}
+
+impl News {
+    /// Whether it cannot wait for the next regular report. A new revision can, unless a node has asked.
+    fn is_urgent(&self, sent: &v1::ReportRequest) -> bool {
+        let Self { report, asked } = self;
+        (&report.cluster, &report.problem, report.refused_revision)
+            != (&sent.cluster, &sent.problem, sent.refused_revision)
+            || sent.revision < *asked && sent.revision != report.revision
+    }
+}
+
 /// Sends reports while [`Reporter::run`] is polled. It leaves the list when it is dropped inside a runtime.
 #[derive(Debug)]
 pub struct Reporter {
     client: Client,
-    report: watch::Sender<v1::ReportRequest>,
+    news: watch::Sender<News>,
     /// The node that has the report.
     node: Mutex<Option<Arc<str>>>,
 }
@@ -63,40 +80,42 @@ impl Reporter {
         if report.name.is_empty() {
             report.name = default_name();
         }
-        Self { client, report: watch::Sender::new(report), node: Mutex::default() }
+        Self { client, news: watch::Sender::new(News { report, asked: 0 }), node: Mutex::default() }
     }
 
     /// Sets the origin of the running values, and a problem with its revision.
     pub fn tell(&self, cluster: &str, revision: u64, problem: Option<(String, u64)>) {
         let (problem, refused_revision) = problem.unwrap_or_default();
-        self.report.send_if_modified(|report| {
-            let before =
-                (&*report.cluster, report.revision, &report.problem, report.refused_revision);
-            let is_new =
-                report.id.is_empty() || before != (cluster, revision, &problem, refused_revision);
+        self.news.send_modify(|News { report, .. }| {
             if report.id.is_empty() {
                 report.id = format!("{:016x}", rand::random::<u64>());
             }
             cluster.clone_into(&mut report.cluster);
             (report.revision, report.problem, report.refused_revision) =
                 (revision, problem, refused_revision);
-            is_new
         });
+    }
+
+    /// Takes note if this item of the client's watch asks for a report.
+    pub fn hear(&self, response: &v1::WatchResponse) {
+        if response.report {
+            self.news.send_modify(|news| news.asked = response.revision);
+        }
     }
 
     /// Begins after the first [`Reporter::tell`], and never ends.
     pub async fn run(&self) -> ! {
-        let mut report = self.report.subscribe();
-        drop(report.wait_for(|report| !report.id.is_empty()).await);
+        let mut news = self.news.subscribe();
+        drop(news.wait_for(|news| !news.report.id.is_empty()).await);
         let (mut pause, mut not_before) = (PAUSE_MIN, Instant::now());
         let mut failed = None;
         loop {
-            let request = report.borrow_and_update().clone();
+            let sent = news.borrow().report.clone();
             let attempt = |link, request| async move { clients(link).report(request).await };
             let at = self.node().clone();
             let (node, result) = self
                 .client
-                .aside(at.as_deref(), failed.as_deref(), TIMEOUT, request, attempt)
+                .aside(at.as_deref(), failed.as_deref(), TIMEOUT, sent.clone(), attempt)
                 .await;
             match result {
                 Ok(answer) => {
@@ -104,7 +123,8 @@ impl Reporter {
                     let interval =
                         Duration::from_millis(answer.interval_ms).clamp(PAUSE_MIN, INTERVAL_MAX);
                     let mut due = Instant::now() + interval;
-                    if tokio::time::timeout_at(due, report.changed()).await.is_ok() {
+                    let urgent = async { drop(news.wait_for(|news| news.is_urgent(&sent)).await) };
+                    if tokio::time::timeout_at(due, urgent).await.is_ok() {
                         let delay = DELAY_MAX.mul_f64(rand::random_range(0.25..=1.0));
                         due = due.min(not_before.max(Instant::now() + delay));
                         not_before = due + CHANGE_INTERVAL;
@@ -125,7 +145,7 @@ impl Reporter {
     /// Takes the client off the list, if its node answers within a second.
     pub fn leave(&self) -> impl Future<Output = ()> + use<> {
         let (client, node) = (self.client.clone(), self.node().take());
-        let request = v1::LeaveRequest { id: self.report.borrow().id.clone() };
+        let request = v1::LeaveRequest { id: self.news.borrow().report.id.clone() };
         async move {
             let Some(node) = node else { return };
             let attempt = |link, request| async move { clients(link).leave(request).await };
@@ -158,4 +178,20 @@ fn default_name() -> String {
         let program = program.file_stem().unwrap_or_default().display();
         format!("{program}/{}", host.as_deref().map_or("unknown", str::trim))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_revision_is_urgent_only_if_a_node_has_asked_for_it() {
+        let sent = v1::ReportRequest { revision: 5, ..Default::default() };
+        let is_urgent = |revision, problem: &str, asked| {
+            let report = v1::ReportRequest { revision, problem: problem.into(), ..sent.clone() };
+            News { report, asked }.is_urgent(&sent)
+        };
+        assert!(!is_urgent(6, "", 0) && !is_urgent(6, "", 5) && !is_urgent(5, "", 6));
+        assert!(is_urgent(6, "", 6) && is_urgent(5, "no number", 0));
+    }
 }

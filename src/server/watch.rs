@@ -60,6 +60,14 @@ impl Default for WatchLimits {
 pub struct WatchBatch {
     pub revision: u64,
     pub changes: Vec<Change>,
+    /// A bookmark that asks the client for a report.
+    pub report: bool,
+}
+
+impl WatchBatch {
+    pub fn new(revision: u64, changes: Vec<Change>) -> Self {
+        Self { revision, changes, report: false }
+    }
 }
 
 pub trait ChangeLog: Send + Sync + 'static {
@@ -144,6 +152,8 @@ fn bytes(batch: &WatchBatch) -> usize {
 #[derive(Debug, Clone, Copy, Default)]
 struct Head {
     revision: u64,
+    /// The revision at which reports were asked for last, and the time.
+    asked: Option<(u64, Instant)>,
     stopped: bool,
 }
 
@@ -170,7 +180,7 @@ impl WatchHub {
     }
 
     pub fn publish(&self, revision: u64, changes: &[Change]) {
-        let batch = Arc::new(WatchBatch { revision, changes: changes.to_vec() });
+        let batch = Arc::new(WatchBatch::new(revision, changes.to_vec()));
         self.ring.lock().push(batch, &self.limits);
         self.advance(revision);
     }
@@ -194,6 +204,23 @@ impl WatchHub {
     pub async fn reached(&self, revision: u64) {
         // The sender is this hub's own, so waiting cannot fail.
         let _ = self.head.subscribe().wait_for(|head| head.revision >= revision).await;
+    }
+
+    /// Lets each watcher ask its client for a report, if it has delivered something since it did so last. Returns the time of
+    /// the first such call at this revision.
+    pub fn ask_for_reports(&self) -> Instant {
+        let mut asked_at = Instant::now();
+        self.head.send_if_modified(|head| {
+            let before = head.asked.filter(|(revision, _)| *revision == head.revision);
+            asked_at = head.asked.insert(before.unwrap_or((head.revision, asked_at))).1;
+            before.is_none()
+        });
+        asked_at
+    }
+
+    /// The revision at which reports were asked for last.
+    pub fn asked_revision(&self) -> u64 {
+        self.head.borrow().asked.map_or(0, |(revision, _)| revision)
     }
 
     pub fn watchers_max(&self) -> usize {
@@ -225,6 +252,7 @@ impl WatchHub {
             scope,
             head: self.head.subscribe(),
             next,
+            unreported: Some(next.saturating_sub(1)),
             pending: VecDeque::new(),
             held: None,
             connection: None,
@@ -272,6 +300,8 @@ pub struct Watcher {
     head: watch::Receiver<Head>,
     /// The next revision to deliver: everything before it was delivered, or filtered out.
     next: u64,
+    /// The first revision that the client has and was not asked to report.
+    unreported: Option<u64>,
     /// Pulled and not yet looked at; at most `PULL_REVISIONS`.
     pending: VecDeque<Arc<WatchBatch>>,
     /// Room for what is pending and for what was returned last.
@@ -292,26 +322,32 @@ impl Watcher {
     /// The next batch. After an error the watch is over. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Result<WatchBatch> {
         loop {
-            if self.head.borrow_and_update().stopped {
+            let head = *self.head.borrow_and_update();
+            if head.stopped {
                 return Err(ServiceError::NotReady {
                     reason: "it is stopping; watch another node".into(),
                 });
             }
             self.scope.check(wall_clock_ms())?;
-            if self.bookmark.deadline() <= Instant::now() {
-                let now = Instant::now();
+            let is_asked = |first: &mut u64| {
+                head.asked.is_some_and(|(asked, _)| (*first..self.next).contains(&asked))
+            };
+            let report = self.unreported.take_if(is_asked).is_some();
+            let now = Instant::now();
+            if report || self.bookmark.deadline() <= now {
                 let pause = to_tick(now.into_std(), self.hub.limits.bookmark_interval);
                 self.bookmark.as_mut().reset(now + pause);
                 // A watch that starts in the future has nothing delivered to it beyond what exists.
-                let revision = self.next.saturating_sub(1).min(self.head.borrow().revision);
-                return Ok(WatchBatch { revision, changes: Vec::new() });
+                let revision = self.next.saturating_sub(1).min(head.revision);
+                return Ok(WatchBatch { revision, changes: Vec::new(), report });
             }
             if let Some(batch) = self.pending.pop_front() {
                 self.next = batch.revision.saturating_add(1);
                 let changes = self.select(&batch);
                 if !changes.is_empty() {
                     self.hub.metrics.watch_events(changes.len());
-                    return Ok(WatchBatch { revision: batch.revision, changes });
+                    self.unreported.get_or_insert(batch.revision);
+                    return Ok(WatchBatch::new(batch.revision, changes));
                 }
                 if self.pending.is_empty() {
                     // A watcher whose filter accepts nothing must not keep the thread to itself.

@@ -60,7 +60,7 @@ impl Fixture {
     }
 
     fn store(&self, revision: u64, changes: Vec<Change>) {
-        self.log.batches.lock().insert(revision, WatchBatch { revision, changes });
+        self.log.batches.lock().insert(revision, WatchBatch::new(revision, changes));
     }
 
     fn apply_all(&self, revisions: std::ops::RangeInclusive<u64>) {
@@ -107,6 +107,34 @@ async fn a_watch_begins_with_a_bookmark() {
     assert_eq!((first.revision, first.changes.len()), (3, 0));
     fixture.apply_all(4..=4);
     assert_eq!(revisions(&mut watcher, 1).await, [4]);
+}
+
+#[tokio::test]
+async fn a_watcher_asks_for_a_report_once_and_only_after_its_own_changes() {
+    let fixture = Fixture::new(limits());
+    let filter = Filter { prefix: "k".into(), ..Filter::default() };
+    let mut watcher = fixture.watch(filter, WatchFrom::Now).await.unwrap();
+    let mut step = async || {
+        let batch = next(&mut watcher).await;
+        (batch.revision, batch.changes.len(), batch.report)
+    };
+    assert_eq!(step().await, (0, 0, false));
+    fixture.apply_all(1..=2);
+    let asked_at = fixture.hub.ask_for_reports();
+    assert_eq!([step().await, step().await], [(1, 1, false), (2, 1, false)]);
+    assert_eq!(step().await, (2, 0, true));
+    assert_eq!(fixture.hub.ask_for_reports(), asked_at);
+
+    fixture.apply(3, vec![change(3, "app", "other")]);
+    fixture.hub.ask_for_reports();
+    fixture.apply_all(4..=5);
+    assert_eq!([step().await, step().await], [(4, 1, false), (5, 1, false)]);
+    fixture.hub.ask_for_reports();
+    assert_eq!(step().await, (5, 0, true));
+
+    // Its client may have read the state while it had no watch.
+    let mut late = fixture.watch(Filter::default(), WatchFrom::After(5)).await.unwrap();
+    assert!(next(&mut late).await.report);
 }
 
 #[tokio::test]

@@ -128,7 +128,7 @@ export class Follower<T> {
     let state: State | undefined;
     // Of a revision whose last event is still to come.
     let changes: WatchEvent[] = [];
-    for await (const { event, isLast } of events(core, { params, givesUp }, this.#scope)) {
+    for await (const { event, isLast, asks } of events(core, { params, givesUp }, this.#scope)) {
       this.#scope.check();
       if (!state) {
         state = await this.#resolve({ minRevision: event.revision, known: view.content });
@@ -140,6 +140,7 @@ export class Follower<T> {
         state = await this.#change(state, changes, event.revision, isLast === true);
         changes = [];
       }
+      if (asks) this.reporter?.asked(event.revision);
       this.#failures = 0;
     }
   }

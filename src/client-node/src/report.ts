@@ -9,7 +9,7 @@ import type { Core } from "./core.js";
 import type { Answer } from "./http.js";
 import { isJson } from "./json.js";
 import type { Node } from "./nodes.js";
-import { Schedule } from "./schedule.js";
+import { Report, Schedule } from "./schedule.js";
 import { now, Scope, Stop } from "./scope.js";
 import { version } from "./version.js";
 import type { View } from "./view.js";
@@ -48,6 +48,12 @@ export class Reporter {
     this.#wake();
   }
 
+  /** A node wants to know when this revision is taken. */
+  asked(revision: number): void {
+    this.#schedule.asked = revision;
+    this.changed();
+  }
+
   /** Reports until the scope or the program ends, and then says goodbye. It never rejects. */
   async run(following: Scope): Promise<void> {
     const scope = following.and(programEnd());
@@ -63,20 +69,20 @@ export class Reporter {
     this.#stop.stop(undefined);
   }
 
-  #report(): string {
+  #report(): Report & Record<string, unknown> {
     const { uptake, position, refusal } = this.view;
-    return JSON.stringify({
+    return {
       name: this.#name,
       sdk: `node ${version}`,
       ...(uptake.held ?? position),
       ...(refusal && { problem: cut(refusal.problem, PROBLEM_BYTES_MAX), refused_revision: refusal.revision }),
-    });
+    };
   }
 
   async #put(): Promise<void> {
     const report = this.#report();
     this.#schedule.sending(now(), report);
-    const answer = await this.#send("PUT", this.#node, report);
+    const answer = await this.#send("PUT", this.#node, JSON.stringify(report));
     if (answer && answer.status >= 200 && answer.status < 300) {
       this.#acceptedBy = this.#node;
       const intervalMs: unknown = isJson(answer.body) && JSON.parse(answer.body)?.interval_ms;

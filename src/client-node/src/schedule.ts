@@ -1,5 +1,7 @@
 // The times at which a live configuration reports, without input, output or a clock.
 
+import { isDeepStrictEqual } from "node:util";
+
 /** After a change. It is random, as all applications hear of a change at once. */
 const CHANGE_DELAY_MS = [250, 1000] as const;
 /** Between two reports that changes cause, so that a burst costs one. */
@@ -11,12 +13,19 @@ const PAUSE_MAX_MS = 30_000;
 /** After a refusal that the next attempt would get too, as from an older node. */
 const SILENCE_MS = 300_000;
 
+/** The schedule reads the revision, and compares the rest. */
+export interface Report {
+  readonly revision: number;
+}
+
 /** Is told of changes, reports and answers, and says when the next report is due. The first is due at once. */
 export class Schedule {
+  /** The revision that a node has asked about. */
+  asked = 0;
   #planned = -Infinity;
   #forChange = Infinity;
   #lastForChange = -Infinity;
-  #sent = "";
+  #sent: Report = { revision: 0 };
   #hasFailed = false;
   #pauseMs = PAUSE_FIRST_MS;
 
@@ -25,14 +34,15 @@ export class Schedule {
     return this.#hasFailed ? this.#planned : Math.min(this.#planned, this.#forChange);
   }
 
-  /** A state was taken or refused, and this would be the report. */
-  changed(now: number, report: string): void {
-    if (report === this.#sent || this.#forChange !== Infinity) return;
+  /** This would be the report. A new revision alone waits for the next regular one, unless a node has asked. */
+  changed(now: number, report: Report): void {
+    const { revision } = this.#sent.revision < this.asked ? report : this.#sent;
+    if (isDeepStrictEqual({ ...report, revision }, this.#sent) || this.#forChange !== Infinity) return;
     this.#forChange = Math.max(now + between(...CHANGE_DELAY_MS), this.#lastForChange + CHANGE_GAP_MS);
   }
 
   /** This report leaves now. */
-  sending(now: number, report: string): void {
+  sending(now: number, report: Report): void {
     if (this.#forChange <= now) this.#lastForChange = now;
     this.#sent = report;
     this.#forChange = Infinity;

@@ -31,6 +31,8 @@ export interface Received {
   readonly event: WatchEvent | Bookmark;
   /** Whether it is the last one of its revision; undefined if the node does not say. */
   readonly isLast: boolean | undefined;
+  /** Whether it asks a live configuration for a report. */
+  readonly asks: boolean;
 }
 
 export type Events = AsyncGenerator<Received, never>;
@@ -176,8 +178,9 @@ async function* receive(core: Core, from: Exchange, progress: Progress, sent: He
       const event = eventOf(received);
       if (event && progress.accept(event)) {
         core.seen(event.revision);
+        const asks = !event.entry && JSON.parse(received.data).report === true;
         // Only the id of the last one has no zero in front.
-        yield { event, isLast: marksLast ? /^[1-9]\d*$/.test(received.id) : undefined };
+        yield { event, asks, isLast: marksLast ? /^[1-9]\d*$/.test(received.id) : undefined };
       }
       aliveAt = now();
     }

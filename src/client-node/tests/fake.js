@@ -26,7 +26,9 @@ export function problem(code, status, { retryAfter, ...members } = {}) {
 export const silence = () => {};
 export const cut = (response) => response.destroy();
 
-export const bookmark = (revision) => `id: ${revision}\nevent: bookmark\ndata: {"revision":${revision}}\n\n`;
+export function bookmark(revision, report = undefined) {
+  return `id: ${revision}\nevent: bookmark\ndata: ${JSON.stringify({ revision, report })}\n\n`;
+}
 
 /** `more`: it is not the last one of its revision. */
 export function event(entry, more = false, kind = entry.deleted ? "delete" : "set") {
@@ -279,7 +281,8 @@ export class Cluster {
         });
         position = Math.max(position, this.revision);
         const events = news.map((entry, at) => event(entry, news[at + 1]?.revision === entry.revision));
-        response.write(events.join("") || bookmark(this.revision));
+        // As while somebody waits for the clients.
+        response.write(events.join("") || bookmark(this.revision, true));
       };
       response.writeHead(200, { "content-type": "text/event-stream" });
       response.write(bookmark(Math.min(position, this.revision)));

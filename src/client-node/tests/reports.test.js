@@ -292,7 +292,7 @@ test("with report off nothing is sent", async (t) => {
 function acceptedAt0(intervalMs = 30_000) {
   const schedule = new Schedule();
   ok(schedule.due <= 0, "the first is due at once");
-  schedule.sending(0, "first");
+  schedule.sending(0, { revision: 1 });
   schedule.accepted(0, intervalMs);
   return schedule;
 }
@@ -301,17 +301,33 @@ test("the interval is exact but clamped", () => {
   deepEqual([28_500, -5, 1e12].map((intervalMs) => acceptedAt0(intervalMs).due), [28_500, 1000, 600_000]);
 });
 
+test("a new revision waits until a node asks and a problem does not", () => {
+  for (const [asked, report, isSoon] of [
+    [0, { revision: 2 }, false],
+    [1, { revision: 2 }, false],
+    [2, { revision: 2 }, true],
+    [0, { revision: 1, problem: "no number" }, true],
+  ]) {
+    const schedule = acceptedAt0();
+    schedule.asked = asked;
+    schedule.changed(1000, report);
+    equal(schedule.due < 30_000, isSoon);
+  }
+});
+
 test("a burst of changes costs one report", () => {
   const schedule = acceptedAt0();
-  schedule.changed(1000, "first");
+  schedule.asked = 4;
+  schedule.changed(1000, { revision: 1 });
   equal(schedule.due, 30_000, "nothing is new");
-  schedule.changed(1000, "second");
+  schedule.changed(1000, { revision: 2 });
   const { due } = schedule;
   ok(1250 <= due && due <= 2000);
-  schedule.changed(1200, "third");
+  schedule.changed(1200, { revision: 3 });
   equal(schedule.due, due);
-  schedule.sending(2000, "third");
-  schedule.changed(2100, "while it is on its way");
+  schedule.sending(2000, { revision: 3 });
+  // While it is on its way.
+  schedule.changed(2100, { revision: 4 });
   schedule.accepted(2200, 30_000);
   equal(schedule.due, 7000);
 });
@@ -319,9 +335,9 @@ test("a burst of changes costs one report", () => {
 test("pauses double and no change shortens them", () => {
   const schedule = acceptedAt0();
   const pauses = [undefined, 500, 429, 503, undefined, undefined, undefined, 400, 401, 403, 404, 405].map((status) => {
-    schedule.sending(0, "sent");
+    schedule.sending(0, { revision: 1 });
     schedule.failed(0, status);
-    schedule.changed(0, "new");
+    schedule.changed(0, { revision: 1, problem: "new" });
     return schedule.due / 1000;
   });
   deepEqual(pauses, [1, 2, 4, 8, 16, 30, 30, 300, 300, 300, 300, 300]);

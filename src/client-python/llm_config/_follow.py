@@ -204,6 +204,8 @@ class Follower(Generic[T]):
                     self._view._confirm_unchanged(event.revision)
                 elif event.revision > self._resolved.revision:
                     await self._change(self._resolved, event)
+                if event._report and self._reporter is not None:
+                    self._reporter.asked(event.revision)
                 self._failures = 0
 
     async def _change(self, resolved: Resolved, event: WatchEvent) -> None:

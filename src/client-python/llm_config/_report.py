@@ -101,8 +101,14 @@ class Reporter:
 
     def changed(self) -> None:
         """A state was taken or refused."""
-        self._schedule.changed(anyio.current_time(), self._report())
-        self._woken.set()
+        if report := self._report():
+            self._schedule.changed(anyio.current_time(), report)
+            self._woken.set()
+
+    def asked(self, revision: int) -> None:
+        """A node wants to know when this revision is taken."""
+        self._schedule.asked = revision
+        self.changed()
 
     async def aclose(self) -> None:
         """Says goodbye, also while the caller is being cancelled."""

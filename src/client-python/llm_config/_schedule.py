@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import math
 import random
+from collections.abc import Mapping
+from typing import Any
 
 #: After a change. It is random, as all applications hear of a change at once.
 CHANGE_DELAY = (0.25, 1.0)
@@ -24,7 +26,9 @@ class Schedule:
         self._planned = -math.inf
         self._for_change = math.inf
         self._last_for_change = -math.inf
-        self._sent: object = None
+        self._sent: Mapping[str, Any] = {"revision": 0}
+        #: The revision that a node has asked about.
+        self.asked = 0
         self._has_failed = False
         self._pause = PAUSE_FIRST
 
@@ -33,13 +37,15 @@ class Schedule:
         """The time of the next report. No change shortens the wait after a failure."""
         return self._planned if self._has_failed else min(self._planned, self._for_change)
 
-    def changed(self, now: float, report: object) -> None:
-        """A state was taken or refused, and this would be the report."""
+    def changed(self, now: float, report: Mapping[str, Any]) -> None:
+        """This would be the report. A new revision alone waits for the next regular one, unless a node has asked."""
+        if self._sent["revision"] >= self.asked:
+            report = {**report, "revision": self._sent["revision"]}
         if report != self._sent and self._for_change == math.inf:
             soon = now + random.uniform(*CHANGE_DELAY)
             self._for_change = max(soon, self._last_for_change + CHANGE_GAP)
 
-    def sending(self, now: float, report: object) -> None:
+    def sending(self, now: float, report: Mapping[str, Any]) -> None:
         """This report leaves now."""
         if self._for_change <= now:
             self._last_for_change = now

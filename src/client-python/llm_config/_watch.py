@@ -295,7 +295,7 @@ def _event(core: Core, received: ServerSentEvent, token: Token | None) -> WatchE
         document = _json.load_object(received.data, core.options.parse_float)
         entry = None if received.event == "bookmark" else document
         event = {"kind": received.event, "revision": document.get("revision"), "entry": entry}
-        return of(WatchEvent)(event)
+        return replace(of(WatchEvent)(event), _report=document.get("report") is True)
     except ValueError as error:
         raise _Broken(f"an event that cannot be read: {error}") from error
 

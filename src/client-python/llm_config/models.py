@@ -174,6 +174,8 @@ class WatchEvent:
     entry: Entry | None = None
     _complete: bool | None = field(default=None, repr=False, compare=False)
     """Whether it is the last one of its revision; None if the node does not say."""
+    _report: bool = field(default=False, repr=False, compare=False)
+    """Whether it asks a live configuration for a report."""
 
 
 def of(kind: type[T]) -> Callable[[Any], T]:

@@ -464,7 +464,8 @@ class Cluster:
             ]
             last = {revision: at for at, (revision, *_) in enumerate(wanted)}
             events = [event(*one, more=last[one[0]] != at) for at, one in enumerate(wanted)]
-            data = b"".join(events) or bookmark(reached)
+            # As while somebody waits for the clients.
+            data = b"".join(events) or bookmark(reached, asks=True)
             connection.sendall(chunked(data))
 
 
@@ -482,8 +483,9 @@ def chunked(data: bytes) -> bytes:
     return f"{len(data):x}\r\n".encode() + data + b"\r\n"
 
 
-def bookmark(revision: int) -> bytes:
-    return f'id: {revision}\nevent: bookmark\ndata: {{"revision":{revision}}}\n\n'.encode()
+def bookmark(revision: int, asks: bool = False) -> bytes:
+    data = json.dumps({"revision": revision} | ({"report": True} if asks else {}))
+    return f"id: {revision}\nevent: bookmark\ndata: {data}\n\n".encode()
 
 
 def event(revision: int, kind: str, entry: dict[str, Any], more: bool = False) -> bytes:

@@ -374,7 +374,7 @@ def test_with_report_off_nothing_is_sent(nodes: Cluster) -> None:
 def accepted_at_0(interval: float = 30.0) -> Schedule:
     schedule = Schedule()
     assert schedule.due <= 0, "the first is due at once"
-    schedule.sending(0, "first")
+    schedule.sending(0, {"revision": 1})
     schedule.accepted(0, interval)
     return schedule
 
@@ -383,17 +383,32 @@ def test_the_interval_is_exact_but_clamped() -> None:
     assert [accepted_at_0(interval).due for interval in (28.5, -5, 1e9)] == [28.5, 1, 600]
 
 
+def test_a_new_revision_waits_until_a_node_asks_and_a_problem_does_not() -> None:
+    for asked, report, is_soon in [
+        (0, {"revision": 2}, False),
+        (1, {"revision": 2}, False),
+        (2, {"revision": 2}, True),
+        (0, {"revision": 1, "problem": "no number"}, True),
+    ]:
+        schedule = accepted_at_0()
+        schedule.asked = asked
+        schedule.changed(1, report)
+        assert (schedule.due < 30) == is_soon
+
+
 def test_a_burst_of_changes_costs_one_report() -> None:
     schedule = accepted_at_0()
-    schedule.changed(1, "first")
+    schedule.asked = 4
+    schedule.changed(1, {"revision": 1})
     assert schedule.due == 30, "nothing is new"
-    schedule.changed(1, "second")
+    schedule.changed(1, {"revision": 2})
     due = schedule.due
     assert 1.25 <= due <= 2
-    schedule.changed(1.2, "third")
+    schedule.changed(1.2, {"revision": 3})
     assert schedule.due == due
-    schedule.sending(2, "third")
-    schedule.changed(2.1, "while it is on its way")
+    schedule.sending(2, {"revision": 3})
+    # While it is on its way.
+    schedule.changed(2.1, {"revision": 4})
     schedule.accepted(2.2, 30)
     assert schedule.due == 7
 
@@ -402,9 +417,9 @@ def test_pauses_double_and_no_change_shortens_them() -> None:
     schedule = accepted_at_0()
     pauses = []
     for status in (None, 500, 429, 503, None, None, None, 400, 401, 403, 404, 405):
-        schedule.sending(100, "sent")
+        schedule.sending(100, {"revision": 1})
         schedule.failed(100, status)
-        schedule.changed(100, "new")
+        schedule.changed(100, {"revision": 1, "problem": "new"})
         pauses.append(schedule.due - 100)
     assert pauses == [1, 2, 4, 8, 16, 30, 30, 300, 300, 300, 300, 300]
     schedule.accepted(100, 30)

@@ -234,7 +234,7 @@ mod tests {
                             events.push(change(&mut store, at, value, revision));
                         }
                     }
-                    responses.push(WatchResponse { revision, events });
+                    responses.push(WatchResponse { revision, events, report: false });
                 }
                 let expected = resolve(&store, count, environment, revision);
                 match state.after(&responses, environment) {
@@ -253,7 +253,8 @@ mod tests {
         let mut store = Store::new();
         for (value, is_enough) in [(5, false), (6, true)] {
             let events = vec![change(&mut store, (0, "a", 0), Some(value), 1)];
-            let now = revealed.after(&[WatchResponse { revision: 1, events }], Environment::Base);
+            let now = revealed
+                .after(&[WatchResponse { revision: 1, events, report: false }], Environment::Base);
             assert_eq!(now.is_some(), is_enough);
         }
     }

@@ -204,7 +204,7 @@ impl<T: DeserializeOwned> Follower<T> {
             };
             match item {
                 Some(Ok(response)) => {
-                    self.hear();
+                    self.hear(&response);
                     let environment = self.reader.namespace.environment;
                     if response.revision > after
                         && relevant(&response, environment).next().is_some()
@@ -222,7 +222,10 @@ impl<T: DeserializeOwned> Follower<T> {
     }
 
     /// A node has answered.
-    fn hear(&self) {
+    fn hear(&self, response: &WatchResponse) {
+        if let Some(reporter) = &self.reporter {
+            reporter.hear(response);
+        }
         self.reader.clock.hear();
         self.state.send_if_modified(|state| state.link_problem.take().is_some());
     }

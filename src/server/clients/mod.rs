@@ -179,20 +179,23 @@ impl Clients {
         table.count -= usize::from(client.is_some());
     }
 
-    /// Forgets the silent clients and counts the others, in the order of [`State::ALL`]. A client keeps its state if `state_of`
-    /// knows none.
+    /// Forgets the silent clients and counts the others, in the order of [`State::ALL`]. A client must have the changes from
+    /// before its report, and the one that `asked_for` names. It may have later ones without saying so.
     pub(crate) fn judge(
         &self,
         now: Instant,
-        mut state_of: impl FnMut(&ReportRequest, &Place) -> Option<State>,
+        cluster: &str,
+        mut asked_for: impl FnMut(&Place) -> Option<u64>,
     ) -> [usize; 3] {
         let (mut table, mut counts) = (self.0.lock(), [0; 3]);
         table.clients.retain(|_, clients| {
             clients.retain(|_, client| now < client.ends_at);
             clients.shrink_to(clients.len() * 2);
             for client in clients.values_mut() {
-                let report = client.message.report.as_ref();
-                let state = report.and_then(|report| state_of(report, &client.place));
+                let ReportedClient { report, wanted_revision, .. } = &mut client.message;
+                *wanted_revision = asked_for(&client.place).unwrap_or(0).max(*wanted_revision);
+                let state =
+                    report.as_ref().map(|report| State::of(report, cluster, *wanted_revision));
                 if let Some(state) = state.filter(|state| *state != client.state) {
                     (client.state, client.since) = (state, now);
                 }
@@ -261,7 +264,7 @@ mod tests {
     }
 
     fn judge(clients: &Clients, wanted_revision: u64, now: Instant) -> [usize; 3] {
-        clients.judge(now, |report, _| Some(State::of(report, "one", wanted_revision)))
+        clients.judge(now, "one", |_| Some(wanted_revision))
     }
 
     #[test]
@@ -302,6 +305,18 @@ mod tests {
             let [client] = &clients.list(now, |_| true)[..] else { panic!("one client") };
             assert_eq!((&*client.state, client.state_ms), (state, seconds * 1000), "{second}");
         }
+    }
+
+    #[test]
+    fn a_client_is_behind_only_by_a_change_that_it_could_have_reported() {
+        let (clients, now) = (Clients::default(), Instant::now());
+        keep(&clients, "a", report(1, 1, ""), now);
+        let late = report(2, 1, "");
+        let place = Place::of(&late).unwrap();
+        let late = ReportedClient { report: Some(late), wanted_revision: 2, ..Default::default() };
+        clients.keep(&"a".into(), late, place, now);
+        let counts = [None, Some(2), None].map(|asked| clients.judge(now, "one", |_| asked));
+        assert_eq!(counts, [[0, 1, 1], [0, 2, 0], [0, 2, 0]]);
     }
 
     #[test]

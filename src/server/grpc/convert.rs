@@ -70,6 +70,7 @@ pub(super) fn watch_batch(batch: WatchBatch, is_brief: bool) -> v1::WatchRespons
     v1::WatchResponse {
         revision: batch.revision,
         events: batch.changes.into_iter().map(|change| event(change, is_brief)).collect(),
+        report: batch.report,
     }
 }
 

@@ -37,8 +37,9 @@ query_parameters! {
 /// Server-Sent Events: `event` is `set`, `delete` or `bookmark`, `data` is the entry, and `id` is the revision. Events
 /// are ordered, without gaps or duplicates. The events of one revision arrive together, and the `id` of each but the
 /// last has a leading zero. A bookmark (`data: {"revision": N}`) confirms that everything up to N was sent. It comes at
-/// the start and at least every 10 s. An `error` event with a problem document ends the stream. `Last-Event-ID` resumes
-/// after that revision, or repeats it if the `id` has a leading zero. It takes precedence over `from_revision`.
+/// the start and at least every 10 s. With `"report": true` it asks a client that reports to do so. An `error` event with a
+/// problem document ends the stream. `Last-Event-ID` resumes after that revision, or repeats it if the `id` has a leading
+/// zero. It takes precedence over `from_revision`.
 #[utoipa::path(
     get, path = "/api/v1/watch", tag = "configs", operation_id = "watch",
     params(("Last-Event-ID" = Option<u64>, Header, description = "The last `id` that arrived"), WatchParameters),
@@ -103,7 +104,8 @@ fn events(batch: &WatchBatch, client_revision: u64) -> Bytes {
         if revision >= client_revision {
             chunk.extend(format!("id: {revision}\n").into_bytes());
         }
-        let bookmark = format!("event: bookmark\ndata: {{\"revision\":{revision}}}\n\n");
+        let report = if batch.report { ",\"report\":true" } else { "" };
+        let bookmark = format!("event: bookmark\ndata: {{\"revision\":{revision}{report}}}\n\n");
         chunk.extend(bookmark.into_bytes());
     }
     for (number, change) in batch.changes.iter().enumerate() {
@@ -137,8 +139,7 @@ mod tests {
     fn a_revision_is_one_chunk_of_events() {
         let set = change(7, "app", "a", Some("{\n\"x\": 1\n}"));
         let changes = vec![set, change(7, "app", "b", None)];
-        let text =
-            String::from_utf8(events(&WatchBatch { revision: 7, changes }, 0).to_vec()).unwrap();
+        let text = String::from_utf8(events(&WatchBatch::new(7, changes), 0).to_vec()).unwrap();
         let blocks: Vec<_> = text.trim_end().split("\n\n").collect();
         assert_eq!(blocks.len(), 2, "{text}");
         for (block, head) in blocks.iter().zip(["id: 07\nevent: set\n", "id: 7\nevent: delete\n"]) {
@@ -150,8 +151,10 @@ mod tests {
 
     #[test]
     fn a_bookmark_has_the_revision() {
-        let bookmark = WatchBatch { revision: 9, changes: Vec::new() };
+        let bookmark = WatchBatch::new(9, Vec::new());
         assert_eq!(events(&bookmark, 9), "id: 9\nevent: bookmark\ndata: {\"revision\":9}\n\n");
         assert_eq!(events(&bookmark, 10), "event: bookmark\ndata: {\"revision\":9}\n\n");
+        let asking = WatchBatch { report: true, ..bookmark };
+        assert!(events(&asking, 9).ends_with(b"data: {\"revision\":9,\"report\":true}\n\n"));
     }
 }

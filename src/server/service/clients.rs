@@ -25,6 +25,8 @@ const PROBLEM_BYTES_MAX: usize = 256;
 const COUNTS: u32 = 6;
 /// A list holds the reports of all nodes in memory.
 const LISTS_AT_ONCE: usize = 4;
+/// Clients answer within a second when they are asked for a report.
+const ANSWER_TIME: Duration = Duration::from_millis(1250);
 
 pub(super) fn slots() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(LISTS_AT_ONCE))
@@ -57,6 +59,7 @@ impl Service {
             principal: line(&context.caller.name, ID_BYTES_MAX),
             address: context.caller.source_text(),
             node: self.replica().node_id(),
+            wanted_revision: self.inner.shared.last_changes.known(&place).unwrap_or(0),
             ..Default::default()
         };
         let Context { caller, begun, .. } = context;
@@ -71,6 +74,9 @@ impl Service {
     }
 
     /// The clients of all nodes. This node judges them, as one that lags would call its clients current.
+    ///
+    /// A client that takes a change does not report that at once: a report costs several times as much as the change. So the
+    /// nodes ask now, and the list waits for the answers if a client seems to be behind.
     pub async fn clients(
         &self,
         context: &Context,
@@ -78,7 +84,7 @@ impl Service {
         read: &ReadOptions,
     ) -> Result<ListClientsResponse> {
         let work = async {
-            let (namespace, environment) = filter(&request)?;
+            let (namespace, _) = filter(&request)?;
             let state = given(request.state.clone()).map(|word| State::parse(&word)).transpose()?;
             self.fresh(context, read, &[]).await?;
             let rights = self.rights(context)?;
@@ -90,40 +96,53 @@ impl Service {
                 let place = namespace.as_ref().map_or("any", Namespace::as_str);
                 return Err(self.deny(&context.caller, format!("read in namespace {place}")).await);
             }
-            let slot = Arc::clone(&self.inner.client_lists).acquire_owned();
-            let slot =
-                tokio::time::timeout_at(context.deadline.into(), slot).await.map_err(|_| {
-                    ServiceError::Overloaded {
-                        reason: "too many lists of clients are being made".into(),
-                    }
-                })?;
-            let others = self.replica().clients_of_others(request.encode_to_vec().into()).await;
-            // Whatever this node has applied is then among the last changes.
-            let revision = self.replica().applied_revision();
-            self.await_published(context, revision).await?;
-            let service = self.clone();
-            self.on_view(context, move |_, _| {
-                let _slot = slot;
-                let own = service.inner.shared.own_clients(namespace.as_ref(), environment);
-                let others = others.into_iter().map(|(node, reply)| {
-                    let decode =
-                        |bytes| ListClientsResponse::decode(bytes).map_err(|e| e.to_string());
-                    (node, reply.and_then(decode))
-                });
-                let mut list = merged(others.chain([(service.replica().node_id(), Ok(own))]));
-                (list.revision, list.cluster) = (revision, service.cluster_id());
-                list.items = service.judged(
-                    list.items,
-                    &list.cluster,
-                    &rights,
-                    namespace.as_ref(),
-                    state,
-                )?;
-                Ok(list)
-            })
-            .await
+            let collect = || self.collect(context, &request, &rights);
+            let answered_at = self.inner.shared.hub.ask_for_reports() + ANSWER_TIME;
+            let is_early = tokio::time::Instant::now() < answered_at
+                && answered_at + ANSWER_TIME < context.deadline.into();
+            let mut list = collect().await?;
+            if is_early && list.items.iter().any(|client| client.state == State::Behind.as_str()) {
+                // The slots bound the lists in memory.
+                drop(list);
+                tokio::time::sleep_until(answered_at).await;
+                list = collect().await?;
+            }
+            list.items.retain(|client| state.is_none_or(|state| state.as_str() == client.state));
+            Ok(list)
         };
         self.counted(context, "clients", work).await
+    }
+
+    /// Collects and judges the reports that the nodes have now. The others then ask their clients for new ones.
+    async fn collect(
+        &self,
+        context: &Context,
+        request: &ListClientsRequest,
+        rights: &Arc<Rights>,
+    ) -> Result<ListClientsResponse> {
+        let (namespace, environment) = filter(request)?;
+        let slot = Arc::clone(&self.inner.client_lists).acquire_owned();
+        let slot = tokio::time::timeout_at(context.deadline.into(), slot).await.map_err(|_| {
+            ServiceError::Overloaded { reason: "too many lists of clients are being made".into() }
+        })?;
+        let others = self.replica().clients_of_others(request.encode_to_vec().into()).await;
+        // Whatever this node has applied is then among the last changes.
+        let revision = self.replica().applied_revision();
+        self.await_published(context, revision).await?;
+        let (service, rights) = (self.clone(), Arc::clone(rights));
+        self.on_view(context, move |_, _| {
+            let _slot = slot;
+            let own = service.inner.shared.own_clients(namespace.as_ref(), environment);
+            let others = others.into_iter().map(|(node, reply)| {
+                let decode = |bytes| ListClientsResponse::decode(bytes).map_err(|e| e.to_string());
+                (node, reply.and_then(decode))
+            });
+            let mut list = merged(others.chain([(service.replica().node_id(), Ok(own))]));
+            (list.revision, list.cluster) = (revision, service.cluster_id());
+            list.items = service.judged(list.items, &list.cluster, &rights, namespace.as_ref())?;
+            Ok(list)
+        })
+        .await
     }
 
     /// The clients that the caller may see, with the states that they have now, in the order of the list.
@@ -133,7 +152,6 @@ impl Service {
         cluster: &str,
         rights: &Rights,
         namespace: Option<&Namespace>,
-        state: Option<State>,
     ) -> Result<Vec<ReportedClient>> {
         let mut judged = Vec::new();
         for mut client in clients {
@@ -153,7 +171,7 @@ impl Service {
             if let Some(namespace) = reached.filter(|_| !is_readable) {
                 hide(&mut client, namespace.as_str());
             }
-            judged.extend(state.is_none_or(|state| state == now).then_some((now, client)));
+            judged.push((now, client));
         }
         judged.sort_by(|one, other| (one.0, order(&one.1)).cmp(&(other.0, order(&other.1))));
         Ok(judged.into_iter().map(|(_, client)| client).collect())
@@ -175,10 +193,11 @@ impl Service {
     fn count_clients(&self) -> Result<()> {
         let (shared, cluster) = (&self.inner.shared, self.cluster_id());
         let mut unknown = Vec::new();
-        let counts = shared.clients.judge(Instant::now(), |report, place| {
-            let wanted_revision = shared.last_changes.known(place);
-            unknown.extend(wanted_revision.is_none().then(|| place.clone()));
-            Some(State::of(report, &cluster, wanted_revision?))
+        let asked_revision = shared.hub.asked_revision();
+        let counts = shared.clients.judge(Instant::now(), &cluster, |place| {
+            let last_change = shared.last_changes.known(place);
+            unknown.extend(last_change.is_none().then(|| place.clone()));
+            last_change.filter(|revision| *revision <= asked_revision)
         });
         self.inner.metrics.clients(counts);
         // Without the lock of the reports. The next count knows them.
@@ -200,6 +219,7 @@ impl Shared {
     /// The answer to another node's [`ListClientsRequest`].
     pub(super) fn clients_for_peer(&self, request: &[u8]) -> Option<Vec<u8>> {
         let (namespace, environment) = filter(&ListClientsRequest::decode(request).ok()?).ok()?;
+        self.hub.ask_for_reports();
         Some(self.own_clients(namespace.as_ref(), environment).encode_to_vec())
     }
 

@@ -23,7 +23,7 @@ impl ChangeLog for ReplicatedLog {
         let batches = query::changes_within(&view, from, limit, PULL_BYTES)?;
         Ok(batches
             .into_iter()
-            .map(|batch| WatchBatch { revision: batch.revision, changes: batch.changes })
+            .map(|batch| WatchBatch::new(batch.revision, batch.changes))
             .collect())
     }
 }

@@ -98,7 +98,7 @@ impl State {
             v1::WatchEvent { kind: kind.into(), entry: Some(masked(entry)) }
         };
         let events = entries.filter(|entry| entry.revision == revision).map(event).collect();
-        Some(v1::WatchResponse { revision, events })
+        Some(v1::WatchResponse { revision, events, report: false })
     }
 
     fn set(&mut self, id: &Id, set: v1::txn_op::Set) -> Entry {

@@ -389,12 +389,13 @@ pub(crate) fn change(revision: u64) -> v1::WatchResponse {
 pub(crate) fn set(entry: Entry) -> v1::WatchResponse {
     let kind = v1::watch_event::Kind::Set.into();
     let revision = entry.revision;
-    v1::WatchResponse { revision, events: vec![v1::WatchEvent { kind, entry: Some(entry) }] }
+    let events = vec![v1::WatchEvent { kind, entry: Some(entry) }];
+    v1::WatchResponse { events, ..bookmark(revision) }
 }
 
 /// A response without changes.
 pub(crate) fn bookmark(revision: u64) -> v1::WatchResponse {
-    v1::WatchResponse { revision, events: Vec::new() }
+    v1::WatchResponse { revision, ..Default::default() }
 }
 
 /// Defines calls that are noted in a field, and answer so when the next reply is a success.
