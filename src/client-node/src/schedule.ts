@@ -1,7 +1,5 @@
 // The times at which a live configuration reports, without input, output or a clock.
 
-import { isDeepStrictEqual } from "node:util";
-
 /** After a change. It is random, as all applications hear of a change at once. */
 const CHANGE_DELAY_MS = [250, 1000] as const;
 /** Between two reports that changes cause, so that a burst costs one. */
@@ -37,7 +35,7 @@ export class Schedule {
   /** This would be the report. A new revision alone waits for the next regular one, unless a node has asked. */
   changed(now: number, report: Report): void {
     const { revision } = this.#sent.revision < this.asked ? report : this.#sent;
-    if (isDeepStrictEqual({ ...report, revision }, this.#sent) || this.#forChange !== Infinity) return;
+    if (JSON.stringify({ ...report, revision }) === JSON.stringify(this.#sent) || this.#forChange !== Infinity) return;
     this.#forChange = Math.max(now + between(...CHANGE_DELAY_MS), this.#lastForChange + CHANGE_GAP_MS);
   }
 
