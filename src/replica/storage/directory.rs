@@ -61,6 +61,8 @@ pub(crate) struct Identity {
 #[derive(Debug)]
 pub(crate) struct Directory {
     root: PathBuf,
+    /// 0 if the directory is only locked.
+    pub(super) node_id: u64,
     /// The first damage that was found while the node runs.
     damage: watch::Sender<Option<String>>,
     lock: File,
@@ -90,7 +92,8 @@ impl Directory {
 
     /// Opens or creates the directory of `node_id`. Fails if it is in use or belongs to another node.
     pub(crate) fn open(root: &Path, node_id: u64) -> Result<(Self, Identity), StartError> {
-        let directory = Self::lock(root)?;
+        let mut directory = Self::lock(root)?;
+        directory.node_id = node_id;
         for name in [REMOVED, DAMAGED] {
             let path = root.join(name);
             match fs::read_to_string(&path) {
@@ -130,7 +133,7 @@ impl Directory {
             }
             Err(TryLockError::Error(error)) => return Err(unusable(error)),
         }
-        Ok(Self { root: root.to_owned(), damage: watch::Sender::new(None), lock })
+        Ok(Self { root: root.to_owned(), node_id: 0, damage: watch::Sender::new(None), lock })
     }
 
     pub(crate) fn root(&self) -> &Path {

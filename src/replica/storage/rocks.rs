@@ -11,6 +11,9 @@ use super::directory::named;
 use super::engine::Op;
 use crate::status::EngineStats;
 
+/// The smallest of the sizes that [`stagger`] gives.
+const WRITE_BUFFER_BYTES: usize = 7 << 20;
+
 pub(super) fn base_options() -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
@@ -24,9 +27,8 @@ pub(super) fn base_options() -> Options {
 pub(crate) fn state_options(cache: &Cache) -> Options {
     let mut options = base_options();
     // Inserts are faster while the write buffer fits into the processor's caches. Because it is small, more tables are
-    // merged at a time. All nodes have the same state: with the same size they would all merge at the same moment, and no
-    // majority would be left that is fast.
-    options.set_write_buffer_size(rand::random_range(7 << 20..11 << 20));
+    // merged at a time.
+    options.set_write_buffer_size(WRITE_BUFFER_BYTES);
     options.set_level_zero_file_num_compaction_trigger(8);
     // Tables of the first level are soon merged into the next one.
     options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
@@ -41,21 +43,30 @@ pub(crate) fn state_options(cache: &Cache) -> Options {
     blocks.set_partition_filters(true);
     blocks.set_format_version(5);
     options.set_block_based_table_factory(&blocks);
-    with_hints(options)
+    with_named_options(options)
 }
 
-/// Lets a memtable start each insert where the last one into the same table of keys ended. The keys of changes, audit
-/// records and singletons arrive in order, so this saves most of the search.
-fn with_hints(mut options: Options) -> Options {
-    let by_table = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.1";
-    match options.get_options_from_string(by_table) {
-        Ok(hinted) => hinted,
+/// Gives nodes with neighbouring ids write buffers of different sizes. All nodes have the same state: with the same size they
+/// would merge at the same moment, and no majority would be left that is fast. RocksDB rounds the size to whole MiB.
+pub(super) fn stagger(options: &mut Options, node_id: u64) {
+    options.set_write_buffer_size(WRITE_BUFFER_BYTES + ((node_id % 5) << 20) as usize);
+}
+
+/// Adds the options that the crate has no functions for.
+fn with_named_options(mut options: Options) -> Options {
+    let named = [
+        // A memtable starts each insert where the last one into the same table of keys ended. The keys of changes, audit
+        // records and singletons arrive in order, so this saves most of the search.
+        "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.1",
+        // A table goes to the disk in small pieces, one after the other. A sync of the log waits for all that the disk has
+        // been given, and a merged table has some 50 MB.
+        "writable_file_max_buffer_size=256k;bytes_per_sync=256k;strict_bytes_per_sync=true",
+    ];
+    options.get_options_from_string(named.join(";")).unwrap_or_else(|error| {
         // Only speed is lost.
-        Err(error) => {
-            tracing::warn!(reason = %error, "RocksDB does not accept {by_table}");
-            options
-        }
-    }
+        tracing::warn!(reason = %error, "RocksDB does not accept {named:?}");
+        options
+    })
 }
 
 pub(crate) fn io_error(error: rocksdb::Error) -> io::Error {
@@ -146,6 +157,34 @@ mod tests {
 
     /// With ten bits for each key, the filter is larger than the cache below, and larger than a shard of the real one.
     const KEYS: u32 = 600_000;
+
+    #[test]
+    fn neighbours_fill_their_write_buffers_at_different_times() {
+        let records_until_full = |node_id| {
+            let dir = tempfile::tempdir().unwrap();
+            let mut options = state_options(&Cache::new_lru_cache(512 << 10));
+            stagger(&mut options, node_id);
+            let db = open(&options, dir.path()).unwrap();
+            let is_in_next_buffer = |count: &u64| {
+                db.put(count.to_be_bytes(), [0; 8 << 10]).unwrap();
+                db.property_int_value("rocksdb.num-entries-active-mem-table") != Ok(Some(*count))
+            };
+            (1..).find(is_in_next_buffer).unwrap()
+        };
+        let mut counts = [1, 2, 3, 4, 5].map(records_until_full);
+        counts.sort_unstable();
+        assert!(counts.windows(2).all(|pair| pair[1] - pair[0] > 100), "{counts:?}");
+    }
+
+    #[test]
+    fn rocksdb_accepts_the_named_options() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(open(&state_options(&Cache::new_lru_cache(512 << 10)), dir.path()).unwrap());
+        let log = std::fs::read_to_string(dir.path().join("LOG")).unwrap();
+        for option in ["Options.bytes_per_sync: 262144", "Options.strict_bytes_per_sync: 1"] {
+            assert!(log.contains(option), "{option}");
+        }
+    }
 
     #[test]
     fn the_filter_of_a_large_table_is_read_once() {

@@ -29,10 +29,11 @@ pub(crate) struct StateDb {
 
 impl StateDb {
     pub(crate) fn open(
-        options: Options,
+        mut options: Options,
         path: &Path,
         directory: &Arc<Directory>,
     ) -> io::Result<Arc<Self>> {
+        rocks::stagger(&mut options, directory.node_id);
         let db = rocks::open(&options, path)?;
         Ok(Arc::new(Self {
             db: Some(db),
