@@ -16,6 +16,7 @@ use hyper::rt::Executor;
 use parking_lot::Mutex;
 
 use crate::repoll::Repoll;
+use crate::when_woken::Gate;
 
 type Task = BoxFuture<'static, ()>;
 
@@ -79,20 +80,30 @@ impl ConnectionExecutor {
 struct Running {
     executor: ConnectionExecutor,
     tasks: FuturesUnordered<Task>,
+    gate: Gate,
 }
 
 impl Running {
     /// Takes over the tasks that `executor` spawns from now on.
     fn new(executor: &ConnectionExecutor) -> Self {
         executor.0.spawned.lock().polled = true;
-        Self { executor: executor.clone(), tasks: FuturesUnordered::new() }
+        Self { executor: executor.clone(), tasks: FuturesUnordered::new(), gate: Gate::new() }
     }
 
     /// Polls the tasks that were woken.
     fn poll_tasks(&mut self, cx: &mut Context<'_>) {
-        for _ in 0..ROUNDS {
-            self.tasks.extend(self.executor.0.spawned.lock().tasks.drain(..));
-            while let Poll::Ready(Some(())) = self.tasks.poll_next_unpin(cx) {}
+        for round in 0..ROUNDS {
+            for task in self.executor.0.spawned.lock().tasks.drain(..) {
+                self.tasks.push(task);
+                self.gate.open();
+            }
+            if round > 0 && !self.gate.is_open() {
+                break;
+            }
+            let _ = self.gate.poll(cx, |cx| {
+                while let Poll::Ready(Some(())) = self.tasks.poll_next_unpin(cx) {}
+                Poll::<()>::Pending
+            });
         }
     }
 }
@@ -100,6 +111,7 @@ impl Running {
 /// A connection together with the tasks of its requests.
 pub struct ConnectionTasks<C> {
     connection: Pin<Box<C>>,
+    gate: Gate,
     requests: Running,
     repoll: Repoll,
 }
@@ -109,6 +121,7 @@ impl<C> ConnectionTasks<C> {
     pub fn new(connection: C, tasks: &ConnectionExecutor) -> Self {
         Self {
             connection: Box::pin(connection),
+            gate: Gate::new(),
             requests: Running::new(tasks),
             repoll: Repoll::default(),
         }
@@ -116,6 +129,7 @@ impl<C> ConnectionTasks<C> {
 
     /// The connection, for example to shut it down gracefully.
     pub fn connection(&mut self) -> Pin<&mut C> {
+        self.gate.open();
         self.connection.as_mut()
     }
 }
@@ -124,9 +138,9 @@ impl<C: Future> Future for ConnectionTasks<C> {
     type Output = C::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<C::Output> {
-        let Self { connection, requests, repoll } = &mut *self;
+        let Self { connection, gate, requests, repoll } = &mut *self;
         repoll.poll(cx, |cx| {
-            let result = connection.as_mut().poll(cx);
+            let result = gate.poll(cx, |cx| connection.as_mut().poll(cx));
             // Responses wake the connection, which then writes all of them at once.
             requests.poll_tasks(cx);
             result

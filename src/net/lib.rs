@@ -3,5 +3,7 @@
 mod connection_tasks;
 mod repoll;
 pub mod tls;
+mod when_woken;
 
 pub use connection_tasks::{ConnectionExecutor, ConnectionTasks};
+pub use when_woken::when_woken;

@@ -17,7 +17,7 @@ use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use llm_config_net::tls::server::TlsStream;
 use llm_config_net::tls::{Failures, Names, ServerTls, refusal};
-use llm_config_net::{ConnectionExecutor, ConnectionTasks};
+use llm_config_net::{ConnectionExecutor, ConnectionTasks, when_woken};
 use llm_config_replica::StartError;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufWriter, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -198,18 +198,25 @@ impl<A: Answering> Listener<A> {
         let service = TowerToHyperService::new(inner);
         let connection = builder.serve_connection(TokioIo::new(greeted), service);
         let mut conversation = ConnectionTasks::new(connection, &requests);
-        tokio::select! {
+        let is_idle = when_woken(async {
+            tokio::select! {
+                () = activity.idle_for(IDLE_TIMEOUT) => true,
+                () = stop.cancelled() => false,
+                () = self.running.closing.cancelled() => false,
+            }
+        });
+        let is_idle = tokio::select! {
             // Poll the connection first, because most wake-ups are for it.
             biased;
             done = &mut conversation => return done,
-            () = stop.cancelled() => return Ok(()),
-            () = activity.idle_for(IDLE_TIMEOUT) => {
-                conversation.connection().graceful_shutdown();
-                return timeout(GOODBYE_TIMEOUT, conversation).await?;
-            }
-            () = self.running.closing.cancelled() => {
-                conversation.connection().graceful_shutdown();
-            }
+            is_idle = is_idle => is_idle,
+        };
+        if stop.is_cancelled() {
+            return Ok(());
+        }
+        conversation.connection().graceful_shutdown();
+        if is_idle {
+            return timeout(GOODBYE_TIMEOUT, conversation).await?;
         }
         tokio::select! {
             () = stop.cancelled() => Ok(()),
