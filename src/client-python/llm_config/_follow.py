@@ -47,6 +47,9 @@ REFUSED_PAUSE = 1.0
 OUTAGE = 6
 #: A pause before the whole namespace is read lasts up to a second for so many bytes.
 SPREAD_BYTES = 2_000_000
+#: Revisions that follow each other so closely are taken as one: a take may call a callback and write the cache file.
+BURST_GAP = 0.005
+BURST_MAX = 0.25
 
 
 def pause_after(error: Exception, failures: int) -> float:
@@ -79,6 +82,8 @@ class Follower(Generic[T]):
         self._resolved: Resolved | None = None
         # Of a revision whose last event is still to come.
         self._changes: list[WatchEvent] = []
+        # While `_resolved` is not taken yet: the latest time for that.
+        self._take_by: float | None = None
         # Bytes of the last whole answer.
         self._size = 0
         # Since the last answer.
@@ -195,18 +200,53 @@ class Follower(Generic[T]):
         request = WatchRequest(
             self._view._namespace, bookmarks=True, patient=False, in_outage=self._failures > 0
         )
-        self._resolved = None
+        self._resolved, self._changes, self._take_by = None, [], None
         async with AsyncWatch(self.client, request) as watch:
-            async for event in watch:
+            while True:
+                event = await self._next(watch)
                 if self._resolved is None:
                     await self._resolve(event.revision, known=self._view._content)
                 elif event.kind == "bookmark":
-                    self._view._confirm_unchanged(event.revision)
+                    self._confirm_unchanged(self._resolved, event.revision)
                 elif event.revision > self._resolved.revision:
                     await self._change(self._resolved, event)
                 if event._report and self._reporter is not None:
                     self._reporter.asked(event.revision)
                 self._failures = 0
+
+    async def _next(self, watch: AsyncWatch) -> WatchEvent:
+        """The next event. A state that waits is taken meanwhile, unless a burst goes on."""
+        if self._take_by is not None and self._take_by <= anyio.current_time():
+            await self._take_waiting()
+        if self._take_by is None:
+            return await watch.__anext__()
+        came: list[WatchEvent] = []
+        failures: list[Exception] = []
+        has_ended = anyio.Event()
+
+        # In a task, as a timeout would close the watch.
+        async def read() -> None:
+            try:
+                came.append(await watch.__anext__())
+            except Exception as error:  # noqa: BLE001
+                failures.append(error)
+            has_ended.set()
+
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(read)
+            with anyio.move_on_after(BURST_GAP):
+                await has_ended.wait()
+            if not came:
+                await self._take_waiting()
+        if failures:
+            raise failures.pop()
+        return came[0]
+
+    def _confirm_unchanged(self, resolved: Resolved, revision: int) -> None:
+        if self._take_by is None:
+            self._view._confirm_unchanged(revision)
+        else:
+            self._resolved = replace(resolved, revision=max(revision, resolved.revision))
 
     async def _change(self, resolved: Resolved, event: WatchEvent) -> None:
         """Applies a revision as a whole."""
@@ -218,17 +258,19 @@ class Follower(Generic[T]):
         entries = [one.entry for one in events if one.entry and one.entry.env in environments]
         if not entries:
             if event._complete:
-                self._view._confirm_unchanged(event.revision)
+                self._confirm_unchanged(resolved, event.revision)
             return
         # Events do not have the plaintext of secrets.
         lacks_text = self._view._reveal and any(entry.secret for entry in entries)
         is_enough = event._complete and not lacks_text
         state = change(resolved, events, environments) if is_enough else None
         if state is None:
+            await self._take_waiting()
             await self._spread()
             await self._resolve(event.revision)
         else:
-            await self._take(state)
+            self._resolved = state
+            self._take_by = self._take_by or anyio.current_time() + BURST_MAX
 
     async def _spread(self) -> None:
         """Waits before all is read again, as many applications read at once."""
@@ -248,9 +290,13 @@ class Follower(Generic[T]):
         self._view._clear_error("link")
         await self._take(replace(resolved, values=freeze(resolved.values)))
 
+    async def _take_waiting(self) -> None:
+        if self._take_by is not None and self._resolved is not None:
+            await self._take(self._resolved)
+
     async def _take(self, resolved: Resolved) -> None:
         # The text is for the file only.
-        self._resolved, self._changes = replace(resolved, text=b""), []
+        self._resolved, self._take_by = replace(resolved, text=b""), None
         is_taken = self._view._take(self._resolved)
         if self._reporter is not None:
             self._reporter.changed()

@@ -6,6 +6,7 @@ stays and the error is reported.
 
 from __future__ import annotations
 
+import inspect
 import logging
 import os
 import threading
@@ -47,6 +48,9 @@ LOST = (
     "import the entries. If it is to be empty, set an entry there and delete it"
 )
 LOST_PROBLEM = "the nodes belong to another cluster, which has no entries here"
+NOT_AWAITED = (
+    "a callback is `async def`, so it has not run; give a plain function, which may start a task"
+)
 #: Nodes give it in place of a secret.
 MASK = "********"
 #: Combinations of rollouts whose states are kept.
@@ -425,10 +429,13 @@ class View(Generic[C, T]):
             logger.info("%s: recovered from: %s", self._namespace, error)
 
     def _notify(self, callback: Callable[[Any], object] | None, argument: object) -> str | None:
-        """Returns the class of the callback's error, if it raises one."""
+        """Returns the callback's fault in words that have no value: the class of its error, if it raises one."""
         try:
-            if callback is not None:
-                callback(argument)
+            result = None if callback is None else callback(argument)
+            if inspect.iscoroutine(result):
+                result.close()
+                logger.error("%s: %s", self._namespace, NOT_AWAITED)
+                return "must not be async"
         except Exception as error:  # noqa: BLE001
             # An error of the application must not end the follower.
             self._log_fault("a callback failed", error)

@@ -206,3 +206,26 @@ def test_a_failing_callback_does_not_end_the_following(nodes: Cluster) -> None:
         revision = nodes.put("n", "k", 1)
         assert live.wait_for_revision(revision, 5)
         assert live.values["k"] == 1
+
+
+def test_of_a_burst_only_a_few_states_are_taken(nodes: Cluster) -> None:
+    nodes.put("n", "k", 0)
+    seen: list[int] = []
+
+    def on_change(state: Any) -> None:
+        seen.append(state.values["k"])
+        if seen == [0, 1]:
+            for number in range(2, 101):
+                nodes.put("n", "k", number)
+                nodes.put("n", "k", number, "staging")
+
+    with nodes.connect().live("n", on_change=on_change) as live:
+        until(
+            lambda: len([one for one in nodes.requests if "/resolve/" in one.path]) == 2, "a watch"
+        )
+        nodes.put("n", "k", 1)
+        assert live.wait_for_revision(200, 30)
+        assert live.values["k"] == 100
+    assert seen == sorted(seen)
+    assert seen[-1] == 100
+    assert len(seen) < 50

@@ -89,6 +89,18 @@ def test_a_callback_that_fails_is_reported_until_a_later_one_succeeds(nodes: Clu
         assert "problem" not in reported(nodes, revision=nodes.put("n", "k", 0))
 
 
+def test_an_async_callback_counts_as_failed(
+    nodes: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def on_change(_: object) -> None:
+        pass
+
+    nodes.put("n", "k", 0)
+    with nodes.connect().live("n", on_change=on_change):
+        reported(nodes, problem="on_change: must not be async")
+    assert "give a plain function" in caplog.text
+
+
 @pytest.mark.usefixtures("soon")
 def test_a_hidden_change_advances_the_revision(nodes: Cluster) -> None:
     nodes.put("n", "model", "a", "production")
@@ -384,16 +396,14 @@ def test_the_interval_is_exact_but_clamped() -> None:
 
 
 def test_a_new_revision_waits_until_a_node_asks_and_a_problem_does_not() -> None:
-    for asked, report, is_soon in [
-        (0, {"revision": 2}, False),
-        (1, {"revision": 2}, False),
-        (2, {"revision": 2}, True),
-        (0, {"revision": 1, "problem": "no number"}, True),
-    ]:
+    def is_soon(asked: int, **report: object) -> bool:
         schedule = accepted_at_0()
         schedule.asked = asked
         schedule.changed(1, report)
-        assert (schedule.due < 30) == is_soon
+        return schedule.due < 30
+
+    assert [is_soon(asked, revision=2) for asked in (0, 1, 2)] == [False, False, True]
+    assert is_soon(0, revision=1, problem="no number")
 
 
 def test_a_burst_of_changes_costs_one_report() -> None:
