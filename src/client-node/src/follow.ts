@@ -10,10 +10,10 @@ import type { Answer } from "./http.js";
 import type { WatchEvent } from "./models.js";
 import { describe } from "./parse.js";
 import type { Reporter } from "./report.js";
-import { backoff, now, Scope, Stop } from "./scope.js";
+import { backoff, now, Scope, Stop, TIMED_OUT } from "./scope.js";
 import { Refusal } from "./snapshot.js";
 import { change, environmentsOf, State, stateOf } from "./state.js";
-import { events, PAUSE_MAX_MS } from "./stream.js";
+import { events, Events, PAUSE_MAX_MS } from "./stream.js";
 import type { View } from "./view.js";
 
 /** For the first state, when there is one in the cache file. */
@@ -26,6 +26,9 @@ const REFUSED_PAUSE_MS = 1000;
 const OUTAGE = 6;
 /** A pause before the whole namespace is read lasts up to a millisecond for so many bytes. */
 const SPREAD_BYTES = 2000;
+/** Revisions that follow each other so closely are taken as one: a take may call listeners and write the cache file. */
+const BURST_GAP_MS = 5;
+const BURST_MAX_MS = 250;
 
 /** How long to wait before the next attempt, after so many failures in a row. */
 export function pauseAfter(error: unknown, failures: number): number {
@@ -42,6 +45,8 @@ export class Follower<T> {
   #size = 0;
   /** Since the last answer. */
   #failures = 0;
+  /** The newest state while it is not taken yet, and the latest time for that. */
+  #waiting: { readonly state: State; readonly until: number } | undefined;
 
   constructor(
     private readonly core: Core,
@@ -128,12 +133,12 @@ export class Follower<T> {
     let state: State | undefined;
     // Of a revision whose last event is still to come.
     let changes: WatchEvent[] = [];
-    for await (const { event, isLast, asks } of events(core, { params, givesUp }, this.#scope)) {
+    for await (const { event, isLast, asks } of this.#inBursts(events(core, { params, givesUp }, this.#scope))) {
       this.#scope.check();
       if (!state) {
         state = await this.#resolve({ minRevision: event.revision, known: view.content });
       } else if (event.kind === "bookmark") {
-        view.confirmUnchanged(event.revision);
+        this.#confirmUnchanged(event.revision);
       } else if (event.revision > state.revision) {
         changes.push(event);
         if (isLast === false) continue;
@@ -145,19 +150,47 @@ export class Follower<T> {
     }
   }
 
+  /** Passes the events on. A state that waits is taken between two of them, unless a burst goes on. */
+  async *#inBursts(stream: Events): Events {
+    try {
+      for (;;) {
+        const next = stream.next();
+        if (this.#waiting) {
+          // A failure is thrown below, after the take.
+          const came = await this.#scope.wait(next, BURST_GAP_MS).catch(() => TIMED_OUT);
+          if (came === TIMED_OUT || now() >= this.#waiting.until) await this.#takeWaiting();
+        }
+        yield (await next).value;
+      }
+    } finally {
+      this.#waiting = undefined;
+      await stream.return(undefined as never);
+    }
+  }
+
+  #confirmUnchanged(revision: number): void {
+    const waiting = this.#waiting;
+    if (!waiting) return this.view.confirmUnchanged(revision);
+    this.#waiting = { ...waiting, state: { ...waiting.state, revision: Math.max(revision, waiting.state.revision) } };
+  }
+
   /** Applies a revision as a whole. */
   async #change(state: State, changes: WatchEvent[], revision: number, areAll: boolean): Promise<State> {
     const { view } = this;
     const environments = environmentsOf(view.env);
     const relevant = changes.filter(({ entry }) => environments.includes(entry.env));
     if (relevant.length === 0) {
-      if (areAll) view.confirmUnchanged(revision);
+      if (areAll) this.#confirmUnchanged(revision);
       return state;
     }
     // Events do not have the plaintext of secrets.
     const lacksText = view.reveal && relevant.some(({ entry }) => entry.secret);
     const changed = areAll && !lacksText && change(state, relevant);
-    if (changed) return this.#take(changed);
+    if (changed) {
+      this.#waiting = { state: changed, until: this.#waiting?.until ?? now() + BURST_MAX_MS };
+      return changed;
+    }
+    await this.#takeWaiting();
     await this.#scope.sleep(this.#spread());
     return this.#resolve({ minRevision: revision });
   }
@@ -184,6 +217,12 @@ export class Follower<T> {
     this.#size = state.text.length || this.#size;
     view.clear("link");
     return this.#take(state);
+  }
+
+  async #takeWaiting(): Promise<void> {
+    const state = this.#waiting?.state;
+    this.#waiting = undefined;
+    if (state && !this.#scope.stopped) await this.#take(state);
   }
 
   async #take(state: State): Promise<State> {

@@ -11,6 +11,7 @@ import { now, Scope } from "./scope.js";
 import { check, targetText } from "./share.js";
 import type { Snapshot } from "./snapshot.js";
 import type { Item } from "./state.js";
+import { inTurn } from "./uptake.js";
 import { View } from "./view.js";
 
 /** A user, or another thing that a rollout can choose; null or undefined for everybody. Numbers count as their text. */
@@ -167,7 +168,7 @@ export class LiveConfig<T = Values> {
     if (typeof listener !== "function") throw new TypeError("listener: must be a function");
     const { listeners } = this.#view;
     // Of its own, so that one function can be subscribed twice; silent once it is taken away.
-    const own = (snapshot: Snapshot<T>): unknown => listeners.has(own) && listener(snapshot);
+    const own = inTurn((snapshot: Snapshot<T>): unknown => listeners.has(own) && listener(snapshot));
     listeners.add(own);
     return () => void listeners.delete(own);
   };

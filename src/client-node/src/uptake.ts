@@ -33,7 +33,7 @@ export class Uptake {
     for (const listener of listeners) {
       try {
         const result = listener();
-        if (typeof Object(result).then === "function") working.push(Promise.resolve(result).catch(failed));
+        if (isPromise(result)) working.push(Promise.resolve(result).catch(failed));
       } catch (error) {
         failed(error);
       }
@@ -46,4 +46,28 @@ export class Uptake {
     if (!problem) this.held = undefined;
     this.settled();
   }
+}
+
+/** Lets an async listener finish before it gets the newest state. Overlapping calls could end on an older one. */
+export function inTurn<S>(listener: (state: S) => unknown): (state: S) => unknown {
+  let running: Promise<unknown> | undefined;
+  let waiting: Promise<unknown> | undefined;
+  let newest: S;
+  return function call(state: S): unknown {
+    newest = state;
+    if (running) {
+      return (waiting ??= running.then(() => {
+        waiting = undefined;
+        return call(newest);
+      }));
+    }
+    const result = listener(state);
+    const end = () => (running = undefined);
+    if (isPromise(result)) running = Promise.resolve(result).then(end, end);
+    return result;
+  };
+}
+
+function isPromise(result: unknown): boolean {
+  return typeof Object(result).then === "function";
 }

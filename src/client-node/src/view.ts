@@ -8,7 +8,7 @@ import { describe, parsed } from "./parse.js";
 import { now } from "./scope.js";
 import { Parse, Refusal, Snapshot, Snapshots } from "./snapshot.js";
 import { isSame, State } from "./state.js";
-import { Position, Uptake } from "./uptake.js";
+import { inTurn, Position, Uptake } from "./uptake.js";
 
 /** Nodes give it in place of a secret. */
 const MASK = "********";
@@ -50,7 +50,7 @@ export class View<T> {
     this.reveal = reveal;
     this.#options = { onError, logger };
     this.#parse = (values) => (parse ? parsed(parse, values, reveal) : { value: values as T });
-    if (onChange) this.listeners.add(onChange);
+    if (onChange) this.listeners.add(inTurn(onChange));
   }
 
   get lastError(): LlmConfigError | undefined {

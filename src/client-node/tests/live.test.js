@@ -284,3 +284,31 @@ test("the plaintext of a secret is read from a node", async (t) => {
   await reaches(live, nodes.revision);
   equal(live.values.k, "new");
 });
+
+test("of a burst only a few states are taken", async (t) => {
+  const nodes = await Cluster.start(t);
+  nodes.put("n", "k", 0);
+  const seen = [];
+  const live = await nodes.live("n", { onChange: ({ values }) => seen.push(values.k) });
+  await reaches(live, nodes.put("n", "k", 1));
+  for (let number = 2; number <= 100; number++) {
+    nodes.put("n", "k", number);
+    nodes.put("n", "k", number, "staging");
+  }
+  await reaches(live, 200);
+  deepEqual(seen, [...seen].sort((one, other) => one - other));
+  deepEqual([live.values.k, seen.at(-1), seen.length < 50], [100, 100, true]);
+});
+
+test("an async listener ends its call before it gets the newest state", async (t) => {
+  const nodes = await Cluster.start(t);
+  nodes.put("n", "k", 0);
+  const calls = [];
+  const onChange = ({ values }) => new Promise((end) => calls.push({ k: values.k, end }));
+  const live = await nodes.live("n", { onChange });
+  for (const number of [1, 2]) await reaches(live, nodes.put("n", "k", number));
+  equal(calls.length, 1);
+  calls[0].end();
+  await until(() => calls.length > 1);
+  deepEqual(calls.map(({ k }) => k), [0, 2]);
+});

@@ -89,8 +89,8 @@ test("a change is neither taken nor refused while its callback runs", async (t) 
   await reported(nodes, { revision: 1, refused_revision: 2 });
   await reaches(live, nodes.put("n", "k", 2));
   deepEqual(await reportAfter(3), [1, 2]);
-  calls[2].resolve();
   calls[1].reject(new Error());
+  (await until(() => calls[2])).resolve();
   await reported(nodes, { revision: 4, problem: undefined });
 });
 
