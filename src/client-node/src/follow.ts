@@ -29,6 +29,7 @@ const SPREAD_BYTES = 2000;
 /** Revisions that follow each other so closely are taken as one: a take may call listeners and write the cache file. */
 const BURST_GAP_MS = 5;
 const BURST_MAX_MS = 250;
+const BURST_STATES_MAX = 100;
 
 /** How long to wait before the next attempt, after so many failures in a row. */
 export function pauseAfter(error: unknown, failures: number): number {
@@ -45,8 +46,9 @@ export class Follower<T> {
   #size = 0;
   /** Since the last answer. */
   #failures = 0;
-  /** The newest state while it is not taken yet, and the latest time for that. */
-  #waiting: { readonly state: State; readonly until: number } | undefined;
+  /** The states of a burst that are not taken yet, and the latest time for that. */
+  #waiting: State[] = [];
+  #takeBy = 0;
 
   constructor(
     private readonly core: Core,
@@ -155,23 +157,24 @@ export class Follower<T> {
     try {
       for (;;) {
         const next = stream.next();
-        if (this.#waiting) {
+        if (this.#waiting.length > 0) {
           // A failure is thrown below, after the take.
           const came = await this.#scope.wait(next, BURST_GAP_MS).catch(() => TIMED_OUT);
-          if (came === TIMED_OUT || now() >= this.#waiting.until) await this.#takeWaiting();
+          const isLong = now() >= this.#takeBy || this.#waiting.length > BURST_STATES_MAX;
+          if (came === TIMED_OUT || isLong) await this.#takeWaiting();
         }
         yield (await next).value;
       }
     } finally {
-      this.#waiting = undefined;
+      this.#waiting = [];
       await stream.return(undefined as never);
     }
   }
 
   #confirmUnchanged(revision: number): void {
-    const waiting = this.#waiting;
-    if (!waiting) return this.view.confirmUnchanged(revision);
-    this.#waiting = { ...waiting, state: { ...waiting.state, revision: Math.max(revision, waiting.state.revision) } };
+    const newest = this.#waiting.pop();
+    if (newest) this.#waiting.push({ ...newest, revision: Math.max(revision, newest.revision) });
+    else this.view.confirmUnchanged(revision);
   }
 
   /** Applies a revision as a whole. */
@@ -187,7 +190,7 @@ export class Follower<T> {
     const lacksText = view.reveal && relevant.some(({ entry }) => entry.secret);
     const changed = areAll && !lacksText && change(state, relevant);
     if (changed) {
-      this.#waiting = { state: changed, until: this.#waiting?.until ?? now() + BURST_MAX_MS };
+      if (this.#waiting.push(changed) === 1) this.#takeBy = now() + BURST_MAX_MS;
       return changed;
     }
     await this.#takeWaiting();
@@ -220,9 +223,12 @@ export class Follower<T> {
   }
 
   async #takeWaiting(): Promise<void> {
-    const state = this.#waiting?.state;
-    this.#waiting = undefined;
-    if (state && !this.#scope.stopped) await this.#take(state);
+    const [newest, ...skipped] = this.#waiting.splice(0).reverse();
+    if (!newest) return;
+    // A wrong value must not hold back the changes before it, such as a rollback.
+    const parses = (state: State) => !(this.view.read(state, "cluster") instanceof Refusal);
+    const good = skipped.length > 0 && !parses(newest) && skipped.find(parses);
+    for (const state of good ? [good, newest] : [newest]) if (!this.#scope.stopped) await this.#take(state);
   }
 
   async #take(state: State): Promise<State> {

@@ -312,3 +312,13 @@ test("an async listener ends its call before it gets the newest state", async (t
   await until(() => calls.length > 1);
   deepEqual(calls.map(({ k }) => k), [0, 2]);
 });
+
+test("a wrong value does not hold back the burst before it", async (t) => {
+  const nodes = await Cluster.start(t);
+  nodes.put("n", "k", 0);
+  const live = await nodes.live("n", { parse: ({ k }) => BigInt(k) });
+  await reaches(live, nodes.put("n", "k", 1));
+  for (const value of [2, 3, "wrong", "worse"]) nodes.put("n", "k", value);
+  await until(() => live.lastError?.revision === 6);
+  deepEqual([live.value, live.revision], [3n, 4]);
+});

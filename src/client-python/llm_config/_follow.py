@@ -50,6 +50,7 @@ SPREAD_BYTES = 2_000_000
 #: Revisions that follow each other so closely are taken as one: a take may call a callback and write the cache file.
 BURST_GAP = 0.005
 BURST_MAX = 0.25
+BURST_STATES_MAX = 100
 
 
 def pause_after(error: Exception, failures: int) -> float:
@@ -82,8 +83,9 @@ class Follower(Generic[T]):
         self._resolved: Resolved | None = None
         # Of a revision whose last event is still to come.
         self._changes: list[WatchEvent] = []
-        # While `_resolved` is not taken yet: the latest time for that.
+        # While `_resolved` is not taken yet: the latest time for that, and the states of the burst before it.
         self._take_by: float | None = None
+        self._skipped: list[Resolved] = []
         # Bytes of the last whole answer.
         self._size = 0
         # Since the last answer.
@@ -200,7 +202,7 @@ class Follower(Generic[T]):
         request = WatchRequest(
             self._view._namespace, bookmarks=True, patient=False, in_outage=self._failures > 0
         )
-        self._resolved, self._changes, self._take_by = None, [], None
+        self._resolved, self._changes, self._take_by, self._skipped = None, [], None, []
         async with AsyncWatch(self.client, request) as watch:
             while True:
                 event = await self._next(watch)
@@ -216,7 +218,8 @@ class Follower(Generic[T]):
 
     async def _next(self, watch: AsyncWatch) -> WatchEvent:
         """The next event. A state that waits is taken meanwhile, unless a burst goes on."""
-        if self._take_by is not None and self._take_by <= anyio.current_time():
+        is_late = self._take_by is not None and self._take_by <= anyio.current_time()
+        if is_late or len(self._skipped) >= BURST_STATES_MAX:
             await self._take_waiting()
         if self._take_by is None:
             return await watch.__anext__()
@@ -270,7 +273,10 @@ class Follower(Generic[T]):
             await self._resolve(event.revision)
         else:
             self._resolved = state
-            self._take_by = self._take_by or anyio.current_time() + BURST_MAX
+            if self._take_by is None:
+                self._take_by = anyio.current_time() + BURST_MAX
+            else:
+                self._skipped.append(resolved)
 
     async def _spread(self) -> None:
         """Waits before all is read again, as many applications read at once."""
@@ -291,8 +297,15 @@ class Follower(Generic[T]):
         await self._take(replace(resolved, values=freeze(resolved.values)))
 
     async def _take_waiting(self) -> None:
-        if self._take_by is not None and self._resolved is not None:
-            await self._take(self._resolved)
+        if self._take_by is None or self._resolved is None:
+            return
+        newest, skipped, self._skipped = self._resolved, self._skipped, []
+        # A wrong value must not hold back the changes before it, such as a rollback.
+        if skipped and not self._view._parses(newest):
+            good = next(filter(self._view._parses, reversed(skipped)), None)
+            if good is not None:
+                await self._take(good)
+        await self._take(newest)
 
     async def _take(self, resolved: Resolved) -> None:
         # The text is for the file only.
@@ -303,7 +316,9 @@ class Follower(Generic[T]):
         if not is_taken or self._cache is None:
             return
         try:
-            await anyio.to_thread.run_sync(self._cache.save, resolved)
+            # Also after `close`: the next start must not bring back an older state.
+            with anyio.CancelScope(shield=True):
+                await anyio.to_thread.run_sync(self._cache.save, resolved)
         except CacheError as error:
             self._view._failed("cache", error)
         except (TypeError, ValueError):

@@ -322,6 +322,13 @@ class View(Generic[C, T]):
         self._publish(snapshot, time.monotonic(), content is None or not is_same(content, resolved))
         return True
 
+    def _parses(self, resolved: Resolved) -> bool:
+        try:
+            self._parse(entries(split(resolved, self._environments)[0].values))
+        except ParseError:
+            return False
+        return True
+
     def _report(self) -> dict[str, Any]:
         """The document that tells a node of this state."""
         refusal = self._refusal

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import logging
+import threading
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from llm_config import (
+    Client,
+    LiveConfig,
     ParseError,
     PermissionDenied,
 )
@@ -229,3 +232,35 @@ def test_of_a_burst_only_a_few_states_are_taken(nodes: Cluster) -> None:
     assert seen == sorted(seen)
     assert seen[-1] == 100
     assert len(seen) < 50
+
+
+def test_a_wrong_value_does_not_hold_back_the_burst_before_it(nodes: Cluster) -> None:
+    nodes.put("n", "k", 0)
+    with nodes.connect().live("n", parse=lambda values: int(values["k"])) as live:
+        until(lambda: len([one for one in nodes.requests if "/resolve/" in one.path]) == 2, "both")
+        assert live.wait_for_revision(nodes.put("n", "k", 1), 30)
+        with nodes.changed:
+            for value in (2, 3, "wrong", "worse"):
+                nodes.put("n", "k", value)
+        until(lambda: getattr(live.last_error, "revision", 0) == 6, "the refusal")
+        assert (live.value, live.revision) == (3, 4)
+
+
+def test_a_close_during_on_change_keeps_that_state_in_the_file(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    cluster.put("n", "k", "old")
+    file = tmp_path / "cache"
+
+    def on_change(state: Any) -> None:
+        if state.values["k"] == "newest":
+            live.close()
+            closed.set()
+
+    closed, client = threading.Event(), Client(cluster.endpoints)
+    with LiveConfig(client, "n", cache_file=file, on_change=on_change) as live:
+        cluster.put("n", "k", "newest")
+        assert closed.wait(30)
+    cluster.close()
+    with client, LiveConfig(client, "n", start_timeout=0.2, cache_file=file) as offline:
+        assert offline.values["k"] == "newest"

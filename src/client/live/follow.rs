@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::changes::{relevant, spread};
 use super::reader::Reader;
+use super::rollouts::Rollouts;
 use super::state::{Resolution, State, report};
 use super::{Problem, Source};
 use crate::error::{Error, Rejection};
@@ -125,8 +126,24 @@ impl<T: DeserializeOwned> Follower<T> {
 
     async fn apply(&self, changes: &[WatchResponse], values: Option<Arc<Resolution>>) -> Next {
         let environment = self.reader.namespace.environment;
-        if let Some(now) = values.and_then(|values| values.after(changes, environment)) {
-            return self.take(now).await;
+        let mut states: Vec<Resolution> = Vec::new();
+        for change in changes {
+            let before = states.last().or(values.as_deref());
+            let after = before.and_then(|it| it.after(std::slice::from_ref(change), environment));
+            let Some(after) = after else { break };
+            states.push(after);
+        }
+        let newest = (states.len() == changes.len()).then(|| states.pop()).flatten();
+        // A wrong value must not hold back the changes before it, such as a rollback.
+        let fits = |state: &Resolution| Rollouts::<T>::read(state).is_ok();
+        if !states.is_empty()
+            && !newest.as_ref().is_some_and(fits)
+            && let Some(good) = states.into_iter().rfind(fits)
+        {
+            self.take(good).await;
+        }
+        if let Some(newest) = newest {
+            return self.take(newest).await;
         }
         let revision = changes.last().map_or(0, |change| change.revision);
         Next::Resolve { at_least: revision, newest: false }

@@ -120,6 +120,19 @@ async fn it_shows_whole_revisions_and_reads_only_what_their_events_lack() {
 }
 
 #[tokio::test]
+async fn a_wrong_value_does_not_hold_back_the_burst_before_it() {
+    let node = node().await;
+    let mut config = live(&node.endpoint()).await.unwrap();
+    node.changes(6, "limit", "2");
+    becomes(&mut config, 2).await;
+    for (revision, value) in (7..).zip(["3", "4", "\"wrong\"", "\"worse\""]) {
+        node.changes(revision, "limit", value);
+    }
+    until("it refuses", || config.status().problem.is_some_and(|it| it.revision == 10)).await;
+    assert_eq!((config.get().limit, config.snapshot().revision), (4, 8));
+}
+
+#[tokio::test]
 async fn the_text_of_a_changed_secret_is_read() {
     let node = node().await;
     let mut config = live(&node.endpoint()).reveal().await.unwrap();
