@@ -101,6 +101,8 @@ struct Table {
     /// By the id of the principal, then by that of the client: nobody replaces the report of somebody else.
     clients: HashMap<Arc<str>, HashMap<String, Box<Client>>>,
     count: usize,
+    /// The node's revisions at the last two counts. Changes after the older one may still be on their way to the clients.
+    counted_at: [u64; 2],
     /// Why clients may be missing, and until when.
     gap: Option<(&'static str, Instant)>,
 }
@@ -130,11 +132,12 @@ impl Clients {
     pub(crate) fn keep(
         &self,
         principal: &Arc<str>,
-        message: ReportedClient,
+        mut message: ReportedClient,
         place: Place,
         now: Instant,
     ) -> Duration {
         let mut table = self.0.lock();
+        message.wanted_revision = message.wanted_revision.min(table.counted_at[0]);
         let interval = table.interval();
         let ends_at = now + interval + GRACE;
         let Some(report) = &message.report else { return interval };
@@ -179,13 +182,20 @@ impl Clients {
         table.count -= usize::from(client.is_some());
     }
 
-    /// Forgets the silent clients and counts the others, in the order of [`State::ALL`]. A client must have the changes from
-    /// before its report, and the one that `asked_for` names. It may have later ones without saying so.
+    /// Notes the node's revision at a count.
+    pub(crate) fn count_at(&self, revision: u64) {
+        let counted_at = &mut self.0.lock().counted_at;
+        *counted_at = [counted_at[1], revision];
+    }
+
+    /// Forgets the silent clients and counts the others, in the order of [`State::ALL`]. A client may have taken a change
+    /// without saying so, until it reports, is asked to, or its report is overdue.
     pub(crate) fn judge(
         &self,
         now: Instant,
         cluster: &str,
-        mut asked_for: impl FnMut(&Place) -> Option<u64>,
+        asked_revision: u64,
+        mut last_change: impl FnMut(&Place) -> Option<u64>,
     ) -> [usize; 3] {
         let (mut table, mut counts) = (self.0.lock(), [0; 3]);
         table.clients.retain(|_, clients| {
@@ -193,7 +203,10 @@ impl Clients {
             clients.shrink_to(clients.len() * 2);
             for client in clients.values_mut() {
                 let ReportedClient { report, wanted_revision, .. } = &mut client.message;
-                *wanted_revision = asked_for(&client.place).unwrap_or(0).max(*wanted_revision);
+                let is_overdue = now + GRACE > client.ends_at;
+                let last = last_change(&client.place);
+                let last = last.filter(|last| is_overdue || *last <= asked_revision);
+                *wanted_revision = last.unwrap_or(0).max(*wanted_revision);
                 let state =
                     report.as_ref().map(|report| State::of(report, cluster, *wanted_revision));
                 if let Some(state) = state.filter(|state| *state != client.state) {
@@ -264,7 +277,7 @@ mod tests {
     }
 
     fn judge(clients: &Clients, wanted_revision: u64, now: Instant) -> [usize; 3] {
-        clients.judge(now, "one", |_| Some(wanted_revision))
+        clients.judge(now, "one", wanted_revision, |_| Some(wanted_revision))
     }
 
     #[test]
@@ -314,9 +327,16 @@ mod tests {
         let late = report(2, 1, "");
         let place = Place::of(&late).unwrap();
         let late = ReportedClient { report: Some(late), wanted_revision: 2, ..Default::default() };
-        clients.keep(&"a".into(), late, place, now);
-        let counts = [None, Some(2), None].map(|asked| clients.judge(now, "one", |_| asked));
-        assert_eq!(counts, [[0, 1, 1], [0, 2, 0], [0, 2, 0]]);
+        let count = |asked, last, now| clients.judge(now, "one", asked, |_| Some(last));
+        for expected in [[0, 0, 2], [0, 1, 1]] {
+            clients.count_at(2);
+            clients.keep(&"a".into(), late.clone(), place.clone(), now);
+            assert_eq!(count(1, 2, now), expected);
+        }
+        assert_eq!([count(2, 2, now), count(2, 3, now)], [[0, 2, 0]; 2]);
+        keep(&clients, "a", report(1, 3, ""), now);
+        assert_eq!(count(2, 4, now + INTERVAL), [0, 1, 1]);
+        assert_eq!(count(2, 4, now + INTERVAL + SECOND), [0, 2, 0]);
     }
 
     #[test]

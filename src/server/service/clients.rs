@@ -193,11 +193,12 @@ impl Service {
     fn count_clients(&self) -> Result<()> {
         let (shared, cluster) = (&self.inner.shared, self.cluster_id());
         let mut unknown = Vec::new();
+        shared.clients.count_at(self.replica().applied_revision());
         let asked_revision = shared.hub.asked_revision();
-        let counts = shared.clients.judge(Instant::now(), &cluster, |place| {
+        let counts = shared.clients.judge(Instant::now(), &cluster, asked_revision, |place| {
             let last_change = shared.last_changes.known(place);
             unknown.extend(last_change.is_none().then(|| place.clone()));
-            last_change.filter(|revision| *revision <= asked_revision)
+            last_change
         });
         self.inner.metrics.clients(counts);
         // Without the lock of the reports. The next count knows them.

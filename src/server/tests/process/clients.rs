@@ -68,6 +68,14 @@ fn every_node_names_the_client_that_refuses() {
     let mut follower = Ending(follower.current_dir(&folder).stderr(Stdio::null()).spawn().unwrap());
     wait_for_clients(third, &["file", "strict"]);
 
+    // The first list after a change asks the clients of the other nodes, and waits for their answers.
+    let mut limits = (3..100).cycle();
+    wait_for("a single list shows the change as taken", || {
+        run(first, &format!("set app limit {}", limits.next()?), 0);
+        run(third, "get app limit --consistency linearizable", 0);
+        run(third, "clients", 0).ends_with("clients: 2 current\n").then_some(())
+    });
+
     run(first, "set app limit 777777", 0);
     let words = run(third, "clients app --wait=1m", 3);
     assert!(words.ends_with("error: refused by strict (limit: the type refuses it)\n"), "{words}");
