@@ -352,6 +352,18 @@ fn reopen(root: &Path) -> std::io::Result<LogStore> {
 }
 
 #[test]
+fn the_files_of_a_purge_are_gone_when_the_log_is_closed() {
+    let root = tempfile::tempdir().unwrap();
+    let newest = stored_log(root.path());
+    let mut log = reopen(root.path()).unwrap();
+    log.purge(log_id(1, 98)).now_or_never().unwrap().unwrap();
+    log.close();
+    drop(log);
+    assert_eq!(files(newest.parent().unwrap())[0], newest);
+    assert_eq!(reopen(root.path()).unwrap().range(), (Some(log_id(1, 98)), Some(log_id(1, 99))));
+}
+
+#[test]
 fn a_damaged_file_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let newest = stored_log(root.path());

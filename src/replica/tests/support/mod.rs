@@ -332,6 +332,12 @@ impl Cluster {
 
     pub async fn stop(mut self) {
         self.stop_all().await;
+        // A node whose start was refused closes its storage a moment later, too.
+        for id in self.ids() {
+            if self.dir(id).join("LOCK").exists() {
+                self.let_go(id).await;
+            }
+        }
         if let Some(root) = self.owned {
             root.close().unwrap();
         }
