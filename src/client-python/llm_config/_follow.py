@@ -145,10 +145,10 @@ class Follower(Generic[T]):
         if view._current is None:
             if backup is None:
                 raise view._errors["state"]
-            snapshot, age = backup
-            view._publish(snapshot, time.monotonic() - age)
+            view._publish(*backup)
 
     async def _load(self) -> tuple[Snapshot[T], float] | None:
+        """The state of the cache file, and when it was saved, by the monotonic clock."""
         view, cache = self._view, self._cache
         if cache is None:
             return None
@@ -163,7 +163,7 @@ class Follower(Generic[T]):
         except ParseError as error:
             view._failed("cache", CacheError(f"{cache.path}: {error}; it is ignored"))
             return None
-        return snapshot, max(0.0, time.time() - content.saved_at)
+        return snapshot, time.monotonic() - max(0.0, time.time() - content.saved_at)
 
     async def _follow_and_report(self) -> None:
         """Each run has a reporter of its own, so a forked process has its own id."""

@@ -133,12 +133,12 @@ def test_it_starts_offline_and_takes_over_what_the_cluster_has(
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
     assert os.listdir(tmp_path) == ["cache"]
     nodes.close()
-    client = nodes.connect(timeout=1.0)
+    client, saved_before = nodes.connect(timeout=1.0), time.monotonic()
     with client.live("n", cache_file=file) as live:
         assert live.values["k"] == {"price": 1}
         assert live.source == "cache"
         assert isinstance(live.last_error, NotSent)
-        assert 0 <= live.age < 60
+        assert time.monotonic() - saved_before <= live.age < 60, "with the time of the start"
         nodes.put("n", "k", {"price": 2})
         nodes.start()
         until(lambda: live.source == "cluster", "the cluster's word")
