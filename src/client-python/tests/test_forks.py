@@ -168,6 +168,7 @@ def test_a_process_that_ends_at_once_asks_no_node(
     monkeypatch.setattr("llm_config.live.FORK_PAUSE", 60.0)
     cluster.put("n", "k", 1)
     with Client(cluster.endpoints) as client, LiveConfig(client, "n"):
+        until(lambda: watches(cluster), "the watch of the parent")
         child = multiprocessing.get_context("fork").Process(target=int)
         child.start()
         child.join(20)
