@@ -22,7 +22,7 @@ from .real import SERVER, TIME_LIMIT, real_cluster
 mcp = pytest.importorskip("mcp", reason="the MCP client needs Python 3.11")
 pytestmark = [pytest.mark.cluster, pytest.mark.anyio]
 
-CLI = str(Path(SERVER).with_name("llm-config"))
+CLI = str(Path(SERVER).parent / "llm-config")
 FROM_FIRST: dict[str, Any] = {"from": 1}
 GREET: dict[str, Any] = {
     "messages": [
