@@ -101,12 +101,10 @@ test("it starts offline and takes over what the cluster has", async (t) => {
   deepEqual([live.values.k, live.source], [2, "cluster"]);
 });
 
-test("a start with a cache file does not wait long for the cluster", async (t) => {
+test("a start with a cache file does not wait long for the cluster", { timeout: LIMIT_MS }, async (t) => {
   const { nodes, cacheFile } = await saved(t);
   nodes.script(() => silence);
-  const begun = performance.now();
-  equal((await nodes.live("n", { cacheFile }, nodes.connect({ timeoutMs: LIMIT_MS }))).source, "cache");
-  ok(performance.now() - begun < LIMIT_MS / 2);
+  equal((await nodes.live("n", { cacheFile }, nodes.connect({ timeoutMs: LIMIT_MS * 2 }))).source, "cache");
 });
 
 test("a cache that cannot be used or written is told", async (t) => {

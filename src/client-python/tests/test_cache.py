@@ -159,10 +159,10 @@ def test_a_start_with_a_cache_file_does_not_wait_long_for_the_cluster(
     assert START_TIMEOUT == 5
     monkeypatch.setattr("llm_config._follow.START_TIMEOUT", 0.2)
     client = nodes.connect(timeout=60.0)
-    begun = time.monotonic()
-    with client.live("n", cache_file=tmp_path / "cache") as live:
+    errors: list[Exception] = []
+    with client.live("n", cache_file=tmp_path / "cache", on_error=errors.append) as live:
         assert live.source == "cache"
-        assert time.monotonic() - begun < 30
+        assert "no answer within 0." in str(errors[0])
 
 
 def test_a_cache_that_cannot_be_used_or_written_is_told(nodes: Cluster, tmp_path: Path) -> None:

@@ -150,6 +150,19 @@ def test_time_that_ran_out_is_not_spent_on_an_attempt(clock: Clock) -> None:
     assert min(sent) >= 0.1
 
 
+@pytest.mark.parametrize("request_", [READ, WRITE])
+def test_nodes_that_hang_do_not_outlast_the_deadline(clock: Clock, request_: Request[Any]) -> None:
+    def nodes(send: Send) -> Fault:
+        assert send.timeout <= send.limit == pytest.approx(deadline - clock.now)
+        clock.now += send.timeout
+        return Fault("no answer", sent=True)
+
+    deadline = clock.now + 10
+    with pytest.raises(OutcomeUnknown if request_.write else NotSent):
+        run(clock, nodes, replace(request_, timeout=10.0))
+    assert clock.now == pytest.approx(deadline)
+
+
 def follow(clock: Clock, request: WatchRequest, hours: float) -> int:
     """How often a watch whose nodes are down tries to open a stream; its first stream broke off."""
     machine, opened, end = watch(Core(Options(endpoints="a:1,b:1")), request), 0, clock.now + hours

@@ -9,7 +9,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,7 +21,7 @@ from pydantic_core import PydanticCustomError
 from llm_config import Client, LiveConfig, ParseError, Prompt, __version__
 from llm_config._schedule import Schedule
 
-from .fake import Cluster, Reply, Request, cut, problem, silence, until
+from .fake import TIME_LIMIT, Cluster, Reply, Request, cut, problem, silence, until
 
 CANARY = "canary"
 
@@ -304,13 +303,18 @@ def test_after_a_failure_the_next_node_is_asked(nodes: Cluster) -> None:
 def test_a_node_that_hangs_delays_neither_start_nor_changes_nor_the_end(
     nodes: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    def hang(connection: socket.socket) -> None:
+        connection.settimeout(TIME_LIMIT)
+        left.append(connection.recv(1))
+
+    left: list[bytes] = []
     monkeypatch.setattr("llm_config._report.TIMEOUT", 60.0)
-    nodes.report_script = lambda _: silence()
+    nodes.report_script = lambda _: Reply(raw=hang)
     with nodes.connect().live("n") as live:
         reported(nodes)
         assert live.wait_for_revision(nodes.put("n", "k", 1), 5)
-        closing = time.monotonic()
-    assert time.monotonic() - closing < 5
+        assert not left
+    until(lambda: left, "that the client gives up before the node")
 
 
 def test_it_reports_again_after_the_interval_of_the_answer(nodes: Cluster) -> None:

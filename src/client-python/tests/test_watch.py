@@ -229,9 +229,7 @@ def test_closing_wakes_who_waits(cluster: Cluster) -> None:
         left: list[Any] = []
         thread = threading.Thread(target=lambda: left.extend(watch))
         thread.start()
-        begun = time.monotonic()
         watch.close()
         thread.join(TIME_LIMIT)
         assert not thread.is_alive()
-        assert time.monotonic() - begun < 2
         assert left == []
