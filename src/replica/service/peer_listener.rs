@@ -1,45 +1,53 @@
 //! Accepts connections from other nodes.
 
+use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
-use http::Request;
+use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use llm_config_proto::internal::replication_server::ReplicationServer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
-use tokio_util::task::TaskTracker;
+use tokio::task::JoinSet;
 use tonic::body::Body;
 use tonic::transport::server::Connected;
-use tower::Service as _;
+use tower::Service;
 
-use llm_config_net::{ConnectionExecutor, ConnectionTasks};
+use llm_config_net::{ConnectionExecutor, ConnectionTasks, when_woken};
 
-use super::{Service, stopped};
+use super::stopped;
 use crate::network::client::{CONNECTION_WINDOW_BYTES, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::network::peer_tls::ACCEPT_PAUSE;
 
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const STREAMS_MAX: u32 = 1_024;
 
-/// Serves connections until the node stops, then waits until they have ended.
-pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static>(
+/// Serves connections until the node stops, then waits until they have ended. Dropping the future cuts them.
+pub(crate) async fn serve<S, R>(
     incoming: impl Stream<Item = io::Result<S>>,
-    service: ReplicationServer<Service>,
+    service: R,
     stop: watch::Receiver<bool>,
-) {
-    let connections = TaskTracker::new();
+) where
+    S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
+    R: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send>
+        + Clone
+        + Send
+        + 'static,
+{
+    let mut connections = JoinSet::new();
     {
         // The listener closes before the connections end, so new ones are refused and do not wait.
         let mut incoming = pin!(incoming.take_until(stopped(stop.clone())));
         while let Some(accepted) = incoming.next().await {
             match accepted {
                 Ok(stream) => {
+                    while connections.try_join_next().is_some() {}
                     connections.spawn(serve_peer(stream, service.clone(), stop.clone()));
                 }
                 Err(error) => {
@@ -49,17 +57,20 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Connected + Unpin + Send +
             }
         }
     }
-    connections.close();
-    connections.wait().await;
+    while connections.join_next().await.is_some() {}
 }
 
-async fn serve_peer<S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static>(
-    stream: S,
-    service: ReplicationServer<Service>,
-    stop: watch::Receiver<bool>,
-) {
-    let peer = stream.connect_info();
+async fn serve_peer<S, R>(stream: S, service: R, stop: watch::Receiver<bool>)
+where
+    S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
+    R: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send>
+        + Clone
+        + Send
+        + 'static,
+{
+    let (peer, has_asked) = (stream.connect_info(), &AtomicBool::new(false));
     let service = service_fn(move |mut request: Request<Incoming>| {
+        has_asked.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(peer.clone());
         service.clone().call(request.map(Body::new))
     });
@@ -73,11 +84,71 @@ async fn serve_peer<S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'stat
         .max_concurrent_streams(STREAMS_MAX)
         .serve_connection(TokioIo::new(stream), service);
     let mut conversation = ConnectionTasks::new(connection, &tasks);
+    // hyper waits for the greeting without a time limit, and sends pings only after it. A node that gives up a request
+    // while it connects never greets.
+    let silent = when_woken(async {
+        tokio::time::sleep(KEEP_ALIVE_TIMEOUT).await;
+        if has_asked.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
+    });
     // The result goes to the callers that wait for an answer.
     tokio::select! {
         biased;
         _ = &mut conversation => return,
-        () = stopped(stop) => conversation.connection().graceful_shutdown(),
+        () = silent => return,
+        () = when_woken(stopped(stop)) => conversation.connection().graceful_shutdown(),
     }
     drop(conversation.await);
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::client::conn::http2::handshake;
+    use tokio::io::{AsyncReadExt as _, DuplexStream, duplex};
+    use tokio::task::JoinHandle;
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    /// A listener with one connection, the other end of that, and what stops the listener.
+    fn connected() -> (JoinHandle<()>, DuplexStream, watch::Sender<bool>) {
+        let ((ours, theirs), (stop, stopped)) = (duplex(1 << 16), watch::channel(false));
+        let incoming = futures::stream::iter([Ok(ours)]).chain(futures::stream::pending());
+        let service = tower::service_fn(|_| async { Ok(Response::new(Body::empty())) });
+        (tokio::spawn(serve(incoming, service, stopped)), theirs, stop)
+    }
+
+    async fn ends_within(limit: Duration, mut stream: DuplexStream) -> bool {
+        timeout(limit, stream.read_to_end(&mut Vec::new())).await.is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_never_greets_is_closed() {
+        let (_listener, silent, _stop) = connected();
+        assert!(ends_within(KEEP_ALIVE_TIMEOUT * 2, silent).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_holds_up_the_stop_ends_with_the_listener() {
+        let (mut listener, mut silent, stop) = connected();
+        silent.read_u8().await.unwrap();
+        stop.send_replace(true);
+        timeout(KEEP_ALIVE, &mut listener).await.unwrap_err();
+        listener.abort();
+        assert!(ends_within(KEEP_ALIVE, silent).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_was_used_stays_open() {
+        let (_listener, stream, _stop) = connected();
+        let (mut sender, connection) =
+            handshake(ConnectionExecutor::default(), TokioIo::new(stream)).await.unwrap();
+        tokio::spawn(connection);
+        for _ in 0..2 {
+            let request = Request::post("http://node/").body(Body::empty()).unwrap();
+            sender.send_request(request).await.unwrap();
+            sleep(KEEP_ALIVE_TIMEOUT * 2).await;
+        }
+    }
 }
