@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use llm_config_client::{Environment, Reporter, Watch, apply, spread, v1};
+use llm_config_client::{Environment, Reporter, Values, Watch, v1};
 use tokio::process::Command;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{sleep, timeout};
@@ -48,7 +48,7 @@ struct Follower<'a> {
 }
 
 struct Entries {
-    now: v1::ResolveResponse,
+    now: Values,
     cluster: String,
     /// Where the values come from, the nearest first.
     environments: Vec<Environment>,
@@ -68,7 +68,7 @@ impl Entries {
                     reporter.hear(&answer);
                     is_silent = false;
                     changes += usize::from(!answer.events.is_empty());
-                    if !apply(&mut self.now, &answer, &self.environments) {
+                    if !self.now.apply(&answer, &self.environments) {
                         return Ok(false);
                     }
                 }
@@ -197,7 +197,7 @@ impl Follower<'_> {
     async fn read(&self) -> anyhow::Result<Entries> {
         // Before the entries, so that they are never taken for those of an earlier cluster.
         let cluster = self.setup.client.status().await?.cluster_id;
-        let now = export::read(self.setup, self.export).await?;
+        let now = Values::from(export::read(self.setup, self.export).await?);
         let environment: Environment = self.setup.global.environment().parse()?;
         let is_alone = !self.export.resolve;
         let watch = self.setup.client.watch(v1::WatchRequest {
@@ -217,7 +217,7 @@ impl Follower<'_> {
             None => self.read().await?,
         };
         let entries = self.entries.insert(entries);
-        let document = export::document(self.setup, self.export, &entries.now)?;
+        let document = export::document(self.setup, self.export, &(&entries.now).into())?;
         let there = std::fs::read(self.file).unwrap_or_default();
         if !document.is_empty() {
             self.cluster = Some(entries.cluster.clone());
@@ -258,7 +258,7 @@ impl Follower<'_> {
             () = received(&mut self.hang_up) => Ok(false),
         };
         if !matches!(is_enough, Ok(true)) {
-            let pause = spread(&entries.now);
+            let pause = entries.now.spread();
             self.entries = None;
             sleep(pause).await;
         }

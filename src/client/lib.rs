@@ -77,9 +77,9 @@ pub use client::Client;
 pub use environment::Environment;
 pub use error::{Error, Rejection, Violation};
 pub use export::Export;
-pub use live::{Config, Live, LiveStatus, Problem, Snapshot, Source};
 #[doc(hidden)] // for `export --follow`
-pub use live::{apply, spread};
+pub use live::Values;
+pub use live::{Config, Live, LiveStatus, Problem, Snapshot, Source};
 pub use llm_config_kinds::template::{Problem as PromptProblem, Prompt};
 pub use llm_config_proto::v1;
 pub use namespace::{Key, Namespace};

@@ -5,6 +5,7 @@
 
 use std::cell::OnceCell;
 use std::slice::Iter;
+use std::sync::Arc;
 
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, Visitor};
@@ -14,7 +15,7 @@ use serde_json::de::SliceRead;
 use crate::v1::ResolvedValue;
 
 pub(crate) struct Object<'de> {
-    pub(crate) values: &'de [ResolvedValue],
+    pub(crate) values: &'de [Arc<ResolvedValue>],
     /// The text of the whole object, which other types need.
     pub(crate) text: &'de OnceCell<Vec<u8>>,
 }
@@ -55,7 +56,7 @@ impl<'de> Object<'de> {
 }
 
 /// The values as the text of an object.
-fn object(values: &[ResolvedValue]) -> Vec<u8> {
+fn object(values: &[Arc<ResolvedValue>]) -> Vec<u8> {
     let mut text = vec![b'{'];
     for (index, value) in values.iter().enumerate() {
         if index > 0 {
@@ -86,7 +87,7 @@ impl<'de> Deserializer<'de> for Object<'de> {
 }
 
 struct Fields<'de> {
-    rest: Iter<'de, ResolvedValue>,
+    rest: Iter<'de, Arc<ResolvedValue>>,
     value: Option<&'de [u8]>,
 }
 
@@ -143,7 +144,7 @@ mod tests {
             value: (*text).to_owned().into(),
             ..Default::default()
         };
-        let values: Vec<ResolvedValue> = values.iter().map(value).collect();
+        let values: Vec<_> = values.iter().map(value).map(Arc::new).collect();
         T::deserialize(Object { values: &values, text: &OnceCell::new() })
     }
 

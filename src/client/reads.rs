@@ -3,6 +3,7 @@
 use std::future::IntoFuture;
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use tonic::metadata::AsciiMetadataValue;
@@ -11,7 +12,7 @@ use crate::client::{Effect, config};
 use crate::error::Error;
 use crate::namespace::{Freshness, Namespace, freshness};
 use crate::v1;
-use crate::value::{Resolved, Versioned, decode_namespace, layers};
+use crate::value::{Resolved, Versioned, decode_namespace, layers, sources};
 use crate::watch::Watch;
 
 /// The future of a typed call.
@@ -193,11 +194,12 @@ impl<T: DeserializeOwned + Send + 'static> IntoFuture for Resolve<T> {
                 }
                 None => namespace.resolved(freshness, reveal, None).await?.into_inner(),
             };
+            let values: Vec<_> = answer.values.into_iter().map(Arc::new).collect();
             Ok(Resolved {
-                value: decode_namespace(namespace.name(), &answer.values, reveal)?,
-                namespaces: layers(&answer.values),
+                value: decode_namespace(namespace.name(), &values, reveal)?,
                 revision: answer.revision,
-                sources: answer.values.into_iter().map(|value| (value.key, value.source)).collect(),
+                sources: sources(&values),
+                namespaces: layers(&values),
             })
         })
     }

@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde::Serialize;
@@ -88,8 +89,13 @@ pub struct Resolved<T> {
     pub namespaces: BTreeMap<String, String>,
 }
 
+/// The environment of each value, by key.
+pub(crate) fn sources(values: &[Arc<v1::ResolvedValue>]) -> BTreeMap<String, String> {
+    values.iter().map(|value| (value.key.clone(), value.source.clone())).collect()
+}
+
 /// The layer of each value that has one, by key.
-pub(crate) fn layers(values: &[v1::ResolvedValue]) -> BTreeMap<String, String> {
+pub(crate) fn layers(values: &[Arc<v1::ResolvedValue>]) -> BTreeMap<String, String> {
     let layered = values.iter().filter(|value| !value.namespace.is_empty());
     layered.map(|value| (value.key.clone(), value.namespace.clone())).collect()
 }
@@ -171,7 +177,7 @@ pub(crate) fn decode<T: DeserializeOwned>(
 /// Reads a namespace as an object. With `revealed`, it may have the plaintext of secrets.
 pub(crate) fn decode_namespace<T: DeserializeOwned>(
     namespace: &str,
-    values: &[v1::ResolvedValue],
+    values: &[Arc<v1::ResolvedValue>],
     revealed: bool,
 ) -> Result<T, Error> {
     let object = Object { values, text: &OnceCell::new() };
@@ -241,15 +247,15 @@ mod tests {
     use serde::Deserialize;
     use serde_json::value::RawValue;
 
-    fn value(key: &str, text: &str, secret: bool) -> v1::ResolvedValue {
-        v1::ResolvedValue {
+    fn value(key: &str, text: &str, secret: bool) -> Arc<v1::ResolvedValue> {
+        Arc::new(v1::ResolvedValue {
             key: key.into(),
             value: text.to_owned().into(),
             source: "base".into(),
             secret,
             version: 1,
             namespace: String::new(),
-        }
+        })
     }
 
     #[derive(Debug, Deserialize)]

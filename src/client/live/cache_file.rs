@@ -127,7 +127,7 @@ impl CacheFile {
             bytes.extend(length.to_be_bytes());
             bytes.extend(text.as_bytes());
         }
-        let mut body = values.answer.encode_to_vec();
+        let mut body = ResolveResponse::from(&values.answer).encode_to_vec();
         body.extend(Origin { cluster: values.cluster.clone() }.encode_to_vec());
         if let Some(key) = &self.key {
             let failure = |_| "the values could not be encrypted".to_owned();
@@ -198,7 +198,8 @@ impl CacheFile {
             return Err(damage("its values are of another namespace"));
         }
         let saved_at = UNIX_EPOCH.checked_add(Duration::from_millis(header.saved_at_ms));
-        let resolution = Resolution { answer, cluster, revealed: self.revealed, etag: None };
+        let resolution =
+            Resolution { answer: answer.into(), cluster, revealed: self.revealed, etag: None };
         Ok(Saved { resolution, saved_at: saved_at.unwrap_or(UNIX_EPOCH) })
     }
 }
@@ -301,7 +302,7 @@ mod tests {
             values: vec![password],
             revision: 42,
         };
-        Resolution { answer, cluster: "c".into(), revealed: true, etag: None }
+        Resolution { answer: answer.into(), cluster: "c".into(), revealed: true, etag: None }
     }
 
     #[test]
@@ -323,10 +324,10 @@ mod tests {
     #[test]
     fn files_are_exchanged_with_older_releases() {
         let values = values();
-        let old = values.answer.encode_to_vec();
+        let old = ResolveResponse::from(&values.answer).encode_to_vec();
         assert_eq!(Origin::decode(&old[..]).unwrap().cluster, "");
         let new = [old, Origin { cluster: "c".into() }.encode_to_vec()].concat();
-        assert_eq!(ResolveResponse::decode(&new[..]).unwrap(), values.answer);
+        assert_eq!(ResolveResponse::decode(&new[..]).unwrap(), (&values.answer).into());
     }
 
     #[test]

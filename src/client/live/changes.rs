@@ -1,5 +1,6 @@
 //! Applies the events of a watch to a resolved namespace, so that only the changed entries are transferred.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use llm_config_kinds::PREFIX;
@@ -21,101 +22,122 @@ pub(super) fn relevant(
     })
 }
 
-impl Resolution {
-    /// The namespace after these revisions. None if their events are not enough, and it has to be read again.
-    pub(super) fn after(
-        &self,
-        responses: &[WatchResponse],
-        environment: Environment,
-    ) -> Option<Self> {
-        let mut now = Self { etag: None, ..self.clone() };
-        for response in responses {
-            let mut events = relevant(response, environment);
-            // They have no plaintext.
-            let is_masked =
-                |event: &WatchEvent| event.entry.as_ref().is_some_and(|entry| entry.secret);
-            if self.revealed && events.any(is_masked)
-                || !apply(&mut now.answer, response, environment.fallback())
-            {
-                return None;
-            }
+/// A resolved namespace. Its copies share their values, so the state after a change has new memory only for that change.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Values {
+    pub(super) namespace: String,
+    pub(super) environment: String,
+    /// Sorted by key.
+    pub(super) values: Vec<Arc<ResolvedValue>>,
+    /// The revision of the values.
+    pub revision: u64,
+}
+
+impl From<ResolveResponse> for Values {
+    fn from(answer: ResolveResponse) -> Self {
+        let ResolveResponse { namespace, environment, values, revision } = answer;
+        Self {
+            namespace,
+            environment,
+            values: values.into_iter().map(Arc::new).collect(),
+            revision,
         }
-        Some(now)
     }
 }
 
-/// Puts the events of the next revision into values that were read from the layers of the answer and these environments, the
-/// nearest first. False if all has to be read again, as the events do not have the value that a deletion uncovers.
-pub fn apply(
-    answer: &mut ResolveResponse,
-    response: &WatchResponse,
-    fallback: &[Environment],
-) -> bool {
-    let layers: Vec<&str> = answer.namespace.split(',').collect();
-    // Without layers, values name none.
-    let layer = |name: &str| layers.iter().position(|layer| *layer == name).unwrap_or(0);
-    let distance = |namespace: &str, environment: &str| {
-        let steps = fallback.iter().position(|place| place.as_str() == environment)?;
-        Some((layer(namespace), steps))
-    };
-    let find = |values: &[ResolvedValue], key: &str| {
-        values.binary_search_by(|value| value.key.as_str().cmp(key))
-    };
-    let values = &mut answer.values;
-    for event in &response.events {
-        let Some(entry) = &event.entry else { continue };
-        let Some(steps) = distance(&entry.namespace, &entry.environment) else { continue };
-        let place = find(values, &entry.key);
-        let there = place.ok().and_then(|at| distance(&values[at].namespace, &values[at].source));
-        if there.is_some_and(|there| there < steps) {
-            continue;
+impl From<&Values> for ResolveResponse {
+    fn from(answer: &Values) -> Self {
+        let Values { namespace, environment, values, revision } = answer.clone();
+        let values = values.into_iter().map(Arc::unwrap_or_clone).collect();
+        Self { namespace, environment, values, revision }
+    }
+}
+
+impl Resolution {
+    /// The namespace after the next revision. None if its events are not enough, and it has to be read again.
+    pub(super) fn after(&self, response: &WatchResponse, environment: Environment) -> Option<Self> {
+        // They have no plaintext.
+        let is_masked = |event: &WatchEvent| event.entry.as_ref().is_some_and(|entry| entry.secret);
+        if self.revealed && relevant(response, environment).any(is_masked) {
+            return None;
         }
-        if event.kind() != Kind::Set {
-            match place {
-                Ok(at) if there == Some((layers.len() - 1, fallback.len() - 1)) => {
-                    values.remove(at)
-                }
-                _ => return false,
-            };
-            continue;
-        }
-        // A rollout does not reach a key that a nearer layer has.
-        if let Ok(at) = find(values, &format!("{PREFIX}{}", entry.key))
-            && layer(&values[at].namespace) > steps.0
-        {
-            values.remove(at);
-        }
-        if let Some(changed) = entry.key.strip_prefix(PREFIX).filter(|_| steps.0 > 0) {
-            // A nearer layer may have that key, itself hidden.
-            if changed.starts_with(PREFIX) {
-                return false;
-            }
-            if find(values, changed).is_ok_and(|at| layer(&values[at].namespace) < steps.0) {
+        let mut now = Self { etag: None, ..self.clone() };
+        now.answer.apply(response, environment.fallback()).then_some(now)
+    }
+}
+
+impl Values {
+    /// Puts the events of the next revision into values that were read from their layers and these environments, the nearest
+    /// first. False if all has to be read again, as the events do not have the value that a deletion uncovers.
+    pub fn apply(&mut self, response: &WatchResponse, fallback: &[Environment]) -> bool {
+        let layers: Vec<&str> = self.namespace.split(',').collect();
+        // Without layers, values name none.
+        let layer = |name: &str| layers.iter().position(|layer| *layer == name).unwrap_or(0);
+        let distance = |namespace: &str, environment: &str| {
+            let steps = fallback.iter().position(|place| place.as_str() == environment)?;
+            Some((layer(namespace), steps))
+        };
+        let find = |values: &[Arc<ResolvedValue>], key: &str| {
+            values.binary_search_by(|value| value.key.as_str().cmp(key))
+        };
+        let values = &mut self.values;
+        for event in &response.events {
+            let Some(entry) = &event.entry else { continue };
+            let Some(steps) = distance(&entry.namespace, &entry.environment) else { continue };
+            let place = find(values, &entry.key);
+            let there =
+                place.ok().and_then(|at| distance(&values[at].namespace, &values[at].source));
+            if there.is_some_and(|there| there < steps) {
                 continue;
             }
+            if event.kind() != Kind::Set {
+                match place {
+                    Ok(at) if there == Some((layers.len() - 1, fallback.len() - 1)) => {
+                        values.remove(at)
+                    }
+                    _ => return false,
+                };
+                continue;
+            }
+            // A rollout does not reach a key that a nearer layer has.
+            if let Ok(at) = find(values, &format!("{PREFIX}{}", entry.key))
+                && layer(&values[at].namespace) > steps.0
+            {
+                values.remove(at);
+            }
+            if let Some(changed) = entry.key.strip_prefix(PREFIX).filter(|_| steps.0 > 0) {
+                // A nearer layer may have that key, itself hidden.
+                if changed.starts_with(PREFIX) {
+                    return false;
+                }
+                if find(values, changed).is_ok_and(|at| layer(&values[at].namespace) < steps.0) {
+                    continue;
+                }
+            }
+            let value = Arc::new(ResolvedValue {
+                key: entry.key.clone(),
+                value: entry.value.clone(),
+                source: entry.environment.clone(),
+                secret: entry.secret,
+                version: entry.version,
+                namespace: if layers.len() > 1 { entry.namespace.clone() } else { String::new() },
+            });
+            match find(values, &entry.key) {
+                Ok(at) => values[at] = value,
+                Err(at) => values.insert(at, value),
+            }
         }
-        let value = ResolvedValue {
-            key: entry.key.clone(),
-            value: entry.value.clone(),
-            source: entry.environment.clone(),
-            secret: entry.secret,
-            version: entry.version,
-            namespace: if layers.len() > 1 { entry.namespace.clone() } else { String::new() },
-        };
-        match find(values, &entry.key) {
-            Ok(at) => values[at] = value,
-            Err(at) => values.insert(at, value),
-        }
+        self.revision = response.revision;
+        true
     }
-    answer.revision = response.revision;
-    true
-}
 
-/// The pause before all is read again: a random time of up to a second for each 2 MB, as many applications read at once.
-pub fn spread(answer: &ResolveResponse) -> Duration {
-    let bytes: usize = answer.values.iter().map(|value| value.value.len()).sum();
-    let longest = Duration::from_micros(u64::try_from(bytes / 2).unwrap_or(u64::MAX));
-    longest.min(PAUSE_MAX).mul_f64(rand::random_range(0.0..=1.0))
+    /// The pause before all is read again: a random time of up to a second for each 2 MB, as many applications read at once.
+    #[must_use]
+    pub fn spread(&self) -> Duration {
+        let bytes: usize = self.values.iter().map(|value| value.value.len()).sum();
+        let longest = Duration::from_micros(u64::try_from(bytes / 2).unwrap_or(u64::MAX));
+        longest.min(PAUSE_MAX).mul_f64(rand::random_range(0.0..=1.0))
+    }
 }
 
 #[cfg(test)]
@@ -163,7 +185,7 @@ mod tests {
             namespace: if count > 1 { entry.namespace.clone() } else { String::new() },
         });
         let (namespace, values) = (LAYERS[..count].join(","), values.collect());
-        let answer = ResolveResponse { namespace, values, revision, ..Default::default() };
+        let answer = ResolveResponse { namespace, values, revision, ..Default::default() }.into();
         Resolution { answer, cluster: String::new(), revealed: false, etag: None }
     }
 
@@ -237,13 +259,28 @@ mod tests {
                     responses.push(WatchResponse { revision, events, report: false });
                 }
                 let expected = resolve(&store, count, environment, revision);
-                match state.after(&responses, environment) {
+                match responses.iter().try_fold(state, |state, next| state.after(next, environment)) {
                     Some(now) => prop_assert_eq!(&now.answer, &expected.answer),
                     None => prop_assert!(may_uncover, "the events are enough"),
                 }
                 state = expected;
             }
         }
+    }
+
+    #[test]
+    fn a_change_copies_no_other_value() {
+        let mut store = Store::new();
+        for key in ["a", "b"] {
+            change(&mut store, (0, key, 0), Some(1), 1);
+        }
+        let before = resolve(&store, 1, Environment::Base, 1);
+        let events = vec![change(&mut store, (0, "a", 0), Some(2), 2)];
+        let response = WatchResponse { revision: 2, events, report: false };
+        let after = before.after(&response, Environment::Base).unwrap();
+        let is_shared =
+            |at: usize| Arc::ptr_eq(&before.answer.values[at], &after.answer.values[at]);
+        assert_eq!([0, 1].map(is_shared), [false, true]);
     }
 
     #[test]
@@ -254,7 +291,7 @@ mod tests {
         for (value, is_enough) in [(5, false), (6, true)] {
             let events = vec![change(&mut store, (0, "a", 0), Some(value), 1)];
             let now = revealed
-                .after(&[WatchResponse { revision: 1, events, report: false }], Environment::Base);
+                .after(&WatchResponse { revision: 1, events, report: false }, Environment::Base);
             assert_eq!(now.is_some(), is_enough);
         }
     }

@@ -9,9 +9,8 @@ use std::time::{Duration, Instant};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::changes::{relevant, spread};
+use super::changes::relevant;
 use super::reader::Reader;
-use super::rollouts::Rollouts;
 use super::state::{Resolution, State, report};
 use super::{Problem, Source};
 use crate::error::{Error, Rejection};
@@ -113,7 +112,7 @@ impl<T: DeserializeOwned> Follower<T> {
             Freshness { min_revision: Some(at_least), ..self.reader.namespace.freshness }
         };
         let known = Arc::clone(&self.state.borrow().resolution);
-        tokio::time::sleep(spread(&known.answer)).await;
+        tokio::time::sleep(known.answer.spread()).await;
         let now = self.reader.resolve(freshness, once, Some(&known)).await?;
         let revision = now.answer.revision;
         if revision < at_least && !newest {
@@ -121,7 +120,7 @@ impl<T: DeserializeOwned> Follower<T> {
                 reason: format!("a node answered with revision {revision} instead of {at_least}"),
             });
         }
-        Ok(self.take(now).await)
+        Ok(self.take(now, Vec::new()).await)
     }
 
     async fn apply(&self, changes: &[WatchResponse], values: Option<Arc<Resolution>>) -> Next {
@@ -129,28 +128,21 @@ impl<T: DeserializeOwned> Follower<T> {
         let mut states: Vec<Resolution> = Vec::new();
         for change in changes {
             let before = states.last().or(values.as_deref());
-            let after = before.and_then(|it| it.after(std::slice::from_ref(change), environment));
-            let Some(after) = after else { break };
+            let Some(after) = before.and_then(|it| it.after(change, environment)) else { break };
             states.push(after);
         }
-        let newest = (states.len() == changes.len()).then(|| states.pop()).flatten();
-        // A wrong value must not hold back the changes before it, such as a rollback.
-        let fits = |state: &Resolution| Rollouts::<T>::read(state).is_ok();
-        if !states.is_empty()
-            && !newest.as_ref().is_some_and(fits)
-            && let Some(good) = states.into_iter().rfind(fits)
-        {
-            self.take(good).await;
+        let is_complete = states.len() == changes.len();
+        if let Some(newest) = states.pop_if(|_| is_complete) {
+            return self.take(newest, states).await;
         }
-        if let Some(newest) = newest {
-            return self.take(newest).await;
-        }
+        self.show_last_that_fits(states).await;
         let revision = changes.last().map_or(0, |change| change.revision);
         Next::Resolve { at_least: revision, newest: false }
     }
 
-    /// Shows these values, unless they do not fit the type, or another cluster has none.
-    async fn take(&self, now: Resolution) -> Next {
+    /// Shows these values, unless they do not fit the type, or another cluster has none. The `skipped` ones came before
+    /// them in a burst.
+    async fn take(&self, now: Resolution, skipped: Vec<Resolution>) -> Next {
         let revision = now.answer.revision;
         let (current, source) = {
             let state = self.state.borrow();
@@ -176,23 +168,46 @@ impl<T: DeserializeOwned> Follower<T> {
             });
             return next;
         }
-        match State::of(Arc::clone(&now), Source::Node) {
-            Ok(fresh) => {
-                let cache_problem = self.save(&now).await;
-                let is_new = source == Source::File || !current.has_values_of(&now);
-                if is_new {
-                    tracing::info!(revision, "the live configuration changed");
-                }
-                // The same values in new versions wake nobody.
-                self.state.send_if_modified(|state| {
-                    let problem = state.problem.is_some() || state.link_problem.is_some();
-                    *state = State { cache_problem, ..fresh };
-                    is_new || problem
-                });
+        match self.read(now) {
+            Ok(fresh) => self.show(fresh).await,
+            Err(error) => {
+                self.show_last_that_fits(skipped).await;
+                self.report_values(Problem { error, revision });
             }
-            Err(error) => self.report_values(Problem { error, revision }),
         }
         next
+    }
+
+    /// A wrong value must not hold back the changes before it, such as a rollback.
+    async fn show_last_that_fits(&self, states: Vec<Resolution>) {
+        let good = states.into_iter().rev().find_map(|state| self.read(Arc::new(state)).ok());
+        if let Some(good) = good {
+            self.show(good).await;
+        }
+    }
+
+    fn read(&self, values: Arc<Resolution>) -> Result<State<T>, Error> {
+        let before = Arc::clone(&self.state.borrow().rollouts);
+        State::after(Some(&before), values, Source::Node)
+    }
+
+    async fn show(&self, fresh: State<T>) {
+        let cache_problem = self.save(&fresh.resolution).await;
+        let mut other = State { cache_problem, ..fresh };
+        let is_new = {
+            let state = self.state.borrow();
+            state.source == Source::File || !state.resolution.has_values_of(&other.resolution)
+        };
+        if is_new {
+            let revision = other.resolution.answer.revision;
+            tracing::info!(revision, "the live configuration changed");
+        }
+        // The same values in new versions wake nobody.
+        self.state.send_if_modified(|state| {
+            // The old state is dropped outside of the lock that readers wait for.
+            std::mem::swap(state, &mut other);
+            is_new || other.problem.is_some() || other.link_problem.is_some()
+        });
     }
 
     /// Returns the problem of the cache file. A foreign file stays one.

@@ -92,7 +92,7 @@ fn resolution<V: Serialize + ?Sized>(values: &V, revision: u64) -> Result<Resolu
         values: values.into_iter().map(value).collect(),
         revision,
     };
-    Ok(Resolution { answer, cluster: String::new(), revealed: false, etag: None })
+    Ok(Resolution { answer: answer.into(), cluster: String::new(), revealed: false, etag: None })
 }
 
 fn invalid(reason: &str) -> Error {

@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use self::cache_file::CacheKey;
-pub use self::changes::{apply, spread};
+pub use self::changes::Values;
 use self::rollouts::Rollouts;
 use self::state::State;
 use self::task::Task;
@@ -253,8 +253,8 @@ impl<T> Config<T> {
             value: Arc::clone(&state.value),
             revision: state.resolution.answer.revision,
             source: state.source,
-            sources: Arc::clone(&state.sources),
-            namespaces: Arc::clone(&state.namespaces),
+            sources: Arc::clone(&state.rollouts.sources),
+            namespaces: Arc::clone(&state.rollouts.namespaces),
             rollouts: Arc::clone(&state.rollouts),
             places: Vec::new(),
         }

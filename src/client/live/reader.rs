@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::Clock;
 use super::cache_file::{CacheFile, Saved, Unusable};
 use super::state::Resolution;
+use super::{Clock, Values};
 use crate::client::cluster;
 use crate::error::Error;
 use crate::namespace::{Freshness, Namespace};
@@ -35,7 +35,7 @@ impl Reader {
         self.clock.hear();
         let cluster = cluster(response.metadata()).unwrap_or_default().to_owned();
         let etag = response.metadata().get("etag").cloned();
-        let mut answer = response.into_inner();
+        let mut answer = Values::from(response.into_inner());
         if let Some(known) = known.filter(|known| etag.is_some() && known.etag == etag) {
             answer.values.clone_from(&known.answer.values);
         }

@@ -1,6 +1,6 @@
 //! Rollouts in a live configuration: taken out of the values, and a value of the whole type for each target.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,12 +10,12 @@ use llm_config_kinds::{PREFIX, Rollout, in_share};
 use serde::de::DeserializeOwned;
 use serde_json::Number;
 
-use super::state::Resolution;
+use super::state::{Resolution, are_alike, has_origin_of};
 use super::{Config, Problem, Snapshot};
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::v1::ResolvedValue;
-use crate::value::decode_namespace;
+use crate::value::{decode_namespace, layers, sources};
 
 /// Combinations of candidates whose values are kept.
 const KEPT_MAX: usize = 256;
@@ -26,7 +26,9 @@ pub(super) struct Rollouts<T> {
     /// With the plaintext of secrets.
     revealed: bool,
     /// Without rollouts.
-    pub(super) values: Vec<ResolvedValue>,
+    values: Vec<Arc<ResolvedValue>>,
+    pub(super) sources: Arc<BTreeMap<String, String>>,
+    pub(super) namespaces: Arc<BTreeMap<String, String>>,
     candidates: Vec<Candidate>,
     /// By the places of the candidates in them; none for those that do not fit together.
     kept: Mutex<HashMap<Vec<usize>, Option<Arc<T>>>>,
@@ -54,26 +56,38 @@ impl<T> fmt::Debug for Rollouts<T> {
 
 impl<T: DeserializeOwned> Rollouts<T> {
     /// The values for everybody, and what the rollouts change.
-    pub(super) fn read(resolution: &Resolution) -> Result<(Arc<T>, Self), Error> {
+    pub(super) fn read(
+        resolution: &Resolution,
+        before: Option<&Self>,
+    ) -> Result<(Arc<T>, Self), Error> {
         let answer = &resolution.answer;
-        let is_rollout = |value: &ResolvedValue| {
+        let is_rollout = |value: &Arc<ResolvedValue>| {
             value.key.starts_with(PREFIX) && Rollout::read(&value.value).is_some()
         };
         let (rollouts, values): (Vec<_>, Vec<_>) =
             answer.values.iter().cloned().partition(is_rollout);
         let environment: Environment = answer.environment.parse().unwrap_or_default();
+        let (sources, namespaces) = match before {
+            Some(before) if are_alike(&before.values, &values, has_origin_of) => {
+                (Arc::clone(&before.sources), Arc::clone(&before.namespaces))
+            }
+            _ => (Arc::new(sources(&values)), Arc::new(layers(&values))),
+        };
         let mut read = Self {
             namespace: answer.namespace.clone(),
             revealed: resolution.revealed,
             values,
+            sources,
+            namespaces,
             candidates: Vec::new(),
             kept: Mutex::default(),
             problem: None,
         };
         let stable = read.parse(&read.values)?;
         for entry in &rollouts {
-            let of =
-                |value: &ResolvedValue| entry.key.strip_prefix(PREFIX) == Some(value.key.as_str());
+            let of = |value: &Arc<ResolvedValue>| {
+                entry.key.strip_prefix(PREFIX) == Some(value.key.as_str())
+            };
             let Some(at) = read.values.iter().position(of) else { continue };
             let Some(rollout) = Rollout::read(&entry.value) else { continue };
             // A value that is nearer than the rollout is not the one that it changes.
@@ -105,7 +119,7 @@ impl<T: DeserializeOwned> Rollouts<T> {
     fn with(&self, places: &[usize]) -> Result<Arc<T>, Error> {
         let mut values = self.values.clone();
         for candidate in places.iter().filter_map(|at| self.candidates.get(*at)) {
-            values[candidate.at].value = candidate.value.clone();
+            Arc::make_mut(&mut values[candidate.at]).value = candidate.value.clone();
         }
         self.parse(&values)
     }
@@ -119,7 +133,7 @@ impl<T: DeserializeOwned> Rollouts<T> {
     }
 
     /// A panic of the application's `Deserialize` is an error: a stored value must not end anything.
-    fn parse(&self, values: &[ResolvedValue]) -> Result<Arc<T>, Error> {
+    fn parse(&self, values: &[Arc<ResolvedValue>]) -> Result<Arc<T>, Error> {
         let decode = || decode_namespace(&self.namespace, values, self.revealed);
         let value = catch_unwind(AssertUnwindSafe(decode)).unwrap_or_else(|_| {
             Err(Error::Deserialize {

@@ -11,10 +11,10 @@ use super::follow::{Follower, Next};
 use super::reader::Reader;
 use super::state::{Resolution, State};
 use super::task::Task;
-use super::{Clock, Config, Live, Origin, Problem, Source};
+use super::{Clock, Config, Live, Origin, Problem, Source, Values};
 use crate::error::Error;
 use crate::report::Reporter;
-use crate::v1::{ReportRequest, ResolveResponse};
+use crate::v1::ReportRequest;
 
 /// Time for a node to answer before the cache file is used.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -96,7 +96,7 @@ fn from_cluster<T: DeserializeOwned>(
         if last_values.is_some_and(|last| last.resolution.is_lost_in(&now)) {
             return Err(now.lost());
         }
-        let ResolveResponse { namespace, environment, .. } = &now.answer;
+        let Values { namespace, environment, .. } = &now.answer;
         tracing::warn!(%namespace, %environment, "there is no entry; is the name right?");
     }
     State::of(Arc::new(now), Source::Node).map_err(|error| match error {

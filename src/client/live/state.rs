@@ -1,6 +1,5 @@
 //! The values that a live configuration shows, and why they may be out of date.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use llm_config_kinds::PREFIX;
@@ -9,16 +8,16 @@ use tokio::sync::watch;
 use tonic::metadata::AsciiMetadataValue;
 
 use super::rollouts::Rollouts;
-use super::{Problem, Source};
+use super::{Problem, Source, Values};
 use crate::error::{Error, Rejection};
 use crate::report::Reporter;
-use crate::v1::{ResolveResponse, ResolvedValue};
-use crate::value::{layers, public_reason};
+use crate::v1::ResolvedValue;
+use crate::value::public_reason;
 
 /// A namespace as a cluster has it.
 #[derive(Clone, PartialEq)]
 pub(super) struct Resolution {
-    pub(super) answer: ResolveResponse,
+    pub(super) answer: Values,
     /// The id of the cluster; empty if the node does not tell it.
     pub(super) cluster: String,
     /// With the plaintext of secrets.
@@ -31,8 +30,6 @@ pub(super) struct State<T> {
     pub(super) value: Arc<T>,
     pub(super) rollouts: Arc<Rollouts<T>>,
     pub(super) resolution: Arc<Resolution>,
-    pub(super) sources: Arc<BTreeMap<String, String>>,
-    pub(super) namespaces: Arc<BTreeMap<String, String>>,
     pub(super) source: Source,
     /// Why newer values are not shown.
     pub(super) problem: Option<Problem>,
@@ -58,29 +55,19 @@ impl Resolution {
 
     /// Whether the values are equal; their versions may differ.
     pub(super) fn has_values_of(&self, other: &Self) -> bool {
-        let [ours, theirs] = [self, other].map(|resolution| &resolution.answer.values);
-        let is_same = |(one, other): (&ResolvedValue, &ResolvedValue)| {
-            let ResolvedValue { key, value, source, secret, namespace, .. } = one;
-            // Values that no event has changed share their memory.
-            let is_same_text =
-                value.as_ptr() == other.value.as_ptr() && value.len() == other.value.len();
-            (key, source, secret, namespace)
-                == (&other.key, &other.source, &other.secret, &other.namespace)
-                && (is_same_text || *value == other.value)
-        };
-        ours.len() == theirs.len() && ours.iter().zip(theirs).all(is_same)
+        are_alike(&self.answer.values, &other.answer.values, |one, other| {
+            has_origin_of(one, other) && (one.secret, &one.value) == (other.secret, &other.value)
+        })
     }
 
     /// Whether nothing has changed but the revision.
     pub(super) fn is_as(&self, other: &Self) -> bool {
-        let [ours, theirs] = [self, other]
-            .map(|resolution| resolution.answer.values.iter().map(|value| value.version));
-        ours.eq(theirs) && self.has_values_of(other)
+        are_alike(&self.answer.values, &other.answer.values, ResolvedValue::eq)
     }
 
     /// The error when they are lost.
     pub(super) fn lost(&self) -> Error {
-        let ResolveResponse { namespace, environment, .. } = &self.answer;
+        let Values { namespace, environment, .. } = &self.answer;
         Error::Rejected(Rejection {
             code: "OTHER_CLUSTER".to_owned(),
             message: format!(
@@ -93,14 +80,38 @@ impl Resolution {
     }
 }
 
+/// Compares values in pairs. Those that no event has changed share their memory, and are not read.
+pub(super) fn are_alike(
+    ours: &[Arc<ResolvedValue>],
+    theirs: &[Arc<ResolvedValue>],
+    is_alike: impl Fn(&ResolvedValue, &ResolvedValue) -> bool,
+) -> bool {
+    ours.len() == theirs.len()
+        && ours
+            .iter()
+            .zip(theirs)
+            .all(|(one, other)| Arc::ptr_eq(one, other) || is_alike(one, other))
+}
+
+/// Whether two values are of the same entry.
+pub(super) fn has_origin_of(one: &ResolvedValue, other: &ResolvedValue) -> bool {
+    (&one.key, &one.source, &one.namespace) == (&other.key, &other.source, &other.namespace)
+}
+
 impl<T: DeserializeOwned> State<T> {
     pub(super) fn of(resolution: Arc<Resolution>, source: Source) -> Result<Self, Error> {
-        let (value, rollouts) = Rollouts::read(&resolution)?;
-        let sources = rollouts.values.iter().map(|value| (value.key.clone(), value.source.clone()));
+        Self::after(None, resolution, source)
+    }
+
+    /// Shares what has not changed with the values `before`.
+    pub(super) fn after(
+        before: Option<&Rollouts<T>>,
+        resolution: Arc<Resolution>,
+        source: Source,
+    ) -> Result<Self, Error> {
+        let (value, rollouts) = Rollouts::read(&resolution, before)?;
         Ok(Self {
             value,
-            sources: Arc::new(sources.collect()),
-            namespaces: Arc::new(layers(&rollouts.values)),
             rollouts: Arc::new(rollouts),
             resolution,
             source,

@@ -91,6 +91,22 @@ async fn it_follows_what_its_environment_may_take_values_from() {
     assert_eq!(resolved(&node), [None], "the namespace is read once");
 }
 
+#[tokio::test]
+async fn a_new_value_of_an_entry_builds_no_new_sources() {
+    let node = node().await;
+    let mut config = live(&node.endpoint()).await.unwrap();
+    let mut sources = Vec::new();
+    for (revision, (source, limit)) in
+        (6..).zip([("base", 2), ("production", 3), ("production", 4)])
+    {
+        node.changes_in(source, revision, "limit", &limit.to_string());
+        becomes(&mut config, limit).await;
+        sources.push(config.snapshot().sources);
+    }
+    assert_ne!(sources[0], sources[1]);
+    assert!(Arc::ptr_eq(&sources[1], &sources[2]));
+}
+
 /// The revisions for which the whole namespace was read.
 fn resolved(node: &Fake) -> Vec<Option<u64>> {
     let least = |request: &v1::ResolveRequest| request.read.and_then(|read| read.min_revision);
