@@ -111,10 +111,11 @@ async fn load(
 }
 
 async fn fan_out(cluster: &Cluster, system: System) -> anyhow::Result<Sample> {
+    let bare = median(fan_out::bare_writes_ms().await?).map(|time| ("bare writes ms", time));
     let Cost { last_ms, server_cpu_ms, sent_kb } = fan_out::measure(cluster, system).await?;
     let last = median(last_ms).map(|last| ("last application ms", last));
     let spent = [("server CPU ms/change", server_cpu_ms), ("sent KB/change", sent_kb)];
-    Ok(last.into_iter().chain(spent).collect())
+    Ok(last.into_iter().chain(spent).chain(bare).collect())
 }
 
 /// The time from the leader's end until a write is acknowledged that was sent after it.

@@ -1,5 +1,7 @@
 //! One number of a large namespace changes, and every application that follows it has to hear of it.
 
+use std::io::Write as _;
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
@@ -24,6 +26,9 @@ const CHANGES: u64 = 50;
 const PACE: Duration = Duration::from_millis(600);
 const PATIENCE: Duration = Duration::from_secs(60);
 const STARTING: usize = 16;
+/// About the size of an event with a number.
+const EVENT: [u8; 100] = [0; 100];
+const BARE_ROUNDS: usize = 15;
 
 /// The values that an application reads.
 #[derive(Debug, Deserialize)]
@@ -79,6 +84,28 @@ pub async fn measure(cluster: &Cluster, system: System) -> anyhow::Result<Cost> 
     #[allow(clippy::cast_precision_loss, reason = "a small constant")]
     let changes = CHANGES as f64;
     Ok(Cost { last_ms, server_cpu_ms: cpu_us / changes / 1e3, sent_kb: bytes / changes / 1e3 })
+}
+
+/// The times that this machine takes to write an event to a socket for each application. No server can take less.
+pub async fn bare_writes_ms() -> anyhow::Result<Vec<f64>> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let mut connections = Vec::with_capacity(APPLICATIONS);
+    for _ in 0..APPLICATIONS {
+        let writer = TcpStream::connect(listener.local_addr()?)?;
+        writer.set_nodelay(true)?;
+        connections.push((writer, listener.accept()?));
+    }
+    let mut times = Vec::with_capacity(BARE_ROUNDS);
+    for _ in 0..BARE_ROUNDS {
+        tokio::time::sleep(PACE).await;
+        let begun = Instant::now();
+        // Nobody reads: the buffers hold all rounds.
+        for (writer, _) in &mut connections {
+            writer.write_all(&EVENT)?;
+        }
+        times.push(begun.elapsed().as_secs_f64() * 1e3);
+    }
+    Ok(times)
 }
 
 enum Application {

@@ -15,6 +15,7 @@ mod system;
 mod values;
 
 use clap::{Args, Parser, Subcommand};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::cluster::{Cluster, Programs};
 use crate::drive::{Load, Outcome, Scale};
@@ -76,6 +77,9 @@ struct Run {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let cli = Cli::parse();
+    // The usual 1,024 files are too few for the connections of `fan-out`. The servers inherit the limit.
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let work = async {
         match cli.command {
             Command::Table(table) => measure_all(table).await,
