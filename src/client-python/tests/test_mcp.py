@@ -1,4 +1,4 @@
-"""`llm-config mcp` with the official MCP client, against real nodes with authentication."""
+"""`llm-config mcp` with the official MCP client, against a real node with authentication."""
 
 from __future__ import annotations
 
@@ -90,7 +90,8 @@ def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Team]:
         f"--master-key-file={private('key', base64.b64encode(secrets.token_bytes(32)).decode())}",
         "--ban-failures=0",
     )
-    with real_cluster(folder, *options) as cluster:
+    # One node: each command is a process of its own, and a follower may not have the write of the last one yet.
+    with real_cluster(folder, *options, count=1) as cluster:
         team = Team(folder, ",".join(cluster.endpoints))
         until(lambda: team.attempt("root", "whoami").returncode == 0, "the token", TIME_LIMIT)
         for name, action in [("agent", "propose"), ("ben", "approve")]:
