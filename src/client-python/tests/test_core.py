@@ -183,6 +183,20 @@ def follow(clock: Clock, request: WatchRequest, hours: float) -> int:
     return opened
 
 
+def test_a_watch_that_reaches_no_node_keeps_the_deadline(clock: Clock) -> None:
+    def run_until(deadline: float) -> None:
+        machine = watch(Core(Options(endpoints="a:1,b:1", timeout=0.5)), WatchRequest())
+        reply: Fault | None = None
+        while clock.now <= deadline:
+            effect = machine.send(reply)
+            reply = REFUSED if isinstance(effect, (Open, Send)) else None
+            if isinstance(effect, Sleep):
+                clock.now += effect.seconds
+
+    with pytest.raises(NotSent, match="refused"):
+        run_until(clock.now + 0.5)
+
+
 def test_a_watch_does_not_hammer_a_cluster_that_is_down(clock: Clock) -> None:
     assert follow(clock, WatchRequest(), 3600) < 3600 / PAUSE_MAX * 3
 
