@@ -28,7 +28,7 @@ spec:
           protocol: TCP
         - port: grpc
           protocol: TCP
-    # Allow the backup job and `helm test`.
+    # Allow the Jobs and `helm test`.
     - from:
         - podSelector:
             matchLabels:
@@ -36,8 +36,10 @@ spec:
             matchExpressions:
               - key: app.kubernetes.io/component
                 operator: In
-                values: [backup, test]
+                values: [backup, bootstrap, test]
       ports:
+        - port: http
+          protocol: TCP
         - port: grpc
           protocol: TCP
     # Allow traffic between nodes, and restrict the Raft port to them. Joining nodes discover the

@@ -18,6 +18,9 @@ spec:
   # Updates still roll out one pod at a time, in reverse ordinal order.
   updateStrategy:
     type: RollingUpdate
+    # Without an explicit partition, a pod that is deleted during a rollout gets the old template.
+    rollingUpdate:
+      partition: 0
   minReadySeconds: 5
   revisionHistoryLimit: 10
   # Never delete volumes automatically.
@@ -38,33 +41,33 @@ spec:
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/component: node
       annotations:
-        checksum/config: 790763ed2cfd52b97dcd6f1b5ac145db5b7912f594e01b2308b03a3841e6cb93
+        checksum/config: 4c7ecb21f900e5f8ea32ccaadbe2ffc2f8bb1de15875a6dea98e6100c91b512c
     spec:
       serviceAccountName: llm-config-manager
       automountServiceAccountToken: false
       # Service link variables could collide with the LLM_CONFIG_* options.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 40
+      # Rollouts ignore the PodDisruptionBudget, so the server itself delays its shutdown while the
+      # quorum depends on it.
+      terminationGracePeriodSeconds: 86440
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: llm-config-manager
-                    app.kubernetes.io/instance: llm-config-manager
-                    app.kubernetes.io/component: node
       topologySpreadConstraints:
+        # Cordoned machines still count, so a drained pod waits instead of joining another voter.
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: llm-config-manager
+              app.kubernetes.io/instance: llm-config-manager
+              app.kubernetes.io/component: node
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
@@ -85,12 +88,21 @@ spec:
                   fieldPath: metadata.name
             - name: POD_DOMAIN
               value: llm-config-manager-headless.llm-config.svc.cluster.local
-            - name: FOUNDERS
-              value: "3"
-            - name: INITIAL_CLUSTER
-              value: 1=llm-config-manager-0.llm-config-manager-headless.llm-config.svc.cluster.local:50061,2=llm-config-manager-1.llm-config-manager-headless.llm-config.svc.cluster.local:50061,3=llm-config-manager-2.llm-config-manager-headless.llm-config.svc.cluster.local:50061
-            - name: JOIN_URL
-              value: http://llm-config-manager.llm-config.svc.cluster.local:8080
+            # This list doesn't depend on the number of replicas, so that scaling restarts no pod.
+            - name: JOIN_URLS
+              value: http://llm-config-manager-0.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager-1.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager-2.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager.llm-config.svc.cluster.local:8080
+            - name: LLM_CONFIG_JOIN_TOKEN_FILE
+              value: /var/run/secrets/llm-config-join/token
+            - name: LLM_CONFIG_RETIRED_MEMBERS_FILE
+              value: /etc/llm-config/retired-members
+            - name: LLM_CONFIG_SHUTDOWN_QUORUM_WAIT
+              value: 86400s
+            # Used by `kubectl exec POD -- llm-config-manager bootstrap`.
+            - name: LLM_CONFIG_JOIN
+              valueFrom:
+                configMapKeyRef: {name: llm-config-manager-node, key: bootstrap-urls}
+            - name: LLM_CONFIG_BOOTSTRAP_TOKEN_FILE
+              value: /var/run/secrets/llm-config-auth/token
             # Used by `kubectl exec POD -- llm-config …`.
             - name: LLM_CONFIG_ENDPOINTS
               value: http://localhost:50051
@@ -118,6 +130,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 120
+            terminationGracePeriodSeconds: 40
           # Only check that the process responds. Restarting a node doesn't help if quorum is lost.
           livenessProbe:
             httpGet:
@@ -127,6 +140,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 40
           readinessProbe:
             httpGet:
               path: /health/ready
@@ -148,9 +162,10 @@ spec:
               memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
             - name: config
               mountPath: /etc/llm-config
@@ -164,18 +179,24 @@ spec:
             - name: auth
               mountPath: /var/run/secrets/llm-config-auth
               readOnly: true
+            - name: join
+              mountPath: /var/run/secrets/llm-config-join
+              readOnly: true
             - name: keys
               mountPath: /var/run/secrets/llm-config-keys
               readOnly: true
       volumes:
         - name: config
-          projected:
+          configMap:
+            name: llm-config-manager-node
             defaultMode: 0444
-            sources:
-              - configMap:
-                  name: llm-config-manager
-              - configMap:
-                  name: llm-config-manager-disks
+        # Optional, because members only need the token to admit new nodes.
+        - name: join
+          secret:
+            secretName: llm-config-join-token
+            optional: true
+            defaultMode: 0440
+            items: [{key: token, path: token}]
         - name: tmp
           emptyDir:
             sizeLimit: 256Mi

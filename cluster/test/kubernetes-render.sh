@@ -14,8 +14,10 @@ mkdir -p "$out"
 rendered=$(mktemp -d)
 trap 'rm -rf "$rendered"' EXIT
 
+# The manifests are applied repeatedly and committed, so they contain no bootstrap Job and no token.
 "$helm" template llm-config-manager "$root/cluster/helm/llm-config-manager" --namespace llm-config --skip-tests \
     --set monitoring.serviceMonitor.enabled=true --set monitoring.prometheusRule.enabled=true \
+    --set bootstrap.enabled=false --set auth.joinTokenSecret=llm-config-join-token \
     --set monitoring.labels.release=kube-prometheus-stack \
     --output-dir "$rendered" >/dev/null
 
@@ -30,6 +32,7 @@ mkdir -p "$out/monitoring"
 for file in "$rendered"/llm-config-manager/templates/*.yaml; do
     name=$(basename "$file")
     case $name in
+    backup-binder.yaml) ;; # only needed for `helm --wait`
     servicemonitor.yaml | prometheusrule.yaml) plain "$file" >"$out/monitoring/$name" ;;
     *) plain "$file" >"$out/$name" ;;
     esac

@@ -3,6 +3,9 @@
 
 ## @section Common parameters
 
+## @param enabled For use as the `condition` of this dependency in a parent chart
+##
+enabled: true
 ## @param nameOverride String to override the chart name in resource names
 ##
 nameOverride: ""
@@ -34,20 +37,23 @@ clusterDomain: cluster.local
 
 ## @section Cluster parameters
 
-## @param founders Number of initial members that bootstrap the cluster (1, 3 or 5)
-## The pods with the lowest ordinals are the initial members. Do not change this value after installation.
-##
-founders: 3
-## @param replicas Total number of pods
-## Pods other than the initial members must be added with `llm-config cluster add` and `llm-config cluster promote`.
-## Before scaling down, remove the affected members with `llm-config cluster remove`.
+## @param replicas Number of pods, from 1 to 9. Nodes join and leave the cluster automatically when this value changes
 ##
 replicas: 3
+## @param founders Number of pods that must be running with empty volumes before the cluster is bootstrapped (1, 3 or 5)
+## If `replicas` is lower, that number is used instead.
+##
+founders: 3
 
-## @param disks Disk generation of each pod whose volume has been replaced, keyed by pod ordinal
-## Node IDs cannot be reused with a new disk, so the ID is computed as ordinal + 1 + 100 * generation.
-## For example, after replacing the volume of pod 1 for the first time:
-## disks: {"1": 1}
+bootstrap:
+  ## @param bootstrap.enabled Run a Job at installation that creates the cluster
+  ## Disable this with Argo CD or `helm template`, where every render counts as an installation. Then create the cluster
+  ## once with `kubectl exec POD -- llm-config-manager bootstrap`.
+  ##
+  enabled: true
+
+## @param disks DEPRECATED. Makes a pod with an empty volume prefer the node ID ordinal + 1 + 100 * N, e.g. {"1": 1}
+## This is no longer needed, because the cluster assigns node IDs.
 ##
 disks: {}
 
@@ -75,6 +81,10 @@ auth:
   ## The token only needs permission to create backups and view cluster status. Defaults to the bootstrap token.
   ##
   jobTokenSecret: ""
+  ## @param auth.joinTokenSecret Name of an existing Secret with the token that lets pods join the cluster (key: `token`)
+  ## The token must have at least 32 characters. If empty, the chart generates one.
+  ##
+  joinTokenSecret: ""
 
 secrets:
   ## @param secrets.masterKeySecret Name of an existing Secret with the master encryption key (key: `master-key`)
@@ -98,8 +108,8 @@ tls:
 ##
 raftTls:
   ## @param raftTls.secret Name of an existing Secret with the peer certificates. If empty, peer TLS is disabled
-  ## The Secret must contain `ca.crt`, plus `node-ID.crt` and `node-ID.key` for each node. Each certificate must be
-  ## valid for node-ID.llm-config.
+  ## The Secret must contain `ca.crt`, plus `tls.crt` and `tls.key` for the DNS name peer.llm-config, valid for both
+  ## server and client authentication. Without `tls.crt`, each node uses `node-ID.crt` and `node-ID.key`.
   ##
   secret: ""
 
@@ -107,6 +117,25 @@ raftTls:
 ## Use this for `config` options that take a file path.
 ##
 secretName: ""
+
+## @param podSecurityContext Security context for all pods
+## On OpenShift, set runAsUser, runAsGroup and fsGroup to null.
+##
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+## @param containerSecurityContext Security context for all containers
+##
+containerSecurityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
 
 ## @section Traffic exposure parameters
 
@@ -154,9 +183,12 @@ resources:
 
 shutdown:
   ## @param shutdown.delaySeconds How long a terminating pod keeps serving while it is removed from Service endpoints
-  ## The termination grace period is this delay plus the time needed to drain requests, transfer leadership and exit.
   ##
   delaySeconds: 5
+  ## @param shutdown.quorumWaitSeconds How long a terminating pod keeps running while the quorum depends on it
+  ## This makes restarts and upgrades safe while another pod is down. It is added to the termination grace period.
+  ##
+  quorumWaitSeconds: 86400
 
 startup:
   ## @param startup.deadlineSeconds Maximum time for a node to open its data directory before it is restarted
@@ -164,9 +196,11 @@ startup:
   deadlineSeconds: 600
 
 placement:
-  ## @param placement.antiAffinity Pod anti-affinity preset. Allowed values: `required`, `preferred` or `none`
+  ## @param placement.antiAffinity How pods are placed on machines: `spread`, `required`, `preferred` or `none`
+  ## With `spread`, pods share a machine only if every machine already has one. Cordoned and tainted machines count too,
+  ## unless placement.nodeSelector excludes them. With `required`, pods never share a machine.
   ##
-  antiAffinity: preferred
+  antiAffinity: spread
   ## @param placement.zoneSpread Policy when pods cannot be spread evenly across zones: `DoNotSchedule` or `ScheduleAnyway`
   ##
   zoneSpread: ScheduleAnyway
@@ -223,23 +257,37 @@ networkPolicy:
 ## @section Backup and restore parameters
 
 backup:
-  ## @param backup.enabled Create a CronJob that backs up the cluster to a dedicated volume
+  ## @param backup.enabled Create a CronJob that backs up the cluster to S3 or to a dedicated volume
   ## This is in addition to the scheduled backups that each node stores in /var/lib/llm-config/backups.
   ##
   enabled: true
   ## @param backup.schedule Backup schedule in cron format (UTC)
   ##
   schedule: "17 2 * * *"
-  ## @param backup.keep Number of backups to retain
+  ## @param backup.keep Number of backups to retain. Backups of other clusters are never deleted
   ##
   keep: 14
+  s3:
+    ## @param backup.s3.url Backup location in the form s3://BUCKET/PREFIX. If empty, the backup volume is used
+    ##
+    url: ""
+    ## @param backup.s3.endpoint URL of an S3-compatible server. If empty, Amazon S3 is used
+    ##
+    endpoint: ""
+    ## @param backup.s3.region Region of the bucket
+    ##
+    region: ""
+    ## @param backup.s3.credentialsSecret Name of an existing Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    ## To use web identity instead, leave this empty and set serviceAccount.annotations.
+    ##
+    credentialsSecret: ""
   ## @param backup.size Size of the backup volume
   ##
   size: 100Gi
   ## @param backup.className Storage class for the backup volume. If empty, the default storage class is used
   ##
   className: ""
-  ## @param backup.resources Resource requests and limits for the backup job and `helm test`
+  ## @param backup.resources Resource requests and limits for the Jobs and `helm test`
   ##
   resources:
     requests:
@@ -248,14 +296,15 @@ backup:
     limits:
       memory: 256Mi
 
-## Bootstrap a new cluster from a backup. Pods with an empty volume wait for the backup file before starting.
-## See docs/operations/kubernetes.md for the full procedure.
-##
 restore:
-  ## @param restore.file Name of the backup file, without a directory. If empty, no restore is performed
+  ## @param restore.from Name of a backup to create the cluster from, or `latest`. Only used at installation
+  ## The backup is read from backup.s3.url if that is set, and from the backup volume otherwise.
+  ##
+  from: ""
+  ## @param restore.file DEPRECATED. Name of a backup file that each initial member waits for. Use restore.from instead
   ##
   file: ""
-  ## @param restore.token Unique identifier for this restore
+  ## @param restore.token DEPRECATED. Unique identifier for a restore with restore.file
   ## Use a new value for every restore, so that clusters restored from the same file have different identities.
   ##
   token: ""

@@ -43,6 +43,21 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{ include "lcm.fullname" .root }}-{{ .ordinal }}.{{ include "lcm.headless" .root }}.{{ .root.Release.Namespace }}.svc.{{ .root.Values.clusterDomain }}
 {{- end -}}
 
+{{- /* Returns the HTTP URLs of the first N pods. Usage: include "lcm.podUrls" (dict "root" $ "count" N) */ -}}
+{{- define "lcm.podUrls" -}}
+{{- range $ordinal := until (int .count) -}}
+{{ if $ordinal }},{{ end }}{{ include "lcm.scheme" $.root }}://{{ include "lcm.host" (dict "root" $.root "ordinal" $ordinal) }}:8080
+{{- end -}}
+{{- end -}}
+
+{{- define "lcm.serviceUrl" -}}
+{{ include "lcm.scheme" . }}://{{ include "lcm.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "lcm.joinTokenSecret" -}}
+{{ .Values.auth.joinTokenSecret | default (printf "%s-join-token" (include "lcm.fullname" .)) }}
+{{- end -}}
+
 {{- define "lcm.initialCluster" -}}
 {{- $members := list -}}
 {{- range $ordinal := until (int .Values.founders) -}}
@@ -51,39 +66,39 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- join "," $members -}}
 {{- end -}}
 
-{{- /* Termination grace period: the preStop delay, 10s to drain requests (DRAIN_TIMEOUT), 15s to transfer leadership
+{{- /* Time needed to stop: the preStop delay, 10s to drain requests (DRAIN_TIMEOUT), 15s to transfer leadership
        and stop (REPLICA_STOP_TIMEOUT), and a 10s margin. cluster/test/kubernetes.sh checks these against the source. */ -}}
 {{- define "lcm.gracePeriod" -}}
 {{- add (int .Values.shutdown.delaySeconds) 10 15 10 -}}
 {{- end -}}
 
+{{- /* Returns a security context without its null keys. `helm upgrade --reuse-values` from chart 0.2.0 doesn't load
+       values.yaml, which shows in the missing `enabled` key, so the defaults are repeated here. */ -}}
+{{- define "lcm.securityContext" -}}
+{{- $context := deepCopy (get .root.Values .key | default dict) -}}
+{{- if not (hasKey .root.Values "enabled") -}}
+{{- $context = mergeOverwrite .defaults $context -}}
+{{- end -}}
+{{- range $key, $value := $context -}}
+{{- if kindIs "invalid" $value }}{{ $_ := unset $context $key }}{{ end -}}
+{{- end -}}
+{{- toYaml $context -}}
+{{- end -}}
+
 {{- define "lcm.podSecurity" -}}
-runAsNonRoot: true
-runAsUser: 10001
-runAsGroup: 10001
-fsGroup: 10001
-fsGroupChangePolicy: OnRootMismatch
-seccompProfile:
-  type: RuntimeDefault
+{{- $defaults := dict "runAsNonRoot" true "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001
+      "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") -}}
+{{- include "lcm.securityContext" (dict "root" . "key" "podSecurityContext" "defaults" $defaults) -}}
 {{- end -}}
 
 {{- define "lcm.containerSecurity" -}}
-allowPrivilegeEscalation: false
-readOnlyRootFilesystem: true
-capabilities:
-  drop: [ALL]
+{{- $defaults := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true
+      "capabilities" (dict "drop" (list "ALL")) -}}
+{{- include "lcm.securityContext" (dict "root" . "key" "containerSecurityContext" "defaults" $defaults) -}}
 {{- end -}}
 
 {{- /* Validates constraints between values, which the schema doesn't cover. */ -}}
 {{- define "lcm.check" -}}
-{{- if lt (int .Values.replicas) (int .Values.founders) -}}
-{{- fail (printf "replicas (%d) must not be less than founders (%d): to scale below the initial cluster size, see docs/operations/kubernetes.md" (int .Values.replicas) (int .Values.founders)) -}}
-{{- end -}}
-{{- range $ordinal, $generation := .Values.disks -}}
-{{- if ge (int $ordinal) (int $.Values.replicas) -}}
-{{- fail (printf "disks.%s: pod %s does not exist (replicas is %d)" $ordinal $ordinal (int $.Values.replicas)) -}}
-{{- end -}}
-{{- end -}}
 {{- if and .Values.auth.enabled (not .Values.auth.bootstrapTokenSecret) -}}
 {{- fail "auth.bootstrapTokenSecret is required: set it to a Secret that contains the initial admin token under the key `token` (generate a token with cluster/make-secrets.sh)" -}}
 {{- end -}}
@@ -93,8 +108,15 @@ capabilities:
 {{- if and .Values.restore.file (not .Values.restore.token) -}}
 {{- fail "restore.token is required: use a value that is unique to this restore, such as the current date" -}}
 {{- end -}}
-{{- if and .Values.restore.file .Values.disks -}}
-{{- fail "disks must be empty when restore.file is set: a restore bootstraps a new cluster and resets the node IDs" -}}
+{{- if and .Values.restore.file (lt (int .Values.replicas) (int .Values.founders)) -}}
+{{- fail "restore.file requires a pod for each initial member: raise replicas or lower founders" -}}
+{{- end -}}
+{{- if and .Release.IsInstall .Values.restore.from (not (include "lcm.needsBootstrap" .)) -}}
+{{- fail "restore.from requires the bootstrap Job: set bootstrap.enabled=true, maintenance=false and clear restore.file" -}}
+{{- end -}}
+{{- $s3 := .Values.backup.s3 | default dict -}}
+{{- if and (not $s3.url) (or $s3.endpoint $s3.region $s3.credentialsSecret) -}}
+{{- fail "backup.s3.url is required when other backup.s3 values are set, for example s3://my-bucket/llm-config" -}}
 {{- end -}}
 {{- end -}}
 
@@ -157,19 +179,31 @@ tls-client-ca: /var/run/secrets/llm-config-tls/ca.crt
 {{- end }}
 {{- end -}}
 
-{{- define "lcm.jobVolumes" -}}
-{{- if .Values.auth.enabled }}
+{{- /* Usage: include "lcm.clientVolumes" (dict "root" $ "tokenSecret" NAME). An empty NAME selects the bootstrap token. */ -}}
+{{- define "lcm.clientVolumes" -}}
+{{- if .root.Values.auth.enabled }}
 - name: auth
   secret:
-    secretName: {{ .Values.auth.jobTokenSecret | default .Values.auth.bootstrapTokenSecret }}
+    secretName: {{ .tokenSecret | default .root.Values.auth.bootstrapTokenSecret }}
     defaultMode: 0440
     items: [{key: token, path: token}]
 {{- end }}
-{{- if .Values.tls.secret }}
+{{- if .root.Values.tls.secret }}
 - name: tls
   secret:
-    secretName: {{ .Values.tls.secret }}
+    secretName: {{ .root.Values.tls.secret }}
     defaultMode: 0440
     items: [{key: ca.crt, path: ca.crt}]
+{{- end }}
+{{- end -}}
+
+{{- /* Environment variables for `llm-config-manager bootstrap`. */ -}}
+{{- define "lcm.bootstrapEnv" -}}
+- name: LLM_CONFIG_JOIN
+  valueFrom:
+    configMapKeyRef: {name: {{ include "lcm.fullname" . }}-node, key: bootstrap-urls}
+{{- if .Values.auth.enabled }}
+- name: LLM_CONFIG_BOOTSTRAP_TOKEN_FILE
+  value: /var/run/secrets/llm-config-auth/token
 {{- end }}
 {{- end -}}

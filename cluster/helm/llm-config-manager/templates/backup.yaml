@@ -1,4 +1,6 @@
 {{- if .Values.backup.enabled }}
+{{- $useVolume := not (include "lcm.s3Url" .) }}
+{{- if $useVolume }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -18,17 +20,7 @@ spec:
     requests:
       storage: {{ .Values.backup.size }}
 ---
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ include "lcm.fullname" . }}-backup
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "lcm.labels" . | nindent 4 }}
-data:
-  backup.sh: |
-    {{- .Files.Get "files/backup.sh" | nindent 4 }}
----
+{{- end }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -58,56 +50,38 @@ spec:
             {{- include "lcm.labels" . | nindent 12 }}
             app.kubernetes.io/component: backup
         spec:
-          restartPolicy: Never
-          serviceAccountName: {{ include "lcm.fullname" . }}
-          automountServiceAccountToken: false
-          enableServiceLinks: false
-          {{- with .Values.imagePullSecrets }}
-          imagePullSecrets:
-            {{- toYaml . | nindent 12 }}
-          {{- end }}
-          securityContext:
-            {{- include "lcm.podSecurity" . | nindent 12 }}
+          {{- include "lcm.jobPod" . | nindent 10 }}
           containers:
             - name: backup
-              image: {{ include "lcm.image" . }}
-              imagePullPolicy: {{ .Values.image.pullPolicy }}
-              command: [/bin/sh, /etc/llm-config/backup.sh]
+              {{- include "lcm.jobContainer" . | nindent 14 }}
+              command: [llm-config, --timeout, "3600", backup, create, --to, $(BACKUP_LOCATION), --keep, "{{ int .Values.backup.keep }}"]
               env:
                 - name: LLM_CONFIG_ENDPOINTS
-                  value: {{ include "lcm.scheme" . }}://{{ include "lcm.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:50051
+                  value: {{ include "lcm.serviceUrl" . }}:50051
                 {{- with include "lcm.clientEnv" . }}
                 {{- . | trim | nindent 16 }}
                 {{- end }}
-                - name: BACKUP_KEEP
-                  value: {{ int .Values.backup.keep | toString | quote }}
-              resources:
-                {{- toYaml .Values.backup.resources | nindent 16 }}
-              securityContext:
-                {{- include "lcm.containerSecurity" . | nindent 16 }}
+              {{- include "lcm.backupEnv" . | nindent 14 }}
               volumeMounts:
-                - name: scripts
-                  mountPath: /etc/llm-config
-                  readOnly: true
+                - name: tmp
+                  mountPath: /tmp
                 {{- with include "lcm.clientMounts" . }}
                 {{- . | trim | nindent 16 }}
                 {{- end }}
+                {{- if $useVolume }}
                 - name: backups
                   mountPath: /backups
-                - name: tmp
-                  mountPath: /tmp
+                {{- end }}
           volumes:
-            - name: scripts
-              configMap:
-                name: {{ include "lcm.fullname" . }}-backup
-                defaultMode: 0444
-            {{- with include "lcm.jobVolumes" . }}
+            # No size limit, because a backup is staged here before it is uploaded.
+            - name: tmp
+              emptyDir: {}
+            {{- with include "lcm.clientVolumes" (dict "root" . "tokenSecret" .Values.auth.jobTokenSecret) }}
             {{- . | trim | nindent 12 }}
             {{- end }}
+            {{- if $useVolume }}
             - name: backups
               persistentVolumeClaim:
                 claimName: {{ include "lcm.fullname" . }}-backups
-            - name: tmp
-              emptyDir:
-                sizeLimit: 64Mi
+            {{- end }}
 {{- end }}

@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "lcm.fullname" . }}
+  name: {{ include "lcm.fullname" . }}-node
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "lcm.labels" . | nindent 4 }}
@@ -11,19 +11,19 @@ data:
   llm-config.yaml: |
     {{- include "lcm.configFile" . | nindent 4 }}
   start.sh: |
-    {{- .Files.Get "files/start.sh" | nindent 4 }}
----
-# This is a separate ConfigMap so that replacing one pod's disk doesn't restart the other pods.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ include "lcm.fullname" . }}-disks
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "lcm.labels" . | nindent 4 }}
-data:
-  # One ORDINAL=GENERATION line for each pod whose disk has been replaced.
-  generations: |
-    {{- range $ordinal, $generation := .Values.disks }}
-    {{ $ordinal }}={{ int $generation }}
+    {{- .Files.Get "files/start.sh" | trim | nindent 4 }}
+  # The remaining keys are not part of the pods' checksum, so changing them restarts no pod.
+  # The pods that must be running and empty before the cluster is bootstrapped.
+  bootstrap-urls: {{ include "lcm.podUrls" (dict "root" . "count" (min .Values.founders .Values.replicas)) }}
+  # The Raft addresses that have no pod. The leader removes stopped members at these addresses.
+  retired-members: |
+    {{- range $ordinal := untilStep (int .Values.replicas) 9 1 }}
+    {{ include "lcm.host" (dict "root" $ "ordinal" $ordinal) }}:50061
     {{- end }}
+  {{- range $ordinal, $generation := .Values.disks }}
+  node-id-{{ $ordinal }}: "{{ add $ordinal 1 (mul 100 $generation) }}"
+  {{- end }}
+  {{- if .Values.restore.file }}
+  restore.sh: |
+    {{- .Files.Get "files/restore.sh" | trim | nindent 4 }}
+  {{- end }}

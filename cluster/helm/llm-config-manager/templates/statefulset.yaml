@@ -5,12 +5,6 @@
       fieldPath: metadata.name
 - name: POD_DOMAIN
   value: {{ include "lcm.headless" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
-- name: FOUNDERS
-  value: {{ .Values.founders | toString | quote }}
-- name: INITIAL_CLUSTER
-  value: {{ include "lcm.initialCluster" . }}
-- name: JOIN_URL
-  value: {{ include "lcm.scheme" . }}://{{ include "lcm.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:8080
 {{- end -}}
 {{- define "lcm.nodeMounts" -}}
 - name: config
@@ -23,6 +17,7 @@
 - name: tmp
   mountPath: /tmp
 {{- end -}}
+{{- $quorumWait := int (dig "quorumWaitSeconds" 86400 .Values.shutdown) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -39,6 +34,9 @@ spec:
   # Updates still roll out one pod at a time, in reverse ordinal order.
   updateStrategy:
     type: RollingUpdate
+    # Without an explicit partition, a pod that is deleted during a rollout gets the old template.
+    rollingUpdate:
+      partition: 0
   minReadySeconds: 5
   revisionHistoryLimit: 10
   # Never delete volumes automatically.
@@ -73,7 +71,9 @@ spec:
       {{- with .Values.placement.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
-      terminationGracePeriodSeconds: {{ include "lcm.gracePeriod" . }}
+      # Rollouts ignore the PodDisruptionBudget, so the server itself delays its shutdown while the
+      # quorum depends on it.
+      terminationGracePeriodSeconds: {{ add (include "lcm.gracePeriod" .) $quorumWait }}
       securityContext:
         {{- include "lcm.podSecurity" . | nindent 8 }}
       {{- with .Values.placement.nodeSelector }}
@@ -104,6 +104,15 @@ spec:
                     {{- include "lcm.selector" . | nindent 20 }}
       {{- end }}
       topologySpreadConstraints:
+        {{- if eq .Values.placement.antiAffinity "spread" }}
+        # Cordoned machines still count, so a drained pod waits instead of joining another voter.
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels:
+              {{- include "lcm.selector" . | nindent 14 }}
+        {{- end }}
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: {{ .Values.placement.zoneSpread }}
@@ -115,9 +124,13 @@ spec:
         - name: restore
           image: {{ include "lcm.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [/bin/sh, /etc/llm-config/start.sh, restore]
+          command: [/bin/sh, /etc/llm-config/restore.sh]
           env:
             {{- include "lcm.nodeEnv" . | nindent 12 }}
+            - name: FOUNDERS
+              value: "{{ int .Values.founders }}"
+            - name: INITIAL_CLUSTER
+              value: {{ include "lcm.initialCluster" . }}
             - name: RESTORE_FILE
               value: {{ .Values.restore.file | quote }}
             - name: RESTORE_TOKEN
@@ -128,7 +141,7 @@ spec:
             {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             {{- include "lcm.nodeMounts" . | nindent 12 }}
-            # Stage the backup on the data volume, which has enough space. start.sh deletes the file
+            # Stage the backup on the data volume, which has enough space. restore.sh deletes the file
             # after the restore.
             - name: data
               mountPath: /var/run/llm-config-inbox
@@ -145,10 +158,21 @@ spec:
           {{- end }}
           env:
             {{- include "lcm.nodeEnv" . | nindent 12 }}
+            # This list doesn't depend on the number of replicas, so that scaling restarts no pod.
+            - name: JOIN_URLS
+              value: {{ include "lcm.podUrls" (dict "root" . "count" 3) }},{{ include "lcm.serviceUrl" . }}:8080
+            - name: LLM_CONFIG_JOIN_TOKEN_FILE
+              value: /var/run/secrets/llm-config-join/token
+            - name: LLM_CONFIG_RETIRED_MEMBERS_FILE
+              value: /etc/llm-config/retired-members
+            - name: LLM_CONFIG_SHUTDOWN_QUORUM_WAIT
+              value: {{ $quorumWait }}s
             {{- if .Values.raftTls.secret }}
             - name: RAFT_TLS_DIR
               value: /var/run/secrets/llm-config-raft-tls
             {{- end }}
+            # Used by `kubectl exec POD -- llm-config-manager bootstrap`.
+            {{- include "lcm.bootstrapEnv" . | nindent 12 }}
             # Used by `kubectl exec POD -- llm-config …`.
             - name: LLM_CONFIG_ENDPOINTS
               value: {{ include "lcm.scheme" . }}://localhost:50051
@@ -178,6 +202,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: {{ div (add (int .Values.startup.deadlineSeconds) 4) 5 }}
+            terminationGracePeriodSeconds: {{ include "lcm.gracePeriod" . }}
           # Only check that the process responds. Restarting a node doesn't help if quorum is lost.
           livenessProbe:
             httpGet:
@@ -187,6 +212,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: {{ include "lcm.gracePeriod" . }}
           readinessProbe:
             httpGet:
               path: /health/ready
@@ -210,6 +236,9 @@ spec:
             {{- with include "lcm.clientMounts" . }}
             {{- . | trim | nindent 12 }}
             {{- end }}
+            - name: join
+              mountPath: /var/run/secrets/llm-config-join
+              readOnly: true
             {{- if .Values.secrets.masterKeySecret }}
             - name: keys
               mountPath: /var/run/secrets/llm-config-keys
@@ -227,13 +256,16 @@ spec:
             {{- end }}
       volumes:
         - name: config
-          projected:
+          configMap:
+            name: {{ include "lcm.fullname" . }}-node
             defaultMode: 0444
-            sources:
-              - configMap:
-                  name: {{ include "lcm.fullname" . }}
-              - configMap:
-                  name: {{ include "lcm.fullname" . }}-disks
+        # Optional, because members only need the token to admit new nodes.
+        - name: join
+          secret:
+            secretName: {{ include "lcm.joinTokenSecret" . }}
+            optional: true
+            defaultMode: 0440
+            items: [{key: token, path: token}]
         - name: tmp
           emptyDir:
             sizeLimit: 256Mi

@@ -1,4 +1,4 @@
-# Run by `helm test`. Checks that every node is reachable and that the cluster has a leader.
+# Run by `helm test`. Waits until the cluster has a leader and the voters match the pods.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -11,35 +11,31 @@ metadata:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  restartPolicy: Never
-  automountServiceAccountToken: false
-  enableServiceLinks: false
-  {{- with .Values.imagePullSecrets }}
-  imagePullSecrets:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  securityContext:
-    {{- include "lcm.podSecurity" . | nindent 4 }}
+  {{- include "lcm.jobPod" . | nindent 2 }}
   containers:
     - name: status
-      image: {{ include "lcm.image" . }}
-      imagePullPolicy: {{ .Values.image.pullPolicy }}
-      command: [/usr/local/bin/llm-config, status]
+      {{- include "lcm.jobContainer" . | nindent 6 }}
+      command:
+        - /bin/sh
+        - -c
+        - |
+          {{- .Files.Get "files/test.sh" | trim | nindent 10 }}
       env:
+        - name: REPLICAS
+          value: "{{ int .Values.replicas }}"
+        # Shorter than Helm's default timeout of 5 minutes, so that the pod can log the reason.
+        - name: WAIT_SECONDS
+          value: "240"
         - name: LLM_CONFIG_ENDPOINTS
-          value: {{ include "lcm.scheme" . }}://{{ include "lcm.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:50051
+          value: {{ include "lcm.serviceUrl" . }}:50051
         {{- with include "lcm.clientEnv" . }}
         {{- . | trim | nindent 8 }}
         {{- end }}
-      resources:
-        {{- toYaml .Values.backup.resources | nindent 8 }}
-      securityContext:
-        {{- include "lcm.containerSecurity" . | nindent 8 }}
       {{- with include "lcm.clientMounts" . }}
       volumeMounts:
         {{- . | trim | nindent 8 }}
       {{- end }}
-  {{- with include "lcm.jobVolumes" . }}
+  {{- with include "lcm.clientVolumes" (dict "root" . "tokenSecret" .Values.auth.jobTokenSecret) }}
   volumes:
     {{- . | trim | nindent 4 }}
   {{- end }}

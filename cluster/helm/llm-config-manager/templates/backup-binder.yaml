@@ -1,0 +1,34 @@
+{{- if and .Values.backup.enabled (not (include "lcm.s3Url" .)) }}
+{{- $claim := printf "%s-backups" (include "lcm.fullname" .) }}
+{{- if ne (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim | dig "status" "phase" "") "Bound" }}
+# Most storage classes bind a claim only when a pod uses it. Without this Job, `helm --wait` would
+# wait for the first scheduled backup.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "lcm.fullname" . }}-bind-{{ include "lcm.jobSuffix" . }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "lcm.labels" . | nindent 4 }}
+    app.kubernetes.io/component: backup-binder
+spec:
+  template:
+    metadata:
+      labels:
+        {{- include "lcm.labels" . | nindent 8 }}
+        app.kubernetes.io/component: backup-binder
+    spec:
+      {{- include "lcm.jobPod" . | nindent 6 }}
+      containers:
+        - name: bind
+          {{- include "lcm.jobContainer" . | nindent 10 }}
+          command: [/bin/sh, -c, test -w /backups]
+          volumeMounts:
+            - name: backups
+              mountPath: /backups
+      volumes:
+        - name: backups
+          persistentVolumeClaim:
+            claimName: {{ $claim }}
+{{- end }}
+{{- end }}
