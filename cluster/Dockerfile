@@ -14,6 +14,9 @@ ARG BUILD_IMAGE=rust:1.95-bookworm
 
 # Base runtime image, without the binaries.
 FROM ${BASE_IMAGE} AS runtime
+# CA certificates, for backups to S3 over HTTPS.
+RUN test -s /etc/ssl/certs/ca-certificates.crt \
+    || { apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*; }
 # Use a fixed numeric ID so that volume ownership is stable across images and Kubernetes can enforce
 # runAsNonRoot.
 RUN groupadd --system --gid 10001 llm-config \

@@ -4,7 +4,7 @@
 # Requires Kubernetes 1.29 or later. Set both images, then run these commands. In a Kubernetes
 # namespace other than llm-config, first add the label llm-config-client=true to the namespace.
 #
-#   llm-config token create app --role reader --namespace app >token
+#   llm-config token create app --role viewer --namespace app >token
 #   kubectl create secret generic app-llm-config-token --from-file=token
 #   kubectl apply -f cluster/examples/sidecar.yaml
 apiVersion: apps/v1

@@ -9,6 +9,8 @@ chart=cluster/helm/llm-config-manager
 
 bin=$(cluster/test/tools.sh)
 export HELM=${HELM:-$bin/helm} KUBECTL=${KUBECTL:-$bin/kubectl}
+# Never use the current kubectl context.
+export KUBECONFIG=/dev/null
 export PYTHONDONTWRITEBYTECODE=1
 
 echo "==> scripts"

@@ -6,8 +6,10 @@ scripts with the environment from the manifests.
 
 import copy
 import glob
+import json
 import os
 import re
+import shutil
 import subprocess
 import tempfile
 import unittest
@@ -43,7 +45,7 @@ FULL = {
     "replicas": 5,
     "disks": {"1": 1, "4": 2},
     "config": {"cache-bytes": "256MiB", "log-format": "json"},
-    "auth": {"jobTokenSecret": "jobs"},
+    "auth": {"jobTokenSecret": "jobs", "joinTokenSecret": "join"},
     "tls": {"secret": "certificate", "clientCertificates": True},
     "raftTls": {"secret": "node-certificates"},
     "secretName": "keys",
@@ -58,18 +60,25 @@ FULL = {
 }
 OPEN = {"auth": {"enabled": False}, "secrets": {"masterKeySecret": ""}}
 RESTORE = {"restore": {"file": "a.backup", "token": "t"}}
+S3 = {"backup": {"s3": {"url": "s3://bucket/prefix", "endpoint": "https://s3.example", "region": "north",
+                        "credentialsSecret": "s3"}}}
+LATEST = {"restore": {"from": "latest"}}
+# `helm upgrade --reuse-values` doesn't add defaults for values introduced after 0.2.
+VALUES_0_2 = {"enabled": None, "bootstrap": None, "podSecurityContext": None, "containerSecurityContext": None,
+              "auth": {"joinTokenSecret": None}, "shutdown": {"quorumWaitSeconds": None}, "backup": {"s3": None},
+              "restore": {"from": None}, "monitoring": {"dashboards": None}}
 
 
-def helm(values, *extra_args):
+def helm(values, *extra_args, chart=CHART):
     with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
         yaml.safe_dump(values, file)
         file.flush()
-        command = [os.environ["HELM"], "template", "llm-config-manager", str(CHART), "--namespace", "llm-config"]
+        command = [os.environ["HELM"], "template", "llm-config-manager", str(chart), "--namespace", "llm-config"]
         return subprocess.run([*command, "--values", file.name, *extra_args], capture_output=True, text=True, timeout=60)
 
 
-def render(values):
-    result = helm(values)
+def render(values, *extra_args, chart=CHART):
+    result = helm(values, *extra_args, chart=chart)
     if result.returncode != 0:
         raise AssertionError(result.stderr)
     return [document for document in yaml.safe_load_all(result.stdout) if document]
@@ -109,8 +118,13 @@ def pods(document):
         return [(document["metadata"], spec)]
     if document["kind"] == "CronJob":
         spec = spec["jobTemplate"]["spec"]
-    template = spec.get("template") if document["kind"] in ("CronJob", "StatefulSet") else None
+    template = spec.get("template") if document["kind"] in ("CronJob", "Deployment", "Job", "StatefulSet") else None
     return [(template["metadata"], template["spec"])] if template else []
+
+
+def pod_specs(documents):
+    """Returns the pod specs by component."""
+    return {metadata["labels"]["app.kubernetes.io/component"]: spec for d in documents for metadata, spec in pods(d)}
 
 
 def covers(selector, labels):
@@ -132,7 +146,6 @@ def consistency_errors(documents):
             problems.append(f"no service account {account}")
         for volume in spec.get("volumes", []):
             maps = [volume["configMap"]] if "configMap" in volume else []
-            maps += [s["configMap"] for s in volume.get("projected", {}).get("sources", [])]
             problems += [f"no config map {m['name']}" for m in maps if ("ConfigMap", m["name"]) not in names]
             claim = volume.get("persistentVolumeClaim", {}).get("claimName")
             if claim and ("PersistentVolumeClaim", claim) not in names:
@@ -194,12 +207,10 @@ def consistency_errors(documents):
 
 class Manifests(unittest.TestCase):
     def test_manifests_are_valid_and_consistent(self):
-        cases = {"defaults": {}, "all": ALL, "full": FULL, "restore": {**FULL, "disks": {}, **RESTORE},
-                 "maintenance": {"maintenance": True}, "one": {"founders": 1, "replicas": 1},
+        cases = {"defaults": {}, "all": ALL, "full": FULL, "restore": {**FULL, **RESTORE},
+                 "maintenance": {"maintenance": True}, "one": {"replicas": 1},
                  "bare": {"backup": {"enabled": False}, "networkPolicy": {"enabled": False}}, "open": OPEN,
-                 # `helm upgrade --reuse-values` doesn't add defaults for values introduced after
-                 # 0.2.
-                 "0.2 values": {"monitoring": {"dashboards": None}}}
+                 "restore from volume": LATEST, "restore from S3": {**FULL, **S3, **LATEST}, "0.2 values": VALUES_0_2}
         for name, values in cases.items():
             documents = render(values)
             for document in documents:
@@ -264,6 +275,10 @@ class Manifests(unittest.TestCase):
             self.assertEqual(schema_errors(document), [])
         self.assertEqual(consistency_errors(documents), [])
 
+    def test_sidecar_example_is_valid(self):
+        example = yaml.safe_load((ROOT / "cluster/examples/sidecar.yaml").read_text())
+        kubernetes_validate.validate(example, "1.33", strict=True)
+
     def test_rules_match_prometheus_rules(self):
         files = sorted((ROOT / "monitoring/prometheus/rules").glob("*.yml"))
         groups = [group for file in files for group in yaml.safe_load(file.read_text())["groups"]]
@@ -287,7 +302,7 @@ class Guarantees(unittest.TestCase):
 
     def test_disrupts_one_node_at_a_time(self):
         self.assertEqual(self.set["podManagementPolicy"], "Parallel")
-        self.assertEqual(self.set["updateStrategy"], {"type": "RollingUpdate"})
+        self.assertEqual(self.set["updateStrategy"], {"type": "RollingUpdate", "rollingUpdate": {"partition": 0}})
         self.assertEqual(self.set["persistentVolumeClaimRetentionPolicy"], {"whenDeleted": "Retain", "whenScaled": "Retain"})
         budget = find_one(self.documents, "PodDisruptionBudget")["spec"]
         self.assertEqual(budget["maxUnavailable"], 1)
@@ -309,11 +324,13 @@ class Guarantees(unittest.TestCase):
         source = "\n".join(Path(p).read_text() for p in glob.glob(str(ROOT / "src/server/**/*.rs"), recursive=True))
         limit = lambda name: int(re.search(rf"const {name}: Duration = Duration::from_secs\((\d+)\)", source)[1])
         needed = limit("DRAIN_TIMEOUT") + limit("REPLICA_STOP_TIMEOUT")
-        for delay in (5, 30):
-            documents = render({"shutdown": {"delaySeconds": delay}})
+        for delay, quorum_wait in (5, 0), (30, 86400):
+            documents = render({"shutdown": {"delaySeconds": delay, "quorumWaitSeconds": quorum_wait}})
             pod = find_one(documents, "StatefulSet")["spec"]["template"]["spec"]
             self.assertEqual(pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"], ["/bin/sleep", str(delay)])
-            self.assertEqual(pod["terminationGracePeriodSeconds"], delay + needed + 10)
+            self.assertEqual(pod["terminationGracePeriodSeconds"], quorum_wait + delay + needed + 10)
+            for probe in ("startupProbe", "livenessProbe"):
+                self.assertEqual(pod["containers"][0][probe]["terminationGracePeriodSeconds"], delay + needed + 10)
 
     def test_mounts_only_required_secrets(self):
         def secrets(pod):
@@ -327,15 +344,17 @@ class Guarantees(unittest.TestCase):
             return secrets(find_one(documents, "StatefulSet")["spec"]["template"]["spec"]), secrets(jobs[0])
 
         token, key = {"llm-config-bootstrap-token": ["token"]}, {"llm-config-master-key": ["master-key"]}
-        self.assertEqual(both({}), ({**token, **key}, token))
-        self.assertEqual(both(OPEN), ({}, {}))
-        certificates = {"certificate": [], "node-certificates": [], "keys": []}
-        self.assertEqual(both(FULL), ({**token, **key, **certificates}, {"jobs": ["token"], "certificate": ["ca.crt"]}))
+        join = {"llm-config-manager-join-token": ["token"]}
+        self.assertEqual(both({}), ({**token, **key, **join}, token))
+        self.assertEqual(both(OPEN), (join, {}))
+        others = {"certificate": [], "node-certificates": [], "keys": [], "join": ["token"]}
+        self.assertEqual(both(FULL), ({**token, **key, **others}, {"jobs": ["token"], "certificate": ["ca.crt"]}))
+        self.assertEqual(secrets(pod_specs(render(FULL))["bootstrap"]), {**token, "certificate": ["ca.crt"]})
 
     def test_all_clients_use_tls_when_enabled(self):
         for values, scheme in ({}, "http"), ({"tls": {"secret": "certificate"}}, "https"):
             documents = render(values)
-            text = yaml.safe_dump_all(d for d in documents if d["kind"] in ("StatefulSet", "CronJob", "Pod"))
+            text = yaml.safe_dump_all(d for d in documents if d["kind"] in ("StatefulSet", "ConfigMap", "CronJob", "Pod"))
             self.assertEqual({match for match in re.findall(r"\b(https?)://", text)}, {scheme})
             (container,) = find_one(documents, "StatefulSet")["spec"]["template"]["spec"]["containers"]
             probes = {container[probe]["httpGet"]["scheme"] for probe in ("startupProbe", "livenessProbe", "readinessProbe")}
@@ -348,40 +367,107 @@ class Guarantees(unittest.TestCase):
         policies = [d for d in render({"networkPolicy": {"egress": [rule]}}) if d["kind"] == "NetworkPolicy"]
         self.assertEqual([schema_errors(policy) for policy in policies if rule in policy["spec"]["egress"]], [[]])
 
-    def test_config_change_restarts_pods_but_disk_change_does_not(self):
+    def test_only_config_changes_restart_pods(self):
         template = lambda values: find_one(render(values), "StatefulSet")["spec"]["template"]
-        self.assertEqual(template({"disks": {"1": 1}}), template({}))
-        self.assertNotEqual(template({"config": {"cache-bytes": "1GiB"}}), template({}))
+        for values in {"replicas": 1}, {"replicas": 9}, {"disks": {"7": 1}}, S3, LATEST, VALUES_0_2:
+            self.assertEqual(template(values), self.set["template"], values)
+        self.assertNotEqual(template({"config": {"cache-bytes": "1GiB"}}), self.set["template"])
+
+    def test_addresses_follow_replicas(self):
+        for replicas, initial_members in (1, 1), (5, 3), (9, 3):
+            data = find_one(render({"replicas": replicas}), "ConfigMap", "llm-config-manager-node")["data"]
+            self.assertEqual(data["retired-members"].split(), [HOSTS.format(i) + ":50061" for i in range(replicas, 9)])
+            self.assertEqual(data["bootstrap-urls"].split(","), [f"http://{HOSTS.format(i)}:8080" for i in range(initial_members)])
+
+    def test_spreads_pods_across_machines(self):
+        rules = {c["topologyKey"]: (c["maxSkew"], c["whenUnsatisfiable"]) for c in self.pod["topologySpreadConstraints"]}
+        self.assertEqual(rules["kubernetes.io/hostname"], (1, "DoNotSchedule"))
+
+    def test_s3_replaces_backup_volume(self):
+        documents = render({**S3, **LATEST})
+        self.assertNotIn("PersistentVolumeClaim", [d["kind"] for d in documents])
+        for component in "backup", "bootstrap":
+            (container,) = pod_specs(documents)[component]["containers"]
+            self.assertIn({"name": "BACKUP_LOCATION", "value": "s3://bucket/prefix"}, container["env"])
+            self.assertIn({"name": "AWS_ENDPOINT_URL", "value": "https://s3.example"}, container["env"])
+            self.assertEqual(container["envFrom"], [{"secretRef": {"name": "s3"}}])
+
+
+class Upgrades(unittest.TestCase):
+    def upgrade(self, **objects):
+        """Renders an upgrade in which each `lookup` returns the argument named after its kind."""
+        with tempfile.TemporaryDirectory() as chart:
+            shutil.copytree(CHART, chart, dirs_exist_ok=True)
+            for path in Path(chart, "templates").glob("*.*"):
+                path.write_text(re.sub(r'lookup "\S+" "(\w+)"', r'coalesce .Values.global.\1 (dict "empty" 1)', path.read_text()))
+            return render({"global": objects}, "--is-upgrade", chart=chart)
+
+    def test_bootstraps_only_after_failed_installation(self):
+        job = lambda status: {"items": [{"metadata": {"name": "llm-config-manager-bootstrap-0a0a0a"}, "status": status}]}
+        failed = {"ConfigMap": {"data": {"allowed": "true"}}, "StatefulSet": {"status": {}}, "Job": job({"active": 1})}
+        self.assertIn("bootstrap", pod_specs(self.upgrade(**failed)))
+        cases = {"succeeded": {"Job": job({"succeeded": 1})}, "upgraded before": {"Job": {"items": []}},
+                 "running": {"StatefulSet": {"status": {"readyReplicas": 2}}},
+                 "rolled back": {"ConfigMap": {"data": {"allowed": "false"}}}}
+        for name, objects in cases.items():
+            with self.subTest(name):
+                self.assertNotIn("bootstrap", pod_specs(self.upgrade(**failed | objects)))
+
+    def test_keeps_join_token(self):
+        self.assertEqual(find_one(self.upgrade(Secret={"data": {"token": "b2xk"}}), "Secret")["data"], {"token": "b2xk"})
+
+    def test_binds_pending_backup_volume(self):
+        for phase in "Pending", "Bound":
+            documents = self.upgrade(PersistentVolumeClaim={"status": {"phase": phase}})
+            self.assertEqual("backup-binder" in pod_specs(documents), phase == "Pending")
 
 
 class Values(unittest.TestCase):
     def test_install_notes(self):
-        command = [os.environ["HELM"], "install", "other", str(CHART), "--namespace", "elsewhere", "--dry-run=client"]
-        restore_args = ["--set", "replicas=4", "--set", "restore.file=a.backup,restore.token=t", "--set", "disks=null"]
-        for extra in (restore_args, ["--set", "replicas=4", "--set", "disks.3=1"]):
-            result = subprocess.run([*command, *extra], capture_output=True, text=True, timeout=60)
+        command = [os.environ["HELM"], "install", "other", str(CHART), "--dry-run=client", "--set"]
+        cases = {"replicas=3": (0, 0), "bootstrap.enabled=false": (1, 0), "restore.file=a.backup,restore.token=t": (0, 3)}
+        for values, expected in cases.items():
+            result = subprocess.run([*command, values], capture_output=True, text=True, timeout=60)
             self.assertEqual(result.returncode, 0, result.stderr)
             notes = result.stdout.split("NOTES:")[1]
-            node_id = 4 if extra is restore_args else 104
-            self.assertIn(f"llm-config cluster add --id {node_id} ", notes)
-            host = "other-llm-config-manager-3.other-llm-config-manager-headless.elsewhere.svc.cluster.local"
-            self.assertIn(f"--raft {host}:50061", notes)
-            self.assertEqual(notes.count("-c restore"), 3 if extra is restore_args else 0)
+            self.assertEqual((notes.count("llm-config-manager bootstrap"), notes.count("-c restore")), expected)
+
+    def test_security_context_can_be_unset(self):
+        ids = {"runAsUser": None, "runAsGroup": None, "fsGroup": None}
+        for context, expected in (ids, {"runAsNonRoot", "fsGroupChangePolicy", "seccompProfile"}), (None, set()):
+            for component, spec in pod_specs(render({"podSecurityContext": context})).items():
+                self.assertEqual(set(spec["securityContext"]), expected, component)
+
+    def test_works_as_subchart(self):
+        with tempfile.TemporaryDirectory() as parent:
+            dependency = {"name": CHART.name, "version": "*", "condition": CHART.name + ".enabled"}
+            Path(parent, "Chart.yaml").write_text(yaml.safe_dump(
+                {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}))
+            shutil.copytree(CHART, Path(parent, "charts", CHART.name))
+            for enabled in "true", "false":
+                values = f"global.a=b,{CHART.name}.enabled={enabled},{CHART.name}.podSecurityContext.runAsUser=null"
+                result = subprocess.run([os.environ["HELM"], "template", parent, "--set", values],
+                                        capture_output=True, text=True, timeout=60)
+                self.assertEqual(result.returncode, 0, result.stderr)
+                self.assertEqual("kind: StatefulSet" in result.stdout, enabled == "true")
+                self.assertNotIn("runAsUser", result.stdout)
 
     def test_rejects_invalid_values(self):
         cases = {
             "replica": ({"replica": 3}, "replica"),
             "even initial member count": ({"founders": 2}, "founders"),
-            "too few replicas": ({"replicas": 2}, "must not be less than founders"),
+            "too few replicas for restore.file": ({**RESTORE, "replicas": 2}, "raise replicas"),
             "replicas as string": ({"replicas": "3"}, "replicas"),
-            "disk for unknown pod": ({"disks": {"7": 1}}, "pod 7 does not exist"),
             "generation out of range": ({"disks": {"1": 100}}, "disks"),
             "chart-managed option": ({"config": {"node-id": "1"}}, "config"),
             "unquoted number": ({"config": {"cache-bytes": 268435456}}, "cache-bytes"),
             "size without unit": ({"storage": {"size": "100"}}, "storage"),
             "restore without token": ({"restore": {"file": "a.backup"}}, "restore.token"),
             "restore file with directory": ({"restore": {"file": "a/b", "token": "x"}}, "restore"),
-            "restore with disks": ({**RESTORE, "disks": {"1": 1}}, "disks must be empty"),
+            "restore without bootstrap": ({**LATEST, "bootstrap": {"enabled": False}}, "requires the bootstrap Job"),
+            "two restores": ({"restore": {**RESTORE["restore"], "from": "latest"}}, "clear restore.file"),
+            "S3 URL without scheme": ({"backup": {"s3": {"url": "bucket"}}}, "url"),
+            "S3 endpoint without URL": ({"backup": {"s3": {"endpoint": "https://s3.example"}}}, "backup.s3.url"),
             "authentication without a token": ({"auth": {"bootstrapTokenSecret": ""}}, "auth.bootstrapTokenSecret"),
             "client certificates without TLS": ({"tls": {"clientCertificates": True}}, "tls.secret"),
             "option controlled by another value": ({"config": {"auth": "off"}}, "config"),
@@ -405,98 +491,89 @@ class Scripts(unittest.TestCase):
         self.data, self.inbox = self.tmp / "data", self.tmp / "inbox"
         self.data.mkdir()
         self.inbox.mkdir()
+        for name in "llm-config", "llm-config-manager":
+            self.stub(name, 'echo "$@"')
 
-    def stub(self, text):
-        path = self.tmp / "program"
-        path.write_text("#!/bin/sh\n" + text)
-        path.chmod(0o755)
-        return str(path)
+    def stub(self, name, body):
+        (self.tmp / name).write_text(f"#!/bin/sh\n{body}\n")
+        (self.tmp / name).chmod(0o755)
 
-    def pod(self, ordinal, values=None, init=False):
-        documents = render(values or {})
-        maps = {d["metadata"]["name"]: d["data"] for d in documents if d["kind"] == "ConfigMap"}
-        files = {**maps["llm-config-manager"], **maps["llm-config-manager-disks"]}
+    def pod(self, component, values, ordinal=0, init=False):
+        documents = render(values)
+        files = find_one(documents, "ConfigMap", "llm-config-manager-node")["data"]
         for name, text in files.items():
             (self.tmp / name).write_text(text)
-        spec = find_one(documents, "StatefulSet")["spec"]["template"]["spec"]
-        container = spec["initContainers" if init else "containers"][0]
-        environment = {e["name"]: e.get("value", f"llm-config-manager-{ordinal}") for e in container["env"]}
+        container = pod_specs(documents)[component]["initContainers" if init else "containers"][0]
+        references = {"POD_NAME": f"llm-config-manager-{ordinal}", "LLM_CONFIG_JOIN": files["bootstrap-urls"],
+                      "BOOTSTRAP_ALLOWED": "true"}
+        environment = {e["name"]: e["value"] if "value" in e else references[e["name"]] for e in container["env"]}
         if "RAFT_TLS_DIR" in environment:
             environment["RAFT_TLS_DIR"] = str(self.tmp)
         command = [str(self.tmp / Path(word).name) if word.startswith("/etc/") else word for word in container["command"]]
-        return command, {
-            "PATH": os.environ["PATH"], **environment, "DISKS_FILE": str(self.tmp / "generations"),
-            "CONFIG_FILE": str(self.tmp / "llm-config.yaml"), "DATA_DIR": str(self.data),
-            "RESTORE_INBOX": str(self.inbox), "PROGRAM": self.stub('echo "$@"\n')}
+        return command, {**environment, "PATH": f"{self.tmp}:{os.environ['PATH']}", "DATA_DIR": str(self.data),
+                         "RESTORE_INBOX": str(self.inbox)}
 
-    def run_pod(self, ordinal, values=None, init=False, **environment):
-        command, defaults = self.pod(ordinal, values, init)
+    def run_pod(self, component, values, ordinal=0, init=False, **environment):
+        command, defaults = self.pod(component, values, ordinal, init)
         return subprocess.run(command, env={**defaults, **environment}, capture_output=True, text=True, timeout=60)
 
-    def test_derives_node_id_and_flags(self):
-        join = "--join http://llm-config-manager.llm-config.svc.cluster.local:8080"
-        bootstrap = "--initial-cluster " + INITIAL_CLUSTER
-        cases = [(0, {}, 1, bootstrap), (1, {}, 2, bootstrap), (2, {}, 3, bootstrap),
-                 (3, {"replicas": 5}, 4, join), (4, {"replicas": 5, "disks": {"4": 2}}, 205, join),
-                 (1, {"disks": {"1": 1}}, 102, join), (2, {"disks": {"1": 1}}, 3, bootstrap),
-                 (1, {"disks": {"1": 0}}, 2, bootstrap), (0, {"disks": {"0": 99}}, 9901, join)]
-        for ordinal, values, node_id, cluster_flags in cases:
-            with self.subTest(ordinal=ordinal, values=values):
-                result = self.run_pod(ordinal, values)
-                self.assertEqual(result.returncode, 0, result.stderr)
-                host = HOSTS.format(ordinal)
-                self.assertEqual(result.stdout.strip(), (
-                    f"serve --config {self.tmp}/llm-config.yaml --node-id {node_id} --data-dir {self.data}"
-                    f" --advertise-http {host}:8080 --advertise-grpc {host}:50051 --advertise-raft {host}:50061 {cluster_flags}"))
+    def test_node_id_comes_from_disk(self):
+        self.assertIn("--node-id 2 ", self.run_pod("node", {}, 1).stdout)
+        self.assertIn("--node-id 102 ", self.run_pod("node", {"disks": {"1": 1}}, 1).stdout)
+        (self.data / "identity").write_text("cluster_id=1\nnode_id=7\n")
+        self.assertIn("--node-id 7 ", self.run_pod("node", {"disks": {"1": 1}}, 1).stdout)
 
-    def test_selects_peer_certificate_by_node_id(self):
-        values = {"raftTls": {"secret": "node-certificates"}, "disks": {"1": 1}}
-        missing = self.run_pod(1, values)
+    def test_prefers_shared_peer_certificate(self):
+        values = {"raftTls": {"secret": "peers"}}
+        missing = self.run_pod("node", values)
         self.assertEqual((missing.returncode, missing.stdout), (2, ""))
-        self.assertIn("node-102.crt", missing.stderr)
-        for name in ("node-102.crt", "node-102.key", "ca.crt"):
-            (self.tmp / name).write_text("a certificate")
-        result = self.run_pod(1, values)
-        self.assertEqual(result.returncode, 0, result.stderr)
-        self.assertTrue(result.stdout.strip().endswith(
-            f" --raft-tls-cert {self.tmp}/node-102.crt --raft-tls-key {self.tmp}/node-102.key"
-            f" --raft-tls-ca {self.tmp}/ca.crt"), result.stdout)
-
-    def test_rejects_invalid_pod_identity(self):
-        cases = [({"POD_NAME": "manager"}, "does not end with an ordinal"), ({"POD_NAME": "manager-x"}, "ordinal"),
-                 ({"POD_NAME": "manager-100"}, "ordinal"), ({"FOUNDERS": "three"}, "FOUNDERS"),
-                 ({"FOUNDERS": ""}, "FOUNDERS"), ({"DISKS_FILE": "/nonexistent"}, "/nonexistent"),
-                 ({"JOIN_URL": ""}, "JOIN_URL")]
-        for environment, expected in cases:
-            with self.subTest(environment):
-                result = self.run_pod(0, **environment)
-                self.assertEqual(result.returncode, 2, result)
-                self.assertIn(expected, result.stderr)
-                self.assertEqual(result.stdout, "")
-        for line in ("0=x", "0=", "0=-1", "0=08", "0=100", "0=1=2"):
-            with self.subTest(line):
-                (self.tmp / "other").write_text(line)
-                result = self.run_pod(0, DISKS_FILE=str(self.tmp / "other"))
-                self.assertEqual((result.returncode, result.stdout), (2, ""), result)
+        self.assertIn("neither tls.crt nor node-1.crt", missing.stderr)
+        for name in "node-1", "tls":
+            (self.tmp / f"{name}.crt").touch()
+            self.assertIn(f"--raft-tls-cert {self.tmp}/{name}.crt --raft-tls-key {self.tmp}/{name}.key",
+                          self.run_pod("node", values).stdout)
 
     def test_server_accepts_flags_and_config(self):
-        server = os.environ["LLM_CONFIG_SERVER"]
-        for values, ordinal, node_id in [({}, 1, 2), ({"replicas": 5}, 3, 4), ({"disks": {"1": 1}}, 1, 102),
-                                         ({"listenAddress": "[::]", "config": {"cache-bytes": "256MiB"}}, 0, 1),
-                                         (OPEN, 0, 1), ({"tls": FULL["tls"]}, 2, 3)]:
+        self.stub("llm-config-manager", f'exec "{os.environ["LLM_CONFIG_SERVER"]}" "$@" --print-config')
+        for values in {}, {"listenAddress": "[::]", "config": {"cache-bytes": "256MiB"}}, OPEN, {"tls": FULL["tls"]}:
             with self.subTest(values):
-                result = self.run_pod(ordinal, values, PROGRAM=server, SERVE_ARGS="--print-config")
+                result = self.run_pod("node", values, 1)
                 self.assertEqual(result.returncode, 0, result.stderr)
                 printed = yaml.safe_load(result.stdout)
-                self.assertEqual(printed["node-id"], node_id)
-                self.assertEqual(printed["advertise-raft"], HOSTS.format(ordinal) + ":50061")
+                self.assertEqual(printed["node-id"], 2)
+                self.assertEqual(printed["advertise-raft"], HOSTS.format(1) + ":50061")
                 self.assertEqual(printed["http-addr"], values.get("listenAddress", "0.0.0.0") + ":8080")
-                self.assertEqual(bool(printed.get("initial-cluster")), ordinal < 3 and node_id < 100)
+                self.assertFalse(printed.get("initial-cluster"))
+                self.assertIn("://llm-config-manager.llm-config.svc.cluster.local:8080", str(printed["join"]))
+                for option in "join-token-file", "retired-members-file", "shutdown-quorum-wait":
+                    self.assertTrue(printed.get(option), option)
                 self.assertEqual((printed["auth"] in ("on", True), bool(printed["master-key-file"])), (values != OPEN,) * 2)
                 self.assertEqual(bool(printed["tls-cert"]) and bool(printed["tls-client-ca"]), "tls" in values)
 
-    def test_restore_waits_for_file_and_runs_once(self):
-        command, environment = self.pod(1, RESTORE, init=True)
+    def test_rollback_does_not_bootstrap(self):
+        hooks = {d["metadata"]["annotations"]["helm.sh/hook"]: d["data"]["allowed"]
+                 for d in render({}) if d["metadata"]["name"] == "llm-config-manager-bootstrap"}
+        self.assertEqual(self.run_pod("bootstrap", {}, BOOTSTRAP_ALLOWED=hooks["pre-install"]).stdout, "bootstrap\n")
+        self.stub("llm-config-manager", "exit 1")
+        self.assertEqual(self.run_pod("bootstrap", {}, BOOTSTRAP_ALLOWED=hooks["pre-rollback"]).returncode, 0)
+
+    def test_bootstraps_from_backup_or_not_at_all(self):
+        self.assertEqual(self.run_pod("bootstrap", LATEST).stdout.splitlines(), [
+            "backup download --from /backups latest /tmp/restore.backup", "bootstrap --from /tmp/restore.backup --timeout 1h"])
+        self.stub("llm-config", "exit 1")
+        failed = self.run_pod("bootstrap", LATEST)
+        self.assertEqual((failed.returncode, failed.stdout), (1, ""))
+
+    def test_helm_test_requires_one_voter_per_pod(self):
+        for leader, voters, reachable, code in (1, 3, 3, 0), (1, 5, 3, 1), (1, 3, 2, 1), (1, 2, 2, 1), (None, 3, 3, 1):
+            cluster = {"cluster_id": "a", "leader_id": leader, "voters": voters, "voters_reachable": reachable, "quorum": 2}
+            self.stub("llm-config", f"echo '{json.dumps({'cluster': cluster}, indent=2)}'")
+            self.assertEqual(self.run_pod("test", {}, WAIT_SECONDS="0").returncode, code, cluster)
+
+    def test_restore_file_waits_for_upload_and_runs_once(self):
+        self.assertNotIn("bootstrap", pod_specs(render(RESTORE)))
+        self.assertIn("not an initial member", self.run_pod("node", RESTORE, 3, init=True).stdout)
+        command, environment = self.pod("node", RESTORE, 1, init=True)
         waiting = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True)
         self.addCleanup(waiting.kill)
         self.assertIn("waiting for", waiting.stdout.readline())
@@ -507,74 +584,16 @@ class Scripts(unittest.TestCase):
                                       f" --initial-cluster {INITIAL_CLUSTER} --cluster-token t")
         self.assertFalse((self.inbox / "a.backup").exists())
         (self.data / "identity").write_text("existing node")
-        rerun = self.run_pod(1, RESTORE, init=True)
-        self.assertEqual(rerun.returncode, 0)
-        self.assertIn("already restored", rerun.stdout)
-
-    def test_restore_rejects_existing_data(self):
-        (self.data / "identity").write_text("existing node")
-        (self.inbox / "a.backup").write_text("backup")
-        for token in (None, "an earlier restore"):
-            if token:
-                (self.inbox / "restore-token").write_text(token)
-            with self.subTest(token):
-                result = self.run_pod(1, RESTORE, init=True)
-                self.assertEqual((result.returncode, result.stdout), (3, ""))
-                self.assertIn("delete PVC data-llm-config-manager-1", result.stderr)
+        self.assertIn("already restored", self.run_pod("node", RESTORE, 1, init=True).stdout)
+        other = self.run_pod("node", RESTORE, 1, init=True, RESTORE_TOKEN="another restore")
+        self.assertEqual((other.returncode, other.stdout), (3, ""))
+        self.assertIn("delete PVC data-llm-config-manager-1", other.stderr)
 
     def test_failed_restore_keeps_file_and_exit_code(self):
         (self.inbox / "a.backup").write_text("cut")
-        command, environment = self.pod(0, RESTORE, init=True)
-        environment["PROGRAM"] = self.stub("exit 3\n")
-        self.assertEqual(subprocess.run(command, env=environment, timeout=60).returncode, 3)
+        self.stub("llm-config-manager", "exit 3")
+        self.assertEqual(self.run_pod("node", RESTORE, init=True).returncode, 3)
         self.assertTrue((self.inbox / "a.backup").exists())
-        (self.inbox / "a.backup").unlink()
-        late = self.run_pod(0, RESTORE, init=True, RESTORE_WAIT_SECONDS="0")
-        self.assertEqual((late.returncode, late.stdout), (2, ""))
-        joins = self.run_pod(3, {**RESTORE, "replicas": 5}, init=True)
-        self.assertEqual(joins.returncode, 0)
-        self.assertIn("not an initial member", joins.stdout)
-
-    def backup(self, script_body, keep="2"):
-        documents = render({})
-        script = self.tmp / "backup.sh"
-        script.write_text(find_one(documents, "ConfigMap", "llm-config-manager-backup")["data"]["backup.sh"])
-        container = find_one(documents, "CronJob")["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"][0]
-        self.assertEqual(container["command"], ["/bin/sh", "/etc/llm-config/backup.sh"])
-        environment = {e["name"]: e["value"] for e in container["env"]}
-        environment |= {"PATH": os.environ["PATH"], "BACKUP_DIR": str(self.data), "PROGRAM": self.stub(script_body),
-                        "BACKUP_KEEP": keep}
-        return subprocess.run(["/bin/sh", script], env=environment, capture_output=True, text=True, timeout=60)
-
-    def names(self):
-        return sorted(os.listdir(self.data))
-
-    def old_backups(self):
-        old = [f"{8300000000 + i}-20260101T00000{i}Z.backup" for i in range(3)]
-        for name in old:
-            (self.data / name).write_text("backup")
-        return old
-
-    def test_backup_prunes_oldest_files(self):
-        writes = 'test "$*" = "--timeout 3600 backup create $5" && echo backup >"$5"\n'
-        old = self.old_backups()
-        for name in (".llm-config-backup-x", "notes.txt"):
-            (self.data / name).write_text("backup")
-        result = self.backup(writes)
-        self.assertEqual(result.returncode, 0, result.stderr)
-        backups = [name for name in self.names() if name.endswith(".backup")]
-        self.assertEqual(backups[1:], old[:1])
-        self.assertRegex(backups[0], r"^8\d{9}-\d{8}T\d{6}Z\.backup$")
-        self.assertLess(backups[0], old[0], "newest first")
-        self.assertEqual([name for name in self.names() if not name.endswith(".backup")], ["notes.txt"])
-
-    def test_failed_backup_keeps_old_files(self):
-        old = self.old_backups()
-        for stub in ("exit 1\n", "exit 0\n"):
-            with self.subTest(stub):
-                self.assertNotEqual(self.backup(stub).returncode, 0)
-                self.assertEqual(self.names(), old)
-        self.assertEqual(self.backup("exit 0\n", keep="0").returncode, 2)
 
 
 if __name__ == "__main__":
