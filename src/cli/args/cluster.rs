@@ -7,7 +7,7 @@ use clap::builder::RangedU64ValueParser;
 use clap::{Args, Subcommand};
 
 use super::shared::Consistency;
-use super::units::seconds;
+use super::units::{age, seconds};
 
 pub(super) const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -28,6 +28,15 @@ Examples:
 const REPLACE_EXAMPLES: &str = "\
 Examples:
   llm-config cluster replace 3 --with 4";
+
+const CREATE_EXAMPLES: &str = "\
+Examples:
+  llm-config backup create store.backup
+  llm-config backup create --to s3://backups/production --keep 14";
+
+const DOWNLOAD_EXAMPLES: &str = "\
+Examples:
+  llm-config backup download --from s3://backups/production latest store.backup";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:
@@ -124,10 +133,21 @@ fn node_id() -> RangedU64ValueParser<u64> {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Backup {
-    /// Download a backup to a file and verify it.
+    /// Back up the cluster to a file, a directory or S3, and verify the backup.
+    ///
+    /// For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION. For other S3-compatible
+    /// stores, also set AWS_ENDPOINT_URL.
+    #[command(after_help = CREATE_EXAMPLES)]
     Create(CreateBackup),
     /// List the backups stored on each node in --endpoints, newest first.
-    List,
+    List {
+        /// List a directory or `s3://BUCKET/PREFIX` instead. Needs no cluster.
+        #[arg(long, value_name = "LOCATION")]
+        from: Option<String>,
+    },
+    /// Copy a backup from a directory or S3 to a file, and verify it. Needs no cluster.
+    #[command(after_help = DOWNLOAD_EXAMPLES)]
+    Download(DownloadBackup),
     /// Create a backup in the data directory of the node that handles the request.
     Keep,
     /// Verify a backup file and print a summary. Works offline.
@@ -146,11 +166,34 @@ pub(crate) enum Backup {
 #[derive(Debug, Args)]
 pub(crate) struct CreateBackup {
     /// Output file, or `-` for stdout. An existing file is overwritten.
-    #[arg(value_name = "FILE")]
-    pub(crate) file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present = "to")]
+    pub(crate) file: Option<PathBuf>,
+    /// Store the backup under a generated name in a directory or `s3://BUCKET/PREFIX`.
+    #[arg(long, value_name = "LOCATION", conflicts_with = "file")]
+    pub(crate) to: Option<String>,
+    /// After a successful backup, delete all but this cluster's newest N backups in --to.
+    #[arg(long, value_name = "N", conflicts_with = "file", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
+    pub(crate) keep: Option<usize>,
+    /// After a successful backup, delete this cluster's backups in --to that are older than AGE,
+    /// such as 30d.
+    #[arg(long, value_name = "AGE", conflicts_with_all = ["file", "keep"], value_parser = age)]
+    pub(crate) max_age: Option<Duration>,
     /// Read consistency. Use `cached` if the cluster has no leader.
     #[arg(long, value_enum, default_value_t = Consistency::Linearizable)]
     pub(crate) consistency: Consistency,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DownloadBackup {
+    /// Directory or `s3://BUCKET/PREFIX` that contains the backup.
+    #[arg(long, value_name = "LOCATION")]
+    pub(crate) from: String,
+    /// Name from `backup list --from`, or `latest` if all backups there are from one cluster.
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// Output file, or `-` for stdout. An existing file is overwritten.
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
 }
 
 #[derive(Debug, Args)]

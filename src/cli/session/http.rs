@@ -101,7 +101,7 @@ impl Http {
     }
 }
 
-fn config(tls: &TlsOptions, encrypted: bool) -> anyhow::Result<ClientConfig> {
+pub(crate) fn config(tls: &TlsOptions, encrypted: bool) -> anyhow::Result<ClientConfig> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
@@ -113,7 +113,7 @@ fn config(tls: &TlsOptions, encrypted: bool) -> anyhow::Result<ClientConfig> {
             for certificate in CertificateDer::pem_slice_iter(pem) {
                 roots.add(certificate.map_err(pem_error)?)?;
             }
-            anyhow::ensure!(!roots.is_empty(), "no certificates found in the --tls-ca file");
+            anyhow::ensure!(!roots.is_empty(), "no certificates found in the CA file");
             builder.with_root_certificates(roots)
         }
     };

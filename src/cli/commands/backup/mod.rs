@@ -1,38 +1,41 @@
-//! The `backup` command. Downloads go to a temporary file, which is renamed once it is verified.
+//! The `backup` command.
 
-use std::fs::File;
-use std::io::{self, BufWriter, IsTerminal as _, Read, Write};
-use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::thread;
+mod catalog;
+mod location;
+mod s3;
+mod transfer;
+
+use std::io;
+use std::path::Path;
 
 use anyhow::Context as _;
 use futures::future::join_all;
 use llm_config_api_types::BackupView;
-use llm_config_archive::{ArchiveError, Reader, Summary};
-use llm_config_client::{Client, v1};
+use llm_config_archive::{Manifest, Summary};
 use serde::Serialize;
 
+use self::catalog::Stored;
+use self::location::Location;
+use self::transfer::{PIPE, archive_error};
 use crate::args::names::quoted;
-use crate::args::{Backup, CreateBackup, RestoreBackup};
+use crate::args::{Backup, CreateBackup, DownloadBackup, RestoreBackup};
 use crate::error::Usage;
 use crate::output::{self, Output, cell, or_dash, table};
-use crate::session::signals::Signals;
 use crate::session::{Session, credentials, endpoints};
-
-/// The maximum number of chunks buffered between the download and the verifier.
-const CHUNKS_MAX: usize = 4;
-/// The file name that selects stdin or stdout.
-const PIPE: &str = "-";
 
 pub(crate) async fn run(session: &Session, command: Backup) -> anyhow::Result<()> {
     match command {
         Backup::Create(args) => create(session, &args).await,
-        Backup::List => list(session).await,
+        Backup::List { from: None } => list(session).await,
+        Backup::List { from: Some(location) } => {
+            let backups = Location::open(&location)?.list().await?;
+            session.output.print(&backups, |backups| catalog::to_table(backups))
+        }
+        Backup::Download(args) => download(&args).await,
         Backup::Keep => keep(session).await,
         Backup::Verify { file } => {
             let result = if file == Path::new(PIPE) {
-                check(io::stdin().lock())
+                transfer::check(io::stdin().lock())
             } else {
                 llm_config_archive::verify(&file)
             };
@@ -43,118 +46,48 @@ pub(crate) async fn run(session: &Session, command: Backup) -> anyhow::Result<()
 }
 
 async fn create(session: &Session, args: &CreateBackup) -> anyhow::Result<()> {
-    let consistency = args.consistency.into();
-    let to_stdout = args.file == Path::new(PIPE);
-    if to_stdout && io::stdout().is_terminal() {
-        let reason = "cannot write a backup to a terminal; redirect stdout or specify a file";
+    let source = transfer::from_cluster(&session.client, args.consistency.into());
+    if let Some(file) = &args.file {
+        if file.starts_with("s3:") {
+            return Err(Usage("to upload to S3, use `--to s3://BUCKET/PREFIX`".to_owned()).into());
+        }
+        output::say_if_terminal(&describe(&transfer::into_file(source, file).await?));
+        return Ok(());
+    }
+    let location = Location::open(args.to.as_deref().unwrap_or_default())?;
+    // Listing first reports a misconfigured location before the cluster does any work. It also
+    // prevents concurrent runs from deleting each other's new backups.
+    let earlier = location.list().await?;
+    let name = |manifest: &Manifest| Stored::new(manifest, 0, &earlier).name;
+    let Summary { manifest, file_bytes, .. } = location.write(source, &name).await?;
+    let backup = Stored::new(&manifest, file_bytes, &earlier);
+    for Stored { name, .. } in catalog::expired(&earlier, &manifest, args.keep, args.max_age) {
+        let result = location.delete(name).await;
+        result.with_context(|| format!("created {}, but cannot delete {name}", backup.name))?;
+        say!("deleted {name}");
+    }
+    session.output.print(&backup, |backup| catalog::to_table([backup]))
+}
+
+async fn download(args: &DownloadBackup) -> anyhow::Result<()> {
+    if args.name.is_empty() || args.name.contains('/') {
+        let reason = "invalid backup name; expected `latest` or a name from `backup list --from`";
         return Err(Usage(reason.to_owned()).into());
     }
-    let summary = if to_stdout {
-        receive(&session.client, consistency, BufWriter::new(io::stdout())).await?.1
-    } else {
-        into_file(&session.client, consistency, &args.file).await?
+    let location = Location::open(&args.from)?;
+    let name = match args.name.as_str() {
+        "latest" => catalog::latest(&location.list().await?)?.name.clone(),
+        name => name.to_owned(),
     };
-    output::say_if_terminal(&format!(
-        "backup of cluster {} at revision {}, {} bytes",
-        cell(&summary.manifest.cluster_id),
-        summary.manifest.revision,
-        summary.file_bytes,
-    ));
+    let result = transfer::into_file(location.read(&name).await?, &args.file).await;
+    let summary = result.with_context(|| format!("cannot download {name}"))?;
+    say!("downloaded {name}: {}", describe(&summary));
     Ok(())
 }
 
-async fn into_file(
-    client: &Client,
-    consistency: v1::Consistency,
-    file: &Path,
-) -> anyhow::Result<Summary> {
-    let path = file.display();
-    let directory = match file.parent() {
-        Some(directory) if directory != Path::new("") => directory.to_owned(),
-        _ => PathBuf::from("."),
-    };
-    if file.file_name().is_none() || file.exists() && !file.is_file() {
-        let reason = format!("{path} is not a regular file; use `-` to write to stdout");
-        return Err(Usage(reason).into());
-    }
-    let temporary = tempfile::Builder::new()
-        .prefix(".llm-config-backup-")
-        .tempfile_in(&directory)
-        .map_err(|error| Usage(format!("cannot write to {}: {error}", directory.display())))?;
-    // Handle signals so that the temporary file is removed on exit.
-    let mut signals = Signals::new()?;
-    let (temporary, summary) = tokio::select! {
-        received = receive(client, consistency, temporary) => received?,
-        () = signals.any() => anyhow::bail!("interrupted; {path} was not written"),
-    };
-    temporary.as_file().sync_all().with_context(|| format!("cannot write {path}"))?;
-    // Verify again to check the data that was actually written to disk.
-    let read = llm_config_archive::verify(temporary.path()).map_err(|e| archive_error(file, e))?;
-    anyhow::ensure!(read == summary, "{path} does not match the downloaded backup");
-    temporary.persist(file).with_context(|| format!("cannot write {path}"))?;
-    let result = File::open(&directory).and_then(|directory| directory.sync_all());
-    result.with_context(|| format!("cannot write {path}"))?;
-    Ok(summary)
-}
-
-/// Downloads a backup and verifies it concurrently.
-async fn receive<W: Write>(
-    client: &Client,
-    consistency: v1::Consistency,
-    mut out: W,
-) -> anyhow::Result<(W, Summary)> {
-    let mut backup = client.backup(consistency).await.map_err(|error| {
-        if error.is_outage() && consistency != v1::Consistency::Cached {
-            let hint = "if there is no leader, use `--consistency cached` to back up a single node";
-            return anyhow::anyhow!("{error}; {hint}");
-        }
-        error.into()
-    })?;
-    let (sender, chunks) = sync_channel(CHUNKS_MAX);
-    let verifier = thread::spawn(move || check(Chunks::new(chunks)));
-    while let Some(chunk) = backup.next().await? {
-        out.write_all(&chunk).context("cannot write the backup")?;
-        // The verifier failed. Its error is returned by `join` below.
-        if sender.send(chunk.to_vec()).is_err() {
-            break;
-        }
-    }
-    drop::<SyncSender<_>>(sender);
-    out.flush().context("cannot write the backup")?;
-    let Ok(checked) = verifier.join() else { anyhow::bail!("the backup verifier panicked") };
-    Ok((out, checked.context("failed to verify the downloaded backup")?))
-}
-
-fn check(input: impl Read) -> Result<Summary, ArchiveError> {
-    let (_, mut reader) = Reader::open(input)?;
-    while reader.next_pair()?.is_some() {}
-    reader.into_summary()
-}
-
-/// Adapts a channel of chunks to `Read`.
-struct Chunks {
-    chunks: Receiver<Vec<u8>>,
-    current: Vec<u8>,
-    position: usize,
-}
-
-impl Chunks {
-    fn new(chunks: Receiver<Vec<u8>>) -> Self {
-        Self { chunks, current: Vec::new(), position: 0 }
-    }
-}
-
-impl Read for Chunks {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.position == self.current.len() {
-            let Ok(next) = self.chunks.recv() else { return Ok(0) };
-            self.current = next;
-            self.position = 0;
-        }
-        let read = (&self.current[self.position..]).read(buffer)?;
-        self.position += read;
-        Ok(read)
-    }
+fn describe(Summary { manifest, file_bytes, .. }: &Summary) -> String {
+    let (cluster, revision) = (cell(&manifest.cluster_id), manifest.revision);
+    format!("backup of cluster {cluster} at revision {revision}, {file_bytes} bytes")
 }
 
 #[derive(Debug, Serialize)]
@@ -215,14 +148,6 @@ fn backups_table(backups: &[NodeBackupView]) -> comfy_table::Table {
             cell(&row.backup.created_at),
         ]
     })
-}
-
-fn archive_error(file: &Path, error: ArchiveError) -> anyhow::Error {
-    let text = format!("{}: {error}", file.display());
-    match error {
-        ArchiveError::Io(error) if error.kind() == io::ErrorKind::NotFound => Usage(text).into(),
-        _ => anyhow::Error::msg(text),
-    }
 }
 
 fn show(summary: &Summary, output: Output) -> anyhow::Result<()> {
@@ -316,17 +241,5 @@ mod tests {
         for bad in ["", "a:1", "1=a:1,", "0=a:1", "x=a:1"] {
             assert!(initial_member_ids(bad).unwrap_err().is::<Usage>(), "{bad}");
         }
-    }
-
-    #[test]
-    fn rejects_invalid_backups() {
-        let (sender, chunks) = sync_channel(CHUNKS_MAX);
-        sender.send(b"LLMCONF-BACKUP\n\x01\0\0".to_vec()).unwrap();
-        drop(sender);
-        assert!(matches!(check(Chunks::new(chunks)), Err(ArchiveError::Truncated { .. })));
-        let (sender, chunks) = sync_channel(CHUNKS_MAX);
-        sender.send(b"<html>".to_vec()).unwrap();
-        drop(sender);
-        assert!(matches!(check(Chunks::new(chunks)), Err(ArchiveError::NotABackup)));
     }
 }

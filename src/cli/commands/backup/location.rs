@@ -1,0 +1,151 @@
+//! A directory or S3 prefix that stores backups.
+
+use std::cmp::Reverse;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use llm_config_archive::{Manifest, Reader, Summary};
+use tokio::task::yield_now;
+
+use super::catalog::{EXTENSION, Stored};
+use super::s3::Bucket;
+use super::transfer::{self, Source, TEMPORARY_PREFIX};
+use crate::error::Usage;
+
+/// The size of each read. A manifest fits in the first one.
+const CHUNK_BYTES: u64 = 256 << 10;
+/// A temporary file that hasn't been written to for this long was left behind by a killed process.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
+
+pub(super) enum Location {
+    Directory(PathBuf),
+    S3(Bucket),
+}
+
+impl Location {
+    pub(super) fn open(text: &str) -> Result<Self, Usage> {
+        match text.split_once("://") {
+            Some(("s3", path)) => Bucket::open(path).map(Self::S3),
+            Some(_) => Err(Usage(
+                "unsupported location; expected a directory or s3://BUCKET/PREFIX (set the server's URL in AWS_ENDPOINT_URL)".to_owned(),
+            )),
+            // Don't create the directory, because a missing one is often an unmounted volume.
+            None if Path::new(text).is_dir() => Ok(Self::Directory(text.into())),
+            None => Err(Usage(format!(
+                "{text:?} is not a directory; expected an existing directory or s3://BUCKET/PREFIX"
+            ))),
+        }
+    }
+
+    /// Lists the backups, newest first.
+    pub(super) async fn list(&self) -> anyhow::Result<Vec<Stored>> {
+        let files = match self {
+            Self::Directory(directory) => {
+                files(directory).with_context(|| format!("cannot list {}", directory.display()))?
+            }
+            Self::S3(bucket) => bucket.list().await?,
+        };
+        let mut backups = Vec::new();
+        for (name, bytes) in files {
+            if let Some(backup) = Stored::from_name(&name, bytes) {
+                backups.push(backup);
+            } else if name.ends_with(EXTENSION) && !name.starts_with('.') {
+                let manifest = self.manifest(&name).await;
+                let manifest = manifest.inspect_err(|error| say!("warning: {name}: {error:#}"));
+                backups.extend(Stored::from_manifest(&name, bytes, manifest.ok()));
+            }
+        }
+        backups.sort_by_cached_key(|backup| (Reverse(backup.created_at_s), backup.name.clone()));
+        Ok(backups)
+    }
+
+    async fn manifest(&self, name: &str) -> anyhow::Result<Manifest> {
+        let head = match self {
+            Self::Directory(directory) => read_chunk(&File::open(directory.join(name))?)?,
+            Self::S3(bucket) => bucket.read_start(name, CHUNK_BYTES).await?,
+        };
+        Ok(Reader::open(&head[..])?.0)
+    }
+
+    pub(super) async fn read(&self, name: &str) -> anyhow::Result<Source<'static>> {
+        let path = match self {
+            Self::Directory(directory) => directory.join(name),
+            Self::S3(bucket) => return bucket.read(name).await,
+        };
+        let file =
+            File::open(&path).map_err(|error| transfer::archive_error(&path, error.into()))?;
+        let chunks = std::iter::from_fn(move || match read_chunk(&file) {
+            Ok(chunk) if chunk.is_empty() => None,
+            result => Some(result.with_context(|| format!("cannot read {}", path.display()))),
+        });
+        // Reading a file never waits, so yield to let the caller handle signals.
+        Ok(stream::iter(chunks).then(|chunk| yield_now().map(|()| chunk)).boxed_local())
+    }
+
+    /// Stores a backup, and verifies the stored copy. An incomplete backup never gets a name.
+    pub(super) async fn write(
+        &self,
+        source: Source<'_>,
+        name: &dyn Fn(&Manifest) -> String,
+    ) -> anyhow::Result<Summary> {
+        match self {
+            Self::Directory(directory) => {
+                if let Err(error) = delete_abandoned_files(directory) {
+                    say!("warning: cannot delete incomplete backups: {error}");
+                }
+                let path = |summary: &Summary| directory.join(name(&summary.manifest));
+                transfer::into_directory(source, directory, path).await
+            }
+            Self::S3(bucket) => bucket.write(source, name).await,
+        }
+    }
+
+    pub(super) async fn delete(&self, name: &str) -> anyhow::Result<()> {
+        match self {
+            Self::Directory(directory) => match fs::remove_file(directory.join(name)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
+                _ => Ok(()),
+            },
+            Self::S3(bucket) => bucket.delete(name).await,
+        }
+    }
+}
+
+/// Returns the name and size of each regular file in a directory.
+fn files(directory: &Path) -> io::Result<Vec<(String, u64)>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        // The file may have been deleted since the directory was read.
+        if let (Ok(name), Ok(metadata)) = (entry.file_name().into_string(), entry.metadata())
+            && metadata.is_file()
+        {
+            files.push((name, metadata.len()));
+        }
+    }
+    Ok(files)
+}
+
+fn read_chunk(file: &File) -> io::Result<Bytes> {
+    let mut chunk = Vec::new();
+    file.take(CHUNK_BYTES).read_to_end(&mut chunk)?;
+    Ok(chunk.into())
+}
+
+fn delete_abandoned_files(directory: &Path) -> io::Result<()> {
+    for (name, _) in files(directory)? {
+        let path = directory.join(&name);
+        if name.starts_with(TEMPORARY_PREFIX)
+            && let Ok(modified) = path.metadata().and_then(|metadata| metadata.modified())
+            && modified.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)
+        {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! Configures the S3 client from the standard `AWS_*` environment variables.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use llm_config_client::TlsOptions;
+use object_store::RetryConfig;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+
+use super::transport::Transport;
+use crate::error::Usage;
+use crate::session::http::{self, Address};
+
+/// A request is not retried after this long, so an unreachable endpoint fails quickly.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
+const RETRIES_MAX: usize = 5;
+const WEB_IDENTITY: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
+const INSTANCE_METADATA: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
+/// The variables that select each source of credentials. Without any, `object_store` would wait for
+/// an EC2 metadata service that most machines don't have.
+const CREDENTIAL_SOURCES: [&[&str]; 5] = [
+    &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
+    &[WEB_IDENTITY, "AWS_ROLE_ARN"],
+    &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
+    &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
+    &[INSTANCE_METADATA],
+];
+
+/// Returns a client for `bucket`, and a description of its endpoint.
+pub(super) fn store(bucket: &str) -> Result<(AmazonS3, String), Usage> {
+    let variables = variables()?;
+    let is_set = |name: &&str| variables.contains_key(*name);
+    if !CREDENTIAL_SOURCES.iter().any(|names| names.iter().all(is_set)) {
+        return Err(Usage(format!(
+            "no S3 credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or {WEB_IDENTITY} and AWS_ROLE_ARN"
+        )));
+    }
+    let mut builder = AmazonS3Builder::new();
+    for (name, value) in &variables {
+        if let Ok(key) = name.to_ascii_lowercase().parse() {
+            builder = builder.with_config(key, value);
+        }
+    }
+    if let Some(endpoint) = variables.get(INSTANCE_METADATA) {
+        builder = builder.with_metadata_endpoint(endpoint.trim_end_matches('/'));
+    }
+    let endpoint = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint]
+        .iter()
+        .find_map(|key| builder.get_config_value(key));
+    let is_plaintext = endpoint.as_ref().is_some_and(|url| url.starts_with("http://"));
+    let tls = tls(variables.get("AWS_CA_BUNDLE"), !is_plaintext || is_set(&WEB_IDENTITY))?;
+    let retry = RetryConfig {
+        max_retries: RETRIES_MAX,
+        retry_timeout: RETRY_TIMEOUT,
+        ..RetryConfig::default()
+    };
+    let store = builder
+        .with_bucket_name(bucket)
+        .with_http_connector(Transport::new(tls))
+        .with_retry(retry)
+        // Not every S3-compatible store implements DeleteObjects.
+        .with_disable_bulk_delete(true)
+        .build()
+        .map_err(|error| Usage(format!("invalid AWS_* variables: {error}")))?;
+    Ok((store, endpoint.unwrap_or_else(|| "Amazon S3".to_owned())))
+}
+
+/// Returns the non-empty `AWS_*` variables. Validates them, because `object_store` panics on a value
+/// that it can't put in a URL or header.
+fn variables() -> Result<BTreeMap<String, String>, Usage> {
+    let mut variables = BTreeMap::new();
+    for (name, value) in std::env::vars_os() {
+        let (name, value) = (name.to_string_lossy(), value.to_string_lossy());
+        // A Kubernetes Secret that was created from a file often ends with a newline.
+        let value = value.trim();
+        if !name.starts_with("AWS_") || value.is_empty() {
+            continue;
+        }
+        if value.contains(char::is_control) || name.ends_with("_REGION") && !is_name(value) {
+            return Err(Usage(format!("{name} contains an invalid character")));
+        }
+        if name.contains("_ENDPOINT") && name.to_lowercase().parse::<AmazonS3ConfigKey>().is_ok() {
+            let is_url = value.contains("://")
+                && url::Url::parse(value).is_ok()
+                && Address::parse(&name, value).is_ok();
+            if !is_url {
+                return Err(Usage(format!("invalid {name}; expected http(s)://HOST[:PORT]")));
+            }
+        }
+        variables.insert(name.into_owned(), value.to_owned());
+    }
+    Ok(variables)
+}
+
+/// Returns true if `text` can be a bucket or region name.
+pub(super) fn is_name(text: &str) -> bool {
+    text.starts_with(|char: char| char.is_ascii_alphanumeric())
+        && text.chars().all(|char| char.is_ascii_alphanumeric() || "-._".contains(char))
+}
+
+fn tls(ca_file: Option<&String>, encrypted: bool) -> Result<rustls::ClientConfig, Usage> {
+    let mut options = TlsOptions::default();
+    if let Some(path) = ca_file.filter(|_| encrypted) {
+        let pem = std::fs::read(path);
+        options = options.ca_pem(pem.map_err(|e| Usage(format!("AWS_CA_BUNDLE {path}: {e}")))?);
+    }
+    http::config(&options, encrypted).map_err(|error| {
+        Usage(format!("TLS: {error:#}; set AWS_CA_BUNDLE to a file of PEM certificates"))
+    })
+}

@@ -1,0 +1,180 @@
+//! Reads and writes backups in an S3-compatible object store.
+
+mod config;
+mod transport;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow};
+use bytes::{Bytes, BytesMut};
+use futures::{StreamExt as _, TryStreamExt as _};
+use llm_config_archive::{ArchiveError, Manifest, Reader, Summary};
+use object_store::aws::AmazonS3;
+use object_store::client::HttpError;
+use object_store::path::Path;
+use object_store::{MultipartUpload, ObjectStore as _, ObjectStoreExt as _};
+
+use super::transfer::{self, Source};
+use crate::error::Usage;
+use crate::output::one_line;
+use crate::session::signals::Signals;
+
+/// An upload keeps about one part in memory. S3 allows 10,000 parts, or 78 GiB at this size.
+const PART_BYTES: usize = 8 << 20;
+const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The objects directly under a prefix.
+pub(super) struct Bucket {
+    store: AmazonS3,
+    prefix: Path,
+    /// The location and the endpoint, for error messages.
+    label: String,
+}
+
+impl Bucket {
+    /// Parses `BUCKET/PREFIX` and reads the `AWS_*` variables. Sends no request.
+    pub(super) fn open(path: &str) -> Result<Self, Usage> {
+        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+        // Don't repeat the location in the error, because it might contain credentials.
+        let (true, Ok(prefix)) = (config::is_name(bucket), Path::parse(prefix)) else {
+            return Err(Usage("invalid S3 location; expected s3://BUCKET/PREFIX".to_owned()));
+        };
+        let (store, endpoint) = config::store(bucket)?;
+        Ok(Self { store, prefix, label: format!("s3://{path} at {endpoint}") })
+    }
+
+    /// Returns the name and size of each object.
+    pub(super) async fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
+        let listing = self.store.list_with_delimiter(Some(&self.prefix)).await;
+        let objects = listing.map_err(self.failed("list"))?.objects.into_iter();
+        Ok(objects
+            .filter_map(|object| Some((object.location.filename()?.to_owned(), object.size)))
+            .collect())
+    }
+
+    pub(super) async fn read(&self, name: &str) -> anyhow::Result<Source<'static>> {
+        let failed = self.failed(&format!("read {name} from"));
+        let object = self.store.get(&self.key(name)?).await.map_err(&failed)?;
+        Ok(object.into_stream().map_err(failed).boxed_local())
+    }
+
+    pub(super) async fn read_start(&self, name: &str, bytes: u64) -> anyhow::Result<Bytes> {
+        self.store.get_range(&self.key(name)?, 0..bytes).await.map_err(self.failed("read from"))
+    }
+
+    pub(super) async fn delete(&self, name: &str) -> anyhow::Result<()> {
+        match self.store.delete(&self.key(name)?).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(()),
+            result => result.map_err(self.failed("delete from")),
+        }
+    }
+
+    pub(super) async fn write(
+        &self,
+        source: Source<'_>,
+        name: &dyn Fn(&Manifest) -> String,
+    ) -> anyhow::Result<Summary> {
+        let mut signals = Signals::new()?;
+        let mut multipart = None;
+        let result = tokio::select! {
+            result = self.upload(source, name, &mut multipart) => result,
+            () = signals.any() => Err(anyhow!("interrupted; the backup was not completed")),
+        };
+        if let Some(mut multipart) = multipart
+            && !matches!(tokio::time::timeout(ABORT_TIMEOUT, multipart.abort()).await, Ok(Ok(())))
+        {
+            say!("warning: cannot abort the multipart upload; its parts remain in the bucket");
+        }
+        result
+    }
+
+    /// Uploads a backup. The object appears only after the whole source is verified. On failure,
+    /// `multipart` contains the upload to abort, if there is one.
+    async fn upload(
+        &self,
+        source: Source<'_>,
+        name: &dyn Fn(&Manifest) -> String,
+        multipart: &mut Option<Box<dyn MultipartUpload>>,
+    ) -> anyhow::Result<Summary> {
+        let failed = self.failed("write to");
+        let mut buffer = BytesMut::new();
+        let write = async |chunk: Bytes| {
+            buffer.extend_from_slice(&chunk);
+            // Some stores require all parts but the last to have the same size.
+            while buffer.len() > PART_BYTES {
+                let part = buffer.split_to(PART_BYTES).freeze();
+                if multipart.is_none() {
+                    let key = self.key(&name(&Reader::open(&part[..])?.0))?;
+                    *multipart = Some(self.store.put_multipart(&key).await.map_err(&failed)?);
+                }
+                if let Some(upload) = multipart.as_mut() {
+                    upload.put_part(part.into()).await.map_err(&failed)?;
+                }
+            }
+            Ok(())
+        };
+        let summary = transfer::copy(source, write).await?;
+        let (name, rest) = (name(&summary.manifest), buffer.freeze().into());
+        if let Some(upload) = multipart {
+            upload.put_part(rest).await.map_err(&failed)?;
+            upload.complete().await.map_err(&failed)?;
+            *multipart = None;
+        } else {
+            self.store.put(&self.key(&name)?, rest).await.map_err(&failed)?;
+        }
+        self.verify(&name, &summary).await?;
+        Ok(summary)
+    }
+
+    /// Reads an object back, and deletes it if it differs from the backup that was uploaded.
+    async fn verify(&self, name: &str, expected: &Summary) -> anyhow::Result<()> {
+        let read = async { transfer::copy(self.read(name).await?, async |_| Ok(())).await };
+        match read.await {
+            Ok(summary) if summary == *expected => Ok(()),
+            Err(error) if !error.is::<ArchiveError>() => {
+                Err(error.context("the backup was uploaded but could not be verified"))
+            }
+            _ => {
+                let reason = format!("{name} in {} does not match the upload", self.label);
+                self.delete(name).await.with_context(|| reason.clone())?;
+                Err(anyhow!("{reason}, so it was deleted"))
+            }
+        }
+    }
+
+    fn key(&self, name: &str) -> Result<Path, Usage> {
+        Path::parse(format!("{}/{name}", self.prefix))
+            .map_err(|_| Usage(format!("invalid backup name {name:?}")))
+    }
+
+    /// Returns an error mapper. It drops the error's sources, because they can contain secrets, and
+    /// because a broken pipe among them would make the command exit with code 0.
+    fn failed(&self, action: &str) -> impl Fn(object_store::Error) -> anyhow::Error + use<> {
+        let context = format!("cannot {action} {}", self.label);
+        move |error| anyhow!("{context}: {}", reason(error.into()))
+    }
+}
+
+/// Summarizes an error without the response body, in which S3 can repeat the session token.
+fn reason(error: anyhow::Error) -> String {
+    if error.chain().any(|cause| cause.is::<HttpError>()) {
+        return format!("{}; check the endpoint and the network", error.root_cause());
+    }
+    let text = error.to_string();
+    let between = |start: &str, end: &str| Some(text.split_once(start)?.1.split_once(end)?.0);
+    let Some(code) = between("<Code>", "</Code>") else {
+        let status = between("status code: ", ":").map(|status| format!("HTTP {status}"));
+        return one_line(&status.unwrap_or_else(|| error.root_cause().to_string()));
+    };
+    let hint = match code {
+        "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
+            "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+        }
+        "AccessDenied" => "check the credentials and their permissions for this bucket",
+        "AuthorizationHeaderMalformed" => "check AWS_REGION",
+        "NoSuchBucket" => "create the bucket or correct its name",
+        "NoSuchKey" => "run `backup list --from` to see the available backups",
+        _ => between("<Message>", "</Message>").unwrap_or("no details"),
+    };
+    one_line(&format!("{code}: {hint}"))
+}
