@@ -49,6 +49,8 @@ PREVIOUS ?= $(shell git describe --tags --abbrev=0 HEAD^ 2>/dev/null)
 SIM_ARGS ?= sweep
 # Arguments for `make jepsen-bugs`. Example: BUGS_ARGS='--only watch-drops'
 BUGS_ARGS ?=
+# Scenarios for `make kubernetes-e2e`. Defaults to all scenarios.
+SCENARIOS ?=
 
 .PHONY: help
 help: ## show this help
@@ -213,6 +215,14 @@ kubernetes-fix: ## regenerate cluster/kubernetes from the Helm chart and the ale
 .PHONY: kubernetes-test
 kubernetes-test: build ## check the Helm chart and the manifests; no Kubernetes cluster needed
 	@cluster/test/kubernetes.sh
+
+.PHONY: kubernetes-e2e
+kubernetes-e2e: build ## run the Kubernetes guide on a private cluster, under load (20 minutes; requires root). SCENARIOS='scale drain'
+	@cluster/test/e2e/run $(SCENARIOS)
+
+.PHONY: kubernetes-e2e-short
+kubernetes-e2e-short: build
+	@cluster/test/e2e/run install replace-volume
 
 .PHONY: debian-test
 debian-test: build ## test the documented systemd install, backup and restore procedures (requires root)

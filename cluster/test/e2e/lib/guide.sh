@@ -1,0 +1,29 @@
+# shellcheck shell=bash disable=SC2154
+# Runs the code blocks of the Kubernetes guide.
+
+# Usage: guide_block TEXT [SED_SCRIPT]
+# Prints the first block that contains TEXT, with the scenario's namespace. SED_SCRIPT replaces
+# example values. Set GUIDE to read another file.
+guide_block() {
+    "$e2e/../block" "${GUIDE:-$e2e/../../../docs/operations/kubernetes.md}" "$1" |
+        sed -E -e "s/(-n |namespace |\.)llm-config( |\.svc|$)/\1$NAMESPACE\2/g" -e "${2:-}"
+}
+
+# Usage: guide TEXT [SED_SCRIPT]
+guide() {
+    local commands
+    commands=$(guide_block "$@")
+    printf '[%d s] from the guide:\n%s\n' "$SECONDS" "$commands"
+    eval "$commands"
+}
+
+# Options that are added to every `helm install`. With the default CPU request, the pods of
+# concurrent scenarios wouldn't fit on a two-core host.
+install_options=(--set resources.requests.cpu=100m)
+helm() {
+    [[ $1 != install ]] || set -- "$@" "${install_options[@]}"
+    command helm "$@"
+}
+
+# Define the guide's `lcm`, `change` and `healthy` functions.
+eval "$(guide_block 'lcm()' '/^}$/q')"

@@ -1,0 +1,42 @@
+# shellcheck shell=bash
+# Backs up to S3, deletes the namespace, restores, and reads a secret. The restored cluster has a new
+# ID, so its retention must spare the original cluster's backup.
+# shellcheck source=cluster/test/e2e/lib/scenario.sh
+source "$(dirname "$0")/../lib/scenario.sh"
+
+endpoint=$("$e2e/lab/s3" my-bucket)
+credentials=(AWS_ACCESS_KEY_ID=lab "AWS_SECRET_ACCESS_KEY=$(<"$LAB/s3/secret-key")")
+printf '%s\n' "${credentials[@]}" >s3.env
+list_backups() {
+    env "${credentials[@]}" AWS_REGION=us-east-1 "AWS_ENDPOINT_URL=$endpoint" \
+        llm-config backup list --from s3://my-bucket/llm-config --output json | jq -r '.backups[].name'
+}
+
+ensure_cluster
+secret=$(openssl rand -hex 16)
+lcm set app api-key "$secret" --string --secret
+start_writes
+guide s3.env "s|https://s3.example|$endpoint|"
+change --set backup.keep=1
+record_writes
+guide --from=cronjob
+report_writes
+original=$(list_backups)
+
+started=$SECONDS
+kubectl delete namespace "$NAMESPACE" --timeout 2m
+result "deleted the namespace in $((SECONDS - started)) s"
+
+started=$SECONDS
+create_namespace
+guide s3.env 1q
+guide restore.from=latest
+healthy
+result "restored in $((SECONDS - started)) s"
+assert_equal "restored secret" "$secret" "$(lcm get app api-key --reveal --output json | jq -r .value)"
+verify_writes
+
+guide --from=cronjob
+guide --from=cronjob
+list_backups | grep -Fx "$original"
+assert_equal "number of backups" 2 "$(list_backups | wc -l)"

@@ -1,0 +1,20 @@
+# shellcheck shell=bash
+# Backs up to the backup volume, deletes the cluster, and restores the backup by name.
+# shellcheck source=cluster/test/e2e/lib/scenario.sh
+source "$(dirname "$0")/../lib/scenario.sh"
+
+ensure_cluster
+start_writes
+wait_for_writes 20
+record_writes
+guide --from=cronjob
+report_writes
+stop_writes
+name=$(find "$(volume_of llm-config-manager-backups)" -maxdepth 1 -type f -printf %f)
+
+uninstall
+started=$SECONDS
+guide restore.from=latest "s/=latest/=$name/"
+healthy
+result "restored $name in $((SECONDS - started)) s"
+verify_writes

@@ -1,0 +1,27 @@
+# shellcheck shell=bash
+# Upgrades an installation of the previous release in which a disk was replaced with the `disks`
+# value.
+# shellcheck source=cluster/test/e2e/lib/scenario.sh
+source "$(dirname "$0")/../lib/scenario.sh"
+
+# In a subshell, because the previous guide defines its own functions.
+replace_disk_manually() (
+    GUIDE=$RELEASE_TREE/docs/operations/kubernetes.md
+    guide 'lcm()' "s| cluster/helm| $RELEASE_TREE/cluster/helm|"
+    # That guide's `add` hangs unless the new node is already reachable.
+    guide disks.1=1 '/^add/d'
+    host=llm-config-manager-1.llm-config-manager-headless.$NAMESPACE.svc.cluster.local
+    wait_for 180 "node 102 to be added" lcm cluster add --id 102 --raft "$host:50061" --http "$host:8080" --grpc "$host:50051"
+    wait_for 60 "node 102 to be promoted" lcm cluster promote 102
+)
+
+install_release
+start_writes
+replace_disk_manually
+wait_for 60 "three healthy voters" has_voters 3
+assert_equal "node IDs" "1 102 3" "$(member_ids)"
+upgrade
+replace_volume
+finish_writes
+uninstall
+delete_namespace

@@ -1,0 +1,13 @@
+# shellcheck shell=bash
+# Upgrades from the chart and image of the previous release. The upgraded cluster must replace a
+# lost volume automatically.
+# shellcheck source=cluster/test/e2e/lib/scenario.sh
+source "$(dirname "$0")/../lib/scenario.sh"
+
+install_release
+start_writes
+upgrade
+replace_volume
+finish_writes
+uninstall
+delete_namespace
