@@ -1,5 +1,6 @@
 //! Tests that run `llm-config` against real nodes and check its output, exit code and writes.
 
+mod backups;
 mod commands;
 mod contexts;
 mod documents;

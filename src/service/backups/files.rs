@@ -9,6 +9,7 @@ use std::io;
 use std::path::Path;
 
 use jiff::Timestamp;
+use llm_config_archive::Reader;
 
 /// The largest ten-digit Unix timestamp (in the year 2286).
 const SECONDS_MAX: u64 = 9_999_999_999;
@@ -75,9 +76,14 @@ fn parse(text: &str) -> Option<(String, u64, u64)> {
     (name(seconds, revision) == text).then(|| (text.to_owned(), seconds, revision))
 }
 
-/// Deletes all but the newest `keep` backups. Must only be called after a new backup has completed.
-pub(super) fn retain(dir: &Path, keep: usize) -> io::Result<()> {
-    for old in list(dir)?.iter().skip(keep.max(1)) {
+/// Deletes all but a cluster's newest `keep` backups. Files from an earlier cluster may be the only
+/// copy of its data. Must only be called after a new backup has completed.
+pub(super) fn retain(dir: &Path, cluster_id: &str, keep: usize) -> io::Result<()> {
+    let is_own = |backup: &&Kept| {
+        let opened = File::open(dir.join(&backup.name)).map(Reader::open);
+        matches!(opened, Ok(Ok((manifest, _))) if manifest.cluster_id == cluster_id)
+    };
+    for old in list(dir)?.iter().filter(is_own).skip(keep.max(1)) {
         fs::remove_file(dir.join(&old.name))?;
     }
     Ok(())
@@ -99,7 +105,19 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use llm_config_archive::Writer;
+
     use super::*;
+
+    fn write_backup(dir: &Path, cluster_id: &str, revision: u64) {
+        let manifest = serde_json::json!({
+            "product_version": "0.2.0", "cluster_id": cluster_id, "node_id": 1, "voters": {},
+            "revision": revision, "applied_term": 1, "applied_index": 1, "created_at_ms": 0,
+            "history_limit": 1,
+        });
+        let file = File::create(dir.join(name(revision, revision))).unwrap();
+        Writer::new(file, &serde_json::from_value(manifest).unwrap()).unwrap().finish().unwrap();
+    }
 
     #[test]
     fn lists_newest_first() {
@@ -115,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn ignores_unrelated_files() {
+    fn retention_ignores_other_clusters_and_unrelated_files() {
         let dir = tempfile::tempdir().unwrap();
         let others = [
             ".tmp-1",
@@ -128,12 +146,12 @@ mod tests {
         for other in others {
             fs::write(dir.path().join(other), "x").unwrap();
         }
-        for seconds in 1..=4 {
-            fs::write(dir.path().join(name(seconds, seconds)), "x").unwrap();
+        for (revision, cluster_id) in (1..).zip(["old", "new", "new", "new", "old"]) {
+            write_backup(dir.path(), cluster_id, revision);
         }
-        retain(dir.path(), 2).unwrap();
+        retain(dir.path(), "new", 2).unwrap();
         let rest: Vec<_> = list(dir.path()).unwrap().iter().map(|file| file.revision).collect();
-        assert_eq!(rest, [4, 3]);
+        assert_eq!(rest, [5, 4, 3, 1]);
         sweep(dir.path()).unwrap();
         assert!(!dir.path().join(others[0]).exists());
         assert!(others[1..].iter().all(|other| dir.path().join(other).exists()));
@@ -144,6 +162,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let absent = dir.path().join("absent");
         assert_eq!(list(&absent).unwrap(), []);
-        assert!(sweep(&absent).is_ok() && retain(&absent, 1).is_ok());
+        assert!(sweep(&absent).is_ok() && retain(&absent, "new", 1).is_ok());
     }
 }

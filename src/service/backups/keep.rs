@@ -71,7 +71,8 @@ impl Backups {
         };
         fs::rename(&temporary.0, dir.join(&file.name)).map_err(dir_error)?;
         files::sync_dir(dir).map_err(dir_error)?;
-        if let Err(error) = files::retain(dir, self.inner.limits.keep) {
+        if let Err(error) = files::retain(dir, &summary.manifest.cluster_id, self.inner.limits.keep)
+        {
             tracing::warn!(folder = %dir.display(), reason = %error, "failed to delete old backup");
         }
         Ok(file)

@@ -1,0 +1,193 @@
+//! Tests for backups in a directory, and for S3 errors. The Kubernetes tests use a real S3 server.
+
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+use std::time::SystemTime;
+
+use llm_config_archive::{Manifest, Writer};
+use serde_json::json;
+
+use super::harness::{Cli, Run, closed_port, column, run};
+
+const OTHER_CLUSTER: &str = "00000000-0000-4000-8000-000000000001";
+const CHART_NAME: &str = "8299999999-20231114T221320Z.backup";
+const TIMER_NAME: &str = "llm-config-20231115T020000Z.backup";
+const SECRET: &str = "secret-for-the-tests";
+
+fn write_backup(cli: &Cli, name: &str, cluster_id: &str) {
+    let manifest = json!({
+        "product_version": "0.2.0", "cluster_id": cluster_id, "node_id": 1, "voters": {},
+        "revision": 900, "applied_term": 1, "applied_index": 1, "created_at_ms": 0,
+        "history_limit": 1,
+    });
+    let manifest: Manifest = serde_json::from_value(manifest).unwrap();
+    fs::create_dir_all(cli.dir().join("store")).unwrap();
+    let file = File::create(cli.dir().join("store").join(name)).unwrap();
+    Writer::new(file, &manifest).unwrap().finish().unwrap();
+}
+
+fn files(cli: &Cli) -> Vec<String> {
+    let entries = fs::read_dir(cli.dir().join("store")).unwrap();
+    sorted(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()))
+}
+
+fn sorted(names: impl IntoIterator<Item = impl Into<String>>) -> Vec<String> {
+    let mut names: Vec<String> = names.into_iter().map(Into::into).collect();
+    names.sort();
+    names
+}
+
+/// Creates a backup and returns its name and cluster ID.
+fn create(cli: &Cli, options: &str) -> [String; 2] {
+    fs::create_dir_all(cli.dir().join("store")).unwrap();
+    let backup = cli.json(&format!("backup create --to store {options}"));
+    ["name", "cluster_id"].map(|field| backup[field].as_str().unwrap().to_owned())
+}
+
+#[test]
+fn retention_deletes_only_this_clusters_scheduled_backups() {
+    let cli = Cli::start();
+    let [first, cluster_id] = create(&cli, "");
+    assert!(first.contains(&cluster_id), "{first}");
+    let other_name = format!("8299999998-20231114T221321Z-{OTHER_CLUSTER}-r900.backup");
+    let unrelated = [
+        &other_name,
+        "8299999997-20231114T221322Z.backup",
+        "llm-config-20231116T020000Z.backup",
+        "before-upgrade.backup",
+        "8299999996-20231114T221323Z.backup",
+        "notes.txt",
+        ".llm-config-backup-running",
+    ];
+    for name in &unrelated[..3] {
+        write_backup(&cli, name, OTHER_CLUSTER);
+    }
+    for name in [unrelated[3], CHART_NAME, TIMER_NAME] {
+        write_backup(&cli, name, &cluster_id);
+    }
+    for name in &unrelated[4..] {
+        cli.write(format!("store/{name}"), "not a backup");
+    }
+    let abandoned = cli.write("store/.llm-config-backup-killed", "half");
+    File::open(abandoned).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    let with_unrelated = |names: &[&str]| sorted(unrelated.iter().chain(names).copied());
+
+    let [second, _] = create(&cli, "--keep 3");
+    assert_eq!(files(&cli), with_unrelated(&[&second, &first, TIMER_NAME]));
+    let [third, _] = create(&cli, "--max-age 30d");
+    assert_eq!(files(&cli), with_unrelated(&[&third, &second, &first]));
+    assert!(third < second && second < first, "{third} {second} {first}");
+    let [fourth, _] = create(&cli, "--keep 1");
+    assert_eq!(files(&cli), with_unrelated(&[&fourth]));
+    assert_eq!(cli.mode(&format!("store/{fourth}")), 0o600);
+    cli.ok(&format!("backup download --from store {fourth} copy"));
+    assert_eq!(cli.json("backup verify copy")["cluster_id"], cluster_id);
+}
+
+#[test]
+fn failed_backup_changes_nothing() {
+    let cli = Cli::offline(1);
+    write_backup(&cli, CHART_NAME, OTHER_CLUSTER);
+    write_backup(&cli, TIMER_NAME, OTHER_CLUSTER);
+    cli.fails("backup create --to store --keep 1 --timeout 0.2", 1, "error: ");
+    assert_eq!(files(&cli), [CHART_NAME, TIMER_NAME]);
+    cli.fails("backup create --to unmounted", 2, "is not a directory");
+    cli.fails("backup create --to gs://bucket", 2, "unsupported location");
+    cli.fails("backup create s3://bucket/x", 2, "use `--to s3://");
+}
+
+#[test]
+fn latest_never_chooses_between_clusters() {
+    let cli = Cli::offline(1);
+    cli.fails("backup download --from . latest copy", 1, "no backups found");
+    write_backup(&cli, CHART_NAME, OTHER_CLUSTER);
+    write_backup(&cli, TIMER_NAME, OTHER_CLUSTER);
+    cli.ok("backup download --from store latest copy").says(TIMER_NAME);
+
+    let newest = "8199999999-20270115T080000Z.backup";
+    write_backup(&cli, newest, "empty");
+    let backups = cli.json("backup list --from store");
+    assert_eq!(column(&backups, "name"), json!([newest, TIMER_NAME, CHART_NAME]));
+    assert_eq!(column(&backups, "cluster_id"), json!(["empty", OTHER_CLUSTER, OTHER_CLUSTER]));
+    assert_eq!(backups[0]["created_at"], "2027-01-15T08:00:00Z");
+    let ambiguous = cli.fails("backup download --from store latest copy", 1, "is ambiguous");
+    ambiguous.says(newest).says(TIMER_NAME).omits(CHART_NAME);
+    assert_eq!(cli.json("backup verify copy")["cluster_id"], OTHER_CLUSTER);
+}
+
+#[test]
+fn download_rejects_truncated_or_missing_backup() {
+    let cli = Cli::offline(1);
+    write_backup(&cli, CHART_NAME, OTHER_CLUSTER);
+    let file = File::options().write(true).open(cli.dir().join("store").join(CHART_NAME)).unwrap();
+    file.set_len(file.metadata().unwrap().len() - 1).unwrap();
+    cli.write("copy", "unchanged");
+    cli.fails("backup download --from store latest copy", 1, "truncated").says(CHART_NAME);
+    cli.fails("backup download --from store absent copy", 2, "No such file");
+    cli.fails("backup download --from store ../copy copy", 2, "invalid backup name");
+    assert_eq!(cli.read("copy"), "unchanged");
+}
+
+#[test]
+fn systemd_script_expires_backups_by_age() {
+    let cli = Cli::start();
+    let [_, cluster_id] = create(&cli, "");
+    let days_ago = |days: i64| {
+        let time = jiff::Timestamp::now() - jiff::SignedDuration::from_hours(days * 24 + 12);
+        format!("llm-config-{}.backup", time.strftime("%Y%m%dT%H%M%SZ"))
+    };
+    let [recent, expired, other] = [8, 9, 10].map(days_ago);
+    write_backup(&cli, &recent, &cluster_id);
+    write_backup(&cli, &expired, &cluster_id);
+    write_backup(&cli, &other, OTHER_CLUSTER);
+
+    let binary = llm_config_tests::cli();
+    let binaries = Path::new(binary.get_program()).parent().unwrap();
+    let output = Command::new("/bin/sh")
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster/systemd/llm-config-backup"))
+        .env_clear()
+        .env("PATH", binaries)
+        .env("LLM_CONFIG_ENDPOINTS", &cli.endpoints)
+        .env("BACKUP_DIR", cli.dir().join("store"))
+        .env("BACKUP_KEEP_DAYS", "08")
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(files(&cli)[2..], [other, recent]);
+}
+
+/// Lists a bucket with no environment variables other than the endpoint and `variables`.
+fn list_bucket(cli: &Cli, endpoint: &str, variables: &[(&str, &str)]) -> Run {
+    let mut command = cli.command("backup list --from s3://bucket/prefix");
+    command.env_clear().env("AWS_ENDPOINT_URL", endpoint).envs(variables.iter().copied());
+    run(&mut command, "").omits(SECRET)
+}
+
+#[test]
+fn s3_errors_are_clear_and_contain_no_secret() {
+    let cli = Cli::offline(1);
+    let closed = format!("http://{}", closed_port());
+    let keys = [("AWS_ACCESS_KEY_ID", "key\n"), ("AWS_SECRET_ACCESS_KEY", SECRET)];
+    // If the check for credentials breaks, the client must not contact a real metadata service.
+    let no_keys = [("AWS_ACCESS_KEY_ID", ""), ("AWS_METADATA_ENDPOINT", &closed)];
+    list_bucket(&cli, &closed, &no_keys).exits(2, "no S3 credentials");
+    list_bucket(&cli, &closed, &keys).exits(1, "Connection refused").says(&closed);
+    let with_password = closed.replace("//", &format!("//user:{SECRET}@"));
+    for endpoint in [&with_password, &closed["http://".len()..], "http://127.0.0.1:99999"] {
+        list_bucket(&cli, endpoint, &keys).exits(2, "invalid AWS_ENDPOINT_URL");
+    }
+
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+        let body = format!("<Error><Code>SignatureDoesNotMatch</Code><Token>{SECRET}</Token>");
+        write!(stream, "HTTP/1.1 403 Forbidden\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+    });
+    list_bucket(&cli, &endpoint, &keys).exits(1, "SignatureDoesNotMatch: check AWS_ACCESS_KEY_ID");
+    server.join().unwrap().unwrap();
+}
