@@ -6,7 +6,8 @@
 #
 # Writes the following certificates to DIR, each as NAME.pem and NAME-key.pem:
 #   ca        the CA; an existing CA is reused, so you can add nodes and clients later
-#   node-N    peer certificate (--raft-tls-cert), valid for node-N.llm-config and all hosts
+#   peer      peer certificate (--raft-tls-cert) that all nodes can share, valid for peer.llm-config
+#   node-N    peer certificate for node N only, valid for node-N.llm-config and all hosts
 #   server    server certificate (--tls-cert) for every node, valid for all hosts
 #   NAME      client certificate for each --client, with NAME as the common name
 #
@@ -58,7 +59,7 @@ for host in "${hosts[@]}"; do
 done
 for client in "${clients[@]}"; do
     [[ $client =~ ^[A-Za-z0-9._-]+$ ]] || fail "invalid --client '$client': allowed characters are letters, digits, '.', '_' and '-'"
-    [[ ! $client =~ ^(ca|server|node-[0-9]+|.*-key)$ ]] || fail "invalid --client '$client': this name is reserved"
+    [[ ! $client =~ ^(ca|server|peer|node-[0-9]+|.*-key)$ ]] || fail "invalid --client '$client': this name is reserved"
 done
 command -v openssl >/dev/null || fail "openssl not found; install the openssl package"
 
@@ -122,6 +123,7 @@ sans=()
 for host in "${hosts[@]}"; do
     sans+=("$(format_san "$host")")
 done
+issue peer "llm-config test peer" "serverAuth, clientAuth" DNS:peer.llm-config
 for id in ${nodes//,/ }; do
     issue "node-$id" "node $id" "serverAuth, clientAuth" "DNS:node-$id.llm-config" "${sans[@]}"
 done

@@ -15,7 +15,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::error::TlsError;
 use super::file::{File, Files};
 use super::material::{FileSet, Material};
-use super::names::node_name;
+use super::names::{PeerScope, node_name};
+use super::peer_verifier::PeerVerifier;
 use super::provider::provider;
 use super::reload::Reloading;
 
@@ -66,8 +67,8 @@ pub struct Nodes {
 pub type NodeTls = Reloading<Nodes>;
 
 impl Reloading<Nodes> {
-    /// Loads the peer configuration. The certificate must identify this node, and `ca` is used to
-    /// verify all peers.
+    /// Loads the peer configuration. The certificate must be valid for this node, and `ca` is used
+    /// to verify all peers.
     ///
     /// # Errors
     /// See [`TlsError`].
@@ -78,7 +79,7 @@ impl Reloading<Nodes> {
             check_node(&files.identity.certificate, &material, node_id)?;
             let roots = material.roots.clone().unwrap_or_else(|| Arc::new(RootCertStore::empty()));
             let clients = client_verifier(&ca, &roots, true)?;
-            let servers = server_verifier(&ca, &roots)?;
+            let servers = Arc::new(PeerVerifier(server_verifier(&ca, &roots)?));
             verify_local_certificate(
                 &files.identity.certificate,
                 &ca,
@@ -91,7 +92,8 @@ impl Reloading<Nodes> {
             let mut client = ClientConfig::builder_with_provider(provider())
                 .with_safe_default_protocol_versions()
                 .map_err(|error| unusable(&files.identity.certificate, &error))?
-                .with_webpki_verifier(servers)
+                .dangerous()
+                .with_custom_certificate_verifier(servers)
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(material.identity)));
             client.alpn_protocols = vec![HTTP2.to_vec()];
             Ok(Nodes { server: Arc::new(server), client: Arc::new(client) })
@@ -171,9 +173,10 @@ fn unusable(file: &File, error: &dyn std::error::Error) -> TlsError {
 
 fn check_node(file: &File, material: &Material, node_id: u64) -> Result<(), TlsError> {
     let names = &material.info.names;
-    let found = match names.node_id() {
-        Some(id) if id == node_id => return Ok(()),
-        Some(id) => format!("certificate was issued for node {id}"),
+    let found = match names.peer_scope() {
+        Some(PeerScope::AnyNode) => return Ok(()),
+        Some(PeerScope::Node(id)) if id == node_id => return Ok(()),
+        Some(PeerScope::Node(id)) => format!("certificate was issued for node {id}"),
         None => format!("certificate was issued for {:?}", names.dns),
     };
     Err(TlsError::WrongNode { file: file.clone(), node_id, found })

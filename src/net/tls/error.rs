@@ -54,7 +54,9 @@ pub enum TlsError {
     /// The peer certificate was not issued for this node.
     #[error(
         "{file}: {found}, but this is node {node_id}; the certificate's subject alternative names must include the DNS \
-         name {} and no other node name", super::names::node_name(*node_id)
+         name {} or {}, and no other node name",
+        super::names::SHARED_PEER_NAME,
+        super::names::node_name(*node_id)
     )]
     WrongNode {
         /// The offending file.

@@ -13,6 +13,7 @@ mod file;
 mod handshake;
 mod material;
 mod names;
+mod peer_verifier;
 mod provider;
 mod reload;
 #[cfg(test)]
@@ -22,7 +23,7 @@ pub use config::{NodeTls, Nodes, Server, ServerTls, outgoing};
 pub use error::TlsError;
 pub use file::{File, Files};
 pub use handshake::{Failures, describe_handshake_error};
-pub use names::{Names, node_name};
+pub use names::{Names, PeerScope, SHARED_PEER_NAME, node_name};
 pub use provider::provider;
 pub use reload::{Reloading, Reloads};
 pub use rustls::pki_types;

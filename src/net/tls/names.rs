@@ -10,6 +10,18 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 const NODE_PREFIX: &str = "node-";
 const NODE_SUFFIX: &str = ".llm-config";
 
+/// The DNS name in a peer certificate that all nodes can share. The name is never resolved.
+pub const SHARED_PEER_NAME: &str = "peer.llm-config";
+
+/// The nodes that a peer certificate is valid for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PeerScope {
+    /// Only the node with this ID.
+    Node(u64),
+    /// Any node, because the certificate is shared.
+    AnyNode,
+}
+
 /// Returns the DNS name that identifies a node in its certificate. The name is never resolved.
 #[must_use]
 pub fn node_name(node_id: u64) -> String {
@@ -57,12 +69,18 @@ impl Names {
         Ok(names)
     }
 
-    /// Returns the node ID from a `node-N.llm-config` name, or `None` unless there is exactly one
-    /// such name.
+    /// Returns the nodes that the certificate is valid for, or `None` if it is not a peer
+    /// certificate. A `node-N.llm-config` name takes precedence over [`SHARED_PEER_NAME`], and more
+    /// than one node name is invalid.
     #[must_use]
-    pub fn node_id(&self) -> Option<u64> {
+    pub fn peer_scope(&self) -> Option<PeerScope> {
         let mut ids = self.dns.iter().filter_map(|name| node_id(name));
-        ids.next().filter(|_| ids.next().is_none())
+        let is_shared = self.dns.iter().any(|name| name.eq_ignore_ascii_case(SHARED_PEER_NAME));
+        match (ids.next(), ids.next()) {
+            (Some(id), None) => Some(PeerScope::Node(id)),
+            (Some(_), Some(_)) => None,
+            (None, _) => is_shared.then_some(PeerScope::AnyNode),
+        }
     }
 }
 
@@ -154,13 +172,23 @@ mod tests {
     }
 
     #[test]
-    fn node_id_requires_exactly_one_node_name() {
+    fn peer_scope_requires_one_node_name_or_shared_name() {
         let names = |dns: &[&str]| Names {
             dns: dns.iter().map(|&name| name.to_owned()).collect(),
             ..Names::default()
         };
-        assert_eq!(names(&["host", "node-2.llm-config"]).node_id(), Some(2));
-        assert_eq!(names(&["node-1.llm-config", "node-2.llm-config"]).node_id(), None);
-        assert_eq!(names(&["host"]).node_id(), None);
+        for (dns, scope) in [
+            (&["host", "node-2.llm-config"][..], Some(PeerScope::Node(2))),
+            (&["host", "PEER.llm-config"], Some(PeerScope::AnyNode)),
+            (&["peer.llm-config", "node-2.llm-config"], Some(PeerScope::Node(2))),
+            (&["node-1.llm-config", "node-2.llm-config"], None),
+            (&["peer.llm-config", "node-1.llm-config", "node-2.llm-config"], None),
+            (&["*.llm-config", "x.peer.llm-config", "peer.llm-config.example"], None),
+            (&["host"], None),
+        ] {
+            assert_eq!(names(dns).peer_scope(), scope, "{dns:?}");
+        }
+        let client = Names { common_name: Some(SHARED_PEER_NAME.into()), ..Names::default() };
+        assert_eq!(client.peer_scope(), None);
     }
 }

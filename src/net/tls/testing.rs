@@ -14,7 +14,8 @@ use tokio_rustls::TlsConnector;
 
 use super::authority::{Issued, TestCa};
 use super::{
-    File, Files, Names, NodeTls, Reloads, ServerTls, TlsError, describe_handshake_error, outgoing,
+    File, Files, Names, NodeTls, PeerScope, Reloads, ServerTls, TlsError, describe_handshake_error,
+    outgoing,
 };
 
 fn file(option: &'static str, path: &Path) -> File {
@@ -168,6 +169,8 @@ fn node_certificate_must_match_node_id() {
     let message = error_message(&authority.node(1));
     assert!(message.contains("node 1") && message.contains("node-2.llm-config"), "{message}");
     error_message(&authority.issue("node 2", &["localhost"]));
+    error_message(&authority.issue("wildcard", &["*.llm-config"]));
+    error_message(&authority.issue("node 1", &["peer.llm-config", "node-1.llm-config"]));
     error_message(&authority.issue("both", &["node-1.llm-config", "node-2.llm-config"]));
 }
 
@@ -240,8 +243,8 @@ async fn peers_authenticate_each_other() {
     let untrusted = CertDir::new(&other_ca, &other_ca.node(2)).node(2).unwrap();
 
     let (client, server) = connect(two.acceptor(), one.connector(), "node-2.llm-config").await;
-    assert_eq!(Names::of(&client.unwrap().into()).unwrap().node_id(), Some(2));
-    assert_eq!(server.unwrap().unwrap().node_id(), Some(1));
+    assert_eq!(Names::of(&client.unwrap().into()).unwrap().peer_scope(), Some(PeerScope::Node(2)));
+    assert_eq!(server.unwrap().unwrap().peer_scope(), Some(PeerScope::Node(1)));
 
     // Trusted CA, wrong node.
     let (client, _) = connect(two.acceptor(), one.connector(), "node-3.llm-config").await;
@@ -256,6 +259,31 @@ async fn peers_authenticate_each_other() {
     let (client, server) = connect(two.acceptor(), plain_client(&dir), "node-2.llm-config").await;
     assert!(client.is_err());
     assert!(describe_handshake_error(&server.unwrap_err()).unwrap().contains("no certificate"));
+}
+
+#[tokio::test]
+async fn shared_certificate_is_valid_for_any_node_if_trusted() {
+    let (authority, other_ca) = (TestCa::new("a"), TestCa::new("a"));
+    let one = CertDir::new(&authority, &authority.node(1)).node(1).unwrap();
+    let dir = CertDir::new(&authority, &authority.node(2));
+    let two = dir.node(2).unwrap();
+    let reload_and_connect = async |identity: Issued| {
+        dir.put(&identity);
+        two.poll();
+        two.poll();
+        connect(two.acceptor(), one.connector(), "node-3.llm-config").await.0
+    };
+    let certificate = reload_and_connect(authority.shared_peer()).await.unwrap();
+    assert_eq!(Names::of(&certificate.into()).unwrap().peer_scope(), Some(PeerScope::AnyNode));
+
+    for (identity, reason) in [
+        (other_ca.shared_peer(), "unknown CA"),
+        (authority.issue_until(2001, "peer", &["peer.llm-config"]), "expired"),
+        (authority.issue("two", &["peer.llm-config", "node-2.llm-config"]), "not valid for name"),
+    ] {
+        let error = reload_and_connect(identity).await.unwrap_err();
+        assert!(describe_handshake_error(&error).unwrap().contains(reason), "{error}");
+    }
 }
 
 #[tokio::test]

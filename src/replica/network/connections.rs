@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -88,6 +89,13 @@ impl Connections {
         Arc::clone(link)
     }
 
+    /// Records the source IP of a ping from the node that this node dials at `address`.
+    pub(crate) fn record_ping_source(&self, node_id: u64, address: &str, ip: IpAddr) {
+        if let Some((link, _)) = self.links.lock().get(&(node_id, address.to_owned())) {
+            link.dialer.resolver.set_ping_source(ip);
+        }
+    }
+
     /// Records the result of a ping.
     pub(crate) fn pinged(&self, link: &Link, error: Option<&str>) {
         let Dialer { target, address, resolver, .. } = &*link.dialer;
@@ -96,6 +104,11 @@ impl Connections {
             self.errors.lock().remove(target);
             return;
         };
+        // A leader otherwise keeps its connection after a timeout, but this one may lead to a proxy
+        // that never responds.
+        if resolver.is_using_candidate() {
+            link.reset(Purpose::Control);
+        }
         let dns_problem = resolver.problem().filter(|problem| !error.contains(problem));
         let dns_problem = dns_problem.map_or_else(String::new, |problem| format!(" ({problem})"));
         self.errors.lock().insert(*target, format!("{address}: {error}{dns_problem}"));
@@ -222,11 +235,12 @@ impl Dialer {
 
     async fn dial(&self, purpose: Purpose) -> io::Result<Box<dyn Socket>> {
         let mut first_error = None;
-        for address in self.resolver.addresses().await? {
+        // Pings only verify the address of the control connection.
+        let is_probe = purpose == Purpose::Control;
+        for address in self.resolver.addresses(is_probe).await? {
             match self.connect(&address).await {
                 Ok(socket) => {
-                    // Pings only verify the address of the control connection.
-                    if purpose == Purpose::Control {
+                    if is_probe {
                         self.resolver.set_in_use(address);
                     }
                     return Ok(socket);

@@ -4,16 +4,18 @@
 //! node with a replaced disk can respond under its old ID. Every request therefore includes the
 //! cluster ID, the target node ID, and the target's incarnation (the ID of its data directory). The
 //! receiver rejects the request if any of them doesn't match. With TLS, the sender's ID must also
-//! match its certificate.
+//! match its certificate, unless the certificate is shared.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use llm_config_net::tls::PeerScope;
+use llm_config_proto::internal as pb;
 use parking_lot::Mutex;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
-use super::peer_tls::CertifiedNode;
+use super::peer_tls::TlsPeer;
 use crate::config::Join;
 use crate::error::StartError;
 use crate::local::Local;
@@ -101,19 +103,19 @@ pub(crate) struct Caller {
 pub(crate) fn check_certificate<T>(local: &Local, request: &Request<T>) -> Result<(), Status> {
     let Some(secure) = &local.secure else { return Ok(()) };
     let sender_id = get_u64(request.metadata(), SOURCE);
-    let certified_node = request.extensions().get::<CertifiedNode>();
-    let reason = match (sender_id, certified_node) {
-        (Some(sender), Some(CertifiedNode(id))) if sender == *id => return Ok(()),
-        (Some(sender), Some(CertifiedNode(id))) => {
-            format!("sender claims to be node {sender}, but its certificate is for node {id}")
+    let scope = request.extensions().get::<TlsPeer>().map(|peer| peer.scope);
+    let (peer, reason) = match (sender_id, scope) {
+        (_, Some(PeerScope::AnyNode)) => return Ok(()),
+        (Some(sender), Some(PeerScope::Node(id))) if sender == id => return Ok(()),
+        (Some(sender), Some(PeerScope::Node(id))) => {
+            (id, format!("sender claims to be node {sender}, but its certificate is for node {id}"))
         }
-        (None, Some(CertifiedNode(id))) => {
-            format!("missing sender ID; the certificate is for node {id}")
+        (None, Some(PeerScope::Node(id))) => {
+            (id, format!("missing sender ID; the certificate is for node {id}"))
         }
         // The listener already rejects connections without a certificate.
-        (_, None) => "missing client certificate".to_owned(),
+        (_, None) => (0, "missing client certificate".to_owned()),
     };
-    let peer = certified_node.map_or(0, |CertifiedNode(id)| *id);
     secure.impersonations.note(format_args!("node {peer}"), &reason);
     // `FailedPrecondition` signals to the sender that the request was not executed.
     Err(Status::failed_precondition(reason))
@@ -190,6 +192,20 @@ pub(crate) fn check<T>(local: &Local, request: &Request<T>) -> Result<Caller, St
         return Err(reject(format!("node {source} was removed from this cluster")));
     }
     Ok(Caller { source, joins })
+}
+
+/// Records the source IP of a ping that passed [`check`], so that the sender can be reached while
+/// DNS still returns its previous IP.
+pub(crate) fn record_ping_source(local: &Local, request: &Request<pb::IdentifyRequest>) {
+    let (sender, address) = (source(request.metadata()), &request.get_ref().address);
+    // A member's new address must be reachable on its own before it replaces the registered one.
+    if local.addresses.registered_address(sender).is_some_and(|registered| registered != *address) {
+        return;
+    }
+    let tls_address = request.extensions().get::<TlsPeer>().map(|peer| peer.address);
+    if let Some(remote) = tls_address.or_else(|| request.remote_addr()) {
+        local.connections.record_ping_source(sender, address, remote.ip());
+    }
 }
 
 /// Returns the sender's cluster ID if this node is allowed to join that cluster.

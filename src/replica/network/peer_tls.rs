@@ -1,4 +1,4 @@
-//! Mutual TLS between nodes. Each certificate identifies the node it was issued to.
+//! Mutual TLS between nodes. A certificate is either issued to one node or shared by all nodes.
 //!
 //! A peer cannot send messages unless it presents a certificate signed by a trusted CA. Reloaded
 //! certificates apply to new connections only, and existing connections remain open.
@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
 use llm_config_net::tls::pki_types::{CertificateDer, ServerName};
-use llm_config_net::tls::{Names, client, describe_handshake_error, node_name, server};
+use llm_config_net::tls::{
+    Names, PeerScope, SHARED_PEER_NAME, client, describe_handshake_error, node_name, server,
+};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -33,24 +35,27 @@ const CONNECTIONS_MAX: usize = 1_024;
 /// file descriptors.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The node ID from a connection's certificate. It is added to the extensions of every request on
-/// that connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CertifiedNode(pub(crate) u64);
+/// The remote end of a connection. It is added to the extensions of every request on that
+/// connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TlsPeer {
+    pub(crate) scope: PeerScope,
+    pub(crate) address: SocketAddr,
+}
 
 /// An incoming connection that has completed the TLS handshake.
 pub(crate) struct TlsConnection {
     stream: server::TlsStream<TcpStream>,
-    node: CertifiedNode,
+    peer: TlsPeer,
     /// A permit that counts toward [`CONNECTIONS_MAX`].
     _slot: OwnedSemaphorePermit,
 }
 
 impl Connected for TlsConnection {
-    type ConnectInfo = CertifiedNode;
+    type ConnectInfo = TlsPeer;
 
-    fn connect_info(&self) -> CertifiedNode {
-        self.node
+    fn connect_info(&self) -> TlsPeer {
+        self.peer
     }
 }
 
@@ -88,8 +93,10 @@ async fn admit(
     slots: Arc<Semaphore>,
 ) -> Option<TlsConnection> {
     match timeout(HANDSHAKE_TIMEOUT, handshake(stream, &secure)).await {
-        Ok(Ok((stream, node))) => match slots.try_acquire_owned() {
-            Ok(slot) => Some(TlsConnection { stream, node, _slot: slot }),
+        Ok(Ok((stream, scope))) => match slots.try_acquire_owned() {
+            Ok(slot) => {
+                Some(TlsConnection { stream, peer: TlsPeer { scope, address }, _slot: slot })
+            }
             Err(_) => {
                 secure.inbound.note(address, "too many open peer connections");
                 None
@@ -111,32 +118,32 @@ async fn admit(
 async fn handshake(
     stream: TcpStream,
     secure: &Secure,
-) -> io::Result<(server::TlsStream<TcpStream>, CertifiedNode)> {
+) -> io::Result<(server::TlsStream<TcpStream>, PeerScope)> {
     // Without TCP_NODELAY, every small response can be held up for 40 ms by a delayed ACK.
     stream.set_nodelay(true)?;
     let stream = secure.tls.acceptor().accept(stream).await?;
-    let node = certified_id(stream.get_ref().1.peer_certificates())?;
-    Ok((stream, CertifiedNode(node)))
+    let scope = peer_scope(stream.get_ref().1.peer_certificates())?;
+    Ok((stream, scope))
 }
 
-/// Extracts the node ID from a verified certificate.
-fn certified_id(certificates: Option<&[CertificateDer<'_>]>) -> io::Result<u64> {
+/// Returns the nodes that a verified certificate is valid for.
+fn peer_scope(certificates: Option<&[CertificateDer<'_>]>) -> io::Result<PeerScope> {
     let Some(certificate) = certificates.and_then(<[_]>::first) else {
         return Err(io::Error::other("peer did not present a certificate"));
     };
     let names = Names::of(certificate).map_err(io::Error::other)?;
-    names.node_id().ok_or_else(|| {
+    names.peer_scope().ok_or_else(|| {
         io::Error::other(format!(
-            "peer certificate does not identify a node: expected exactly one DNS name like {}, \
-            found {:?}",
+            "peer certificate does not identify a node: expected the DNS name {SHARED_PEER_NAME} \
+            or exactly one DNS name like {}, found {:?}",
             node_name(1),
             names.dns
         ))
     })
 }
 
-/// Performs the client side of the handshake. Fails unless the peer's certificate is for node
-/// `target`.
+/// Performs the client side of the handshake. Fails unless the peer's certificate is valid for
+/// node `target`.
 pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     secure: &Secure,
     target: u64,
@@ -148,11 +155,12 @@ pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
         let stream = secure.tls.connector().connect(name, stream).await?;
         // Check the ID explicitly, because the verifier also accepts wildcard certificates and
         // certificates for multiple nodes.
-        let peer = certified_id(stream.get_ref().1.peer_certificates())?;
-        if peer != target {
-            return Err(io::Error::other(format!("peer certificate is for node {peer}")));
+        match peer_scope(stream.get_ref().1.peer_certificates())? {
+            PeerScope::Node(id) if id != target => {
+                Err(io::Error::other(format!("peer certificate is for node {id}")))
+            }
+            PeerScope::Node(_) | PeerScope::AnyNode => Ok(stream),
         }
-        Ok(stream)
     };
     connecting.await.map_err(|error| {
         let reason = describe_handshake_error(&error).unwrap_or_else(|| {

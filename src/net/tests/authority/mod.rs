@@ -60,6 +60,11 @@ impl TestCa {
     pub fn node(&self, id: u64) -> Issued {
         self.issue(&format!("node {id}"), &[&format!("node-{id}.llm-config"), "localhost"])
     }
+
+    /// Creates a peer certificate that is valid for any node ID.
+    pub fn shared_peer(&self) -> Issued {
+        self.issue("peer", &["peer.llm-config"])
+    }
 }
 
 /// The paths of a certificate and its key.

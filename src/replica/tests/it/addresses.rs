@@ -1,12 +1,18 @@
 //! Tests for addresses that temporarily point to the wrong node, as with a stale DNS record.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
+use hyper_util::rt::TokioIo;
+use llm_config_proto::internal as pb;
+use llm_config_proto::internal::replication_client::ReplicationClient;
 use parking_lot::Mutex;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tonic::transport::{Endpoint, Uri};
 
-use crate::support::{Cluster, eventually, write};
+use crate::support::{Cluster, eventually, from_to, write};
 
 /// A TCP proxy whose destination can be changed without affecting open connections.
 struct Alias {
@@ -69,5 +75,43 @@ async fn drops_connection_to_wrong_node() {
     }
     let has_no_errors = || cluster.running().all(|node| node.connection_errors().is_empty());
     eventually("the errors are cleared", has_no_errors).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reaches_member_at_ping_source_while_dns_is_stale() {
+    let mut cluster = Cluster::prepare(3);
+    let [target, actual]: [SocketAddr; 2] =
+        [1, 3].map(|id| cluster.raft_address(id).parse().unwrap());
+    // Node 3's name resolves to an IP that rejects connections.
+    let stale = TcpSocket::new_v4().unwrap();
+    stale.bind(([127, 0, 0, 1], actual.port()).into()).unwrap();
+    let name = format!("localhost:{}", actual.port());
+    cluster.reach_through(3, name.clone());
+    cluster.start_nodes(1..=3).await;
+    let is_unreachable = || cluster.node(1).connection_errors().contains_key(&3);
+    let cluster_id = || cluster.node(1).status().cluster_id;
+    eventually("node 3 is unreachable", || is_unreachable() && cluster_id().is_some()).await;
+
+    // Node 3's own pings come from 127.0.0.1, so send pings from the IP that it listens on.
+    let connector = tower::service_fn(move |_: Uri| async move {
+        let socket = TcpSocket::new_v4()?;
+        socket.bind((actual.ip(), 0).into())?;
+        socket.connect(target).await.map(TokioIo::new)
+    });
+    let endpoint = Endpoint::from_shared(format!("http://{target}")).unwrap();
+    let mut client = ReplicationClient::new(endpoint.connect_with_connector_lazy(connector));
+    let keep_pinging = async {
+        loop {
+            let ping = pb::IdentifyRequest { address: name.clone() };
+            client.identify(from_to(ping, 3, 1, &cluster_id().unwrap())).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::select! {
+        () = keep_pinging => {}
+        () = eventually("node 1 reaches node 3", || !is_unreachable()) => {}
+    }
+    drop(client);
     cluster.stop().await;
 }

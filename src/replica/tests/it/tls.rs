@@ -16,12 +16,16 @@ use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Status};
 
-use crate::authority::TestCa;
+use crate::authority::{Issued, TestCa};
 use crate::support::{Cluster, address, eventually, from_to, set, test_deadline, tuning, write};
 
 /// Issues a certificate for node `owner` and returns its TLS configuration.
 fn tls(ca: &TestCa, owner: u64, dir: &Path) -> Arc<NodeTls> {
-    let paths = ca.node(owner).write(dir, &format!("node-{owner}"));
+    tls_with(ca, &ca.node(owner), owner, dir)
+}
+
+fn tls_with(ca: &TestCa, identity: &Issued, owner: u64, dir: &Path) -> Arc<NodeTls> {
+    let paths = identity.write(dir, &format!("node-{owner}"));
     let ca_path = dir.join("ca.pem");
     std::fs::write(&ca_path, ca.pem()).unwrap();
     let file = |option, path| File { option, path };
@@ -94,6 +98,24 @@ async fn tls_cluster_survives_node_failure() {
     write(cluster.node(other), "after", 1).await;
     cluster.start_node(leader).await.unwrap();
     cluster.all_ready().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_mixes_shared_and_per_node_certificates() {
+    let (ca, dir) = (TestCa::new("a"), tempfile::tempdir().unwrap());
+    let mut cluster = prepare(3, &ca, dir.path());
+    let shared = ca.shared_peer();
+    for id in [2, 3] {
+        cluster.secure(id, tls_with(&ca, &shared, id, dir.path()));
+    }
+    cluster.start_all(&tuning()).await;
+    for id in 1..=3 {
+        write(cluster.node(id), "key", id).await;
+    }
+    let has_no_errors = || cluster.running().all(|node| node.connection_errors().is_empty());
+    eventually("every node reaches its peers", has_no_errors).await;
+    assert!(cluster.running().all(|node| handshake_failures(node) == 0));
     cluster.stop().await;
 }
 
