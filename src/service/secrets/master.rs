@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -28,6 +28,7 @@ pub const KEYS_MAX: usize = 8;
 const FILE_BYTES_MAX: usize = 16 << 10;
 /// The group and other permission bits.
 const GROUP_OTHER_BITS: u32 = 0o077;
+const GROUP_READ_BIT: u32 = 0o040;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const ID_LABEL: &[u8] = b"llm-config master key id v1";
 const ID_BYTES: usize = 8;
@@ -139,7 +140,7 @@ pub struct MasterKeys {
 
 impl MasterKeys {
     pub fn load(path: &Path) -> Result<Self, MasterKeyError> {
-        let (keys, mode) = read(path)?;
+        let (keys, metadata) = read(path)?;
         let keys = Self {
             path: path.to_owned(),
             keys: RwLock::new(keys),
@@ -147,7 +148,7 @@ impl MasterKeys {
             problem: RwLock::default(),
             exposed: AtomicBool::new(false),
         };
-        keys.warn_if_exposed(mode);
+        keys.warn_if_exposed(&metadata);
         Ok(keys)
     }
 
@@ -181,8 +182,8 @@ impl MasterKeys {
 
     /// Reloads the file and returns whether the keys changed. Performs blocking I/O.
     pub fn reload(&self) -> Result<bool, MasterKeyError> {
-        let (mut keys, mode) = read(&self.path)?;
-        self.warn_if_exposed(mode);
+        let (mut keys, metadata) = read(&self.path)?;
+        self.warn_if_exposed(&metadata);
         let in_file = keys.ids();
         let needed = self.needed.read().clone();
         let is_removed =
@@ -242,8 +243,9 @@ impl MasterKeys {
         problem
     }
 
-    fn warn_if_exposed(&self, mode: u32) {
-        let is_exposed = mode & GROUP_OTHER_BITS != 0;
+    fn warn_if_exposed(&self, metadata: &Metadata) {
+        let mode = metadata.mode();
+        let is_exposed = is_exposed(mode, metadata.uid(), rustix::process::geteuid().as_raw());
         if is_exposed && !self.exposed.load(Ordering::Relaxed) {
             tracing::warn!(
                 file = %self.path.display(),
@@ -261,7 +263,15 @@ impl fmt::Debug for MasterKeys {
     }
 }
 
-fn read(path: &Path) -> Result<(Keys, u32), MasterKeyError> {
+/// Returns whether a key file's mode allows more access than the node's user needs. An unprivileged
+/// node needs group read permission for a file that root owns, which is how Kubernetes mounts
+/// Secrets.
+fn is_exposed(mode: u32, owner_uid: u32, node_uid: u32) -> bool {
+    let needed_bits = if owner_uid == 0 && node_uid != 0 { GROUP_READ_BIT } else { 0 };
+    mode & GROUP_OTHER_BITS & !needed_bits != 0
+}
+
+fn read(path: &Path) -> Result<(Keys, Metadata), MasterKeyError> {
     let unreadable = |source| MasterKeyError::Unreadable { path: path.to_owned(), source };
     let no_key_file =
         |problem: String| MasterKeyError::NoKeyFile { path: path.to_owned(), problem };
@@ -272,7 +282,7 @@ fn read(path: &Path) -> Result<(Keys, u32), MasterKeyError> {
         return Err(no_key_file(problem.to_owned()));
     }
     let file = File::open(path).map_err(unreadable)?;
-    let mode = file.metadata().map_err(unreadable)?.mode();
+    let metadata = file.metadata().map_err(unreadable)?;
     // Allocate enough space up front, because reallocating would leave a copy of the keys behind.
     let mut text = Zeroizing::new(Vec::with_capacity(2 * FILE_BYTES_MAX));
     file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut text).map_err(unreadable)?;
@@ -281,7 +291,7 @@ fn read(path: &Path) -> Result<(Keys, u32), MasterKeyError> {
             "file is longer than {FILE_BYTES_MAX} bytes; it should contain only keys (at most {KEYS_MAX})"
         )));
     }
-    Ok((parse(&text).map_err(no_key_file)?, mode))
+    Ok((parse(&text).map_err(no_key_file)?, metadata))
 }
 
 fn parse(text: &[u8]) -> Result<Keys, String> {
@@ -605,6 +615,14 @@ mod tests {
             let keys = key_file.load();
             assert_eq!(keys.exposed.load(Ordering::Relaxed), exposed, "{mode:o}");
         }
+    }
+
+    #[test]
+    fn allows_group_read_only_for_root_owned_file() {
+        let (root, node) = (0, 10_001);
+        assert!(!is_exposed(0o440, root, node) && !is_exposed(0o640, root, node));
+        assert!(is_exposed(0o444, root, node) && is_exposed(0o460, root, node));
+        assert!(is_exposed(0o440, node, node) && is_exposed(0o440, root, root));
     }
 
     proptest! {
