@@ -13,6 +13,7 @@ pub mod group;
 pub mod leak;
 pub mod net;
 pub mod process;
+mod rejoin;
 pub mod run_file;
 pub mod shim;
 pub mod wire;
@@ -35,6 +36,7 @@ use group::Group;
 use leak::Needles;
 use net::{Network, Port};
 use process::Server;
+use rejoin::UNASSIGNED_ID;
 use run_file::{Resource, RunFile};
 use rustix::process::Signal;
 use shim::{Page, Shim};
@@ -44,6 +46,10 @@ const METRICS: u16 = 9090;
 /// Each node adds its slot number to this port, so a client with a stale address can't reach the
 /// wrong node and record the wrong node ID.
 const GRPC_BASE: u16 = 50100;
+/// A wiped node gets a new ID, so it also needs a new gRPC port. Must be larger than any slot number.
+const GRPC_PORTS_PER_WIPE: u16 = 10;
+/// The gap between IDs that the harness picks, which leaves room for those that the cluster assigns.
+const ID_STEP: u64 = 100;
 pub const RAFT: u16 = 50061;
 /// The disk size. The image is a sparse file.
 const DISK_MEBIBYTES: u64 = 384;
@@ -58,6 +64,8 @@ pub const ADMINISTRATOR: &str = "lcjl-bootstrap-admin-token-for-the-isolated-tes
 const ADMINISTRATOR_FILE: &str = "administrator";
 const MASTER_KEY_FILE: &str = "master-key";
 const MASTER_KEY: &str = "bGNqbCBtYXN0ZXIga2V5IG9mIGEgdGVzdCBjbHVzdGU=";
+const JOIN_TOKEN_FILE: &str = "join-token";
+const JOIN_TOKEN: &str = "lcjl-join-token-for-the-isolated-test-cluster";
 const POLL: Duration = Duration::from_millis(50);
 /// The exit code of a server that rejects its data directory.
 pub const EXIT_BAD_DATA_DIR: i32 = 3;
@@ -81,6 +89,8 @@ pub struct Settings {
     pub environment: Vec<(&'static str, String)>,
     /// Whether to take a snapshot every few hundred log entries.
     pub snapshots: bool,
+    /// Whether members have the join token, so that wiped nodes can rejoin.
+    pub automatic_membership: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,6 +132,8 @@ pub struct Node {
     host_name: Option<String>,
     /// The Raft node ID. A wiped node is assigned a new ID.
     pub id: u64,
+    /// The number of times that the `wipe` fault erased the disk.
+    wipes: u16,
     pub disk: Disk,
     pub group: Option<Group>,
     pub page: Option<Page>,
@@ -132,8 +144,8 @@ pub struct Node {
     pub expectation: Expectation,
     /// The exit status, if the server exited on its own.
     pub exit_status: Option<ExitStatus>,
-    /// Whether the node is running on a corrupt disk. If so, it may exit, and is replaced at the
-    /// end of the run.
+    /// Whether the node's disk is corrupt, or was wiped and the node hasn't rejoined yet. A node
+    /// with a corrupt disk may exit, and is replaced at the end of the run.
     pub suspect: bool,
     log: PathBuf,
 }
@@ -148,7 +160,7 @@ impl Node {
     }
 
     pub fn grpc(&self) -> SocketAddr {
-        self.address(GRPC_BASE + u16::from(self.slot))
+        self.address(GRPC_BASE + self.wipes * GRPC_PORTS_PER_WIPE + u16::from(self.slot))
     }
 
     pub fn metrics(&self) -> SocketAddr {
@@ -191,7 +203,7 @@ pub struct Lab {
     /// simultaneously.
     pub power_cuts: [u64; 2],
     shim: Option<Shim>,
-    next_id: u64,
+    last_id: u64,
 }
 
 impl Lab {
@@ -200,7 +212,7 @@ impl Lab {
         let mut run_file = RunFile::create(&settings.run)?;
         match Self::create_in(&settings, &mut run_file) {
             Ok((network, nodes, shim)) => Ok(Self {
-                next_id: u64::from(settings.initial_members) + 1,
+                last_id: 0,
                 settings,
                 run_file,
                 network,
@@ -235,7 +247,11 @@ impl Lab {
         ports.extend(slots.iter().map(|slot| Port::Node(*slot)));
         let network = Network::create(&settings.run, &ports, run_file)?;
         let shim = settings.shim.then(|| Shim::build(&dir)).transpose()?;
-        for (file, text) in [(ADMINISTRATOR_FILE, ADMINISTRATOR), (MASTER_KEY_FILE, MASTER_KEY)] {
+        for (file, text) in [
+            (ADMINISTRATOR_FILE, ADMINISTRATOR),
+            (MASTER_KEY_FILE, MASTER_KEY),
+            (JOIN_TOKEN_FILE, JOIN_TOKEN),
+        ] {
             fs::write(dir.join(file), text)?;
             fs::set_permissions(dir.join(file), fs::Permissions::from_mode(0o600))?;
         }
@@ -254,6 +270,7 @@ impl Lab {
                 ip: Port::Node(slot).address(),
                 host_name: settings.dns.then(|| shim::host_name(slot)),
                 id: u64::from(slot),
+                wipes: 0,
                 disk,
                 group: group.transpose()?,
                 page: page.transpose()?,
@@ -304,7 +321,8 @@ impl Lab {
 
     /// Publishes the members to clients, optionally hiding one node.
     pub fn publish_targets_except(&self, slot: Option<u8>) {
-        let is_visible = |node: &&Node| node.member && Some(node.slot) != slot;
+        let is_visible =
+            |node: &&Node| node.member && node.id != UNASSIGNED_ID && Some(node.slot) != slot;
         let members = self.nodes.iter().filter(is_visible);
         self.targets.set(members.map(|node| Target { id: node.id, grpc: node.grpc() }).collect());
     }
@@ -331,7 +349,12 @@ impl Lab {
         let mut command = Command::new(&node.binary);
         command.env_clear().envs(self.settings.environment.iter().cloned());
         let listen = |port: u16| node.address(port).to_string();
-        command.arg("serve").args(["--node-id", &node.id.to_string()]);
+        command.arg("serve");
+        // A wiped node gets its ID from the cluster, and later from its disk.
+        let was_wiped = node.member && node.wipes > 0;
+        if !was_wiped {
+            command.args(["--node-id", &node.id.to_string()]);
+        }
         command.arg("--data-dir").arg(node.data());
         command.args(["--http-addr", &listen(HTTP), "--metrics-addr", &listen(METRICS)]);
         command.args(["--grpc-addr", &node.grpc().to_string(), "--raft-addr", &listen(RAFT)]);
@@ -340,10 +363,15 @@ impl Lab {
         let dir = Path::new(run_file::DIR).join(&self.settings.run);
         command.arg("--bootstrap-token-file").arg(dir.join(ADMINISTRATOR_FILE));
         command.arg("--master-key-file").arg(dir.join(MASTER_KEY_FILE));
+        // A spare must wait to be added manually, and the previous release may not have the option.
+        if self.settings.automatic_membership && node.member && node.binary == self.settings.server
+        {
+            command.arg("--join-token-file").arg(dir.join(JOIN_TOKEN_FILE));
+        }
         // All clients share one IP address, and some use revoked tokens, so exempt them from
         // limits.
         command.args(["--limit-exempt", net::SUBNET]);
-        if node.id <= u64::from(self.settings.initial_members) {
+        if !was_wiped && node.id <= u64::from(self.settings.initial_members) {
             let initial_members =
                 self.nodes.iter().take(usize::from(self.settings.initial_members));
             let initial_members =
@@ -568,9 +596,10 @@ impl Lab {
         archive_data(self.node(slot)?, &out)
     }
 
+    /// Returns an unused node ID.
     pub fn new_id(&mut self) -> u64 {
-        self.next_id += 1;
-        self.next_id - 1
+        self.last_id += ID_STEP;
+        self.last_id
     }
 }
 

@@ -127,6 +127,11 @@ impl Replacement {
 
     fn settle(&self, lab: &mut Lab) -> anyhow::Result<()> {
         lab.node(self.new)?.member = true;
+        if lab.settings().automatic_membership {
+            // The node started without the join token, which it needs to accept wiped nodes.
+            lab.kill(self.new)?;
+            lab.start(self.new)?;
+        }
         lab.kill(self.old)?;
         let old = lab.node(self.old)?;
         old.member = false;

@@ -23,6 +23,7 @@ mod starve;
 mod storage;
 mod thin;
 mod upgrade;
+mod wipe;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -96,6 +97,8 @@ pub enum Class {
     ThinLink,
     /// Replace members with new nodes.
     Member,
+    /// Erase a node's disk and restart the node, which must rejoin automatically.
+    Wipe,
     /// Restart a node with a different IP address.
     Move,
     /// Delay DNS lookups by 450 ms to 5 s during a leader change.
@@ -118,7 +121,7 @@ pub enum Class {
 
 impl Class {
     /// The faults that the store must tolerate.
-    pub const TOLERATED: [Self; 30] = [
+    pub const TOLERATED: [Self; 31] = [
         Self::Kill,
         Self::Power,
         Self::Pause,
@@ -143,6 +146,7 @@ impl Class {
         Self::Snapshot,
         Self::ThinLink,
         Self::Member,
+        Self::Wipe,
         Self::Move,
         Self::SlowDns,
         Self::FailingDns,
@@ -153,7 +157,7 @@ impl Class {
 
     pub fn needs(self) -> &'static [Capability] {
         match self {
-            Self::Partition | Self::OneWay => &[Capability::Rules],
+            Self::Partition | Self::OneWay | Self::Wipe => &[Capability::Rules],
             Self::Network => &[Capability::Rules, Capability::Throttle, Capability::Reset],
             Self::Delay => &[Capability::Wire],
             Self::Snapshot => &[Capability::Rules, Capability::Throttle],
@@ -190,7 +194,7 @@ impl Class {
 
     /// Returns whether healing the fault requires a working cluster. These faults are healed last.
     pub fn needs_cluster(self) -> bool {
-        matches!(self, Self::Member | Self::Move | Self::OldDisk)
+        matches!(self, Self::Member | Self::Wipe | Self::Move | Self::OldDisk)
     }
 }
 
@@ -311,6 +315,7 @@ pub fn install(
         Class::Snapshot => snapshot::install(&mut nemesis),
         Class::ThinLink => thin::install(&mut nemesis),
         Class::Member => member::install(&mut nemesis),
+        Class::Wipe => wipe::install(&mut nemesis),
         Class::Move => relocate::install(&mut nemesis),
         Class::SlowDns => dns::slow(&mut nemesis),
         Class::FailingDns => dns::failing(&mut nemesis),

@@ -49,6 +49,8 @@ impl Plan {
             };
             let duration =
                 Duration::from_millis(rng.random_range(DURATION_MIN_MS..DURATION_MAX_MS));
+            // A wipe lasts until the node has rejoined, so an overlapping fault starts immediately.
+            let duration = if class == Class::Wipe { Duration::ZERO } else { duration };
             planned.push(Planned { class, at, duration, seed: rng.random() });
             let gap = Duration::from_millis(rng.random_range(GAP_MIN_MS..GAP_MAX_MS));
             at += if rng.random_range(0..3) == 0 { duration / 2 } else { duration + gap };
