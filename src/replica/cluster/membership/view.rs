@@ -40,12 +40,13 @@ pub(super) struct View {
 
 impl View {
     pub(super) fn of(node: &Node) -> Self {
-        Self::within(node, node.local.tuning.election_timeout_max * 2)
+        Self::within(node, node.local.tuning.election_timeout_max * 2, Duration::MAX)
     }
 
     /// Builds a view in which a node is live if it acknowledged a heartbeat sent within the last
-    /// `age`.
-    fn within(node: &Node, age: Duration) -> Self {
+    /// `age`. A node that has acknowledged none in this term must have responded to a ping within
+    /// the last `ping_age`.
+    fn within(node: &Node, age: Duration, ping_age: Duration) -> Self {
         let metrics = node.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = &metrics.membership_config;
@@ -53,11 +54,11 @@ impl View {
         let voters = configs.last().cloned().unwrap_or_default();
         let own = node.local.node_id();
         let last_contact = |id| node.local.followers.accepted(id, metrics.current_term);
-        // If a member has not been sent a heartbeat yet, rely on its ping responses.
-        let live = |id: u64| {
-            id == own
-                || node.local.reachable(id) && last_contact(id).is_none_or(|at| at.elapsed() <= age)
+        let is_recent = |id: u64| match last_contact(id) {
+            Some(at) => at.elapsed() <= age,
+            None => node.local.contacts.age(id).is_some_and(|since| since <= ping_age),
         };
+        let live = |id: u64| id == own || node.local.reachable(id) && is_recent(id);
         let nodes: BTreeMap<u64, String> =
             membership.nodes().map(|(id, node)| (*id, node.addr.clone())).collect();
         let replication = metrics.replication.iter().flatten();
@@ -91,7 +92,8 @@ impl View {
         let heartbeats = node.raft.get_read_linearizer(ReadPolicy::ReadIndex);
         drop(tokio::time::timeout_at(wait_until.into(), heartbeats).await);
         loop {
-            self.live = Self::within(node, started_at.elapsed()).live;
+            let waited = started_at.elapsed();
+            self.live = Self::within(node, waited, waited).live;
             if self.live == Self::of(node).live || Instant::now() >= wait_until {
                 return;
             }
