@@ -123,7 +123,9 @@ fn checks(service: &Service, status: &Status) -> [(&'static str, Health); 5] {
         (
             "raft",
             with_connection_errors(
-                raft(status, replica.awaits_cluster()),
+                service
+                    .joining()
+                    .map_or_else(|| raft(status, replica.awaits_cluster()), Health::Unhealthy),
                 &replica.connection_errors(),
             ),
         ),
@@ -344,7 +346,9 @@ async fn ready(State(service): State<Service>) -> Response {
     if service.ready() {
         return Json(Probe { status: "ready", reason: None }).into_response();
     }
-    let reason = if service.replica().awaits_cluster() {
+    let reason = if service.joining().is_some() {
+        "joining the cluster; see /health for the progress"
+    } else if service.replica().awaits_cluster() {
         "waiting to be added to the cluster; run `llm-config cluster add`"
     } else {
         "node has no leader, is still catching up, or has not loaded any tokens yet"

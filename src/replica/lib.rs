@@ -52,6 +52,7 @@ pub use error::{ProposeError, ReadError, StartError};
 pub use observer::Observer;
 pub use platform::wall_clock_ms;
 pub use replica::Replica;
-pub use status::{EngineStats, Member, Readings, Replay, Role, SpaceStats, Stats, Status};
+pub use status::{EngineStats, Member, Probe, Readings, Replay, Role, SpaceStats, Stats, Status};
+pub use storage::enrollment::{Disk, Enrollment};
 pub use storage::view::View;
 pub use timings::{DurationSample, PeerSample, SnapshotSample};

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use llm_config_net::tls::{Failures, NodeTls};
+use llm_config_proto::internal::identify_reply::StopState;
 use openraft::RaftMetrics;
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -53,6 +54,7 @@ pub(crate) struct Local {
     pub(crate) peers: Peers,
     pub(crate) snapshots_sent: SnapshotTimings,
     last_vote_micros: AtomicU64,
+    stop_state: Mutex<StopState>,
     /// The fatal error that is stopping this node, if any.
     failure: watch::Sender<Option<StartError>>,
     raft: OnceLock<WatchReceiverOf<Types, RaftMetrics<Types>>>,
@@ -108,6 +110,7 @@ impl Local {
             peers: Peers::default(),
             snapshots_sent: SnapshotTimings::default(),
             last_vote_micros: AtomicU64::new(0),
+            stop_state: Mutex::default(),
             failure: watch::Sender::new(None),
             raft: OnceLock::new(),
         }
@@ -203,6 +206,15 @@ impl Local {
     /// Returns whether this node is still waiting to join a cluster.
     pub(crate) fn awaits_cluster(&self) -> bool {
         self.join.is_some() && self.cluster_id().is_none()
+    }
+
+    /// Returns the shutdown progress that this node reports to its peers.
+    pub(crate) fn stop_state(&self) -> StopState {
+        *self.stop_state.lock()
+    }
+
+    pub(crate) fn set_stop_state(&self, state: StopState) {
+        *self.stop_state.lock() = state;
     }
 
     /// Stops the node with a fatal error. Only the first error is recorded.

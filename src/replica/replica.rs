@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use llm_config_archive::Summary;
 use llm_config_domain::{Applied, Command, Node as Registration};
+use llm_config_proto::internal::identify_reply::StopState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Raft, ServerState};
 use rocksdb::statistics::Ticker;
@@ -21,7 +22,7 @@ use crate::backup::BackupError;
 use crate::cluster::background::BackgroundTasks;
 use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
 use crate::cluster::membership::{self, MemberChange, MemberError};
-use crate::cluster::{bootstrap, caches, clients, confirmed, log_retention, ping};
+use crate::cluster::{bootstrap, caches, clients, confirmed, log_retention, ping, safe_stop};
 use crate::config::{Advertise, Config, Join};
 use crate::error::{ProposeError, ReadError, StartError};
 use crate::lifecycle::{check, close, open_storage, raft_config, serve};
@@ -31,7 +32,7 @@ use crate::node::Node;
 use crate::observer::Observer;
 use crate::peers::addresses::Addresses;
 use crate::requests::{propose, read};
-use crate::status::{Member, Readings, Replay, Role, Stats, Status};
+use crate::status::{Member, Probe, Readings, Replay, Role, Stats, Status};
 use crate::storage::directory::{Directory, Identity};
 use crate::storage::stall;
 use crate::storage::state::Shared;
@@ -105,7 +106,7 @@ impl Replica {
         let (state, log) =
             open_storage(&directory, &config.tuning, observer, &mut identity).await?;
         let state_handle = state.shared();
-        check_cluster_identity(&config, &identity, &state_handle)?;
+        check_cluster_identity(&config, &directory, &identity, &state_handle)?;
         let registration = Registration {
             id: config.node_id,
             incarnation: identity.incarnation.clone(),
@@ -257,6 +258,50 @@ impl Replica {
         deadline: Instant,
     ) -> BoxFuture<'s, Result<(), MemberError>> {
         Box::pin(membership::change(&self.inner.node, change, force, actor, deadline))
+    }
+
+    /// Returns the registered nodes, and the disk IDs of the removed nodes.
+    #[must_use]
+    pub fn registrations(&self) -> (BTreeMap<u64, Registration>, BTreeMap<u64, String>) {
+        let registry = self.inner.node.local.state.registry();
+        (registry.nodes, registry.removed)
+    }
+
+    /// Returns the random ID of this node's data directory.
+    #[must_use]
+    pub fn incarnation(&self) -> &str {
+        &self.inner.node.local.identity.incarnation
+    }
+
+    /// Pings node `id`, which doesn't have to be a member yet.
+    ///
+    /// # Errors
+    /// Returns the reason if that node does not respond at `address`.
+    pub async fn probe(&self, id: u64, address: &str) -> Result<Probe, String> {
+        let reply = ping::ping_node(&self.inner.node, id, address).await;
+        let reply = reply.map_err(|error| error.to_string())?;
+        let is_stopping = reply.stop_state() != StopState::Running;
+        Ok(Probe { incarnation: reply.incarnation, is_stopping })
+    }
+
+    /// Stops this node permanently, because the cluster has reported that it was removed.
+    pub fn stop_removed(&self) {
+        bootstrap::stop_removed(&self.inner.node);
+    }
+
+    /// Waits for at most `limit` until the cluster can keep its quorum without this node, and then
+    /// tells the other nodes that this node is stopping.
+    pub fn wait_until_dispensable(&self, limit: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let node = &self.inner.node;
+            let staleness_max = node.local.tuning.election_timeout_max * 2;
+            let has_quorum = || self.staleness().is_some_and(|age| age <= staleness_max);
+            let wait = safe_stop::wait(node, has_quorum);
+            if !limit.is_zero() && tokio::time::timeout(limit, wait).await.is_err() {
+                tracing::warn!("stopping after {limit:?}, although the cluster needs this node");
+            }
+            node.local.set_stop_state(StopState::Stopping);
+        })
     }
 
     /// Clears the caches on all other members. Returns the number of entries removed, or an error,
@@ -683,6 +728,7 @@ impl Replica {
 /// Rejects a data directory that belongs to a removed node or conflicts with the startup options.
 fn check_cluster_identity(
     config: &Config,
+    directory: &Directory,
     identity: &Identity,
     state: &Shared,
 ) -> Result<(), StartError> {
@@ -690,7 +736,7 @@ fn check_cluster_identity(
     let cluster_id = state.cluster_id().or_else(|| identity.cluster_id.clone());
     match (cluster_id, &config.join) {
         (Some(cluster_id), _) if state.is_removed(config.node_id) => {
-            let reason = bootstrap::removal_reason(config.node_id, &cluster_id);
+            let reason = bootstrap::mark_removed(directory, config.node_id, &cluster_id);
             Err(StartError::DataDir(format!("{path}: {reason}")))
         }
         (Some(local_cluster), Some(Join { cluster_id: Some(requested) }))

@@ -242,3 +242,12 @@ pub struct SpaceStats {
     /// The number of writes rejected due to insufficient space.
     pub rejected: u64,
 }
+
+/// A peer's response to [`crate::Replica::probe`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Probe {
+    /// The random ID of the peer's data directory.
+    pub incarnation: String,
+    /// Whether the peer was told to stop.
+    pub is_stopping: bool,
+}

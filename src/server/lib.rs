@@ -2,9 +2,11 @@
 //!
 //! The re-exports preserve the public paths from earlier releases.
 
+pub mod bootstrap;
 pub mod dev;
 pub mod logging;
 pub mod node;
+mod node_client;
 pub mod offline;
 
 pub use llm_config_api::{grpc, guarded_body, health};

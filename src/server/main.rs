@@ -12,6 +12,7 @@ use std::time::Duration;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use llm_config_replica::StartError;
+use llm_config_server::bootstrap::{Bootstrap, bootstrap};
 use llm_config_server::dev::{self, Cluster, Ports};
 use llm_config_server::logging::{self, Format};
 use llm_config_server::node::{Node, NodeError, Sockets};
@@ -56,6 +57,11 @@ enum Command {
     /// The nodes listen on 127.0.0.1 and have authentication disabled. Data is preserved between
     /// runs.
     Dev(Dev),
+    /// Create a cluster from nodes that are waiting to join one
+    ///
+    /// The nodes must run with --join and --join-token-file. The first node creates the cluster,
+    /// and the others join it. If any node already belongs to a cluster, nothing is changed.
+    Bootstrap(Bootstrap),
     /// Inspect backup files
     #[command(subcommand)]
     Backup(offline::Backup),
@@ -135,6 +141,9 @@ fn main() -> ExitCode {
                 unreachable!("`serve` was parsed, so its matches exist")
             }
             (Command::Dev(dev), _) => run_dev(&dev),
+            (Command::Bootstrap(command), _) => {
+                on_runtime(async { print(bootstrap(&command).await) })
+            }
             (Command::Backup(command), _) => print(offline::backup(&command)),
             (Command::Restore(command), _) => print(offline::restore(&command)),
             (Command::Recover(command), _) => print(offline::recover(&command)),
@@ -175,6 +184,10 @@ fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
             }
         };
         let result = signals.or_failure(node.failure()).await;
+        tokio::select! {
+            () = node.wait_until_dispensable(settings.membership.shutdown_quorum_wait) => {}
+            name = signals.next() => tracing::warn!("received {name}; no longer delaying shutdown"),
+        }
         exit_at_deadline(
             node.stop_timeout(),
             result.as_ref().map_or_else(Failure::exit_code, |()| FAULT),

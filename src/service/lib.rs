@@ -34,6 +34,7 @@ pub mod util;
 pub mod watch;
 mod write;
 
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -57,6 +58,7 @@ pub use auth::audit::{AuditRequest, AuditVerdict};
 pub use auth::authenticate::{Admitted, AuthRequest, Denied};
 pub use auth::manage::{CreateTokenRequest, CreatedToken, GrantRequest, PutRoleRequest};
 pub use clients::reports::{ListClientsRequest, ReportRequest};
+pub use cluster::join::{JOIN_ROUTE, JoinRequest, JoinResponse, JoinStep};
 pub use cluster::maintenance::{CacheCleared, CompactAnswer, CompactRequest, OtherCacheCleared};
 pub use cluster::members::AddMemberRequest;
 pub use entries::export::Export;
@@ -132,6 +134,9 @@ struct Inner {
     compacting: AtomicBool,
     sample_data: AtomicBool,
     token_creation: tokio::sync::Mutex<()>,
+    join_token_file: OnceLock<PathBuf>,
+    /// The reason that this node has not finished joining automatically.
+    joining: parking_lot::Mutex<Option<String>>,
 }
 
 impl Service {
@@ -168,6 +173,8 @@ impl Service {
             compacting: AtomicBool::new(false),
             sample_data: AtomicBool::new(false),
             token_creation: tokio::sync::Mutex::new(()),
+            join_token_file: OnceLock::new(),
+            joining: parking_lot::Mutex::default(),
         };
         Service { inner: Arc::new(inner) }
     }
@@ -185,7 +192,7 @@ impl Service {
     }
 
     pub fn ready(&self) -> bool {
-        self.inner.replica.ready() && self.inner.guards.access.ready()
+        self.inner.replica.ready() && self.inner.guards.access.ready() && self.joining().is_none()
     }
 
     pub fn replica(&self) -> &Replica {

@@ -2,6 +2,7 @@
 
 #[path = "../../src/net/tests/authority/mod.rs"]
 mod authority;
+mod auto_join;
 mod backup;
 mod bounds;
 mod canary;

@@ -19,7 +19,7 @@ use llm_config_service::admission::Permit;
 use llm_config_service::auth::limits::Decision;
 use llm_config_service::auth::peer::{ClientCertificate, PeerAddress};
 use llm_config_service::error::{Effect, Result, ServiceError};
-use llm_config_service::{Admitted, AuthRequest, Denied, Service};
+use llm_config_service::{Admitted, AuthRequest, Denied, JOIN_ROUTE, Service};
 
 use super::body::TXN_BODY_BYTES_MAX;
 use super::browser::Browser;
@@ -117,7 +117,9 @@ async fn authenticate<F: Frontend>(
 ) -> Result<Option<Decision>, Denied> {
     let headers = match F::credentials(route, request.headers()) {
         Some(headers) => headers,
-        None if route.starts_with("/api/") => Cow::Borrowed(request.headers()),
+        None if route.starts_with("/api/") || route == JOIN_ROUTE => {
+            Cow::Borrowed(request.headers())
+        }
         None => return Ok(None),
     };
     let auth_request = AuthRequest {
@@ -128,7 +130,10 @@ async fn authenticate<F: Frontend>(
         verb: request.method().as_str(),
         path: request.uri().path(),
     };
-    let Admitted { caller, rate_limit } = service.authenticate(auth_request).await?;
+    let Admitted { caller, rate_limit } = match route {
+        JOIN_ROUTE => service.authenticate_join(auth_request).await?,
+        _ => service.authenticate(auth_request).await?,
+    };
     request.extensions_mut().insert(caller);
     Ok(rate_limit)
 }

@@ -16,6 +16,7 @@ mod frontend;
 pub mod fuzzing;
 mod headers;
 mod history;
+mod join;
 mod listings;
 mod members;
 mod middleware;
@@ -37,8 +38,9 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
-use llm_config_service::Service;
+use axum::routing::post;
 use llm_config_service::error::ServiceError;
+use llm_config_service::{JOIN_ROUTE, Service};
 use utoipa_swagger_ui::{Config, SwaggerUi};
 
 use crate::health;
@@ -47,7 +49,7 @@ use problem::Failure;
 pub use browser::Browser;
 pub use frontend::Frontend;
 pub use openapi::document;
-pub use unready::unready;
+pub use unready::{error_response, unready, unready_with};
 
 pub type HandlerResult = Result<Response, Failure>;
 
@@ -56,7 +58,7 @@ pub type HandlerResult = Result<Response, Failure>;
 pub fn router<F: Frontend>(service: Service, browser: &Browser, pages: Router<Service>) -> Router {
     let (api, document) = openapi::routes().split_for_parts();
     let document = openapi::finalize(document);
-    let api: Router = api.with_state(service.clone());
+    let api: Router = api.route(JOIN_ROUTE, post(join::join)).with_state(service.clone());
     // Disable the default validator, which would send this node's address to a third party.
     let swagger_config = Config::default().validator_url("none");
     let router = Router::new()

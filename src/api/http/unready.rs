@@ -7,6 +7,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use llm_config_service::error::ServiceError;
+use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::problem;
@@ -16,14 +17,24 @@ use crate::request_id::REQUEST_ID;
 /// Returns the router for a node that has not joined a cluster. `reason` is included in the
 /// `NOT_READY` error message.
 pub fn unready(reason: String) -> Router {
+    unready_with(watch::channel(reason).1)
+}
+
+/// Like [`unready`], but for a reason that changes.
+pub fn unready_with(reason: watch::Receiver<String>) -> Router {
     Router::new().route("/health/live", get(health::live)).fallback(not_ready).with_state(reason)
 }
 
-async fn not_ready(State(reason): State<String>, request: Request) -> Response {
+async fn not_ready(State(reason): State<watch::Receiver<String>>, request: Request) -> Response {
+    let reason = reason.borrow().clone();
+    error_response(&ServiceError::NotReady { reason }, request.uri().path())
+}
+
+/// Renders an error on a node that doesn't run the regular middleware yet.
+pub fn error_response(error: &ServiceError, path: &str) -> Response {
     let request_id = Uuid::now_v7().to_string();
-    let error = ServiceError::NotReady { reason };
     let empty = StatusCode::SERVICE_UNAVAILABLE.into_response();
-    let mut response = problem::render(empty, &error, &request_id, request.uri().path());
+    let mut response = problem::render(empty, error, &request_id, path);
     if let Ok(id) = HeaderValue::from_str(&request_id) {
         response.headers_mut().insert(REQUEST_ID, id);
     }

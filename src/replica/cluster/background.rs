@@ -142,19 +142,8 @@ impl BackgroundTasks {
     fn check_own_removal(&self) {
         let local = &self.node.local;
         if local.failure().is_none() && local.state.is_removed(local.node_id()) {
-            self.stop_removed();
+            bootstrap::stop_removed(&self.node);
         }
-    }
-
-    /// Stops this node permanently. Otherwise, a removed node would keep starting elections.
-    fn stop_removed(&self) {
-        let local = &self.node.local;
-        let cluster_id = local.cluster_id().unwrap_or_default();
-        let reason = bootstrap::removal_reason(local.node_id(), &cluster_id);
-        if let Err(error) = self.node.directory.mark_removed(&reason) {
-            tracing::error!(%error, "failed to write `removed` marker file");
-        }
-        local.fail(StartError::DataDir(reason));
     }
 
     async fn propose_cluster_id(&self) {
@@ -231,7 +220,7 @@ impl BackgroundTasks {
         if replies.iter().flatten().any(|reply| reply.removed)
             && self.node.local.failure().is_none()
         {
-            self.stop_removed();
+            bootstrap::stop_removed(&self.node);
         }
         comparison::compare(&self.node, &member_ids);
         let peers: BTreeSet<u64> = member_ids.into_iter().filter(|id| *id != own_id).collect();

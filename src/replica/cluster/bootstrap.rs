@@ -20,6 +20,7 @@ use openraft::impls::BasicNode;
 use crate::cluster::ping::ping_node;
 use crate::error::StartError;
 use crate::node::Node;
+use crate::storage::directory::Directory;
 
 /// Returns a canonical string for an initial cluster that is independent of member order.
 pub(crate) fn digest(initial_cluster: &BTreeMap<u64, String>) -> String {
@@ -92,11 +93,27 @@ pub(crate) async fn check_disk(node: &Node) -> Result<(), StartError> {
     node.local.failure().map_or(Ok(()), Err)
 }
 
+/// Stops this node permanently. Otherwise, a removed node would keep starting elections.
+pub(crate) fn stop_removed(node: &Node) {
+    let cluster_id = node.local.cluster_id().unwrap_or_default();
+    node.local.fail(mark_removed(&node.directory, node.local.node_id(), &cluster_id));
+}
+
+/// Records on disk that this node was removed, and returns the error that stops it.
+pub(crate) fn mark_removed(directory: &Directory, id: u64, cluster_id: &str) -> StartError {
+    let reason = removal_reason(id, cluster_id);
+    if let Err(error) = directory.mark_removed(&reason) {
+        tracing::error!(%error, "failed to write `removed` marker file");
+    }
+    StartError::DataDir(reason)
+}
+
 /// Returns the error message shown on a removed node.
-pub(crate) fn removal_reason(id: u64, cluster_id: &str) -> String {
+fn removal_reason(id: u64, cluster_id: &str) -> String {
     format!(
-        "node {id} was removed from cluster {cluster_id} and cannot rejoin. To reuse this machine, \
-        start it with --join, an empty data directory, and a new node ID"
+        "node {id} was removed from cluster {cluster_id} and cannot rejoin with this ID. To reuse \
+        this machine, start it with --join and --join-token-file, or with --join, an empty data \
+        directory, and a new node ID"
     )
 }
 

@@ -13,6 +13,8 @@
 //! in the state machine before it leaves the Raft membership. Changes are idempotent: completed
 //! steps are skipped, and an interrupted change is completed by the next leader.
 //!
+//! **Shutdown** ([`safe_stop`]). A voter can delay its shutdown until the quorum no longer needs it.
+//!
 //! **Leader failover.** There are four cases, from least to most disruptive:
 //!
 //! - The leader shuts down, or its clock or disk fails. It transfers leadership to the voter with
@@ -41,3 +43,4 @@ pub(crate) mod leader_transfer;
 pub(crate) mod log_retention;
 pub(crate) mod membership;
 pub(crate) mod ping;
+pub(crate) mod safe_stop;

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::cluster::confirmed;
 use crate::cluster::leader_failure::StreamEnd;
-use crate::cluster::membership;
+use crate::cluster::{membership, safe_stop};
 use crate::error::is_corruption;
 use crate::failpoint::crash_point;
 use crate::format::codec::{
@@ -546,6 +546,7 @@ impl Replication for Service {
         match peer_identity::check(local, &request) {
             Ok(caller) => {
                 local.addresses.claim(caller.source, request.get_ref().address.clone());
+                peer_identity::record_ping_source(local, &request);
                 master_keys = local.state.observer().master_keys();
             }
             // Respond even if the check fails, because the peer uses this response to find out why
@@ -582,6 +583,9 @@ impl Replication for Service {
             disk_stalled: self.node.stalled().is_some(),
             cannot_reach_you: !self.node.local.reachable(peer_identity::source(request.metadata())),
             master_keys,
+            stop_state: local.stop_state().into(),
+            lagging: safe_stop::is_lagging(&self.node),
+            unreachable: safe_stop::unreachable(&self.node),
         }))
     }
 }

@@ -4,6 +4,7 @@
 //! LOCK              locked while the node is running
 //! identity          the node and cluster that own this directory
 //! removed           marks the node as removed from the cluster, so it never starts again
+//! joining           marks an automatic join as incomplete (see `enrollment`)
 //! watermark         the last known durable log position (see `watermark`)
 //! confirmed         the durable log positions of other nodes (see `confirmed`)
 //! log/              the Raft log (see `segments`)
@@ -42,9 +43,9 @@ pub(crate) const RESTORE_PREFIX: &str = "restore-";
 /// The prefix of a restored node's bootstrap digest. It prevents the node from bootstrapping a
 /// cluster together with nodes that were not restored.
 pub(crate) const RESTORED: &str = "restored:";
-const IDENTITY: &str = "identity";
-const REMOVED: &str = "removed";
-const CORRUPTION_MARKER: &str = "damaged";
+pub(super) const IDENTITY: &str = "identity";
+pub(super) const REMOVED: &str = "removed";
+pub(super) const CORRUPTION_MARKER: &str = "damaged";
 
 /// The node and cluster that own a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -312,27 +313,7 @@ impl Directory {
 
     /// Reads the identity file, returning `None` if it does not exist.
     pub(crate) fn read_identity(&self) -> Result<Option<Identity>, StartError> {
-        let path = self.root.join(IDENTITY);
-        let identity_error =
-            |reason: String| StartError::DataDir(format!("{}: {reason}", path.display()));
-        match fs::read(&path) {
-            Ok(text) => {
-                let text = String::from_utf8_lossy(&text);
-                Ok(Some(parse_identity(&text).map_err(identity_error)?))
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(StartError::storage(&path, &error)),
-        }
-    }
-
-    /// Returns whether the directory contains an incomplete restore.
-    fn restore_is_unfinished(&self) -> io::Result<bool> {
-        for entry in fs::read_dir(&self.root)? {
-            if entry?.file_name().to_string_lossy().starts_with(RESTORE_PREFIX) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        identity_in(&self.root)
     }
 
     fn read_or_create_identity(&self, node_id: u64) -> Result<Identity, StartError> {
@@ -343,7 +324,7 @@ impl Directory {
             Some(identity) => identity,
             None => {
                 let storage_error = |error: io::Error| StartError::storage(&self.root, &error);
-                if self.restore_is_unfinished().map_err(storage_error)? {
+                if restore_is_unfinished(&self.root).map_err(storage_error)? {
                     return Err(StartError::DataDir(format!(
                         "{}: a previous restore did not complete; run the restore again",
                         self.root.display()
@@ -375,6 +356,28 @@ impl Directory {
         }
         Ok(identity)
     }
+}
+
+/// Reads a directory's identity file, returning `None` if it does not exist.
+pub(super) fn identity_in(root: &Path) -> Result<Option<Identity>, StartError> {
+    let path = root.join(IDENTITY);
+    match fs::read(&path) {
+        Ok(text) => parse_identity(&String::from_utf8_lossy(&text))
+            .map(Some)
+            .map_err(|reason| StartError::DataDir(format!("{}: {reason}", path.display()))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(StartError::storage(&path, &error)),
+    }
+}
+
+/// Returns whether a directory contains an incomplete restore.
+pub(super) fn restore_is_unfinished(root: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(root)? {
+        if entry?.file_name().to_string_lossy().starts_with(RESTORE_PREFIX) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn parse_identity(text: &str) -> Result<Identity, String> {

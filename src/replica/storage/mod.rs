@@ -3,6 +3,7 @@
 pub(crate) mod checksum;
 pub(crate) mod directory;
 pub(crate) mod engine;
+pub(crate) mod enrollment;
 pub(crate) mod format_1;
 mod head_cache;
 pub(crate) mod keys;

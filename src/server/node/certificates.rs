@@ -15,19 +15,24 @@ pub(super) struct Certificates {
 }
 
 impl Certificates {
-    pub(super) fn load(settings: &Settings) -> Result<Self, TlsError> {
-        let security = &settings.security;
-        let clients = security.tls.as_ref().map(|tls| {
+    /// Loads only the certificate for clients. The peer certificate depends on the node's ID.
+    pub(super) fn load_for_clients(settings: &Settings) -> Result<Self, TlsError> {
+        let clients = settings.security.tls.as_ref().map(|tls| {
             let ca = tls.client_ca.clone();
             let ca = ca.map(|path| File { option: "--tls-client-ca", path });
             ServerTls::for_clients(files(&tls.files, ["--tls-cert", "--tls-key"]), ca)
         });
-        let nodes = security.raft_tls.as_ref().map(|tls| {
+        Ok(Self { clients: clients.transpose()?, nodes: None })
+    }
+
+    pub(super) fn load(settings: &Settings) -> Result<Self, TlsError> {
+        let Self { clients, .. } = Self::load_for_clients(settings)?;
+        let nodes = settings.security.raft_tls.as_ref().map(|tls| {
             let files = files(&tls.files, ["--raft-tls-cert", "--raft-tls-key"]);
             let ca = File { option: "--raft-tls-ca", path: tls.ca.clone() };
             NodeTls::for_nodes(settings.node_id, files, ca)
         });
-        Ok(Self { clients: clients.transpose()?, nodes: nodes.transpose()? })
+        Ok(Self { clients, nodes: nodes.transpose()? })
     }
 
     pub(super) fn watch(&self, metrics: &Metrics, running: &Running) {

@@ -1,45 +1,28 @@
-//! Cluster discovery for `--join`. Polls the listed nodes over HTTP(S) until one of them returns a
-//! cluster ID.
+//! Cluster discovery for `--join` without a join token. Polls the listed nodes over HTTP(S) until
+//! one of them returns a cluster ID.
 //!
-//! A joining node has no token, so it only uses the unauthenticated `GET /health` endpoint. An
-//! operator then adds the node with `llm-config cluster add`.
+//! Such a node only uses the unauthenticated `GET /health` endpoint. An operator then adds the node
+//! with `llm-config cluster add`.
 
 use std::path::Path;
 use std::time::Duration;
 
-use http::StatusCode;
-use http_body_util::{BodyExt as _, Limited};
-use llm_config_domain::limits;
-use llm_config_net::tls::outgoing;
 use llm_config_replica::StartError;
-use llm_config_service::util::outbound::{self, Http, causes, system_tls_config};
-use rustls::ClientConfig;
-use serde::Deserialize;
 
-use super::NodeError;
+use crate::node_client::NodeClient;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The initial backoff, which doubles after each failed round up to `BACKOFF_MAX`.
 const BACKOFF_INITIAL: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// The maximum response size. A health report is typically a few hundred bytes.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
-
-#[derive(Deserialize)]
-struct HealthResponse {
-    cluster_id: Option<String>,
-}
 
 pub(super) struct Discovery<'a> {
-    client: Http,
+    client: NodeClient,
     urls: &'a [String],
 }
 
 impl<'a> Discovery<'a> {
-    /// Creates a client that verifies `https` nodes against `ca`, or against the system roots if
-    /// `ca` is `None`.
-    pub(super) fn new(urls: &'a [String], ca: Option<&Path>) -> Result<Self, NodeError> {
-        Ok(Self { client: outbound::client(config(urls, ca)?, false), urls })
+    pub(super) fn new(urls: &'a [String], ca: Option<&Path>) -> Result<Self, StartError> {
+        Ok(Self { client: NodeClient::new(urls, ca)?, urls })
     }
 
     /// Polls the nodes until one returns a cluster ID.
@@ -48,7 +31,7 @@ impl<'a> Discovery<'a> {
         loop {
             let mut reasons = Vec::new();
             for url in self.urls {
-                match fetch_cluster_id(&self.client, url).await {
+                match self.client.cluster_id(url).await {
                     Ok(cluster_id) => {
                         tracing::info!(%cluster_id, url, "discovered cluster to join");
                         return cluster_id;
@@ -66,55 +49,13 @@ impl<'a> Discovery<'a> {
     }
 }
 
-fn config(urls: &[String], ca: Option<&Path>) -> Result<ClientConfig, NodeError> {
-    if let Some(ca) = ca {
-        return Ok(outgoing("--tls-ca", ca)?);
-    }
-    let has_https = urls.iter().any(|url| url.starts_with("https://"));
-    system_tls_config(has_https).map_err(|error| {
-        NodeError::Replica(StartError::Usage(format!(
-            "failed to load the system CA certificates for an https --join address ({error}); \
-             set --tls-ca FILE"
-        )))
-    })
-}
-
-async fn fetch_cluster_id(client: &Http, url: &str) -> Result<String, String> {
-    let result = tokio::time::timeout(REQUEST_TIMEOUT, get(client, url)).await;
-    result.map_err(|_| format!("timed out after {REQUEST_TIMEOUT:?}"))?
-}
-
-async fn get(client: &Http, url: &str) -> Result<String, String> {
-    let uri = format!("{url}/health").parse().map_err(|_| "invalid URL".to_owned())?;
-    let response = client.get(uri).await.map_err(|error| causes(&error))?;
-    let status = response.status();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-    let body = body.map_err(|error| format!("failed to read response: {error}"))?.to_bytes();
-    // Unhealthy nodes respond with 503 but still include the cluster ID.
-    if !status.is_success() && status != StatusCode::SERVICE_UNAVAILABLE {
-        return Err(format!("unexpected status {status}"));
-    }
-    parse_cluster_id(&body)
-}
-
-fn parse_cluster_id(body: &[u8]) -> Result<String, String> {
-    let unexpected = || "unexpected response; is this a node's HTTP address?".to_owned();
-    let health: HealthResponse = serde_json::from_slice(body).map_err(|_| unexpected())?;
-    let id = health.cluster_id.ok_or_else(|| "node has not joined a cluster yet".to_owned())?;
-    // Validate the ID because it ends up in logs, comparisons and request headers.
-    let plain = id.bytes().all(|byte| byte.is_ascii_graphic());
-    if !plain || !(1..=limits::NODE_TEXT_BYTES_MAX).contains(&id.len()) {
-        return Err(unexpected());
-    }
-    Ok(id)
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
 
     use axum::Router;
     use axum::routing::get;
+    use http::StatusCode;
 
     use super::*;
 
@@ -155,7 +96,7 @@ mod tests {
         ] {
             let urls = [node(status, body).await];
             let discovery = Discovery::new(&urls, None).unwrap();
-            let reason = fetch_cluster_id(&discovery.client, &urls[0]).await.unwrap_err();
+            let reason = discovery.client.cluster_id(&urls[0]).await.unwrap_err();
             assert!(reason.contains(part), "{reason}");
         }
     }

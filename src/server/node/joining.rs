@@ -2,18 +2,14 @@
 //! it.
 
 use std::net::TcpListener;
-use std::sync::Arc;
 use std::time::Duration;
 
 use llm_config_api::http;
-use llm_config_replica::{Advertise, Join, Replica, StartError};
-use llm_config_service::metrics::Metrics;
+use llm_config_replica::{Advertise, Join, Replica};
 use llm_config_service::settings::Settings;
 use tokio_util::sync::CancellationToken;
 
-use super::certificates::Certificates;
-use super::listener::Listener;
-use super::{CLIENT_CONNECTIONS_MAX, NodeError, Running, browser, discovery};
+use super::{NodeError, discovery, placeholder};
 
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,28 +19,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn join(
     settings: &Settings,
     socket: &TcpListener,
-    certificates: &Certificates,
-    metrics: &Arc<Metrics>,
 ) -> Result<Option<Join>, NodeError> {
-    if settings.join.is_empty() || !Replica::is_unclaimed(&settings.data_dir) {
+    let is_joining = !settings.join.is_empty() && settings.initial_cluster.is_empty();
+    if !is_joining || !Replica::is_unclaimed(&settings.data_dir) {
         return Ok(None);
     }
+    if settings.automatic_join().is_some() {
+        // Only the cluster that assigned this node's ID knows how to address it.
+        return Ok(Some(Join::default()));
+    }
     let discovery = discovery::Discovery::new(&settings.join, settings.security.tls_ca.as_deref())?;
-    let socket = socket
-        .try_clone()
-        .map_err(|error| StartError::Runtime(format!("failed to set up http listener: {error}")))?;
-    let reason = format!("discovering the cluster via {}", settings.join.join(", "));
-    let router = browser(settings).protect(http::unready(reason));
-    let (tls, running) = (certificates.clients.clone(), Running::default());
-    let _cancel_on_drop = running.closing.clone().drop_guard();
-    Listener::new("http", router, tls, CLIENT_CONNECTIONS_MAX, metrics, &running).start(socket)?;
-    let cluster_id = discovery.cluster_id().await;
-    running.closing.cancel();
-    running.tasks.close();
-    // These requests complete immediately, so there is no need to drain connections.
-    running.abort.cancel();
-    running.tasks.wait().await;
-    Ok(Some(Join { cluster_id: Some(cluster_id) }))
+    let router = http::unready(format!("discovering the cluster via {}", settings.join.join(", ")));
+    let cluster_id = placeholder::serve_during(settings, socket, router, discovery.cluster_id());
+    Ok(Some(Join { cluster_id: Some(cluster_id.await?) }))
 }
 
 pub(super) fn add_command(settings: &Settings, advertise: &Advertise) -> String {

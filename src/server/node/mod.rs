@@ -2,6 +2,7 @@
 //! order.
 
 mod activity;
+mod auto_join;
 mod certificates;
 mod discovery;
 mod guards;
@@ -9,6 +10,7 @@ mod health_log;
 mod http_or_grpc;
 mod joining;
 mod listener;
+mod placeholder;
 mod sockets;
 
 use std::net::{SocketAddr, TcpListener};
@@ -37,6 +39,7 @@ use health_log::HealthLog;
 use http_or_grpc::HttpOrGrpc;
 use listener::Listener;
 
+pub(crate) use auto_join::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE};
 pub use sockets::Sockets;
 
 pub const CLIENT_CONNECTIONS_MAX: usize = 8_192;
@@ -121,8 +124,6 @@ impl Node {
         let metrics = Arc::new(Metrics::new());
         let running = Running::default();
         let cancel_on_error = running.closing.clone().drop_guard();
-        let certificates = Certificates::load(settings)?;
-        certificates.watch(&metrics, &running);
         guards::warn_if_plaintext(settings);
         let guards = guards::guards(settings, &metrics, &running)?;
         let bootstrap = if settings.auth {
@@ -131,11 +132,18 @@ impl Node {
         } else {
             None
         };
+        let mut joiner = auto_join::Joiner::new(settings, advertise(settings, addresses))?;
+        let settings = &match &mut joiner {
+            Some(joiner) => auto_join::enroll(joiner, settings, &http).await?,
+            None => settings.clone(),
+        };
+        let certificates = Certificates::load(settings)?;
+        certificates.watch(&metrics, &running);
         let cache_bytes = usize::try_from(settings.cache_bytes).unwrap_or(usize::MAX);
         let shared = Shared::new(cache_bytes, watch_limits(settings), guards, Arc::clone(&metrics));
         let mut config = replica_config(settings, addresses, raft);
         config.tls = certificates.nodes.clone();
-        config.join = joining::join(settings, &http, &certificates, &metrics).await?;
+        config.join = joining::join(settings, &http).await?;
         let add = joining::add_command(settings, &config.advertise);
         let replica = Replica::start(config, shared.clone()).await?;
         let backups = BackupLimits {
@@ -151,6 +159,18 @@ impl Node {
         let service = Service::new(replica.clone(), shared, Arc::clone(&metrics), limits);
         if settings.security.sample_data {
             service.enable_sample_data();
+        }
+        if let Some(token_file) = &settings.membership.join_token_file {
+            service.enable_joins(token_file.clone());
+        }
+        match joiner {
+            Some(joiner) => {
+                running.spawn(|closing| auto_join::complete(joiner, service.clone(), closing));
+            }
+            None => running.spawn(|closing| joining::announce(replica.clone(), add, closing)),
+        }
+        if let Some(file) = &settings.membership.retired_members_file {
+            running.spawn(|closing| service.clone().run_retirement(file.clone(), closing));
         }
         let latest = Arc::new(Mutex::new(Sample::default()));
         metrics.sample_with({
@@ -180,7 +200,6 @@ impl Node {
         Listener::new("metrics", metrics_router, None, METRICS_CONNECTIONS_MAX, &metrics, &running)
             .start(metrics_socket)?;
         running.spawn(|closing| grpc::report_health(service.clone(), health.clone(), closing));
-        running.spawn(|closing| joining::announce(replica.clone(), add, closing));
         if let Some(bootstrap) = bootstrap {
             running.spawn(|closing| bootstrap.run(replica.clone(), closing));
         }
@@ -207,6 +226,15 @@ impl Node {
     /// Resolves when the node has failed and the process must exit.
     pub async fn failure(&self) -> NodeError {
         self.replica.failure().await.into()
+    }
+
+    /// Keeps serving for at most `limit` while the cluster needs this node for its quorum.
+    pub async fn wait_until_dispensable(&self, limit: Duration) {
+        tokio::select! {
+            () = self.replica.wait_until_dispensable(limit) => {}
+            // This includes the node's removal from the cluster.
+            _ = self.replica.failure() => {}
+        }
     }
 
     /// Returns the timeout for [`Self::stop`]. It is shorter if the disk is hung, because the node
@@ -268,21 +296,25 @@ fn browser(settings: &Settings) -> http::Browser {
     http::Browser::new(&settings.security.cors_origins)
 }
 
-/// Builds the replica configuration. Falling back to the bound address is safe because validation
+/// Returns the advertised addresses. Falling back to the bound address is safe because validation
 /// rejects wildcard addresses that have no advertised address.
-fn replica_config(settings: &Settings, addresses: Addresses, raft: TcpListener) -> Config {
+fn advertise(settings: &Settings, addresses: Addresses) -> Advertise {
     let address = |advertised: &Option<String>, bound: SocketAddr| {
         advertised.clone().unwrap_or_else(|| bound.to_string())
     };
+    Advertise {
+        http: address(&settings.advertise_http, addresses.http),
+        grpc: address(&settings.advertise_grpc, addresses.grpc),
+        raft: address(&settings.advertise_raft, addresses.raft),
+    }
+}
+
+fn replica_config(settings: &Settings, addresses: Addresses, raft: TcpListener) -> Config {
     Config {
         node_id: settings.node_id,
         data_dir: settings.data_dir.clone(),
         raft_listener: raft,
-        advertise: Advertise {
-            http: address(&settings.advertise_http, addresses.http),
-            grpc: address(&settings.advertise_grpc, addresses.grpc),
-            raft: address(&settings.advertise_raft, addresses.raft),
-        },
+        advertise: advertise(settings, addresses),
         initial_cluster: settings.initial_cluster.clone(),
         peer_addresses: settings.peer_addresses.clone(),
         join: None,

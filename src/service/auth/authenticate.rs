@@ -14,7 +14,7 @@ use llm_config_domain::{
 };
 use llm_config_replica::wall_clock_ms;
 
-use super::access::{Caller, Credentials, Refusal};
+use super::access::{Caller, Credentials, Refusal, presents_token, read_token_file};
 use super::jwt::{Attempt, JwtVerifier, SignIn, SignInError};
 use super::limits::{BanOrder, ClientAddress, Decision};
 use super::peer::ClientCertificate;
@@ -86,6 +86,33 @@ impl Service {
             (Some(one), Some(other)) => Some(one.tighter(other)),
             (one, other) => one.or(other),
         };
+        Ok(Admitted { caller, rate_limit })
+    }
+
+    /// Authenticates a joining node. The join token is required even if authentication is
+    /// disabled, and no other route accepts it.
+    pub async fn authenticate_join(&self, request: AuthRequest<'_>) -> Result<Admitted, Denied> {
+        let client = self.inner.guards.limits.client(request.peer, request.headers);
+        let now = Instant::now();
+        let rate_limit = self.admit_address(&request, client, now, wall_clock_ms()).await?;
+        let expected = match self.inner.join_token_file.get() {
+            Some(file) => tokio::task::block_in_place(|| read_token_file(file)),
+            None => Err("the option is not set".to_owned()),
+        };
+        let expected = expected.map_err(|reason| {
+            let reason = format!("this member doesn't accept joins: --join-token-file: {reason}");
+            Denied { error: ServiceError::MembershipConflict { reason }, rate_limit }
+        })?;
+        if !presents_token(request.headers, &expected) {
+            self.inner.metrics.auth_failure("unknown");
+            let reason = "invalid join token; use the same --join-token-file on every node".into();
+            let error = ServiceError::Unauthenticated { reason };
+            let guess = request.headers.get(http::header::AUTHORIZATION);
+            self.record_auth_failure(&request, client, guess, &error).await;
+            return Err(Denied { error, rate_limit });
+        }
+        let mut caller = Caller::anyone().on(Some(client.ip()), request.request_id);
+        (caller.name, caller.rights) = ("join-token".into(), Arc::default());
         Ok(Admitted { caller, rate_limit })
     }
 

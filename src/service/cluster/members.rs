@@ -139,11 +139,21 @@ impl Service {
     }
 
     async fn change(&self, context: &Context, change: MemberChange, force: bool) -> Result<()> {
+        self.authorize(context, &[Need::Everywhere(Action::Cluster)]).await?;
+        self.audited_change(context, change, force).await
+    }
+
+    /// Records a change in the audit log and executes it, without checking any permission.
+    pub(super) async fn audited_change(
+        &self,
+        context: &Context,
+        change: MemberChange,
+        force: bool,
+    ) -> Result<()> {
         let (kind, mut detail) = audit_record(&change);
         if force {
             detail.push_str(", forced");
         }
-        self.authorize(context, &[Need::Everywhere(Action::Cluster)]).await?;
         self.audit_before(context, kind, Vec::new(), detail).await?;
         let actor = &context.caller.name;
         let result = self.replica().change_members(change, force, actor, context.deadline).await;

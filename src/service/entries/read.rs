@@ -376,7 +376,7 @@ fn digest(response: &ResolveAnswer, reveal: bool) -> String {
     hex::encode(hash.finalize())
 }
 
-fn read_error(error: ReadError) -> ServiceError {
+pub(crate) fn read_error(error: ReadError) -> ServiceError {
     match error {
         ReadError::NoLeader => ServiceError::NoLeader,
         ReadError::NotReady => ServiceError::starting(),

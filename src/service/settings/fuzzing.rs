@@ -11,7 +11,7 @@ use super::{Settings, SettingsError};
 pub fn config_file(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let Some(settings) = settings(text) else { return };
-    assert!(settings.node_id > 0);
+    assert!(settings.node_id > 0 || settings.automatic_join().is_some());
     let Ok(printed) = settings.to_yaml() else { panic!("failed to serialize settings") };
     let again = self::settings(&printed).and_then(|settings| settings.to_yaml().ok());
     assert_eq!(again.as_ref(), Some(&printed), "--print-config output does not round-trip");

@@ -5,6 +5,7 @@
 pub mod fuzzing;
 mod issuer;
 mod log_format;
+mod membership;
 mod options;
 mod parse;
 mod security;
@@ -27,8 +28,9 @@ use options::{Input, RawOptions};
 pub(crate) use issuer::is_safe_url;
 pub use issuer::{JwtKeys, JwtSettings, SignInSettings, is_loopback};
 pub use log_format::LogFormat;
+pub use membership::MembershipSettings;
 pub use options::{Flags, OPTION_NAMES};
-pub use parse::{members, node_id};
+pub use parse::{duration, join, members, node_id};
 pub use security::{
     BAN_DURATION_MAX, BanSettings, CertificateFiles, ClientTls, LimitSettings, RaftTls,
     SecuritySettings,
@@ -78,6 +80,7 @@ impl SettingsError {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
+    /// The node's ID. If the node joins automatically, this is its preferred ID, or 0 for none.
     pub node_id: u64,
     pub data_dir: PathBuf,
     pub http_addr: SocketAddr,
@@ -114,6 +117,7 @@ pub struct Settings {
     pub storage_quota: u64,
     /// The minimum free disk space in bytes, below which the cluster rejects writes.
     pub disk_reserve: u64,
+    pub membership: MembershipSettings,
     pub security: SecuritySettings,
 }
 
@@ -162,6 +166,7 @@ impl Settings {
             backup_keep: BACKUP_KEEP_DEFAULT,
             storage_quota: STORAGE_QUOTA_DEFAULT,
             disk_reserve: DISK_RESERVE_DEFAULT,
+            membership: MembershipSettings::default(),
             security: SecuritySettings::nothing(),
         }
     }
@@ -176,20 +181,17 @@ impl Settings {
     }
 
     fn interpret(raw: &RawOptions) -> Result<Self, SettingsError> {
-        let node_id = required(
-            &raw.node_id,
-            "--node-id is required; assign each node a unique positive integer",
-        )?;
+        let data_dir =
+            optional(&raw.data_dir, data_dir)?.unwrap_or_else(|| PathBuf::from(DATA_DIR_DEFAULT));
+        let node_id = membership::node_id(raw, &data_dir)?;
         let initial_cluster = optional(&raw.initial_cluster, members)?.unwrap_or_default();
-        let node_id = interpret(node_id, parse::node_id)?;
         let advertise_raft = optional(&raw.advertise_raft, advertised)?
             .or_else(|| initial_cluster.get(&node_id).cloned());
         let auth = optional(&raw.auth, parse::switch)?.unwrap_or(true);
         let (heartbeat_interval, election_timeout) = raft_timing(raw)?;
         Ok(Self {
             node_id,
-            data_dir: optional(&raw.data_dir, data_dir)?
-                .unwrap_or_else(|| PathBuf::from(DATA_DIR_DEFAULT)),
+            data_dir,
             http_addr: listen(&raw.http_addr, HTTP_ADDR_DEFAULT)?,
             metrics_addr: listen(&raw.metrics_addr, METRICS_ADDR_DEFAULT)?,
             grpc_addr: listen(&raw.grpc_addr, GRPC_ADDR_DEFAULT)?,
@@ -230,6 +232,7 @@ impl Settings {
                 parse::bytes(text, 0, STORAGE_BYTES_MAX)
             })?
             .unwrap_or(DISK_RESERVE_DEFAULT),
+            membership: MembershipSettings::interpret(raw)?,
             security: SecuritySettings::interpret(raw, auth)?,
         })
     }
@@ -303,6 +306,11 @@ impl Settings {
         }
     }
 
+    /// Returns the join token file if this node joins its cluster automatically.
+    pub fn automatic_join(&self) -> Option<&Path> {
+        self.membership.join_token_file.as_deref().filter(|_| !self.join.is_empty())
+    }
+
     pub fn listeners(&self) -> [(&'static str, SocketAddr); 4] {
         [
             ("--http-addr", self.http_addr),
@@ -322,7 +330,7 @@ impl Settings {
 impl Serialize for Settings {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let fields = [
-            ("node-id", json!(self.node_id)),
+            ("node-id", json!(Some(self.node_id).filter(|id| *id != 0))),
             ("data-dir", json!(self.data_dir)),
             ("http-addr", json!(self.http_addr)),
             ("metrics-addr", json!(self.metrics_addr)),
@@ -354,7 +362,8 @@ impl Serialize for Settings {
             ("storage-quota", json!(self.storage_quota)),
             ("disk-reserve", json!(self.disk_reserve)),
         ];
-        serializer.collect_map(fields.into_iter().chain(self.security.fields()))
+        let fields = fields.into_iter().chain(self.membership.fields());
+        serializer.collect_map(fields.chain(self.security.fields()))
     }
 }
 
@@ -390,10 +399,6 @@ fn effective_address(advertised: &Option<String>, bound: SocketAddr) -> Value {
         None if bound.port() == 0 => Value::Null,
         None => json!(bound),
     }
-}
-
-fn required<'a>(input: &'a Option<Input>, missing: &str) -> Result<&'a Input, SettingsError> {
-    input.as_ref().ok_or_else(|| SettingsError(missing.to_owned()))
 }
 
 fn interpret<T>(

@@ -102,7 +102,7 @@ macro_rules! options {
 options! {
     "Node" {
         node_id "node-id" "LLM_CONFIG_NODE_ID" "N"
-            "ID of this node: a positive integer that is unique in the cluster and never reused with a different data directory" []
+            "ID of this node: a positive integer that is unique in the cluster and never reused with a different data directory. With --join and --join-token-file, this is only the preferred ID for an empty data directory [default: the ID in the data directory]" []
         data_dir "data-dir" "LLM_CONFIG_DATA_DIR" "DIR"
             "Path to the data directory [default: /var/lib/llm-config]" []
         cache_bytes "cache-bytes" "LLM_CONFIG_CACHE_BYTES" "SIZE"
@@ -112,7 +112,13 @@ options! {
         initial_cluster "initial-cluster" "LLM_CONFIG_INITIAL_CLUSTER" "ID=HOST:RAFTPORT,…"
             "Initial members for bootstrapping a new cluster. Must be identical on every member. Not needed after bootstrap" []
         join "join" "LLM_CONFIG_JOIN" "URL[,URL…]"
-            "HTTP addresses of nodes in an existing cluster. The node waits to be added to that cluster instead of bootstrapping a new one" []
+            "HTTP addresses of nodes in an existing cluster. The node joins that cluster instead of bootstrapping a new one. Without --join-token-file, it waits for `llm-config cluster add`" []
+        join_token_file "join-token-file" "LLM_CONFIG_JOIN_TOKEN_FILE" "FILE"
+            "File containing the join token, which must be the same on every node. A node with --join and an empty data directory uses it to become a voter automatically, and members accept such joins" []
+        retired_members_file "retired-members-file" "LLM_CONFIG_RETIRED_MEMBERS_FILE" "FILE"
+            "File listing Raft addresses, one per line. The leader removes a member at such an address once it is stopping or down. Reloaded every second" []
+        shutdown_quorum_wait "shutdown-quorum-wait" "LLM_CONFIG_SHUTDOWN_QUORUM_WAIT" "TIME"
+            "Maximum time to keep running after SIGTERM while the cluster needs this node for its quorum, e.g. 24h [default: 0]" []
         peer_addresses "peer-addresses" "LLM_CONFIG_PEER_ADDRESSES" "ID=HOST:RAFTPORT,…"
             "Override the Raft addresses of other members. Only needed when so many members have moved that no leader can be elected" []
         history_limit "history-limit" "LLM_CONFIG_HISTORY_LIMIT" "VERSIONS"
@@ -154,7 +160,7 @@ options! {
         tls_ca "tls-ca" "LLM_CONFIG_TLS_CA" "FILE"
             "CA bundle (PEM) for verifying https --join addresses [default: system CA certificates]" []
         raft_tls_cert "raft-tls-cert" "LLM_CONFIG_RAFT_TLS_CERT" "FILE"
-            "Certificate chain (PEM) for peer traffic. Must be valid for the name node-ID.llm-config" []
+            "Certificate chain (PEM) for peer traffic. Must be valid for the name peer.llm-config, which all nodes can share, or node-ID.llm-config" []
         raft_tls_key "raft-tls-key" "LLM_CONFIG_RAFT_TLS_KEY" "FILE"
             "Private key (PEM) for --raft-tls-cert" []
         raft_tls_ca "raft-tls-ca" "LLM_CONFIG_RAFT_TLS_CA" "FILE"

@@ -21,7 +21,7 @@ pub(super) fn listen(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// Parses a comma-separated list of node URLs. The scheme defaults to `http`.
-pub(super) fn join(text: &str) -> Result<Vec<String>, String> {
+pub fn join(text: &str) -> Result<Vec<String>, String> {
     let mut urls = Vec::new();
     for part in text.split(',').map(str::trim) {
         let (scheme, rest) = match part.split_once("://") {
@@ -105,7 +105,7 @@ pub(super) fn bytes(text: &str, min: u64, max: u64) -> Result<u64, String> {
     number.checked_mul(*factor).filter(|n| (min..=max).contains(n)).ok_or_else(explain)
 }
 
-pub(super) fn duration(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
+pub fn duration(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
     let explain =
         || format!("invalid duration {text:?}: expected {min:?} to {max:?}, such as 5s or 500ms");
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());

@@ -9,7 +9,7 @@ use hyper_util::rt::TokioExecutor;
 use llm_config_net::tls::provider;
 use rustls::{ClientConfig, RootCertStore};
 
-pub type Http = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
+pub type Http<B = Full<Bytes>> = Client<HttpsConnector<HttpConnector>, B>;
 
 /// Returns a TLS config that trusts the system's CA certificates. They are only loaded if
 /// `encrypted` is set, because container images may not include any.
@@ -27,7 +27,10 @@ pub fn system_tls_config(encrypted: bool) -> Result<ClientConfig, String> {
 
 /// Returns a client that uses `config` for `https` URLs. Plain `http` is also allowed unless
 /// `https_only` is set.
-pub fn client(config: ClientConfig, https_only: bool) -> Http {
+pub fn client<B>(config: ClientConfig, https_only: bool) -> Http<B>
+where
+    B: http_body::Body<Data: Send> + Send,
+{
     let connector = HttpsConnectorBuilder::new().with_tls_config(config);
     let connector = if https_only { connector.https_only() } else { connector.https_or_http() };
     Client::builder(TokioExecutor::new()).build(connector.enable_http1().build())

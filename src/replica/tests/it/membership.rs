@@ -304,6 +304,23 @@ async fn change_that_risks_quorum_requires_force() {
     cluster.stop().await;
 }
 
+/// A new leader has no heartbeat history, and its last ping of the stopped node is still recent.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_leader_does_not_count_stopped_node() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.all_registered().await;
+    let old = cluster.leader().await;
+    let dead = follower(&cluster, old);
+    let new = (1..=3).find(|id| *id != old && *id != dead).unwrap();
+    cluster.node(new).probe(dead, cluster.raft_address(dead)).await.unwrap();
+    cluster.stop_node(dead).await;
+    retry(cluster.node(old), MemberChange::TransferLeader { to: Some(new) }).await.unwrap();
+    let error = change(cluster.node(new), MemberChange::Remove { id: old }).await.unwrap_err();
+    assert!(matches!(error, MemberError::QuorumAtRisk(_)), "{error}");
+    write(cluster.node(new), "key", 1).await;
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejects_invalid_changes() {
     let mut cluster = Cluster::start(1).await;

@@ -4,8 +4,8 @@
 //! token. A generated token is written to the local disk before it is submitted, and is deleted if
 //! another node's token is committed first.
 
-use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::token::{NewToken, fingerprint, new_token};
+use super::token_file::read_token_file;
 use crate::util::private_file;
 use crate::util::ticks::next_round;
 
@@ -25,8 +26,6 @@ const FILE: &str = "bootstrap-token";
 const NAME: &str = "bootstrap";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
-const TEXT_BYTES_MIN: usize = 32;
-const TEXT_BYTES_MAX: usize = 256;
 
 #[derive(Debug, Clone)]
 pub struct Bootstrap {
@@ -39,7 +38,7 @@ impl Bootstrap {
     /// to a cluster.
     pub fn new(token_file: Option<PathBuf>, data_dir: &Path) -> Result<Self, StartError> {
         if let Some(path) = &token_file {
-            match read_text(path) {
+            match read_token_file(path) {
                 Ok(_) => {}
                 Err(_) if !Replica::is_unclaimed(data_dir) => {}
                 Err(reason) => {
@@ -149,7 +148,7 @@ impl Bootstrap {
                 load_or_generate(&path).map_err(|error| format!("{}: {error}", path.display()))?;
             return Ok(BootstrapToken { token, generated_path: Some(path) });
         };
-        let text = read_text(path)
+        let text = read_token_file(path)
             .map_err(|reason| format!("--bootstrap-token-file {}: {reason}", path.display()))?;
         let random = new_token().map_err(|error| error.to_string())?;
         let hash = fingerprint(&text);
@@ -161,7 +160,7 @@ impl Bootstrap {
 
     /// Deletes this node's generated token file if the cluster ended up using a different token.
     fn remove_unused_token(&self, replica: &Replica, path: &Path) {
-        let Ok(text) = read_text(path) else { return };
+        let Ok(text) = read_token_file(path) else { return };
         let all_tokens = llm_config_domain::policy::tokens(&replica.view());
         let matches_file = |token: &Token| token.credential == Credential::Hash(fingerprint(&text));
         if all_tokens.is_ok_and(|tokens| !tokens.iter().any(matches_file))
@@ -182,7 +181,7 @@ fn load_or_generate(path: &Path) -> io::Result<NewToken> {
     if private_file::create(path, &[token.text.as_bytes(), b"\n"])? {
         return Ok(token);
     }
-    let text = read_text(path).map_err(io::Error::other)?;
+    let text = read_token_file(path).map_err(io::Error::other)?;
     let hash = fingerprint(&text);
     Ok(NewToken { prefix: prefix_of(&text), text, hash, ..token })
 }
@@ -194,25 +193,6 @@ fn prefix_of(text: &str) -> String {
         [scheme, id, _] => format!("{scheme}_{id}"),
         _ => String::new(),
     }
-}
-
-fn read_text(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    let file = File::open(path).map_err(|error| format!("{error}; specify a readable file"))?;
-    file.take(64 << 10)
-        .read_to_string(&mut text)
-        .map_err(|error| format!("{error}; the file must contain a single token"))?;
-    let token = text.trim();
-    let is_valid = (TEXT_BYTES_MIN..=TEXT_BYTES_MAX).contains(&token.len())
-        && token.bytes().all(|byte| byte.is_ascii_graphic())
-        && !token.contains('.');
-    if !is_valid {
-        return Err(format!(
-            "expected a single token of {TEXT_BYTES_MIN} to {TEXT_BYTES_MAX} printable ASCII \
-             characters with no dots; generate one with `openssl rand -hex 32`"
-        ));
-    }
-    Ok(token.to_owned())
 }
 
 #[cfg(test)]

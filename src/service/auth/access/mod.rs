@@ -8,6 +8,7 @@ mod bootstrap;
 mod caller;
 mod policy;
 mod token;
+mod token_file;
 mod watch_scope;
 
 use std::borrow::Cow;
@@ -29,6 +30,7 @@ pub use bootstrap::Bootstrap;
 pub use caller::Caller;
 pub(crate) use caller::subject;
 pub use token::{NewToken, TOKEN_TEXT_BYTES_MAX, fingerprint, new_token};
+pub use token_file::{presents_token, read_token_file};
 pub use watch_scope::WatchScope;
 
 #[derive(Clone, Copy, Debug, Default)]

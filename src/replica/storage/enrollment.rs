@@ -1,0 +1,234 @@
+//! Prepares a data directory for a node whose ID is assigned by the cluster.
+//!
+//! The `joining` file exists from the moment that the node gets its ID until the node is a voter.
+//! It contains the number of voters that the cluster must have before the node reports ready.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use super::directory::{
+    CORRUPTION_MARKER, Directory, IDENTITY, Identity, REMOVED, RESTORE_PREFIX, SNAPSHOT_POINTER,
+    STATE_POINTER, identity_in, is_dir, restore_is_unfinished, sync_dir,
+};
+use crate::cluster::bootstrap;
+use crate::error::StartError;
+use crate::format::DIRECTORY_FORMAT;
+use crate::platform::fs;
+
+const JOINING: &str = "joining";
+
+/// What a data directory contains.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Disk {
+    /// The directory has never belonged to a cluster.
+    Empty,
+    /// The directory belongs to a node.
+    Member {
+        /// The node's ID.
+        node_id: u64,
+        /// Whether the node has started to bootstrap a cluster that has no ID yet.
+        is_bootstrapping: bool,
+    },
+    /// The directory belongs to a node that was removed from its cluster.
+    Removed {
+        /// The node's former cluster, or `None` if the node never received any data.
+        cluster_id: Option<String>,
+    },
+}
+
+impl Disk {
+    /// Inspects a data directory without opening it.
+    ///
+    /// # Errors
+    /// Fails if the directory contains data but its identity file is missing or unreadable.
+    pub fn inspect(root: &Path) -> Result<Self, StartError> {
+        let exists = |name| fs::exists(root.join(name)).unwrap_or(false);
+        let Some(identity) = identity_in(root)? else {
+            if Directory::is_new(root) || restore_is_unfinished(root).unwrap_or(false) {
+                return Ok(Self::Empty);
+            }
+            return Err(StartError::DataDir(format!(
+                "{}: file is missing, but the directory contains data; restore the file or replace \
+                 this node",
+                root.join(IDENTITY).display()
+            )));
+        };
+        Ok(match identity.cluster_id {
+            cluster_id if exists(REMOVED) => Self::Removed { cluster_id },
+            None if !exists(JOINING) => Self::Empty,
+            cluster_id => Self::Member {
+                node_id: identity.node_id,
+                is_bootstrapping: cluster_id.is_none() && !identity.founding.is_empty(),
+            },
+        })
+    }
+
+    /// Returns the node ID in a data directory's identity file, if the file exists.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable.
+    pub fn node_id(root: &Path) -> Result<Option<u64>, StartError> {
+        Ok(identity_in(root)?.map(|identity| identity.node_id))
+    }
+}
+
+/// The identity of a node that is about to join or bootstrap a cluster.
+#[derive(Debug, Clone)]
+pub struct Enrollment {
+    /// The node's ID.
+    pub node_id: u64,
+    /// The random ID of the data directory.
+    pub incarnation: String,
+    /// The members to bootstrap a cluster with. Empty if the node joins an existing cluster.
+    pub initial_cluster: BTreeMap<u64, String>,
+    /// The number of voters that the cluster must have before the node reports ready.
+    pub voters_min: usize,
+}
+
+impl Enrollment {
+    /// Replaces the contents of an empty or removed node's directory with this identity. Backups
+    /// and unknown files are kept. After a crash, the directory is still empty or removed.
+    ///
+    /// # Errors
+    /// Fails if the directory belongs to a member, is in use, or cannot be written.
+    pub fn write(&self, root: &Path) -> Result<(), StartError> {
+        let directory = lock_unless_member(root)?;
+        let identity = Identity {
+            format: DIRECTORY_FORMAT,
+            node_id: self.node_id,
+            incarnation: self.incarnation.clone(),
+            cluster_id: None,
+            founding: bootstrap::digest(&self.initial_cluster),
+        };
+        let write = || {
+            remove_data(root)?;
+            directory.write_identity(&identity)?;
+            directory.write_file(JOINING, self.voters_min.to_string().as_bytes())?;
+            remove(root, REMOVED)
+        };
+        write().map_err(|error| StartError::storage(root, &error))
+    }
+
+    /// Creates the directory if necessary and checks that it can be locked and written.
+    ///
+    /// # Errors
+    /// Fails if the directory is in use or is not writable.
+    pub fn check_writable(root: &Path) -> Result<(), StartError> {
+        Directory::lock(root).map(drop)
+    }
+
+    /// Restores `backup` into an empty node's directory, as the only member of a new cluster.
+    ///
+    /// # Errors
+    /// See [`crate::restore`].
+    pub fn restore(&self, root: &Path, backup: &Path) -> Result<(), StartError> {
+        let storage_error = |error| StartError::storage(root, &error);
+        let directory = lock_unless_member(root)?;
+        remove_data(root).and_then(|()| remove(root, IDENTITY)).map_err(storage_error)?;
+        drop(directory);
+        let target = crate::RestoreTarget {
+            data_dir: root.to_owned(),
+            node_id: self.node_id,
+            initial_cluster: self.initial_cluster.clone(),
+            token: self.incarnation.clone(),
+        };
+        crate::restore(backup, &target)?;
+        let voters_min = self.voters_min.to_string();
+        Directory::lock(root)?.write_file(JOINING, voters_min.as_bytes()).map_err(storage_error)
+    }
+
+    /// Returns the required number of voters if the directory's node has not finished joining.
+    #[must_use]
+    pub fn pending(root: &Path) -> Option<usize> {
+        let text = fs::read_to_string(root.join(JOINING)).ok()?;
+        Some(text.parse().unwrap_or(1))
+    }
+
+    /// Records that the node has finished joining.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be written.
+    pub fn finish(root: &Path) -> io::Result<()> {
+        remove(root, JOINING)
+    }
+}
+
+fn lock_unless_member(root: &Path) -> Result<Directory, StartError> {
+    let directory = Directory::lock(root)?;
+    match Disk::inspect(root)? {
+        Disk::Member { node_id, .. } => Err(StartError::DataDir(format!(
+            "{}: this data directory already belongs to node {node_id}",
+            root.display()
+        ))),
+        Disk::Empty | Disk::Removed { .. } => Ok(directory),
+    }
+}
+
+/// Deletes the log and the state. A staging directory goes last, because it marks the other files
+/// as leftovers of a restore.
+fn remove_data(root: &Path) -> io::Result<()> {
+    let files = [STATE_POINTER, SNAPSHOT_POINTER, CORRUPTION_MARKER, JOINING];
+    for name in files.into_iter().chain(["log", "watermark", "confirmed"]) {
+        remove(root, name)?;
+    }
+    for prefix in ["state-", "snapshot-", "receive-", RESTORE_PREFIX] {
+        for entry in fs::read_dir(root)? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if name.starts_with(prefix) {
+                remove(root, &name)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn remove(root: &Path, name: &str) -> io::Result<()> {
+    let path = root.join(name);
+    match if is_dir(&path) { fs::remove_dir_all(&path) } else { fs::remove_file(&path) } {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.and_then(|()| sync_dir(root)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn enrollment(node_id: u64) -> Enrollment {
+        let incarnation = format!("disk{node_id}");
+        Enrollment { node_id, incarnation, initial_cluster: BTreeMap::new(), voters_min: 2 }
+    }
+
+    #[test]
+    fn replaces_only_empty_or_removed_directories() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
+        assert_eq!(Disk::inspect(root).unwrap(), Disk::Empty);
+        enrollment(4).write(root).unwrap();
+        assert_eq!(Enrollment::pending(root), Some(2));
+        for name in ["log", "state-1", "backups", "notes"] {
+            std::fs::create_dir(root.join(name)).unwrap();
+        }
+        let error = enrollment(5).write(root).unwrap_err();
+        assert!(error.to_string().contains("already belongs to node 4"), "{error}");
+        assert!(root.join("log").exists());
+
+        Directory::lock(root).unwrap().mark_removed("removed").unwrap();
+        assert_eq!(Disk::inspect(root).unwrap(), Disk::Removed { cluster_id: None });
+        enrollment(5).write(root).unwrap();
+        let member = Disk::Member { node_id: 5, is_bootstrapping: false };
+        assert_eq!(Disk::inspect(root).unwrap(), member);
+        let kept = ["log", "state-1", "backups", "notes"].map(|name| root.join(name).exists());
+        assert_eq!(kept, [false, false, true, true]);
+    }
+
+    #[test]
+    fn data_without_identity_is_not_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("log")).unwrap();
+        let error = enrollment(4).write(dir.path()).unwrap_err();
+        assert!(error.to_string().contains("contains data"), "{error}");
+        assert!(dir.path().join("log").exists());
+    }
+}

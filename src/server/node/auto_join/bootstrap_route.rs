@@ -1,0 +1,155 @@
+//! The endpoint that `llm-config-manager bootstrap` calls on a node with an empty disk.
+//!
+//! `GET` checks that the node could bootstrap. `POST` makes it the first member of a new cluster. If
+//! the request has a body, the node restores it as a backup.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Query, State};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use futures::StreamExt as _;
+use http::{HeaderMap, StatusCode, header};
+use llm_config_api::http::error_response;
+use llm_config_replica::{Advertise, Disk, Enrollment, StartError};
+use llm_config_service::auth::access::{presents_token, read_token_file};
+use llm_config_service::error::{Result, ServiceError};
+use llm_config_service::settings::Settings;
+use serde::Deserialize;
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::Mutex;
+use tokio::task::block_in_place;
+use uuid::Uuid;
+
+pub(crate) const BOOTSTRAP_ROUTE: &str = "/internal/v1/bootstrap";
+/// A web page can't send this content type to another origin without the server's consent.
+pub(crate) const BOOTSTRAP_CONTENT_TYPE: &str = "application/octet-stream";
+/// Where an upload is stored. A restore ignores this directory, and a node deletes files with this
+/// prefix at startup.
+const UPLOAD: [&str; 2] = ["backups", ".tmp-restore"];
+
+struct Bootstrapper {
+    settings: Settings,
+    raft: String,
+    disk_lock: Arc<Mutex<()>>,
+}
+
+#[derive(Deserialize)]
+struct Plan {
+    voters_min: usize,
+    restore: bool,
+}
+
+pub(super) fn router(
+    settings: &Settings,
+    advertise: &Advertise,
+    disk_lock: Arc<Mutex<()>>,
+) -> Router {
+    let state =
+        Bootstrapper { settings: settings.clone(), raft: advertise.raft.clone(), disk_lock };
+    Router::new().route(BOOTSTRAP_ROUTE, get(check).post(bootstrap)).with_state(Arc::new(state))
+}
+
+async fn check(State(node): State<Arc<Bootstrapper>>, headers: HeaderMap) -> Response {
+    respond(node.authenticate(&headers).and_then(|()| node.check_empty()))
+}
+
+async fn bootstrap(
+    State(node): State<Arc<Bootstrapper>>,
+    Query(plan): Query<Plan>,
+    headers: HeaderMap,
+    body: Body,
+) -> Response {
+    respond(node.bootstrap(plan, &headers, body).await)
+}
+
+fn respond(result: Result<()>) -> Response {
+    match result {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(error) => error_response(&error, BOOTSTRAP_ROUTE),
+    }
+}
+
+impl Bootstrapper {
+    fn authenticate(&self, headers: &HeaderMap) -> Result<()> {
+        if !self.settings.auth {
+            return Ok(());
+        }
+        let file = self.settings.security.bootstrap_token_file.as_deref();
+        let token = file.and_then(|file| block_in_place(|| read_token_file(file)).ok());
+        if token.is_some_and(|token| presents_token(headers, &token)) {
+            return Ok(());
+        }
+        let reason = "pass the same --bootstrap-token-file to the nodes and to this command".into();
+        Err(ServiceError::Unauthenticated { reason })
+    }
+
+    fn check_empty(&self) -> Result<()> {
+        let reason = match block_in_place(|| Disk::inspect(&self.settings.data_dir)) {
+            Ok(Disk::Empty) => return Ok(()),
+            Ok(Disk::Member { .. }) => "the node already belongs to a cluster".to_owned(),
+            Ok(Disk::Removed { .. }) => "the node has the data of a removed member".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        Err(ServiceError::MembershipConflict { reason })
+    }
+
+    async fn bootstrap(&self, plan: Plan, headers: &HeaderMap, body: Body) -> Result<()> {
+        self.authenticate(headers)?;
+        if headers.get(header::CONTENT_TYPE).is_none_or(|value| value != BOOTSTRAP_CONTENT_TYPE) {
+            let reason = format!("expected {BOOTSTRAP_CONTENT_TYPE}");
+            return Err(ServiceError::invalid("content-type", reason));
+        }
+        let _guard = self.disk_lock.lock().await;
+        self.check_empty()?;
+        let (root, node_id) = (&self.settings.data_dir, self.settings.node_id.max(1));
+        let enrollment = Enrollment {
+            node_id,
+            incarnation: Uuid::new_v4().simple().to_string(),
+            initial_cluster: [(node_id, self.raft.clone())].into(),
+            voters_min: plan.voters_min,
+        };
+        // Block instead of spawning, so that a disconnect can't release the lock halfway.
+        let result = if plan.restore {
+            let upload = Upload(root.join(PathBuf::from_iter(UPLOAD)));
+            receive(body, &upload.0).await.map_err(|error| {
+                ServiceError::invalid("backup", format!("failed to store the upload: {error}"))
+            })?;
+            block_in_place(|| enrollment.restore(root, &upload.0))
+        } else {
+            block_in_place(|| enrollment.write(root))
+        };
+        match result {
+            Ok(()) => {
+                tracing::info!(node_id, from_backup = plan.restore, "bootstrapping a new cluster");
+                Ok(())
+            }
+            Err(StartError::Runtime(reason)) => Err(ServiceError::internal(reason)),
+            Err(error) => Err(ServiceError::invalid("backup", error.to_string())),
+        }
+    }
+}
+
+/// A temporary file that is deleted on drop.
+struct Upload(PathBuf);
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        drop(std::fs::remove_file(&self.0));
+    }
+}
+
+async fn receive(body: Body, path: &Path) -> std::io::Result<()> {
+    tokio::fs::create_dir_all(path.parent().unwrap_or(path)).await?;
+    let mut options = tokio::fs::OpenOptions::new();
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path).await?;
+    let mut chunks = body.into_data_stream();
+    // A client that stalls must not keep the node from joining a cluster.
+    while let Some(chunk) = tokio::time::timeout(super::STEP_TIMEOUT * 4, chunks.next()).await? {
+        file.write_all(&chunk.map_err(std::io::Error::other)?).await?;
+    }
+    file.flush().await
+}

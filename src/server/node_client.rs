@@ -1,0 +1,131 @@
+//! An HTTP client for the requests that joining and bootstrapping send to other nodes.
+
+use std::path::Path;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{Method, Request, StatusCode};
+use http_body_util::{BodyExt as _, Limited};
+use llm_config_domain::limits;
+use llm_config_net::tls::outgoing;
+use llm_config_replica::StartError;
+use llm_config_service::util::outbound::{self, Http, causes, system_tls_config};
+use serde::Deserialize;
+
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum response size. A health report is typically a few hundred bytes.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// A request that failed, with the status code if the node responded.
+#[derive(Debug)]
+pub(crate) struct Failed {
+    pub(crate) status: Option<StatusCode>,
+    pub(crate) reason: String,
+}
+
+impl From<String> for Failed {
+    fn from(reason: String) -> Self {
+        Self { status: None, reason }
+    }
+}
+
+/// The parts of a request, other than its URL.
+pub(crate) struct Call<'a> {
+    pub(crate) method: Method,
+    pub(crate) token: Option<&'a str>,
+    pub(crate) content_type: &'static str,
+    pub(crate) body: Body,
+    pub(crate) timeout: Duration,
+}
+
+impl<'a> Call<'a> {
+    pub(crate) fn get(token: Option<&'a str>) -> Self {
+        let (method, body, timeout) = (Method::GET, Body::empty(), HEALTH_TIMEOUT);
+        Self { method, token, content_type: "application/json", body, timeout }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct NodeClient(Http<Body>);
+
+impl NodeClient {
+    /// Creates a client that verifies `https` nodes against `ca`, or against the system roots if
+    /// `ca` is `None`.
+    pub(crate) fn new(urls: &[String], ca: Option<&Path>) -> Result<Self, StartError> {
+        let has_https = urls.iter().any(|url| url.starts_with("https://"));
+        let config = match ca {
+            Some(ca) => outgoing("--tls-ca", ca).map_err(|error| error.to_string()),
+            None => system_tls_config(has_https).map_err(|error| {
+                format!(
+                    "failed to load the system CA certificates for an https --join address \
+                     ({error}); set --tls-ca FILE"
+                )
+            }),
+        };
+        Ok(Self(outbound::client(config.map_err(StartError::Usage)?, false)))
+    }
+
+    /// Returns the ID of the cluster that the node at `url` belongs to.
+    pub(crate) async fn cluster_id(&self, url: &str) -> Result<String, String> {
+        let response = self.send(&format!("{url}/health"), Call::get(None)).await?;
+        match response {
+            // Unhealthy nodes respond with 503 but still include the cluster ID.
+            (StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE, body) => parse_cluster_id(&body),
+            (status, _) => Err(format!("unexpected status {status}")),
+        }
+    }
+
+    /// Sends a request and returns the body of a successful response.
+    pub(crate) async fn call(&self, url: &str, call: Call<'_>) -> Result<Bytes, Failed> {
+        #[derive(Deserialize)]
+        struct Problem {
+            detail: String,
+        }
+        let (status, body) = self.send(url, call).await?;
+        if status.is_success() {
+            return Ok(body);
+        }
+        let reason = match serde_json::from_slice(&body) {
+            Ok(Problem { detail }) => detail.replace(char::is_control, " "),
+            Err(_) => format!("unexpected status {status}"),
+        };
+        Err(Failed { status: Some(status), reason })
+    }
+
+    async fn send(&self, url: &str, call: Call<'_>) -> Result<(StatusCode, Bytes), String> {
+        let Call { method, token, content_type, body, timeout } = call;
+        let mut request =
+            Request::builder().method(method).uri(url).header(CONTENT_TYPE, content_type);
+        if let Some(token) = token {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let request = request.body(body).map_err(|_| "invalid URL".to_owned())?;
+        let exchange = async {
+            let response = self.0.request(request).await.map_err(|error| causes(&error))?;
+            let status = response.status();
+            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+            let body = body.map_err(|error| format!("failed to read response: {error}"))?;
+            Ok((status, body.to_bytes()))
+        };
+        let result = tokio::time::timeout(timeout, exchange).await;
+        result.map_err(|_| format!("timed out after {timeout:?}"))?
+    }
+}
+
+fn parse_cluster_id(body: &[u8]) -> Result<String, String> {
+    #[derive(Deserialize)]
+    struct Health {
+        cluster_id: Option<String>,
+    }
+    let unexpected = || "unexpected response; is this a node's HTTP address?".to_owned();
+    let health: Health = serde_json::from_slice(body).map_err(|_| unexpected())?;
+    let id = health.cluster_id.ok_or_else(|| "node has not joined a cluster yet".to_owned())?;
+    // Validate the ID because it ends up in logs, comparisons and request headers.
+    let plain = id.bytes().all(|byte| byte.is_ascii_graphic());
+    if !plain || !(1..=limits::NODE_TEXT_BYTES_MAX).contains(&id.len()) {
+        return Err(unexpected());
+    }
+    Ok(id)
+}

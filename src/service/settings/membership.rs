@@ -1,0 +1,61 @@
+//! Settings for automatic membership, and the choice of a node's ID.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use llm_config_replica::Disk;
+use serde_json::{Value, json};
+
+use super::options::RawOptions;
+use super::security::file;
+use super::{SettingsError, optional, parse};
+
+const QUORUM_WAIT_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MembershipSettings {
+    /// The file containing the join token. Setting it enables automatic joins.
+    pub join_token_file: Option<PathBuf>,
+    pub retired_members_file: Option<PathBuf>,
+    /// The maximum time to delay a shutdown that would cost the cluster its quorum.
+    pub shutdown_quorum_wait: Duration,
+}
+
+impl MembershipSettings {
+    pub(super) fn interpret(raw: &RawOptions) -> Result<Self, SettingsError> {
+        let wait = optional(&raw.shutdown_quorum_wait, |text| match text {
+            "0" => Ok(Duration::ZERO),
+            _ => parse::duration(text, Duration::ZERO, QUORUM_WAIT_MAX),
+        })?;
+        Ok(Self {
+            join_token_file: optional(&raw.join_token_file, file)?,
+            retired_members_file: optional(&raw.retired_members_file, file)?,
+            shutdown_quorum_wait: wait.unwrap_or_default(),
+        })
+    }
+
+    pub(super) fn fields(&self) -> [(&'static str, Value); 3] {
+        [
+            ("join-token-file", json!(self.join_token_file)),
+            ("retired-members-file", json!(self.retired_members_file)),
+            ("shutdown-quorum-wait", json!(format!("{}ms", self.shutdown_quorum_wait.as_millis()))),
+        ]
+    }
+}
+
+/// Returns `--node-id`, or the ID on the disk if the option is missing. A node that joins
+/// automatically reads its disk later, so its ID is only a preference and 0 means none.
+pub(super) fn node_id(raw: &RawOptions, data_dir: &Path) -> Result<u64, SettingsError> {
+    let configured = optional(&raw.node_id, parse::node_id)?;
+    if raw.join.is_some() && raw.join_token_file.is_some() {
+        return Ok(configured.unwrap_or(0));
+    }
+    let required = "--node-id is required; assign each node a unique positive integer";
+    configured.map_or_else(
+        || match Disk::node_id(data_dir) {
+            Ok(node_id) => node_id.ok_or_else(|| SettingsError(required.to_owned())),
+            Err(error) => Err(SettingsError(format!("{required} ({error})"))),
+        },
+        Ok,
+    )
+}
