@@ -13,6 +13,9 @@
 # the image, which takes about 30 minutes (see cluster/Dockerfile). Set LLM_CONFIG_IMAGE to use an
 # existing image instead.
 #
+# The `bootstrap` service creates the cluster on the first start. After that, a node with an empty
+# volume joins the existing cluster, or waits if the cluster has no quorum.
+#
 # By default, alerts only appear in the Alertmanager UI. To send notifications, add channel files to
 # ALERT_CHANNELS_DIR (default: cluster/secrets/alertmanager) as described in
 # monitoring/alertmanager/configure.sh. The files must be readable by UID 65534.
@@ -30,19 +33,12 @@
 #
 # This setup does not survive a host failure. In production, run each node on a separate host.
 
-x-node: &node
+x-container: &container
   image: ${LLM_CONFIG_IMAGE:-llm-config-manager:0.2.0}
   build:
     context: ..
     dockerfile: cluster/Dockerfile
-  restart: unless-stopped
-  # A node can take up to 25 seconds to drain requests and transfer leadership.
-  stop_grace_period: 40s
-  # The memory alerts are relative to this limit. Without a limit, the OOM killer picks the largest
-  # process on the host.
-  mem_limit: 4g
   networks: [cluster]
-  secrets: [bootstrap-token, master-key]
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]
@@ -50,6 +46,17 @@ x-node: &node
   logging: &logging
     driver: json-file
     options: {max-size: 10m, max-file: "5"}
+
+x-node: &node
+  <<: *container
+  depends_on: [bootstrap]
+  restart: unless-stopped
+  # A node can take up to 25 seconds to drain requests and transfer leadership.
+  stop_grace_period: 40s
+  # The memory alerts are relative to this limit. Without a limit, the OOM killer picks the largest
+  # process on the host.
+  mem_limit: 4g
+  secrets: [bootstrap-token, master-key]
   healthcheck:
     # A node is ready when it has a leader and has caught up. The result appears in `docker compose
     # ps` and doesn't trigger restarts.
@@ -61,7 +68,8 @@ x-node: &node
 
 x-environment: &environment
   LLM_CONFIG_DATA_DIR: /var/lib/llm-config
-  LLM_CONFIG_INITIAL_CLUSTER: 1=llm-config-manager:50061,2=llm-config-manager-2:50061,3=llm-config-manager-3:50061
+  LLM_CONFIG_JOIN: &node-urls http://llm-config-manager:8080,http://llm-config-manager-2:8080,http://llm-config-manager-3:8080
+  LLM_CONFIG_JOIN_TOKEN_FILE: /run/bootstrap/join-token
   LLM_CONFIG_HTTP_ADDR: 0.0.0.0:8080
   LLM_CONFIG_METRICS_ADDR: 0.0.0.0:9090
   LLM_CONFIG_GRPC_ADDR: 0.0.0.0:50051
@@ -74,17 +82,49 @@ x-environment: &environment
   LLM_CONFIG_ENDPOINTS: llm-config-manager:50051,llm-config-manager-2:50051,llm-config-manager-3:50051
 
 services:
+  # Generates the join token, creates the cluster and exits. The `bootstrapped` file keeps later
+  # runs from replacing lost volumes with an empty cluster. Arguments, such as `--from` for a
+  # restore, are passed to `llm-config-manager bootstrap`.
+  bootstrap:
+    <<: *container
+    entrypoint:
+      - sh
+      - -euc
+      - |
+        if [ ! -s join-token ]; then
+          (umask 077 && head -c 33 /dev/urandom | base64 >join-token.new)
+          mv join-token.new join-token
+        fi
+        if [ -e bootstrapped ] && [ $$# = 0 ]; then
+          echo "the cluster was already bootstrapped; nothing to do"
+          exit
+        fi
+        llm-config-manager bootstrap "$$@"
+        touch bootstrapped
+        sync bootstrapped .
+      - bootstrap
+    # The shell ignores SIGTERM if it runs as PID 1.
+    init: true
+    environment:
+      LLM_CONFIG_JOIN: *node-urls
+      LLM_CONFIG_BOOTSTRAP_TOKEN_FILE: /run/secrets/bootstrap-token
+    secrets: [bootstrap-token]
+    volumes: ["bootstrap:/var/lib/llm-config"]
+    healthcheck: {disable: true}
+
   # The first node uses the service name from the operations guide. `restart llm-config-manager`
   # restarts only this node.
   llm-config-manager:
     <<: *node
     environment:
       <<: *environment
+      # The preferred ID. After a lost volume, the cluster assigns an unused one.
       LLM_CONFIG_NODE_ID: "1"
       LLM_CONFIG_ADVERTISE_HTTP: llm-config-manager:8080
       LLM_CONFIG_ADVERTISE_GRPC: llm-config-manager:50051
+      LLM_CONFIG_ADVERTISE_RAFT: llm-config-manager:50061
     ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:8080:8080", "${PUBLISH_ADDRESS:-127.0.0.1}:9090:9090", "${PUBLISH_ADDRESS:-127.0.0.1}:50051:50051"]
-    volumes: ["node-1:/var/lib/llm-config"]
+    volumes: ["node-1:/var/lib/llm-config", "bootstrap:/run/bootstrap:ro"]
 
   llm-config-manager-2:
     <<: *node
@@ -93,8 +133,9 @@ services:
       LLM_CONFIG_NODE_ID: "2"
       LLM_CONFIG_ADVERTISE_HTTP: llm-config-manager-2:8080
       LLM_CONFIG_ADVERTISE_GRPC: llm-config-manager-2:50051
+      LLM_CONFIG_ADVERTISE_RAFT: llm-config-manager-2:50061
     ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:8081:8080", "${PUBLISH_ADDRESS:-127.0.0.1}:50052:50051"]
-    volumes: ["node-2:/var/lib/llm-config"]
+    volumes: ["node-2:/var/lib/llm-config", "bootstrap:/run/bootstrap:ro"]
 
   llm-config-manager-3:
     <<: *node
@@ -103,8 +144,9 @@ services:
       LLM_CONFIG_NODE_ID: "3"
       LLM_CONFIG_ADVERTISE_HTTP: llm-config-manager-3:8080
       LLM_CONFIG_ADVERTISE_GRPC: llm-config-manager-3:50051
+      LLM_CONFIG_ADVERTISE_RAFT: llm-config-manager-3:50061
     ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:8082:8080", "${PUBLISH_ADDRESS:-127.0.0.1}:50053:50051"]
-    volumes: ["node-3:/var/lib/llm-config"]
+    volumes: ["node-3:/var/lib/llm-config", "bootstrap:/run/bootstrap:ro"]
 
   prometheus:
     image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}
@@ -119,6 +161,9 @@ services:
     volumes:
       - ../monitoring/prometheus:/etc/prometheus:ro
       - prometheus:/prometheus
+    # `up --wait` treats the exit of `bootstrap` as a failure unless a service waits for it.
+    depends_on:
+      bootstrap: {condition: service_completed_successfully}
     logging: *logging
     healthcheck:
       test: ["CMD", "promtool", "query", "instant", "http://127.0.0.1:9090", "vector(1)"]
@@ -187,6 +232,7 @@ secrets:
   master-key: {file: "${SECRETS_DIR:-./secrets}/master-key"}
 
 volumes:
+  bootstrap: {}
   node-1: {}
   node-2: {}
   node-3: {}

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Runs cluster/compose.yaml and injects faults while clients are writing: stopping a node,
-# partitioning and killing the leader, and stopping two of three nodes. Verifies that every node has
-# every acknowledged write.
+# Runs cluster/compose.yaml and injects faults while clients are writing: deleting a node's volume,
+# stopping a node, partitioning and killing the leader, and stopping two of three nodes. Verifies
+# that every node has every acknowledged write, and that lost volumes never become an empty cluster.
 #
 #   make docker-test         requires root, Debian, Docker and Docker Compose
-#   make docker-test-short   skips fault injection
+#   make docker-test-short   skips all faults except the loss of one volume
 #   KEEP=1 make docker-test  leaves the cluster running
 #
 # No image registry is needed. The base image comes from .ci/debian-image, the server image uses the
@@ -121,6 +121,12 @@ ready() { status_is "$(url "$1" /health/ready)" 200; }
 container() { "${compose[@]}" ps -q "${nodes[$1]}"; }
 healthy() { [[ $(docker inspect -f '{{.State.Health.Status}}' "$(container "$1")") == healthy ]]; }
 
+# Starts the services. This returns after `bootstrap` has exited, because Prometheus depends on it.
+up() {
+    "${compose[@]}" up --detach --no-build "$@" "${nodes[@]}" prometheus alertmanager >"$work/up.log" 2>&1 ||
+        fail "compose up: $(cat "$work/up.log")"
+}
+
 # Sets `leader` to the zero-based index of the current leader.
 find_leader() {
     for leader in 0 1 2; do
@@ -164,8 +170,10 @@ make_secrets() {
 verify_authentication() {
     status_is "$(url 0 "/api/v1/resolve/docker")" 401 || fail "expected 401 for a read without a token"
     docker exec "$(container 1)" llm-config status >"$work/status" || fail "llm-config status failed in the container: $(cat "$work/status")"
-    if "${compose[@]}" logs --no-color "${nodes[@]}" | grep -qF -f "$SECRETS_DIR/bootstrap-token" -f "$SECRETS_DIR/master-key"; then
-        fail "node logs contain the token or the master key"
+    docker exec "$(container 1)" cat /run/bootstrap/join-token >"$work/join-token"
+    "${compose[@]}" logs --no-color bootstrap "${nodes[@]}" >"$work/logs"
+    if grep -qF -f "$SECRETS_DIR/bootstrap-token" -f "$SECRETS_DIR/master-key" -f "$work/join-token" "$work/logs"; then
+        fail "the logs contain a token or the master key"
     fi
 }
 
@@ -246,8 +254,7 @@ service_is_healthy() { [[ $(docker inspect -f '{{.State.Health.Status}}' "$("${c
 # Runs the code block that contains TEXT, optionally after editing it with sed.
 run_documented() {
     local commands
-    commands=$(cluster/test/block "$1" "$2" | sed "${3:-}")
-    [[ ${compose[0]} == docker ]] || commands="docker() { \"docker-\$1\" \"\${@:2}\"; }; $commands"
+    commands=$(cluster/test/block "$1" "$2" | sed -e "${3:-}" -e "s/docker compose/${compose[*]}/")
     (cd "$work" && bash -euo pipefail -c "$commands") >"$work/documented.log" 2>&1
 }
 
@@ -256,14 +263,58 @@ verify_health() {
     run_documented docs/operations/daily-tasks.md 'docker compose exec' 's/exec/exec -T/' && grep ' 0 failed, 0 attention, ' "$work/documented.log"
 }
 
-verify_restore() {
+# Creates a backup, and then deletes a key that the restore must bring back.
+back_up() {
     "${compose[@]}" exec -T llm-config-manager llm-config backup create - >"$work/store.backup"
     "${compose[@]}" exec -T llm-config-manager llm-config delete docker w0-1 --env production >"$work/deleted"
+}
+
+verify_restore() {
     run_documented docs/operations/backup.md 'docker compose run' || fail "restore failed: $(cat "$work/documented.log")"
     for node in 0 1 2; do
         wait_for "${nodes[$node]} to be ready after the restore" ready "$node"
     done
     verify_writes
+}
+
+# --- lost volumes ---------------------------------------------------------------------------------------------------
+
+# Checks that the cluster has three reachable voters, and that the member with the specified ID is gone.
+member_is_replaced() {
+    curl -sS --fail --max-time 3 --config "$work/curl" "$(url 0 /api/v1/cluster)" >"$work/members" &&
+        [[ $(grep -oF '"reachable":true' "$work/members" | wc -l) == 3 ]] &&
+        ! grep -qE "\"id\":$1,|\"learner\"" "$work/members"
+}
+
+replace_volume() {
+    run_documented docs/operations/deployment.md 'docker volume rm' "s/cluster_/${project}_/" ||
+        fail "failed to replace a volume"
+    wait_for "${nodes[1]} to rejoin" ready 1
+    wait_for "node 2 to be replaced" member_is_replaced 2
+    phase "the volume of ${nodes[1]} was replaced"
+}
+
+is_waiting() { [[ $(curl -s --max-time 3 "$(url "$1" /health/ready)") == *'waiting to join'* ]]; }
+has_logged() { docker logs "$(container "$1")" 2>&1 | grep -F "$2"; }
+
+# Usage: lose_volumes NODE...
+# Deletes the nodes' volumes and starts Compose again. The empty nodes must wait and say why.
+lose_volumes() {
+    local node
+    "${compose[@]}" stop "${nodes[@]}" >/dev/null 2>&1
+    for node; do
+        "${compose[@]}" rm --force "${nodes[$node]}" >/dev/null 2>&1
+        docker volume rm "${project}_node-$((node + 1))" >/dev/null
+    done
+    up
+    for node; do
+        wait_for "${nodes[$node]} to report that it is waiting" is_waiting "$node"
+        wait_for "${nodes[$node]} to log that it is waiting" has_logged "$node" 'waiting to join'
+    done
+    for node in 0 1 2; do
+        wait_for "${nodes[$node]} to report that it is not ready" status_is "$(url "$node" /health/ready)" 503
+    done
+    log "after the loss of $# volumes, the empty nodes wait"
 }
 
 # --- faults ---------------------------------------------------------------------------------------------------------
@@ -324,8 +375,8 @@ make_secrets
 mkdir "$ALERT_CHANNELS_DIR"
 echo http://127.0.0.1:1/ >"$ALERT_CHANNELS_DIR/watchdog.webhook-url"
 log "image $LLM_CONFIG_IMAGE: $(($(docker image inspect -f '{{.Size}}' "$LLM_CONFIG_IMAGE") >> 20)) MiB with debug binaries"
-"${compose[@]}" up --detach --no-build "${nodes[@]}" prometheus alertmanager >"$work/up.log" 2>&1 ||
-    fail "compose up: $(cat "$work/up.log")"
+# Compose v1 doesn't have --wait.
+if [[ $("${compose[@]}" version --short) == 1.* ]]; then up; else up --wait; fi
 for node in 0 1 2; do
     wait_for "${nodes[$node]} to be ready" ready "$node"
     wait_for "${nodes[$node]} to pass the Docker health check" healthy "$node"
@@ -335,9 +386,15 @@ verify_authentication
 start_writers
 phase "all three nodes are running"
 wait_for "the daily check to pass" verify_health
+replace_volume
 [[ ${1:-} == --short ]] || inject_faults
 stop_writers
 verify_writes
+back_up
+if [[ ${1:-} != --short ]]; then
+    lose_volumes 0 1
+    lose_volumes 0 1 2
+fi
 verify_restore
 verify_monitoring
 
