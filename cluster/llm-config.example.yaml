@@ -6,7 +6,8 @@
 # show their default values.
 
 # Unique ID of this node. The ID is tied to the data directory, so a replacement disk needs a new
-# ID.
+# ID. Optional once the data directory has an ID. With join-token-file, this is only the preferred
+# ID for an empty data directory.
 node-id: 1
 
 # Path to the data directory.
@@ -17,8 +18,22 @@ node-id: 1
 initial-cluster: 1=127.0.0.1:50061
 
 # HTTP addresses of nodes in an existing cluster. Set this instead of initial-cluster to join that
-# cluster. On startup, the node logs the `llm-config cluster add` command to run.
+# cluster. Without join-token-file, the node logs the `llm-config cluster add` command to run.
 #join: null
+
+# File containing the join token (at least 32 characters, identical on every node). Enables
+# automatic membership: a node with `join` and an empty data directory becomes a voter, and replaces
+# any member at its Raft address. With systemd, use
+# /run/credentials/llm-config-manager.service/join-token.
+#join-token-file: null
+
+# File that lists the Raft addresses of retired members, one per line. The leader removes such a
+# member once it is stopping or down.
+#retired-members-file: null
+
+# How long a voter keeps serving after SIGTERM while stopping would cost the cluster its quorum.
+# With systemd, raise TimeoutStopSec by the same amount.
+#shutdown-quorum-wait: 0
 
 # Address to listen on for the HTTP API and health checks. Also accepts gRPC.
 #http-addr: 127.0.0.1:8080
@@ -154,7 +169,8 @@ initial-cluster: 1=127.0.0.1:50061
 #tls-ca: null
 
 # Certificate chain, private key and CA bundle for peer traffic. All three must be set together. The
-# certificate must be valid for the name node-ID.llm-config.
+# certificate must be valid for the name peer.llm-config, which all nodes can share, or
+# node-ID.llm-config.
 #raft-tls-cert: null
 #raft-tls-key: null
 #raft-tls-ca: null

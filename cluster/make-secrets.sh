@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Generates the initial admin token and the master key for a new cluster.
+# Generates the initial admin token, the master key and the join token for a new cluster.
 #
 #   cluster/make-secrets.sh [DIR]     (default: cluster/secrets)
 #
-# Both files are created with mode 0600. Existing files are never overwritten, because replacing the
-# master key would make all secrets unreadable. Use the same two files on every node. Keep a copy of
+# The files are created with mode 0600. Existing files are never overwritten, because replacing the
+# master key would make all secrets unreadable. Use the same files on every node. Keep a copy of
 # the master key, and store it separately from your backups: anyone who has both can decrypt the
 # secrets.
 #
@@ -41,6 +41,7 @@ create() {
 
 create bootstrap-token "lcm_$(random_urlsafe 9)_$(random_urlsafe 32)"
 create master-key "$(random 32)"
+create join-token "$(random_urlsafe 32)"
 if ((EUID != 0)); then
-    echo "make-secrets: for containers, run: sudo chown $owner $dir/bootstrap-token $dir/master-key" >&2
+    echo "make-secrets: for containers, run: sudo chown $owner $dir/bootstrap-token $dir/master-key $dir/join-token" >&2
 fi

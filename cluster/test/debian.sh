@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the documented systemd procedures on three Debian containers: installation, nightly backup,
-# master key rotation, restore, and recovery from quorum loss.
+# master key rotation, restore, recovery from quorum loss, and automatic membership.
 #
 #   make debian-test        (requires root)
 set -euo pipefail
@@ -123,7 +123,8 @@ log "booted three Debian containers"
 for node in 1 2 3; do
     run_documented "$node" deployment.md 'systemd-sysusers && systemd-tmpfiles'
 done
-on 1 'OWNER=root cluster/make-secrets.sh /etc/llm-config/secrets'
+# Installations from earlier releases have no join token.
+on 1 'OWNER=root cluster/make-secrets.sh /etc/llm-config/secrets; rm /etc/llm-config/secrets/join-token'
 for node in 1 2 3; do
     [[ $node == 1 ]] || cp --preserve "$WORK"/1/root/etc/llm-config/secrets/* "$WORK/$node/root/etc/llm-config/secrets"
     on "$node" "sed -i -e 's/^node-id:.*/node-id: $node/' \
@@ -187,4 +188,19 @@ for step in 'recover --data-dir /var/lib/llm-config' 'recover --data-dir /var/li
 done
 on 1 'mv /var/lib/llm-config /var/lib/llm-config.old'
 restore "$WORK/1/root/srv/saved.backup" root root root
+log "recovery from quorum loss passed"
+
+# --- automatic membership -------------------------------------------------------------------------------------------
+
+on 1 'OWNER=root cluster/make-secrets.sh /etc/llm-config/secrets'
+for node in 1 2 3; do
+    [[ $node == 1 ]] || cp --preserve "$WORK/1/root/etc/llm-config/secrets/join-token" "$WORK/$node/root/etc/llm-config/secrets"
+    sed -n "/^join: /,/^advertise-raft: /{s/node1:50061/node$node:50061/;p}" docs/operations/deployment.md |
+        on "$node" 'sed -i "/^initial-cluster:/d" /etc/llm-config/node.yaml; cat >>/etc/llm-config/node.yaml'
+    on "$node" 'systemctl restart llm-config-manager'
+    wait_for "node $node to be ready" ready "$node"
+done
+on 3 'systemctl stop llm-config-manager; rm -r /var/lib/llm-config/*; systemctl start llm-config-manager'
+wait_for "node 3 to rejoin with an empty disk" ready 3
+check 3
 log "passed in ${SECONDS}s"
