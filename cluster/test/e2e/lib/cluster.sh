@@ -93,12 +93,6 @@ replace_volume() {
     assert_equal "IDs of pods 0 and 2" "${old_ids[0]} ${old_ids[2]}" "${new_ids[0]} ${new_ids[2]}"
 }
 
-# Deletes the volumes and pods with the specified ordinals.
-delete_volumes() {
-    kube delete pvc --wait=false "${@/#/data-llm-config-manager-}"
-    kube delete pod --timeout 2m "${@/#/llm-config-manager-}"
-}
-
 # Installs the chart and image of the previous release.
 install_release() {
     create_namespace

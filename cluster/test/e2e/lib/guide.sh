@@ -22,7 +22,8 @@ guide() {
 install_options=(--set resources.requests.cpu=100m)
 helm() {
     [[ $1 != install ]] || set -- "$@" "${install_options[@]}"
-    command helm "$@"
+    # Helm logs every symbolic link in the chart.
+    command helm "$@" 2> >(grep -v 'found symbolic link' >&2)
 }
 
 # Define the guide's `lcm`, `change` and `healthy` functions.

@@ -9,7 +9,7 @@ credentials=(AWS_ACCESS_KEY_ID=lab "AWS_SECRET_ACCESS_KEY=$(<"$LAB/s3/secret-key
 printf '%s\n' "${credentials[@]}" >s3.env
 list_backups() {
     env "${credentials[@]}" AWS_REGION=us-east-1 "AWS_ENDPOINT_URL=$endpoint" \
-        llm-config backup list --from s3://my-bucket/llm-config --output json | jq -r '.backups[].name'
+        llm-config backup list --from s3://my-bucket/llm-config --output json | jq -r '.[].name'
 }
 
 ensure_cluster

@@ -8,10 +8,11 @@ ensure_cluster
 start_writes
 # Pod 0 can't have the writes that are acknowledged after it goes down.
 record_writes
-verify_writes
+wait_for 30 "pod 0 to catch up" pod_has_all_writes 0
 break_pod 0
-delete_volumes 1 2
-for ordinal in 1 2; do wait_for 90 "pod $ordinal to wait" pod_logged $ordinal "waiting to join"; done
+kube delete pvc --wait=false data-llm-config-manager-{1,2}
+kube delete pod --timeout 2m llm-config-manager-{1,2}
+for ordinal in 1 2; do wait_for 90 "pod $ordinal to say why it waits" pod_logged $ordinal "If the cluster exists, start its nodes"; done
 writes=$(acknowledged_writes | wc -l)
 # This is longer than the DNS cache, which can hide the empty pods from each other.
 throughout 40 "no ready pod" no_pod_is_ready
