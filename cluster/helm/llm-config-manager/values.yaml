@@ -188,7 +188,6 @@ shutdown:
   delaySeconds: 5
   ## @param shutdown.quorumWaitSeconds How long a terminating pod keeps running while the quorum depends on it
   ## This makes restarts and upgrades safe while another pod is down. It is added to the termination grace period.
-  ## With a long grace period, Kubernetes takes up to five minutes to delete a namespace that has running pods.
   ##
   quorumWaitSeconds: 86400
 
