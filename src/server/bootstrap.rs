@@ -78,7 +78,7 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
         None => {}
     }
     let first = &nodes.urls[0];
-    // Don't accept writes that only one disk would store.
+    // Keep load balancers from sending writes that only one disk would store.
     let voters_min = nodes.urls.len().min(2);
     let url = format!("{first}{BOOTSTRAP_ROUTE}?voters_min={voters_min}&restore={restore}");
     let call = Call {
@@ -120,7 +120,10 @@ impl Nodes {
                     return Err(usage(url, &reason));
                 }
                 Err(Failed { status: Some(status), .. }) if status != StatusCode::CONFLICT => {
-                    return Ok(Err(format!("{url} to run with --join and --join-token-file")));
+                    return Ok(Err(format!(
+                        "{url}, which either has no --join-token-file or has started to join another \
+                        cluster. If that cluster is gone, delete the node's data directory"
+                    )));
                 }
                 Err(Failed { reason, .. }) => return Ok(Err(format!("{url}: {reason}"))),
             }

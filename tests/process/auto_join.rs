@@ -84,13 +84,13 @@ fn replaces_lost_disk_and_audits_each_change() {
 
     wipe(&mut cluster.nodes[0]);
     cluster.nodes[0].serve();
-    wait_for_voters(&cluster.nodes[0], &[2, 3, 4]);
+    wait_for_voters(&cluster.nodes[0], &[2, 3, 101]);
     cluster.nodes[0].wait_for_value("before", json!(1));
     let audit = wait_for("the audit log", || {
         cluster.nodes[0].get_ok("/api/v1/audit?actor=join-token&limit=100")
     });
     let records = audit.json()["items"].as_array().unwrap().clone();
-    for (kind, detail) in [("remove", "node 1"), ("add", "node 4 at"), ("promote", "node 4")] {
+    for (kind, detail) in [("remove", "node 1"), ("add", "node 101 at"), ("promote", "node 101")] {
         let is_match = |record: &serde_json::Value| {
             record["type"].as_str().unwrap().ends_with(kind)
                 && record["detail"].as_str().unwrap().starts_with(detail)
@@ -99,10 +99,10 @@ fn replaces_lost_disk_and_audits_each_change() {
     }
 
     // The ID on the disk wins over --node-id, and a manual demotion survives a restart.
-    cluster.nodes[1].request_with_retry("POST", "/api/v1/cluster/members/4/demote", "{}");
+    cluster.nodes[1].request_with_retry("POST", "/api/v1/cluster/members/101/demote", "{}");
     cluster.nodes[0].stop();
     cluster.nodes[0].serve();
-    assert_eq!(cluster.nodes[0].member(4).unwrap()["role"], "learner");
+    assert_eq!(cluster.nodes[0].member(101).unwrap()["role"], "learner");
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn scales_down_to_one_node_and_up_again() {
         }
         node.serve();
     }
-    wait_for_voters(&cluster.nodes[0], &[1, 4, 5]);
+    wait_for_voters(&cluster.nodes[0], &[1, 102, 103]);
     cluster.nodes[2].wait_for_value("alone", json!(1));
 }
 

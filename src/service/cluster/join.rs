@@ -5,6 +5,7 @@
 //! asks to be added, which removes the member that it replaces. Once it has caught up, it asks to be
 //! promoted.
 
+use std::iter::successors;
 use std::path::PathBuf;
 
 use llm_config_domain::{AddNode, Command, Node as Registration, Operation};
@@ -54,6 +55,14 @@ pub struct JoinResponse {
 
 fn conflict<T>(reason: String) -> Result<T> {
     Err(ServiceError::MembershipConflict { reason })
+}
+
+/// Returns the first unused ID of `preferred`, `preferred + 100` and so on, or else the lowest one.
+/// A replacement then doesn't take another node's preferred ID, and older Helm charts can express
+/// its ID after a rollback.
+fn unused_id(preferred: u64, used: &[u64]) -> u64 {
+    let related = successors(Some(preferred).filter(|id| *id != 0), |id| id.checked_add(100));
+    related.chain(1..).find(|id| !used.contains(id)).unwrap_or_default()
 }
 
 impl Service {
@@ -123,10 +132,7 @@ impl Service {
         let members = self.replica().status().members.into_iter().map(|member| member.id);
         let used: Vec<u64> =
             members.chain(registered.into_keys()).chain(removed.into_keys()).collect();
-        let id = match used.iter().max() {
-            Some(max) if preferred == 0 || used.contains(&preferred) => max.saturating_add(1),
-            _ => preferred,
-        };
+        let id = unused_id(preferred, &used);
         // The node reports its release when it is added.
         let node = Registration { id, incarnation, http, grpc, raft, version: "unknown".into() };
         let command = Command::new(&*context.caller.name, Operation::AddNode(AddNode { node }));
@@ -169,5 +175,16 @@ impl Service {
         }
         let addresses = Advertise { http, grpc, raft };
         self.audited_change(context, MemberChange::Add { id, addresses }, false).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn always_finds_unused_id() {
+        let used = [1, 2, 102, u64::MAX];
+        assert_eq!([0, 4, 1, 2, u64::MAX].map(|id| unused_id(id, &used)), [3, 4, 101, 202, 3]);
     }
 }

@@ -1,6 +1,6 @@
 //! Turns a running node that has a new ID into a voter.
 
-use llm_config_replica::{Enrollment, Role};
+use llm_config_replica::{Disk, Enrollment, Role};
 use llm_config_service::util::ticks::next_round;
 use llm_config_service::{JoinRequest, JoinStep, Service};
 use tokio_util::sync::CancellationToken;
@@ -81,7 +81,11 @@ fn next_step(service: &Service, voters_min: Option<usize>) -> Next {
     if voters().count() < voters_min {
         return Next::Wait("the cluster is bootstrapped; waiting for a second node to join");
     }
-    Next::Done
+    // Without the `joining` file, a directory with no cluster ID would count as empty.
+    match tokio::task::block_in_place(|| Disk::inspect(replica.data_dir())) {
+        Ok(Disk::Member { is_bootstrapping: false, .. }) => Next::Done,
+        _ => Next::Wait("bootstrapping the cluster"),
+    }
 }
 
 fn finish(service: &Service) {

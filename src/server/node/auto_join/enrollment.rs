@@ -63,7 +63,7 @@ fn settings_for_disk(joiner: &Joiner, settings: &Settings) -> Result<Option<Sett
 
 /// Asks the cluster for an ID and stores it. If the node has to wait, returns the reason.
 async fn claim(
-    joiner: &Joiner,
+    joiner: &mut Joiner,
     settings: &Settings,
     incarnation: &str,
 ) -> Result<Option<Blocked>, StartError> {

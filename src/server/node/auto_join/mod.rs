@@ -28,8 +28,8 @@ pub(super) use completion::complete;
 pub(super) use enrollment::enroll;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay after a rejected token. Every rejection is audited, so retries must be infrequent.
-const REJECTED_INTERVAL: Duration = Duration::from_secs(10);
+/// Rejected requests are audited, so retries slow down to this interval while rejections continue.
+const REJECTED_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 const QUORUM_ADVICE: &str = ". A node can only join while a majority of voters is running. If that \
@@ -44,6 +44,7 @@ pub(super) struct Joiner {
     token_file: PathBuf,
     advertise: Advertise,
     logged_at: Option<Instant>,
+    rejected_since: Option<Instant>,
 }
 
 /// The reason that no member executed a step.
@@ -65,6 +66,7 @@ impl Joiner {
             token_file: token_file.to_owned(),
             advertise,
             logged_at: None,
+            rejected_since: None,
         }))
     }
 
@@ -74,28 +76,36 @@ impl Joiner {
         JoinRequest { step, node_id, incarnation, cluster_id: None, raft, http, grpc }
     }
 
-    async fn send(&self, request: &JoinRequest) -> Result<JoinResponse, Blocked> {
+    async fn send(&mut self, request: &JoinRequest) -> Result<JoinResponse, Blocked> {
+        let result = self.send_to_any(request).await;
+        let status = result.as_ref().err().and_then(|failed| failed.status);
+        let is_rejected = status.is_some_and(|status| status.is_client_error());
+        let since = is_rejected.then(|| self.rejected_since.unwrap_or_else(Instant::now));
+        self.rejected_since = since;
+        let backoff = since.map_or(Duration::ZERO, |since| since.elapsed() / 8);
+        let retry_after = backoff.clamp(RETRY_INTERVAL, REJECTED_INTERVAL_MAX);
+        result.map_err(|Failed { reason, .. }| Blocked { reason, retry_after })
+    }
+
+    async fn send_to_any(&self, request: &JoinRequest) -> Result<JoinResponse, Failed> {
         let mut checks: FuturesUnordered<_> = self.urls.iter().map(|url| self.check(url)).collect();
         let (mut unreachable, mut failures) = (Vec::new(), Vec::new());
-        let mut retry_after = RETRY_INTERVAL;
         while let Some((url, cluster_id)) = checks.next().await {
             match cluster_id {
                 Err(reason) => unreachable.push(format!("{url}: {reason}")),
                 Ok(cluster_id) => match self.send_to(url, request).await {
                     Ok(response) => return Ok(response),
                     Err(Failed { status, reason }) => {
-                        if status == Some(StatusCode::UNAUTHORIZED) {
-                            retry_after = REJECTED_INTERVAL;
-                        }
                         let is_unavailable = status == Some(StatusCode::SERVICE_UNAVAILABLE);
                         let advice = if is_unavailable { QUORUM_ADVICE } else { "" };
-                        failures.push(format!("cluster {cluster_id} at {url}: {reason}{advice}"));
+                        let reason = format!("cluster {cluster_id} at {url}: {reason}{advice}");
+                        failures.push(Failed { status, reason });
                     }
                 },
             }
         }
-        let no_cluster = || format!("{NO_CLUSTER_ADVICE} ({})", unreachable.join("; "));
-        Err(Blocked { reason: failures.into_iter().next().unwrap_or_else(no_cluster), retry_after })
+        let no_cluster = || format!("{NO_CLUSTER_ADVICE} ({})", unreachable.join("; ")).into();
+        Err(failures.into_iter().next().unwrap_or_else(no_cluster))
     }
 
     async fn check<'u>(&self, url: &'u str) -> (&'u str, Result<String, String>) {
