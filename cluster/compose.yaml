@@ -50,6 +50,9 @@ x-container: &container
 x-node: &node
   <<: *container
   depends_on: [bootstrap]
+  # The server must never bootstrap a cluster by itself.
+  entrypoint: [env, --unset=LLM_CONFIG_INITIAL_CLUSTER, llm-config-manager]
+  command: [serve]
   restart: unless-stopped
   # A node can take up to 25 seconds to drain requests and transfer leadership.
   stop_grace_period: 40s
@@ -70,6 +73,8 @@ x-environment: &environment
   LLM_CONFIG_DATA_DIR: /var/lib/llm-config
   LLM_CONFIG_JOIN: &node-urls http://llm-config-manager:8080,http://llm-config-manager-2:8080,http://llm-config-manager-3:8080
   LLM_CONFIG_JOIN_TOKEN_FILE: /run/bootstrap/join-token
+  # Only used by scripts that run `llm-config-manager restore` for each node.
+  LLM_CONFIG_INITIAL_CLUSTER: 1=llm-config-manager:50061,2=llm-config-manager-2:50061,3=llm-config-manager-3:50061
   LLM_CONFIG_HTTP_ADDR: 0.0.0.0:8080
   LLM_CONFIG_METRICS_ADDR: 0.0.0.0:9090
   LLM_CONFIG_GRPC_ADDR: 0.0.0.0:50051

@@ -53,7 +53,7 @@ data:
         --advertise-http "$host:8080" --advertise-grpc "$host:50051" --advertise-raft "$host:50061" \
         --join "$JOIN_URLS" "$@"
   # The remaining keys are not part of the pods' checksum, so changing them restarts no pod.
-  # The pods that must be running and empty before the cluster is bootstrapped.
+  # Every pod must be running and empty before the cluster is bootstrapped.
   bootstrap-urls: http://llm-config-manager-0.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager-1.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager-2.llm-config-manager-headless.llm-config.svc.cluster.local:8080
   # The Raft addresses that have no pod. The leader removes stopped members at these addresses.
   retired-members: |

@@ -374,10 +374,10 @@ class Guarantees(unittest.TestCase):
         self.assertNotEqual(template({"config": {"cache-bytes": "1GiB"}}), self.set["template"])
 
     def test_addresses_follow_replicas(self):
-        for replicas, initial_members in (1, 1), (5, 3), (9, 3):
+        for replicas in 1, 5, 9:
             data = find_one(render({"replicas": replicas}), "ConfigMap", "llm-config-manager-node")["data"]
             self.assertEqual(data["retired-members"].split(), [HOSTS.format(i) + ":50061" for i in range(replicas, 9)])
-            self.assertEqual(data["bootstrap-urls"].split(","), [f"http://{HOSTS.format(i)}:8080" for i in range(initial_members)])
+            self.assertEqual(data["bootstrap-urls"].split(","), [f"http://{HOSTS.format(i)}:8080" for i in range(replicas)])
 
     def test_spreads_pods_across_machines(self):
         rules = {c["topologyKey"]: (c["maxSkew"], c["whenUnsatisfiable"]) for c in self.pod["topologySpreadConstraints"]}
@@ -394,13 +394,13 @@ class Guarantees(unittest.TestCase):
 
 
 class Upgrades(unittest.TestCase):
-    def upgrade(self, **objects):
+    def upgrade(self, values=None, **objects):
         """Renders an upgrade in which each `lookup` returns the argument named after its kind."""
         with tempfile.TemporaryDirectory() as chart:
             shutil.copytree(CHART, chart, dirs_exist_ok=True)
             for path in Path(chart, "templates").glob("*.*"):
                 path.write_text(re.sub(r'lookup "\S+" "(\w+)"', r'coalesce .Values.global.\1 (dict "empty" 1)', path.read_text()))
-            return render({"global": objects}, "--is-upgrade", chart=chart)
+            return render({"global": objects, **(values or {})}, "--is-upgrade", chart=chart)
 
     def test_bootstraps_only_after_failed_installation(self):
         job = lambda status: {"items": [{"metadata": {"name": "llm-config-manager-bootstrap-0a0a0a"}, "status": status}]}
@@ -412,6 +412,18 @@ class Upgrades(unittest.TestCase):
         for name, objects in cases.items():
             with self.subTest(name):
                 self.assertNotIn("bootstrap", pod_specs(self.upgrade(**failed | objects)))
+
+    def test_rejects_scaling_that_pods_cannot_complete(self):
+        live = find_one(render({}), "StatefulSet") | {"status": {"readyReplicas": 3}}
+        self.upgrade({"replicas": 1}, StatefulSet=live)
+        self.upgrade({"replicas": 5, "image": {"tag": "new"}}, StatefulSet=live)
+        for values, changes, reason in [
+            ({"replicas": 1, "image": {"tag": "new"}}, {}, "could lose the quorum"),
+            ({"replicas": 1}, {"status": {"readyReplicas": 2}}, "could lose the quorum"),
+            ({"replicas": 5}, {"spec": {"replicas": 3, "template": {}}}, "upgrade with replicas=3"),
+        ]:
+            with self.subTest(values), self.assertRaisesRegex(AssertionError, reason):
+                self.upgrade(values, StatefulSet=live | changes)
 
     def test_keeps_join_token(self):
         self.assertEqual(find_one(self.upgrade(Secret={"data": {"token": "b2xk"}}), "Secret")["data"], {"token": "b2xk"})

@@ -40,8 +40,7 @@ clusterDomain: cluster.local
 ## @param replicas Number of pods, from 1 to 9. Nodes join and leave the cluster automatically when this value changes
 ##
 replicas: 3
-## @param founders Number of pods that must be running with empty volumes before the cluster is bootstrapped (1, 3 or 5)
-## If `replicas` is lower, that number is used instead.
+## @param founders Deprecated. Number of pods that `restore.file` is uploaded to (1, 3 or 5)
 ##
 founders: 3
 

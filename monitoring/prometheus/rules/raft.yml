@@ -12,7 +12,7 @@ groups:
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
           summary: "{{ $labels.instance }} has no leader."
-          description: "{{ $labels.instance }} has lost contact with the leader of cluster {{ $labels.cluster }}. Impact: the node serves only cached reads, which become increasingly stale. Causes: a network failure between nodes, an unresponsive disk (DiskNotAnswering), or a node that is being removed or was never added. Check: llm_config_raft_peer_reachable on this node, and its logs. Fix: open port 50061 in both directions, replace the node's certificate if peers reject it, or run the `llm-config cluster add` command shown in its logs. In the meantime, /health/ready keeps the node out of the load balancer. Escalate: after 30 minutes, or immediately if a second node is affected."
+          description: "{{ $labels.instance }} has lost contact with the leader of cluster {{ $labels.cluster }}. Impact: the node serves only cached reads, which become increasingly stale. Causes: a network failure between nodes, an unresponsive disk (DiskNotAnswering), or a node that is being removed or was never added. Check: llm_config_raft_peer_reachable on this node, and its logs. Fix: open port 50061 in both directions, replace the node's certificate if peers reject it, or follow the instructions for joining in its logs. In the meantime, /health/ready keeps the node out of the load balancer. Escalate: after 30 minutes, or immediately if a second node is affected."
           runbook_url: docs/operations/runbooks/alerts.md#nodehasnoleader
       # Wait a minute, because a deposed leader may briefly still report itself as the leader.
       - alert: MultipleLeaders

@@ -118,6 +118,29 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if and (not $s3.url) (or $s3.endpoint $s3.region $s3.credentialsSecret) -}}
 {{- fail "backup.s3.url is required when other backup.s3 values are set, for example s3://my-bucket/llm-config" -}}
 {{- end -}}
+{{- include "lcm.checkScaling" . -}}
+{{- end -}}
+
+{{- /* Rejects scaling that the running pods can't complete. */ -}}
+{{- define "lcm.checkScaling" -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "lcm.fullname" .) -}}
+{{- $replicas := int .Values.replicas -}}
+{{- $liveReplicas := int (dig "spec" "replicas" 0 $live) -}}
+{{- if and $liveReplicas (ne $replicas $liveReplicas) -}}
+{{- $pod := toJson $live.spec.template -}}
+{{- if not (contains "LLM_CONFIG_JOIN_TOKEN_FILE" $pod) -}}
+{{- fail (printf "the running pods don't support automatic membership: upgrade with replicas=%d, then scale" $liveReplicas) -}}
+{{- end -}}
+{{- $restarts := not (and (contains (include "lcm.image" . | quote) $pod) (contains (include "lcm.configChecksum" .) $pod)) -}}
+{{- $isReady := eq (int (dig "status" "readyReplicas" 0 $live)) $liveReplicas -}}
+{{- if and (le (mul $replicas 2) $liveReplicas) (or $restarts (not $isReady)) -}}
+{{- fail "removing half of the pods or more could lose the quorum: wait until every pod is ready, then change only replicas" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "lcm.configChecksum" -}}
+{{- printf "%s%s" (include "lcm.configFile" .) (.Files.Get "files/start.sh") | sha256sum -}}
 {{- end -}}
 
 {{- define "lcm.configFile" -}}

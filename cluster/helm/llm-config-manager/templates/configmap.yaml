@@ -13,8 +13,8 @@ data:
   start.sh: |
     {{- .Files.Get "files/start.sh" | trim | nindent 4 }}
   # The remaining keys are not part of the pods' checksum, so changing them restarts no pod.
-  # The pods that must be running and empty before the cluster is bootstrapped.
-  bootstrap-urls: {{ include "lcm.podUrls" (dict "root" . "count" (min .Values.founders .Values.replicas)) }}
+  # Every pod must be running and empty before the cluster is bootstrapped.
+  bootstrap-urls: {{ include "lcm.podUrls" (dict "root" . "count" .Values.replicas) }}
   # The Raft addresses that have no pod. The leader removes stopped members at these addresses.
   retired-members: |
     {{- range $ordinal := untilStep (int .Values.replicas) 9 1 }}

@@ -55,7 +55,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        checksum/config: {{ printf "%s%s" (include "lcm.configFile" .) (.Files.Get "files/start.sh") | sha256sum }}
+        checksum/config: {{ include "lcm.configChecksum" . }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
