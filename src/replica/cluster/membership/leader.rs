@@ -149,6 +149,12 @@ struct ActiveChange {
 impl ActiveChange {
     async fn execute(&self, change: MemberChange) -> Step {
         let mut view = self.committed_view().await?;
+        if let MemberChange::Promote { id }
+        | MemberChange::Replace { new: id, .. }
+        | MemberChange::TransferLeader { to: Some(id) } = change
+        {
+            view.await_progress(&self.node, id, self.caller_deadline).await;
+        }
         if !matches!(change, MemberChange::Add { .. } | MemberChange::TransferLeader { .. }) {
             view.confirm_live(&self.node, self.caller_deadline).await;
         }

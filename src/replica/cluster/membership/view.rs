@@ -101,6 +101,20 @@ impl View {
         }
     }
 
+    /// Waits briefly for the match index of a live member. A new leader knows no member's progress
+    /// until that member acknowledges the first entry of the term.
+    pub(super) async fn await_progress(&mut self, node: &Node, id: u64, deadline: Instant) {
+        let wait_until = deadline.min(Instant::now() + node.local.tuning.election_timeout_max);
+        while id != self.own && !self.matched.contains_key(&id) && Instant::now() < wait_until {
+            tokio::time::sleep(POLL).await;
+            let current = Self::of(node);
+            if !current.is_live(id) {
+                return;
+            }
+            (self.matched, self.last_log_index) = (current.matched, current.last_log_index);
+        }
+    }
+
     /// Returns whether `id` is a voter in either the old or the new configuration.
     pub(super) fn votes(&self, id: u64) -> bool {
         self.voters.contains(&id) || self.leaving.contains(&id)
