@@ -310,6 +310,7 @@ mod tests {
                 updated_by: String::new(),
                 details: Details::default(),
                 comment: operation.to_string(),
+                rollout: None,
             };
             RevisionChanges { revision: entry.revision, changes: vec![Change::of(entry)] }
         };
