@@ -33,11 +33,13 @@ pub enum Action {
     Propose,
     /// Approve or reject other users' proposals.
     Approve,
+    /// Abort rollouts.
+    Abort,
 }
 
 impl Action {
     /// All actions, ordered by code.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Read,
         Self::Write,
         Self::Delete,
@@ -49,6 +51,7 @@ impl Action {
         Self::Backup,
         Self::Propose,
         Self::Approve,
+        Self::Abort,
     ];
 
     /// Returns the name used in the API.
@@ -65,6 +68,7 @@ impl Action {
             Self::Backup => "backup",
             Self::Propose => "propose",
             Self::Approve => "approve",
+            Self::Abort => "abort",
         }
     }
 
@@ -77,9 +81,22 @@ impl Action {
         })
     }
 
-    /// Returns whether this is a proposal workflow action. [`Action::Write`] implies these actions.
-    fn is_step(self) -> bool {
-        matches!(self, Self::Propose | Self::Approve)
+    /// Returns the broader action that includes this one, if any.
+    fn implied_by(self) -> Option<Self> {
+        match self {
+            Self::Propose | Self::Approve => Some(Self::Write),
+            Self::Abort => Some(Self::Delete),
+            _ => None,
+        }
+    }
+
+    /// Returns the oldest command and record format that has this action.
+    fn format(self) -> u8 {
+        match self {
+            Self::Abort => 5,
+            Self::Propose | Self::Approve => 4,
+            _ => 2,
+        }
     }
 
     /// Returns the numeric code used in storage. New variants must be added at the end.
@@ -196,8 +213,8 @@ impl Role {
 
     /// Returns the oldest command and record format that can represent this role.
     pub(crate) fn format(&self) -> u8 {
-        let mut actions = self.grants.iter().flat_map(|grant| &grant.actions);
-        if actions.any(|action| action.is_step()) { 4 } else { 2 }
+        let actions = self.grants.iter().flat_map(|grant| &grant.actions);
+        actions.map(|action| action.format()).max().unwrap_or(2)
     }
 
     pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
@@ -346,7 +363,7 @@ impl Permissions {
     /// grant for `action`.
     fn grant(&self, action: Action, in_scope: impl Fn(&Scope) -> bool) -> bool {
         let includes =
-            |granted: &Action| *granted == action || *granted == Action::Write && action.is_step();
+            |granted: &Action| *granted == action || Some(*granted) == action.implied_by();
         let grants = |grant: &Grant| grant.actions.iter().any(includes) && in_scope(&grant.scope);
         in_scope(&self.within) && self.grants.iter().any(grants)
     }
@@ -535,6 +552,15 @@ mod tests {
         assert!(allows(Action::Write, Action::Propose) && allows(Action::Write, Action::Approve));
         assert!(!allows(Action::Approve, Action::Write));
         assert!(!allows(Action::Propose, Action::Approve));
+    }
+
+    #[test]
+    fn delete_implies_abort() {
+        let allows = |granted, action| {
+            permissions(&[granted], Scope::default(), Scope::default()).allow_everywhere(action)
+        };
+        assert!(allows(Action::Delete, Action::Abort));
+        assert!(!allows(Action::Abort, Action::Delete) && !allows(Action::Write, Action::Abort));
     }
 
     #[test]

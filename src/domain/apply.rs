@@ -454,7 +454,9 @@ fn transact<R: Reader + ?Sized>(writer: &mut Writer<'_, '_, R>, txn: &Txn) -> Qu
     }
     let mut results = Vec::new();
     let mut size = 0;
-    for op in if succeeded { &txn.success } else { &txn.failure } {
+    let branch = if succeeded { &txn.success } else { &txn.failure };
+    writer.begin_branch(branch)?;
+    for op in branch {
         let result = match op {
             TxnOp::Set(set) => TxnResult::Set(writer.set(set)?.0),
             TxnOp::Delete(delete) => TxnResult::Delete(writer.delete(delete)?),

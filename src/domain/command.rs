@@ -16,6 +16,7 @@ use crate::details::Details;
 use crate::event::AuditEvent;
 use crate::limits;
 use crate::names::{Address, Environment, InvalidArgument, Key, Namespace, check_line};
+use crate::rollouts::Transition;
 use crate::sealed::{DataKey, ResealedVersion, Sealed, Value};
 use crate::step::Step;
 use crate::value::JsonValue;
@@ -274,6 +275,8 @@ pub struct Txn {
     pub failure: Vec<TxnOp>,
     /// The proposal step that this transaction performs, if any.
     pub step: Option<Step>,
+    /// The rollout transition that this transaction performs, if any.
+    pub transition: Option<Transition>,
 }
 
 /// A comparison that succeeds if an entry is at the expected version.
@@ -538,6 +541,9 @@ impl Operation {
             Self::Delete(delete) => vec![Need::at(Action::Delete, &delete.address)],
             Self::Rollback(rollback) => vec![Need::at(Action::Rollback, &rollback.address)],
             Self::Txn(txn @ Txn { step: Some(step), .. }) => step.need(txn).into_iter().collect(),
+            Self::Txn(txn @ Txn { transition: Some(Transition::Abort), .. }) => {
+                txn.success.iter().map(|op| Need::at(Action::Abort, op.address())).collect()
+            }
             Self::Txn(txn) => {
                 let compares = txn.compare.iter().map(|c| Need::at(Action::Read, &c.address));
                 let ops = txn.success.iter().chain(&txn.failure).map(|op| match op {

@@ -108,6 +108,7 @@ mod tests {
             updated_by: String::new(),
             details: Details::default(),
             comment: String::new(),
+            rollout: None,
         }
     }
 

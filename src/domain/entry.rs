@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::details::Details;
 use crate::names::Address;
+use crate::rollouts::Lifecycle;
 use crate::sealed::Value;
 
 /// A single version of an entry.
@@ -29,9 +30,16 @@ pub struct Entry {
     pub details: Details,
     /// The reason for this change.
     pub comment: String,
+    /// The rollout that this version belongs to, or whose promotion wrote it.
+    pub rollout: Option<Box<Lifecycle>>,
 }
 
 impl Entry {
+    /// Returns the ID of the rollout that this version belongs to, or whose promotion wrote it.
+    pub fn rollout_id(&self) -> Option<u64> {
+        self.rollout.as_ref().map(|lifecycle| lifecycle.id)
+    }
+
     /// Returns whether this version is a tombstone.
     pub fn deleted(&self) -> bool {
         self.value.is_none()

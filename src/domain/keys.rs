@@ -19,6 +19,7 @@
 //! | schemas        | `1e` namespace `00` key                               | Schema         |
 //! | requesters     | `1f` actor                                            | Requester      |
 //! | forgotten      | `20` namespace `00` environment                       | Forgotten      |
+//! | ended rollouts | `21` namespace `00` environment key                   | Ended          |
 //!
 //! Integers are big-endian so that keys sort numerically. Names cannot contain control characters,
 //! so `00` is a safe terminator.
@@ -43,6 +44,7 @@ const AUDIT: u8 = 0x1d;
 pub(crate) const SCHEMAS: u8 = 0x1e;
 const REQUESTERS: u8 = 0x1f;
 const FORGOTTEN: u8 = 0x20;
+const ENDED_ROLLOUTS: u8 = 0x21;
 
 const END: u8 = 0;
 
@@ -66,6 +68,7 @@ pub(crate) fn table(key: &[u8]) -> Option<&'static str> {
         SCHEMAS => "schemas",
         REQUESTERS => "requesters",
         FORGOTTEN => "forgotten",
+        ENDED_ROLLOUTS => "ended rollouts",
         other if other < DOMAIN_FIRST => return None,
         _ => "unknown",
     })
@@ -199,6 +202,14 @@ pub(crate) fn change_revision(storage_key: &[u8]) -> Result<u64, StoreError> {
     storage_key.get(1..9).and_then(number).ok_or_else(|| corrupt("changes"))
 }
 
+/// Extracts a change's position within its revision from its storage key.
+pub(crate) fn change_sequence(storage_key: &[u8]) -> Result<u32, StoreError> {
+    storage_key
+        .last_chunk()
+        .map(|bytes| u32::from_be_bytes(*bytes))
+        .ok_or_else(|| corrupt("changes"))
+}
+
 pub(crate) fn namespace(namespace: &Namespace) -> Vec<u8> {
     join(NAMESPACES, &[namespace.as_str().as_bytes()])
 }
@@ -250,6 +261,11 @@ pub(crate) fn expiring_actor(storage_key: &[u8]) -> Result<&[u8], StoreError> {
 /// environment.
 pub(crate) fn forgotten(namespace: &Namespace, environment: Environment) -> Vec<u8> {
     join(FORGOTTEN, &[namespace.as_str().as_bytes(), &[END, environment.code()]])
+}
+
+pub(crate) fn ended_rollouts(Address { namespace, key, environment }: &Address) -> Vec<u8> {
+    let (namespace, key) = (namespace.as_str().as_bytes(), key.as_str().as_bytes());
+    join(ENDED_ROLLOUTS, &[namespace, &[END, environment.code()], key])
 }
 
 pub(crate) fn node(id: u64) -> Vec<u8> {
@@ -374,7 +390,8 @@ pub(crate) fn owner(key: &[u8]) -> Result<Owner, StoreError> {
     match key.first() {
         Some(
             &(HEADS | VERSIONS | CHANGES | NAMESPACES | REQUESTS | REQUEST_EXPIRY | TOKENS | ROLES
-            | BANS | DATA_KEYS | SEALED | AUDIT | SCHEMAS | REQUESTERS | FORGOTTEN),
+            | BANS | DATA_KEYS | SEALED | AUDIT | SCHEMAS | REQUESTERS | FORGOTTEN
+            | ENDED_ROLLOUTS),
         ) => Ok(Owner::Store),
         Some(&NODES) => Ok(Owner::Nodes),
         Some(&META) => Ok(Owner::Meta),

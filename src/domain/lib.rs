@@ -36,6 +36,7 @@ pub mod query;
 mod record;
 mod requests;
 pub mod restore;
+pub mod rollouts;
 mod rotation;
 pub mod schemas;
 pub mod sealed;
@@ -71,6 +72,7 @@ pub use query::{
 };
 pub use record::{RECORD_FORMAT, check_format};
 pub use requests::applied_at;
+pub use rollouts::{Lifecycle, Transition};
 pub use sealed::{DataKey, ResealedVersion, Sealed, Value};
 pub use step::{APPROVAL_POLICY_KEY, Step};
 pub use store::{MemoryStore, Order, Reader, StateDigest, StoreError, Visit, Writes, digest};

@@ -39,6 +39,11 @@ pub const NODE_TEXT_BYTES_MAX: usize = 512;
 /// reused.
 pub const NODES_MAX: u64 = 4096;
 
+/// The maximum length of the reason that a rollout is paused.
+pub const PAUSE_REASON_BYTES_MAX: usize = 1024;
+/// The number of ended rollouts per entry that cannot be written back.
+pub const ENDED_ROLLOUTS_MAX: usize = 100;
+
 /// The default page size.
 pub const PAGE_LIMIT_DEFAULT: usize = 100;
 /// The maximum page size.

@@ -54,6 +54,8 @@ pub struct Meta {
     /// The active command format, which determines how commands are applied. 0 for formats before
     /// 3.
     pub active_format: u8,
+    /// The revision of the backup that the cluster was restored from, or 0.
+    pub restored_revision: u64,
 }
 
 /// Audit log metadata.

@@ -127,6 +127,8 @@ pub struct ResolvedValue {
     pub environment: Environment,
     /// The entry version.
     pub version: u64,
+    /// See [`Entry::rollout_id`].
+    pub rollout_id: Option<u64>,
 }
 
 /// All resolved values for a namespace and environment.
@@ -445,12 +447,14 @@ pub fn resolve<R: Reader + ?Sized>(
             if by_key.contains_key(&address.key) {
                 return Ok(ControlFlow::Continue(()));
             }
-            if let Some(value) = referenced_version(reader, &address, version)?.value {
+            let entry = referenced_version(reader, &address, version)?;
+            let rollout_id = entry.rollout_id();
+            if let Some(value) = entry.value {
                 size += address.key.as_str().len() + value.size();
                 let Address { namespace, key, environment } = address;
                 by_key.insert(
                     key.clone(),
-                    ResolvedValue { namespace, key, value, environment, version },
+                    ResolvedValue { namespace, key, value, environment, version, rollout_id },
                 );
             }
             rejection = check_resolve_limits(by_key.len(), size);

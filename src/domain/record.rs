@@ -16,7 +16,7 @@ use crate::sealed::DataKey;
 use crate::store::StoreError;
 use crate::wire;
 pub(crate) use crate::wire::Version;
-use crate::{keys, limits};
+use crate::{keys, limits, rollouts};
 
 /// The newest record format supported by this release. A node's `state_format` is raised when it
 /// first stores a record in a newer format.
@@ -28,7 +28,9 @@ use crate::{keys, limits};
 ///   active.
 /// - Format 4 adds roles with proposal actions, subject tokens and proposal audit events. The
 ///   metadata record uses it once command format 4 is active.
-pub const RECORD_FORMAT: u8 = 4;
+/// - Format 5 adds rollout lifecycles, ended rollouts and roles with the `abort` action. The
+///   metadata record uses it once command format 5 is active, and after a restore.
+pub const RECORD_FORMAT: u8 = 5;
 /// The oldest record format supported by this release.
 const RECORD_FORMAT_OLDEST: u8 = 1;
 
@@ -427,13 +429,16 @@ pub(crate) struct MetaRecord {
     /// Not set before format 3.
     #[prost(uint32, tag = "23")]
     active_format: u32,
+    #[prost(uint64, tag = "24")]
+    restored_revision: u64,
 }
 
 impl Record for MetaRecord {
     const TABLE: &'static str = "meta";
 
     fn format(&self) -> u8 {
-        u8::try_from(self.active_format).unwrap_or(u8::MAX).max(Self::FORMAT)
+        let oldest = if self.restored_revision > 0 { rollouts::FORMAT } else { Self::FORMAT };
+        u8::try_from(self.active_format).unwrap_or(u8::MAX).max(oldest)
     }
 }
 
@@ -474,6 +479,7 @@ impl Meta {
             schemas: record.schemas,
             schemas_version: record.schemas_version,
             active_format: u8::try_from(record.active_format).map_err(corrupt::<MetaRecord>)?,
+            restored_revision: record.restored_revision,
         })
     }
 
@@ -502,13 +508,16 @@ impl Meta {
             schemas: self.schemas,
             schemas_version: self.schemas_version,
             active_format: self.active_format.into(),
+            restored_revision: self.restored_revision,
         }
         .to_bytes()
     }
 
     /// Returns the newest record format that this state may contain.
     pub fn record_format(&self) -> u8 {
-        MetaRecord { active_format: self.active_format.into(), ..Default::default() }.format()
+        let (active_format, restored_revision) =
+            (self.active_format.into(), self.restored_revision);
+        MetaRecord { active_format, restored_revision, ..Default::default() }.format()
     }
 }
 

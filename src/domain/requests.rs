@@ -350,6 +350,7 @@ fn rebuild_tombstone(
         updated_by: command.actor.clone(),
         details: Details::default(),
         comment: String::new(),
+        rollout: None,
     })
 }
 
@@ -477,8 +478,6 @@ mod tests {
         let original = set("a").with_request_id("key");
         run(&mut store, 0, &original).result.unwrap();
         let txn = crate::Txn {
-            compare: Vec::new(),
-            success: Vec::new(),
             failure: vec![
                 TxnOp::Set(match set("a").operation {
                     Operation::Set(set) => set,
@@ -486,7 +485,7 @@ mod tests {
                 });
                 2
             ],
-            step: None,
+            ..crate::Txn::default()
         };
         let mut forgery =
             Command { request: original.request, ..Command::new("test", Operation::Txn(txn)) };

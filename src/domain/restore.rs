@@ -1,5 +1,5 @@
-//! Restores state into a new cluster. Only the cluster ID and node records differ from the
-//! original.
+//! Restores state into a new cluster. The new cluster has its own ID and node records, and
+//! remembers the restored revision, which pauses the rollouts in the backup.
 
 use bytes::Bytes;
 
@@ -22,6 +22,7 @@ pub fn adopt(key: &[u8], value: &[u8], cluster_id: &str) -> Result<Option<Bytes>
         keys::Owner::Meta => {
             let mut meta = Meta::from_record(Some(value))?;
             meta.cluster_id = Some(cluster_id.to_owned());
+            meta.restored_revision = meta.revision;
             Ok(Some(meta.to_record()))
         }
     }

@@ -26,10 +26,6 @@ pub struct Search {
     pub namespace_prefix: String,
     /// The environment to filter by.
     pub environment: Option<Environment>,
-    /// The key prefix to filter by.
-    pub key_prefix: String,
-    /// Whether to search only proposal namespaces.
-    pub changes: bool,
     /// Whether to return tombstones instead of live entries.
     pub deleted: bool,
     /// The `next` cursor from the previous call.
@@ -70,14 +66,10 @@ pub fn entries<R: Reader + ?Sized>(
             let address = keys::head_address(key)?;
             let Address { namespace, environment, .. } = &address;
             let is_included = permissions.allow(Action::Read, namespace, *environment)
-                && (!search.changes || namespace.proposal_target().is_some())
                 && search.environment.is_none_or(|filter| filter == *environment);
-            if !is_included || !address.key.as_str().starts_with(&search.key_prefix) {
-                // Seek to the key prefix, or skip to the next environment.
-                let range = |prefix| keys::head_range(namespace, *environment, prefix, None);
-                let first = range(&search.key_prefix).0;
-                resume = Some(if is_included && *key < *first { first } else { range("").1 });
-                results.next = is_included.then_some(address).or(results.next.take());
+            if !is_included {
+                // Skip to the next environment.
+                resume = Some(keys::head_range(namespace, *environment, "", None).1);
                 return Ok(Break(()));
             }
             let head = Head::from_bytes(Bytes::copy_from_slice(value))?;
@@ -101,6 +93,24 @@ pub fn entries<R: Reader + ?Sized>(
     Ok(results)
 }
 
+/// Visits the latest version of every entry whose address `is_wanted` accepts, including tombstones.
+/// Unlike a search, this scans all entries.
+pub fn latest_versions<R: Reader + ?Sized>(
+    reader: &R,
+    is_wanted: impl Fn(&Address) -> bool,
+    mut visit: impl FnMut(Entry),
+) -> QueryResult<()> {
+    let (from, to) = keys::all_heads("", None);
+    Ok(reader.scan(&from, &to, Order::Ascending, &mut |key, value| {
+        let address = keys::head_address(key)?;
+        if is_wanted(&address) {
+            let head = Head::from_bytes(Bytes::copy_from_slice(value))?;
+            visit(referenced_version(reader, &address, head.latest_version)?);
+        }
+        Ok(Continue(()))
+    })?)
+}
+
 /// Summarizes the most recent revisions. Returns each revision's last change and the number of
 /// other changes in that revision.
 pub fn recent<R: Reader + ?Sized>(
@@ -109,11 +119,10 @@ pub fn recent<R: Reader + ?Sized>(
     limit: usize,
 ) -> QueryResult<Vec<(Entry, usize)>> {
     let (mut revisions, mut records) = (Vec::<(Entry, usize)>::new(), 0);
-    reader.scan(
-        &keys::change(0, 0),
-        &keys::changes_end(),
-        Order::Descending,
-        &mut |key, value| {
+    let (reads_all, mut resume) =
+        (permissions.allow_everywhere(Action::Read), Some(keys::changes_end()));
+    while let Some(end) = resume.take() {
+        reader.scan(&keys::change(0, 0), &end, Order::Descending, &mut |key, value| {
             let record = ChangeRecord::from_bytes(Bytes::copy_from_slice(value))?;
             let (revision, version) = (keys::change_revision(key)?, record.version);
             let (address, is_full) = (record.address()?, revisions.len() >= limit);
@@ -128,13 +137,19 @@ pub fn recent<R: Reader + ?Sized>(
                 {
                     *last = referenced_version(reader, &address, version)?;
                 }
+                // The changes of a revision are numbered, so the rest need not be read.
+                Some((last, others)) if last.revision == revision && reads_all => {
+                    *others += keys::change_sequence(key)? as usize + 1;
+                    resume = Some(keys::change(revision, 0));
+                    return Ok(Break(()));
+                }
                 Some((last, others)) if last.revision == revision => *others += 1,
                 _ if is_full => return Ok(Break(())),
                 _ => revisions.push((referenced_version(reader, &address, version)?, 0)),
             }
             records += 1;
             Ok(if records < RECORDS_MAX { Continue(()) } else { Break(()) })
-        },
-    )?;
+        })?;
+    }
     Ok(revisions)
 }

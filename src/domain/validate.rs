@@ -27,7 +27,10 @@ impl Command {
             Operation::Txn(txn) => {
                 let compares =
                     txn.compare.iter().map(|compare| address_size(&compare.address)).sum::<usize>();
-                compares + txn.success.iter().chain(&txn.failure).map(txn_op_size).sum::<usize>()
+                let ops = txn.success.iter().chain(&txn.failure).map(txn_op_size).sum::<usize>();
+                compares
+                    + ops
+                    + txn.transition.as_ref().map_or(0, |_| limits::PAUSE_REASON_BYTES_MAX)
             }
             Operation::Compact(_) => 0,
             Operation::BootstrapCluster(cluster) => cluster.cluster_id.len(),
@@ -295,6 +298,7 @@ fn validate_txn(txn: &Txn) -> Result<(), InvalidArgument> {
             })?;
         }
     }
+    txn.transition.as_ref().map_or(Ok(()), |transition| transition.validate(txn))?;
     txn.step.map_or(Ok(()), |step| step.validate(txn))
 }
 
@@ -366,7 +370,7 @@ mod tests {
             version: "1".into(),
         };
         let txn = |compare, success, failure| {
-            Operation::Txn(Txn { compare, success, failure, step: None })
+            Operation::Txn(Txn { compare, success, failure, ..Txn::default() })
         };
         let compare = Compare { address: base.address.clone(), version: 0 };
         let get = TxnOp::Get(base.address.clone());

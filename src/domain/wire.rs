@@ -15,6 +15,7 @@ use crate::command::{
 };
 use crate::limits;
 use crate::names::{self, Environment, InvalidArgument, Key, Namespace};
+use crate::rollouts::{self, Transition};
 use crate::sealed::{DataKey, Sealed, Value};
 use crate::step::Step;
 use crate::value::{JsonValue, ValueError};
@@ -38,7 +39,9 @@ pub(crate) use security::*;
 ///   idempotency table evicts old keys, log time recovers from clock jumps, and schemas can use
 ///   wildcards.
 /// - Format 4 adds proposal steps, proposal actions in roles, and tokens bound to a JWT subject.
-pub const COMMAND_FORMAT: u8 = 4;
+/// - Format 5 adds rollout transitions and the `abort` action in roles. Once it is active, writes to
+///   rollouts maintain their lifecycle.
+pub const COMMAND_FORMAT: u8 = 5;
 /// The oldest format supported by this release. Still used for commands that need no newer
 /// features.
 pub(crate) const COMMAND_FORMAT_OLDEST: u8 = 1;
@@ -75,6 +78,7 @@ impl command::Command {
         let operation = match &self.operation {
             Operation::Set(set) => set.format(),
             Operation::Rollback(rollback) if rollback.resealed.is_none() => COMMAND_FORMAT_OLDEST,
+            Operation::Txn(command::Txn { transition: Some(_), .. }) => rollouts::FORMAT,
             Operation::Txn(command::Txn { step: Some(_), .. }) => 4,
             Operation::Txn(txn) => {
                 let formats = txn.success.iter().chain(&txn.failure).map(|op| match op {
@@ -314,12 +318,26 @@ pub(crate) struct Txn {
     /// The proposal step, or 0 for a regular transaction.
     #[prost(uint32, tag = "4")]
     step: u32,
+    /// The rollout transition, or 0 for a regular transaction.
+    #[prost(uint32, tag = "5")]
+    transition: u32,
+    #[prost(string, tag = "6")]
+    pause_reason: String,
 }
 
 impl From<&command::Txn> for Txn {
     fn from(txn: &command::Txn) -> Self {
         let compare = txn.compare.iter().map(|c| Versioned::new(&c.address, c.version));
+        let (transition, pause_reason) = match &txn.transition {
+            None => (0, ""),
+            Some(Transition::Start) => (1, ""),
+            Some(Transition::Pause(reason)) => (2, reason.as_str()),
+            Some(Transition::Resume) => (3, ""),
+            Some(Transition::Abort) => (4, ""),
+        };
         Self {
+            transition,
+            pause_reason: pause_reason.to_owned(),
             compare: compare.collect(),
             success: txn.success.iter().map(Op::from).collect(),
             failure: txn.failure.iter().map(Op::from).collect(),
@@ -340,6 +358,17 @@ impl TryFrom<Txn> for command::Txn {
             compare: txn.compare.into_iter().map(compare).collect::<Result<_, DecodeError>>()?,
             success: txn.success.into_iter().map(TxnOp::try_from).collect::<Result<_, _>>()?,
             failure: txn.failure.into_iter().map(TxnOp::try_from).collect::<Result<_, _>>()?,
+            transition: match txn.transition {
+                0 => None,
+                1 => Some(Transition::Start),
+                2 => Some(Transition::Pause(txn.pause_reason)),
+                3 => Some(Transition::Resume),
+                4 => Some(Transition::Abort),
+                other => {
+                    let reason = format!("unknown rollout transition {other}");
+                    return Err(DecodeError::Malformed(reason));
+                }
+            },
             step: match txn.step {
                 0 => None,
                 1 => Some(Step::Propose),

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::change_log;
-use crate::command::{CheckedSchema, Command, Delete, Rollback, Set};
+use crate::command::{CheckedSchema, Command, Delete, Rollback, Set, TxnOp};
 use crate::details::Details;
 use crate::entry::{Change, Entry};
 use crate::key_ring;
@@ -18,6 +18,7 @@ use crate::outcome::Rejection;
 use crate::overlay::Overlay;
 use crate::query::{self, QueryResult};
 use crate::record::{Head, NamespaceCount, Record, Version};
+use crate::rollouts::write::{Lifecycles, Write};
 use crate::schemas;
 use crate::sealed::{Sealed, Value};
 use crate::store::{Reader, StoreError};
@@ -30,6 +31,7 @@ pub(crate) struct Writer<'o, 'b, R: Reader + ?Sized> {
     /// The revision assigned to all of the command's writes.
     revision: u64,
     changes: Vec<Change>,
+    lifecycles: Lifecycles<'o>,
 }
 
 /// The caller-supplied fields of a new version.
@@ -43,7 +45,8 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
     pub(crate) fn new(store: &'o mut Overlay<'b, R>, meta: Meta, command: &'o Command) -> Self {
         let revision = meta.revision + 1;
         let (actor, checked) = (command.actor.as_str(), command.schemas.as_slice());
-        Self { store, meta, actor, checked, revision, changes: Vec::new() }
+        let lifecycles = Lifecycles::new(command, &meta);
+        Self { store, meta, actor, checked, revision, changes: Vec::new(), lifecycles }
     }
 
     /// Returns the actor that issued the command.
@@ -77,6 +80,11 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         query::get(&*self.store, address)
     }
 
+    /// Prepares to run a branch of a transaction.
+    pub(crate) fn begin_branch(&mut self, operations: &[TxnOp]) -> QueryResult<()> {
+        self.lifecycles.find_promotions(&*self.store, operations)
+    }
+
     /// Writes an entry. Returns the new version and whether the entry was created.
     pub(crate) fn set(&mut self, set: &Set) -> QueryResult<(Arc<Entry>, bool)> {
         let head = query::head(&*self.store, &set.address)?;
@@ -107,7 +115,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         Rejection::check_version(head.current_version(), delete.expected_version)?;
         let content =
             Content { value: None, details: Details::default(), comment: delete.comment.clone() };
-        Ok(self.write(&delete.address, Some(head), content)?)
+        self.write(&delete.address, Some(head), content)
     }
 
     pub(crate) fn rollback(&mut self, rollback: &Rollback) -> QueryResult<Arc<Entry>> {
@@ -140,14 +148,14 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             comment => comment.to_owned(),
         };
         let content = Content { value, details: old.details, comment };
-        Ok(self.write(&rollback.address, Some(head), content)?)
+        self.write(&rollback.address, Some(head), content)
     }
 
     /// Checks that the value was validated against the current schema. The validation itself runs
     /// in the server when the request arrives.
     fn check_schema(&self, address: &Address) -> QueryResult<()> {
         // Fast path: this runs on every write, and most stores have no schemas.
-        if self.meta.schemas == 0 {
+        if self.meta.schemas == 0 || self.lifecycles.is_pause() {
             return Ok(());
         }
         let Address { namespace, key, .. } = address;
@@ -202,9 +210,12 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         address: &Address,
         head: Option<Head>,
         content: Content,
-    ) -> Result<Arc<Entry>, StoreError> {
+    ) -> QueryResult<Arc<Entry>> {
         let was_live = head.as_ref().is_some_and(|head| head.live);
         let version = self.next_version(address, head.as_ref())?;
+        let write =
+            Write { address, value: content.value.as_ref(), version, revision: self.revision };
+        let rollout = self.lifecycles.of(self.store, &write)?.map(Box::new);
         let oldest_version = match &head {
             Some(head) => head.oldest_version,
             None if version > 1 => version,
@@ -227,6 +238,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             updated_by: self.actor.to_owned(),
             details: content.details,
             comment: content.comment,
+            rollout,
         });
         self.store_entry(&entry, oldest_version, had_secrets)?;
         self.update_counts(address, was_live, !entry.deleted())?;

@@ -3,6 +3,7 @@
 pub use crate::auth::jwt::fuzzing::jwt;
 pub use crate::auth::limits::fuzzing::forwarded_for;
 pub use crate::schemas::fuzzing::schema;
+#[cfg(feature = "fuzzing")]
 pub use crate::settings::fuzzing::config_file;
 
 #[cfg(test)]
@@ -11,7 +12,6 @@ mod tests {
 
     #[test]
     fn replays_fuzz_corpus() {
-        run("config_file", super::config_file);
         run("forwarded_for", super::forwarded_for);
         run("jwt", super::jwt);
         run("schema", super::schema);

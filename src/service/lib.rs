@@ -26,12 +26,12 @@ mod rollouts;
 pub mod sample_data;
 pub mod schemas;
 pub mod secrets;
-pub mod settings;
 mod shared;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod util;
 pub mod watch;
+mod workflows;
 mod write;
 
 use std::path::PathBuf;
@@ -65,11 +65,15 @@ pub use entries::export::Export;
 pub use entries::flags::{Choice, Flag, FlagAnswer, FlagsAnswer};
 pub use entries::requests::*;
 pub use entries::search::searched;
+pub use llm_config_settings as settings;
 pub use proposals::{Change, ChangeState, DecideRequest, Edit, ProposeRequest};
 pub use request::{
     Consistency, ListRequest, Listed, PageOptions, ReadOptions, Target, environment,
 };
-pub use rollouts::{rollout, subject};
+pub use rollouts::{
+    ListRolloutsRequest, RolloutAction, RolloutAnswer, RolloutScheduler, RolloutState,
+    RolloutStatus, StartRolloutRequest, UpdateRolloutRequest,
+};
 pub use schemas::requests::*;
 pub use secrets::keys::{KeyRing, KeyState, Rotation};
 pub use shared::Shared;

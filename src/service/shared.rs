@@ -5,11 +5,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use llm_config_domain::{Address, Change, Reader};
+use llm_config_domain::{Change, Reader};
 use llm_config_replica::Observer;
-use llm_config_values::rollout::PREFIX;
 use parking_lot::Mutex;
-use tokio::sync::broadcast;
 
 use crate::Guards;
 use crate::cache::Cache;
@@ -17,9 +15,7 @@ use crate::clients::{Clients, LastChanges};
 use crate::metrics::Metrics;
 use crate::secrets::keys::NeededMasterKeys;
 use crate::watch::{WatchHub, WatchLimits};
-
-/// Capacity of the rollout notification queue. If it overflows, the leader rescans all rollouts.
-const ROLLOUT_QUEUE_CAPACITY: usize = 1_024;
+use crate::workflows::Workflows;
 
 /// The replica's observer. It is created before the replica and then passed to the service.
 pub struct Shared {
@@ -29,9 +25,7 @@ pub struct Shared {
     pub(crate) last_changes: LastChanges,
     guards: Arc<Guards>,
     metrics: Arc<Metrics>,
-    /// Broadcasts the addresses of changed rollouts, or `None` if any rollout may have changed. A
-    /// regular watch would wake the leader on every write.
-    pub(crate) rollouts: broadcast::Sender<Option<Address>>,
+    pub(crate) workflows: Workflows,
     pub(crate) needed_master_keys: Mutex<NeededMasterKeys>,
     /// `started` is the revision being published and `published` is the last completed revision.
     /// They are equal when idle.
@@ -53,7 +47,7 @@ impl Shared {
             last_changes: LastChanges::default(),
             guards,
             metrics,
-            rollouts: broadcast::Sender::new(ROLLOUT_QUEUE_CAPACITY),
+            workflows: Workflows::default(),
             needed_master_keys: Mutex::default(),
             started: AtomicU64::new(0),
             published: AtomicU64::new(0),
@@ -100,13 +94,9 @@ impl Observer for Shared {
     fn applied(&self, revision: u64, changes: &[Change]) {
         self.metrics.changes(changes.iter().map(|change| change.entry.address.environment));
         self.last_changes.applied(revision, changes);
+        self.workflows.applied(changes);
         self.update_cache(revision, |cache| cache.applied(changes));
         self.hub.publish(revision, changes);
-        let addresses = changes.iter().map(|change| &change.entry.address);
-        for address in addresses.filter(|address| address.key.as_str().starts_with(PREFIX)) {
-            // Only the leader subscribes.
-            drop(self.rollouts.send(Some(address.clone())));
-        }
     }
 
     fn access_changed(&self, state: &dyn Reader) {
@@ -120,9 +110,9 @@ impl Observer for Shared {
 
     fn reset(&self, revision: u64) {
         self.last_changes.reset();
+        self.workflows.reset();
         self.update_cache(revision, Cache::reset);
         self.hub.reset(revision);
-        drop(self.rollouts.send(None));
     }
 
     fn clear_cache(&self, actor: &str) -> u64 {

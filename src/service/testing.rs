@@ -19,6 +19,7 @@ pub fn change(revision: u64, namespace: &str, key: &str, value: Option<&str>) ->
         updated_by: String::new(),
         details: Details { description: "two\nlines".into(), ..Details::default() },
         comment: String::new(),
+        rollout: None,
     })
 }
 

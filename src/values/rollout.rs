@@ -57,13 +57,17 @@ impl<'a> Rollout<'a> {
     /// rollout must be advanced manually.
     #[must_use]
     pub fn next(&self) -> Option<(u64, Next)> {
-        let share = percent(&self.share);
-        if share >= 100.0 {
+        if percent(&self.share) >= 100.0 {
             return Some((self.bake.or(self.every)?, Next::Promotion));
         }
-        let later = self.steps.iter().filter(|step| percent(step) > share);
-        let step = later.min_by(|a, b| percent(a).total_cmp(&percent(b)))?;
-        Some((self.every?, Next::Share(step.clone())))
+        Some((self.every?, Next::Share(self.next_share()?.clone())))
+    }
+
+    /// Returns the lowest step above the current percentage.
+    #[must_use]
+    pub fn next_share(&self) -> Option<&Number> {
+        let later = self.steps.iter().filter(|step| percent(step) > percent(&self.share));
+        later.min_by(|a, b| percent(a).total_cmp(&percent(b)))
     }
 
     /// Returns the reason the rollout is paused if the target entry's `version` has changed since
@@ -102,18 +106,27 @@ pub fn reason<'c>(comment: &'c str, by: &str) -> &'c str {
     }
 }
 
-/// Builds the comment for a rollout step, carrying over the reason from the previous comment.
+/// Describes a step for [`step_comment`]. `id` is the rollout's ID.
 #[must_use]
-pub fn step_comment(previous: &str, by: &str, step: &Next) -> String {
+pub fn step_name(step: &Next, id: u64) -> String {
+    match step {
+        Next::Share(share) => format!("step {share} %"),
+        Next::Promotion => format!("for everybody (rollout@{id})"),
+    }
+}
+
+/// Builds the comment for a step of the rollout that `by` started. It carries over the reason from
+/// the previous comment, and adds `note` if that isn't empty.
+#[must_use]
+pub fn step_comment(previous: &str, by: &str, step: &str, note: &str) -> String {
     /// Leaves room for the prefix within the comment size limit.
     const REASON_BYTES_MAX: usize = 3_500;
-    let step = match step {
-        Next::Share(share) => format!("rollout by {by}, step {share} %"),
-        Next::Promotion => format!("rollout by {by}, for everybody"),
-    };
-    match reason(previous, by) {
-        "" => step,
-        reason => format!("{step}: {}", &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)]),
+    let mut reasons = vec![reason(previous, by), note];
+    reasons.retain(|reason| !reason.is_empty());
+    let reason = reasons.join("; ");
+    match &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)] {
+        "" => format!("rollout by {by}, {step}"),
+        reason => format!("rollout by {by}, {step}: {reason}"),
     }
 }
 
@@ -130,7 +143,9 @@ pub fn in_share(share: &Number, key: &str, target: &str) -> bool {
     f64::from(bucket(key, target)) < percent(share) * 100.0
 }
 
-fn percent(share: &Number) -> f64 {
+/// Converts a stored percentage to a float.
+#[must_use]
+pub fn percent(share: &Number) -> f64 {
     share.as_f64().unwrap_or_default()
 }
 
@@ -205,8 +220,8 @@ mod tests {
     #[test]
     fn steps_keep_the_reason() {
         for why in ["", "shorter: fewer tokens"] {
-            let step = step_comment(why, "ada", &Next::Share(10.into()));
-            let promotion = step_comment(&step, "ada", &Next::Promotion);
+            let step = step_comment(why, "ada", &step_name(&Next::Share(10.into()), 3), "");
+            let promotion = step_comment(&step, "ada", &step_name(&Next::Promotion, 3), "");
             assert_eq!(reason(&promotion, "ada"), why);
             assert!(is_promotion_comment(&promotion) && !is_promotion_comment(&step));
         }

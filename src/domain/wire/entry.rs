@@ -11,6 +11,7 @@ use crate::details::Details;
 use crate::entry;
 use crate::names;
 use crate::record::{Record, corrupt};
+use crate::rollouts::{self, Lifecycle};
 use crate::sealed::{Sealed, Value};
 use crate::store::StoreError;
 use crate::value::JsonValue;
@@ -101,6 +102,8 @@ pub(crate) struct Entry {
     comment: String,
     #[prost(message, optional, tag = "12")]
     sealed: Option<Sealed>,
+    #[prost(message, optional, boxed, tag = "13")]
+    rollout: Option<Box<Lifecycle>>,
 }
 
 impl From<&entry::Entry> for Entry {
@@ -119,6 +122,7 @@ impl From<&entry::Entry> for Entry {
             description,
             tags,
             comment: entry.comment.clone(),
+            rollout: entry.rollout.clone(),
         }
     }
 }
@@ -138,6 +142,7 @@ impl TryFrom<Entry> for entry::Entry {
             updated_by: entry.updated_by,
             details: Details { description: entry.description, tags: entry.tags },
             comment: entry.comment,
+            rollout: entry.rollout,
         })
     }
 }
@@ -175,10 +180,16 @@ pub(crate) struct Version {
     /// The encrypted value. Set instead of `value` for secrets.
     #[prost(message, optional, tag = "10")]
     sealed: Option<Sealed>,
+    #[prost(message, optional, boxed, tag = "11")]
+    rollout: Option<Box<Lifecycle>>,
 }
 
 impl Record for Version {
     const TABLE: &'static str = "versions";
+
+    fn format(&self) -> u8 {
+        if self.rollout.is_some() { rollouts::FORMAT } else { Self::FORMAT }
+    }
 }
 
 impl Version {
@@ -191,6 +202,7 @@ impl Version {
             description,
             tags,
             comment: entry.comment.clone(),
+            rollout: entry.rollout.clone(),
             updated_at_ms: entry.updated_at_ms,
             updated_by: entry.updated_by.clone(),
             created_at_ms: entry.created_at_ms,
@@ -226,6 +238,7 @@ impl Version {
             updated_by: self.updated_by,
             details: Details { description: self.description, tags: self.tags },
             comment: self.comment,
+            rollout: self.rollout,
         })
     }
 }

@@ -72,8 +72,8 @@ pub struct PutRoleRequest {
 #[serde(deny_unknown_fields)]
 #[schema(as = GrantBody)]
 pub struct GrantRequest {
-    /// The allowed actions: `read`, `write`, `delete`, `rollback`, `propose`, `approve`, `reveal`,
-    /// `audit`, `auth`, `cluster` or `backup`.
+    /// The allowed actions: `read`, `write`, `delete`, `rollback`, `propose`, `approve`, `abort`,
+    /// `reveal`, `audit`, `auth`, `cluster` or `backup`.
     pub actions: Vec<String>,
     /// The namespaces that the grant applies to, including their descendants. Omit or use `*` for
     /// all namespaces.

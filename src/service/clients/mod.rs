@@ -235,12 +235,12 @@ impl Clients {
     pub(crate) fn list(
         &self,
         now: Instant,
-        filter_scope: impl Fn(&ClientScope) -> bool,
+        is_wanted: impl Fn(&ClientScope, State) -> bool,
     ) -> Vec<ReportedClient> {
         let table = self.0.lock();
         let clients = table.clients.values().flat_map(HashMap::values);
-        let clients =
-            clients.filter(|client| now < client.expires_at && filter_scope(&client.scope));
+        let clients = clients
+            .filter(|client| now < client.expires_at && is_wanted(&client.scope, client.state));
         let message = |client: &Client| ReportedClient {
             state: client.state.as_str().to_owned(),
             state_ms: milliseconds(now - client.since),
@@ -312,8 +312,8 @@ mod tests {
     fn silent_client_expires_after_90_seconds() {
         let (clients, start) = (Clients::default(), Instant::now());
         assert_eq!(record(&clients, "a", report(1, 1, ""), start), SECOND * 30);
-        assert_eq!(clients.list(start + SECOND * 89, |_| true)[0].silent_ms, 89_000);
-        assert_eq!(clients.list(start + SECOND * 90, |_| true), []);
+        assert_eq!(clients.list(start + SECOND * 89, |_, _| true)[0].silent_ms, 89_000);
+        assert_eq!(clients.list(start + SECOND * 90, |_, _| true), []);
         assert_eq!(refresh_states(&clients, 1, start + SECOND * 90), [0; 3]);
         assert!(clients.0.lock().clients.is_empty());
     }
@@ -335,7 +335,7 @@ mod tests {
             let now = start + SECOND * second;
             record(&clients, "a", report, now);
             refresh_states(&clients, wanted_revision, now);
-            let [client] = &clients.list(now, |_| true)[..] else {
+            let [client] = &clients.list(now, |_, _| true)[..] else {
                 panic!("expected exactly one client")
             };
             assert_eq!((&*client.state, client.state_ms), (state, seconds * 1000), "{second}");

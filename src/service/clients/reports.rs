@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use llm_config_domain::{Action, Environment, Namespace, Need, Permissions};
 use llm_config_proto::v1::{self, ListClientsResponse, ReportedClient, Unanswered};
 use prost::Message as _;
@@ -46,6 +47,13 @@ pub struct ReportRequest {
     pub without_fallback: bool,
 }
 
+/// The reports that the nodes hold.
+pub(crate) struct Survey {
+    pub(crate) reports: Vec<v1::ReportRequest>,
+    /// The nodes whose reports are partly or entirely missing.
+    pub(crate) incomplete: Vec<u64>,
+}
+
 /// An empty filter matches every client.
 #[derive(Debug, Clone, Default)]
 pub struct ListClientsRequest {
@@ -86,6 +94,7 @@ impl Service {
         }
         self.authorize(context, &needs(&scope)).await?;
         report.environment = scope.environment().as_str().to_owned();
+        let has_problem = !report.problem.is_empty();
         let message = ReportedClient {
             report: Some(report),
             principal: single_line(&context.caller.name, ID_BYTES_MAX),
@@ -96,6 +105,10 @@ impl Service {
         };
         let Context { caller, begun, .. } = context;
         let interval = self.inner.shared.clients.record(&caller.principal, message, scope, *begun);
+        // The leader can't see this report if this node is cut off, so send the client elsewhere.
+        if has_problem && !self.replica().ready() {
+            return Err(ServiceError::not_ready("it is not in contact with the leader"));
+        }
         // Add jitter so that clients that started together don't report in lockstep.
         Ok(to_tick(*begun, interval.mul_f64(rand::random_range(0.9..=1.0))))
     }
@@ -118,10 +131,11 @@ impl Service {
         request: ListClientsRequest,
     ) -> Result<ListClientsResponse> {
         let ListClientsRequest { namespace, environment, state, read } = request;
-        let request = v1::ListClientsRequest { namespace, environment, state, read: None };
+        // Filter by state only after merging, or an old report could hide a client's newer one.
+        let request = v1::ListClientsRequest { namespace, environment, ..Default::default() };
         let work = async {
             let (namespace, _) = filter(&request)?;
-            let state = non_empty(&request.state).map(State::parse).transpose()?;
+            let state = non_empty(&state).map(State::parse).transpose()?;
             self.fresh(context, &read, &[]).await?;
             let permissions = self.rights(context)?;
             let can_read = match &namespace {
@@ -172,12 +186,8 @@ impl Service {
         let (service, permissions) = (self.clone(), Arc::clone(permissions));
         self.on_view(context, move |_, _| {
             let _slot = slot;
-            let own = service.inner.shared.own_clients(namespace.as_ref(), environment);
-            let others = others.into_iter().map(|(node, reply)| {
-                let decode = |bytes| ListClientsResponse::decode(bytes).map_err(|e| e.to_string());
-                (node, reply.and_then(decode))
-            });
-            let mut list = merged(others.chain([(service.replica().node_id(), Ok(own))]));
+            let own = service.inner.shared.own_clients(namespace.as_ref(), environment, false);
+            let mut list = service.with_others(own, others);
             (list.revision, list.cluster) = (revision, service.cluster_id());
             list.items = service.visible_clients(
                 list.items,
@@ -188,6 +198,37 @@ impl Service {
             Ok(list)
         })
         .await
+    }
+
+    /// Collects the reports of a namespace's clients from all nodes, regardless of permissions. If
+    /// `all` is set, this also requests fresh reports. Otherwise, it only collects rejections.
+    pub(crate) async fn survey(&self, namespace: Option<&Namespace>, all: bool) -> Survey {
+        let request = v1::ListClientsRequest {
+            namespace: namespace.map(Namespace::to_string).unwrap_or_default(),
+            state: if all { String::new() } else { State::Refused.as_str().to_owned() },
+            ..Default::default()
+        };
+        if all {
+            self.inner.shared.hub.ask_for_reports();
+        }
+        let others = self.replica().clients_of_others(request.encode_to_vec().into()).await;
+        let list = self.with_others(self.inner.shared.own_clients(namespace, None, !all), others);
+        Survey {
+            reports: list.items.into_iter().filter_map(|client| client.report).collect(),
+            incomplete: list.unanswered.iter().map(|gap| gap.node).collect(),
+        }
+    }
+
+    fn with_others(
+        &self,
+        own: ListClientsResponse,
+        others: Vec<(u64, Result<Bytes, String>)>,
+    ) -> ListClientsResponse {
+        let others = others.into_iter().map(|(node, reply)| {
+            let decode = |bytes| ListClientsResponse::decode(bytes).map_err(|e| e.to_string());
+            (node, reply.and_then(decode))
+        });
+        merged(others.chain([(self.replica().node_id(), Ok(own))]))
     }
 
     /// Returns the clients visible to the caller, sorted and with up-to-date states.
@@ -256,7 +297,7 @@ impl Service {
         Ok(())
     }
 
-    fn last_change(&self, scope: &ClientScope) -> Result<u64> {
+    pub(crate) fn last_change(&self, scope: &ClientScope) -> Result<u64> {
         self.inner.shared.last_changes.read(scope, || self.replica().view())
     }
 
@@ -268,21 +309,28 @@ impl Service {
 impl Shared {
     /// Handles a [`v1::ListClientsRequest`] from another node and returns the encoded response.
     pub(crate) fn clients_for_peer(&self, request: &[u8]) -> Option<Vec<u8>> {
-        let (namespace, environment) =
-            filter(&v1::ListClientsRequest::decode(request).ok()?).ok()?;
-        self.hub.ask_for_reports();
-        Some(self.own_clients(namespace.as_ref(), environment).encode_to_vec())
+        let request = v1::ListClientsRequest::decode(request).ok()?;
+        let (namespace, environment) = filter(&request).ok()?;
+        // Clients report rejections without being asked.
+        let only_rejections = request.state == State::Refused.as_str();
+        if !only_rejections {
+            self.hub.ask_for_reports();
+        }
+        Some(self.own_clients(namespace.as_ref(), environment, only_rejections).encode_to_vec())
     }
 
     fn own_clients(
         &self,
         namespace: Option<&Namespace>,
         environment: Option<Environment>,
+        only_rejections: bool,
     ) -> ListClientsResponse {
         let now = Instant::now();
         let gap = self.clients.gap(now).map(|reason| Unanswered { node: 0, reason: reason.into() });
         ListClientsResponse {
-            items: self.clients.list(now, |scope| scope.has(namespace, environment)),
+            items: self.clients.list(now, |scope, state| {
+                (state == State::Refused || !only_rejections) && scope.has(namespace, environment)
+            }),
             unanswered: gap.into_iter().collect(),
             ..Default::default()
         }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::entries::read::read_error;
 use crate::error::{Result, ServiceError};
-use crate::util::address::advertised;
+use crate::settings::address::advertised;
 use crate::{Context, Service};
 
 /// The route for [`JoinRequest`]. Only nodes call it, so it is not part of the public API.

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use crate::error::{Result, ServiceError};
-use crate::util::address::advertised;
+use crate::settings::address::advertised;
 use crate::{Context, Service};
 
 /// How long to wait for a membership change to become visible on this node.

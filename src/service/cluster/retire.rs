@@ -13,7 +13,7 @@ use llm_config_replica::{Member, MemberChange, Probe, Role};
 use tokio_util::sync::CancellationToken;
 
 use crate::Service;
-use crate::util::address::advertised;
+use crate::settings::address::advertised;
 use crate::util::ticks::next_round;
 
 const INTERVAL: Duration = Duration::from_secs(1);

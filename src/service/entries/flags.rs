@@ -20,7 +20,7 @@ pub struct Flag {
     /// The value as JSON, or `None` for a secret.
     pub value: Option<Bytes>,
     pub choice: Choice,
-    /// The value's source and version, as `ENVIRONMENT@VERSION` or `rollout@VERSION`.
+    /// The value's source and version, as `ENVIRONMENT@VERSION` or `rollout@ID`.
     pub variant: String,
     namespace: Namespace,
 }
@@ -158,13 +158,15 @@ struct FlagValue<'a> {
     json: Option<&'a JsonValue>,
     environment: Environment,
     version: u64,
+    rollout_id: Option<u64>,
 }
 
 impl<'a> FlagValue<'a> {
     fn of(entry: &'a Entry) -> Self {
         let Address { namespace, key, environment } = &entry.address;
         let json = entry.value.as_ref().and_then(|value| value.json());
-        FlagValue { namespace, key, json, environment: *environment, version: entry.version }
+        let (version, rollout_id) = (entry.version, entry.rollout_id());
+        FlagValue { namespace, key, json, environment: *environment, version, rollout_id }
     }
 
     fn rollout(&self) -> Option<Rollout<'a>> {
@@ -178,13 +180,14 @@ impl<'a> FlagValue<'a> {
 
 impl<'a> From<&'a ResolvedValue> for FlagValue<'a> {
     fn from(resolved: &'a ResolvedValue) -> Self {
-        let ResolvedValue { namespace, key, value, environment, version } = resolved;
+        let ResolvedValue { namespace, key, value, environment, version, rollout_id } = resolved;
         FlagValue {
             namespace,
             key,
             json: value.json(),
             environment: *environment,
             version: *version,
+            rollout_id: *rollout_id,
         }
     }
 }
@@ -213,7 +216,7 @@ fn choose(
         Some(rollout) if in_share(&rollout.share, stable.key.as_str(), target) => Flag {
             value: Some(Bytes::copy_from_slice(rollout.value.get().as_bytes())),
             choice: Choice::Candidate,
-            variant: format!("rollout@{}", candidate.version),
+            variant: format!("rollout@{}", candidate.rollout_id.unwrap_or(candidate.version)),
             namespace: candidate.namespace.clone(),
             ..default_flag
         },

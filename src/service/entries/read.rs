@@ -409,6 +409,7 @@ mod tests {
                     value: JsonValue::parse(value.as_bytes()).unwrap().into(),
                     environment: *environment,
                     version: 1,
+                    rollout_id: None,
                 })
                 .collect(),
             revealed: BTreeMap::new(),

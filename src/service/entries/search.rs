@@ -1,7 +1,6 @@
 //! Queries that span namespaces and environments: search, recent changes and entry counts.
 
 use std::borrow::Cow;
-use std::cmp::Reverse;
 use std::sync::Arc;
 
 use llm_config_domain::search::{self, Search, SearchResults};
@@ -10,12 +9,8 @@ use llm_config_replica::View;
 use llm_config_values::json::Tree;
 
 use crate::error::Result;
-use crate::proposals::Change;
 use crate::request::ReadOptions;
 use crate::{Context, Service};
-
-const PROPOSALS_MAX: usize = 100;
-const DECIDED_MAX: usize = 20;
 
 impl Service {
     /// Returns the entries that contain `text`, ignoring case. Secret values are not searched.
@@ -31,33 +26,6 @@ impl Service {
         };
         self.readable(context, move |view, permissions| {
             search::entries(view, permissions, &search, matches)
-        })
-        .await
-    }
-
-    /// Lists proposals across all namespaces, and returns whether there are more. If `decided` is
-    /// set, returns the most recently closed proposals; otherwise returns pending ones, oldest
-    /// first.
-    pub async fn all_changes(
-        &self,
-        context: &Context,
-        decided: bool,
-    ) -> Result<(Vec<Change>, bool)> {
-        // Closed proposals are small tombstones. Fetch many, since the latest can only be found by
-        // sorting on revision.
-        let limit = if decided { 100 * PROPOSALS_MAX } else { PROPOSALS_MAX };
-        let search = Search { changes: true, deleted: decided, limit, ..Search::default() };
-        let SearchResults { mut entries, more, .. } = self.search(context, search, "").await?;
-        if decided {
-            entries.sort_by_key(|entry| Reverse(entry.revision));
-            entries.truncate(DECIDED_MAX);
-        } else {
-            entries.sort_by_key(|entry| entry.created_at_ms);
-        }
-        self.on_view(context, move |view, _| {
-            let changes =
-                entries.iter().filter_map(|entry| Change::find(view, &entry.address).transpose());
-            Ok((changes.collect::<Result<_>>()?, more))
         })
         .await
     }

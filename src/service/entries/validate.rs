@@ -9,10 +9,10 @@
 //! request may be a retry of a write that succeeded before the schema existed, so it is submitted
 //! in a form that can only fail or replay the original response.
 
+use llm_config_domain::rollouts::subject;
 use llm_config_domain::{Address, JsonValue, Operation, QueryError, TxnOp, Value, query};
 
 use crate::error::{Result, ServiceError};
-use crate::rollouts::subject;
 use crate::schemas::check::SchemaCheck;
 use crate::schemas::references::References;
 use crate::{Context, Service, proposals};

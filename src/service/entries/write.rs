@@ -159,7 +159,7 @@ impl Service {
                 })?,
                 success: each("success", request.success, txn_op)?,
                 failure: each("failure", request.failure, txn_op)?,
-                step: None,
+                ..Txn::default()
             };
             // A small request can read megabytes, which every node that relays the response must
             // buffer.

@@ -75,6 +75,9 @@ codes! {
     IDEMPOTENCY_KEY_REUSED CONFLICT FailedPrecondition false "w" "Idempotency key reused"
         "A different request used the same idempotency key in the last 10 minutes."
         "Use a new key for each write.";
+    ROLLOUT_CONFLICT CONFLICT FailedPrecondition false "w" "Rollout conflict"
+        "The rollout is paused or has ended, a client rejects its candidate, or the entry already has a rollout."
+        "Read `detail`, and check the [rollout](../guides/rollouts.md#paused-rollouts) with `llm-config rollout get`.";
     MEMBERSHIP_CONFLICT CONFLICT FailedPrecondition false "m" "Membership conflict"
         "Another membership change is in progress, or a member's state prevents the change."
         "Read `detail`, and check the members with `llm-config cluster list`.";

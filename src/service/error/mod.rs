@@ -59,6 +59,8 @@ pub enum ServiceError {
     )]
     RevisionAhead { revision: u64, newest: u64, oldest_revision: u64 },
     #[error("{reason}")]
+    RolloutConflict { reason: String },
+    #[error("{reason}")]
     MembershipConflict { reason: String },
     /// The cluster could lose quorum. Can be overridden with `force`.
     #[error("{reason}; use `force` to proceed anyway")]
@@ -211,6 +213,7 @@ impl ServiceError {
             | E::Outdated { .. }
             | E::PreconditionFailed { .. } => &codes::VERSION_CONFLICT,
             E::IdempotencyKeyReused        => &codes::IDEMPOTENCY_KEY_REUSED,
+            E::RolloutConflict { .. }      => &codes::ROLLOUT_CONFLICT,
             E::MembershipConflict { .. }   => &codes::MEMBERSHIP_CONFLICT,
             E::QuorumAtRisk { .. }         => &codes::QUORUM_AT_RISK,
             E::AccessAtRisk { .. }         => &codes::ACCESS_AT_RISK,
@@ -549,6 +552,7 @@ mod tests {
             (E::conflict(3), "VERSION_CONFLICT", 409, false, "no"),
             (precondition, "VERSION_CONFLICT", 412, false, "no"),
             (E::IdempotencyKeyReused, "IDEMPOTENCY_KEY_REUSED", 409, false, "no"),
+            (E::RolloutConflict { reason: why() }, "ROLLOUT_CONFLICT", 409, false, "no"),
             (E::MembershipConflict { reason: why() }, "MEMBERSHIP_CONFLICT", 409, false, "no"),
             (E::QuorumAtRisk { reason: why() }, "QUORUM_AT_RISK", 409, false, "no"),
             (E::AccessAtRisk { reason: why() }, "ACCESS_AT_RISK", 409, false, "no"),

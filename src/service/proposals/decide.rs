@@ -8,10 +8,10 @@ use llm_config_replica::wall_clock_ms;
 
 use super::policy::APPROVALS_MAX;
 use super::stored::{self, APPROVED, Approval, Change, Proposal};
-use super::{ProposalScope, check_comment, rewrite_violation_paths, with_idempotency_key};
+use super::{ProposalScope, check_comment, rewrite_violation_paths};
 use crate::error::{Result, ServiceError};
 use crate::request::{Target, named};
-use crate::write::ATTEMPTS_MAX;
+use crate::write::{ATTEMPTS_MAX, with_idempotency_key};
 use crate::{Context, Service};
 
 #[derive(Debug, Clone, Default)]

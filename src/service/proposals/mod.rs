@@ -9,17 +9,15 @@ mod policy;
 mod propose;
 mod stored;
 
-use std::sync::Arc;
-
 use llm_config_domain::{
-    Action, Address, AuditKind, Command, Entry, Environment, Namespace, Need, Operation, Outcome,
-    Txn, TxnOp, TxnResult, applied_at,
+    Action, Address, AuditKind, Command, Entry, Environment, Namespace, Need, Txn, TxnOp,
+    applied_at,
 };
 use llm_config_replica::View;
-use sha2::{Digest, Sha256};
 
-use crate::error::{Result, ServiceError, unexpected};
-use crate::request::{ListRequest, Listed, PageOptions, ReadOptions, Target, environment};
+use crate::error::{Result, ServiceError};
+use crate::request::{Listed, PageOptions, ReadOptions, Target, environment};
+use crate::workflows::{Workflow, WorkflowQuery};
 use crate::{Context, Service};
 
 pub use decide::DecideRequest;
@@ -44,6 +42,10 @@ impl ProposalScope {
             namespace: Namespace::parse(namespace)?,
             environment: environment(environment_name)?,
         })
+    }
+
+    fn of(address: &Address) -> Self {
+        Self { namespace: address.namespace.clone(), environment: address.environment }
     }
 
     fn need(&self, action: Action) -> Need {
@@ -75,40 +77,8 @@ impl Service {
         txn.success.push(last);
         let events =
             txn.step_event().into_iter().chain(changes_entries.then_some(AuditKind::ConfigTxn));
-        let operation = &Operation::Txn(txn);
-        self.authorize(context, &operation.needs()).await?;
-        let build = || async {
-            let check = self.check_values(context, operation).await?;
-            Ok((
-                self.valid_command(context, operation.clone(), request_command.request.clone())?,
-                check,
-            ))
-        };
-        let commit = match self.submit_with_retries(context, String::new, build).await {
-            Ok(commit) if !commit.replayed => commit,
-            // An earlier attempt already committed a step, possibly a different one. From here on,
-            // errors must not claim that nothing was applied.
-            Ok(_) | Err(ServiceError::IdempotencyKeyReused) => {
-                let unknown = |error: ServiceError| ServiceError::OutcomeUnknown {
-                    reason: error.to_string(),
-                    idempotent: true,
-                };
-                return self.catch_up(context.deadline).await.map(|()| None).map_err(unknown);
-            }
-            Err(ServiceError::VersionConflict { .. } | ServiceError::NotFound { .. }) => {
-                return Ok(None);
-            }
-            Err(error) => return Err(error),
-        };
-        events.for_each(|kind| self.changed(kind, &commit));
-        match &commit.outcome {
-            Outcome::Txn { results, .. }
-                if let Some(TxnResult::Set(entry) | TxnResult::Delete(entry)) = results.last() =>
-            {
-                Ok(Some(Arc::unwrap_or_clone(entry.clone())))
-            }
-            other => Err(unexpected(other)),
-        }
+        let events: Vec<_> = events.collect();
+        self.commit_conditional(context, txn, request_command.request.clone(), &events).await
     }
 
     /// Returns the current state of the proposal if this request has already been applied. If it
@@ -152,36 +122,48 @@ impl Service {
         self.counted(context, "changes", work).await
     }
 
-    /// Lists the pending proposals in a namespace and environment.
+    /// Lists pending proposals. An empty namespace matches all namespaces. An empty environment
+    /// means base in a single namespace, and otherwise matches all environments.
     pub async fn changes(
         &self,
         context: &Context,
         namespace: &str,
-        environment: String,
+        mut environment: String,
         page: PageOptions,
     ) -> Result<Listed<Change>> {
-        let scope = ProposalScope::parse(namespace, &environment)?;
-        self.authorize(context, &[scope.need(Action::Read)]).await?;
-        let namespace = scope.namespace.proposal_namespace()?.to_string();
-        let request = ListRequest { namespace, environment, page, ..ListRequest::default() };
-        let Listed { items, next_cursor, revision } = self.list(context, request).await?;
-        let work = self.on_view(context, move |view, _| {
-            let proposals =
-                items.iter().filter_map(|entry| Change::find(view, &entry.address).transpose());
-            let mut items = proposals.collect::<Result<Vec<_>>>()?;
-            items.retain(|change| change.state() == ChangeState::Waits);
-            Ok(Listed { items, next_cursor, revision })
-        });
-        self.counted(context, "changes", work).await
+        if !namespace.is_empty() {
+            let scope = ProposalScope::parse(namespace, &environment)?;
+            scope.namespace.proposal_namespace()?;
+            environment = scope.environment.to_string();
+        }
+        self.list_changes(context, namespace.to_owned(), environment, false, page).await
     }
-}
 
-/// Attaches the idempotency key. The digest covers the request rather than the step's command,
-/// which depends on the current state.
-fn with_idempotency_key(request_command: Command, key: Option<String>, parts: &[&str]) -> Command {
-    let Some(key) = key else { return request_command };
-    let digest = Sha256::new_with_prefix(request_command.content()).chain_update(parts.join("\0"));
-    request_command.with_request(key, digest.finalize().into())
+    /// Lists the closed proposals of all namespaces, newest first.
+    pub async fn closed_changes(
+        &self,
+        context: &Context,
+        page: PageOptions,
+    ) -> Result<Listed<Change>> {
+        self.list_changes(context, String::new(), String::new(), true, page).await
+    }
+
+    async fn list_changes(
+        &self,
+        context: &Context,
+        namespace: String,
+        environment: String,
+        ended: bool,
+        page: PageOptions,
+    ) -> Result<Listed<Change>> {
+        let query = WorkflowQuery { kind: Workflow::Proposal, namespace, environment, ended, page };
+        let read = move |view: &View, address: &Address| {
+            let change = Change::find(view, address)?;
+            let change = change.filter(|change| change.entry.deleted() == ended);
+            Ok(change.map(|change| (change.entry.size(), change)))
+        };
+        self.counted(context, "changes", self.list_workflows(context, query, read)).await
+    }
 }
 
 fn check_comment(comment: &str) -> Result<()> {

@@ -11,13 +11,13 @@ use llm_config_replica::View;
 use sha2::{Digest, Sha256};
 
 use super::stored::{Change, Condition, Edit, Person, Proposal};
-use super::{ProposalScope, check_comment, rewrite_violation_paths, with_idempotency_key};
+use super::{ProposalScope, check_comment, rewrite_violation_paths};
 use crate::error::{Result, ServiceError};
 use crate::request::paging::each_entry;
 use crate::request::{Target, named};
 use crate::secrets::operations::check_plaintexts;
-use crate::write::ATTEMPTS_MAX;
 use crate::write::requests::{CompareRequest, TxnOpRequest, each, txn_op};
+use crate::write::{ATTEMPTS_MAX, with_idempotency_key};
 use crate::{Context, Service};
 
 pub const OPERATIONS_MAX: usize = 1_000;
@@ -109,44 +109,74 @@ impl Service {
             let scope = ProposalScope::parse(&request.namespace, &request.environment)?;
             self.authorize(context, &[scope.need(Action::Read), scope.need(Action::Propose)])
                 .await?;
-            if comment.trim().is_empty() {
-                return Err(ServiceError::invalid(
-                    "comment",
-                    "is required; explain the proposal to its approvers",
-                ));
-            }
-            check_comment(&comment)?;
             let txn = scope.transaction(operations, compare)?;
             let request_command = self.command(context, Operation::Txn(txn.clone()), None)?;
             request_command.validate()?;
             let request_command =
                 with_idempotency_key(request_command, idempotency_key, &[&comment]);
-            let id = new_id(&request_command);
-            for _ in 0..ATTEMPTS_MAX {
-                if let Some(change) =
-                    self.find_replayed(context, &request_command, &scope, &id).await?
-                {
-                    return Ok(change);
-                }
-                let proposal = self.proposal(context, &comment, &txn).await?;
-                if let Some(change) = self.find_duplicate(context, &scope, &proposal).await? {
-                    return Ok(change);
-                }
-                let set = Set::new(scope.change(&id)?, proposal.to_value(PROPOSAL_BYTES_MAX)?);
-                let set = Set { comment: comment.clone(), expected_version: Some(0), ..set };
-                let step = Txn { step: Some(Step::Propose), ..Txn::default() };
-                if let Some(entry) =
-                    self.commit_step(context, &request_command, step, TxnOp::Set(set)).await?
-                {
-                    return Change::evaluate(&self.replica().view(), entry, proposal);
-                }
-            }
-            Err(ServiceError::invalid(
-                "idempotency_key",
-                format!("already used to create proposal {id}, which is still pending"),
-            ))
+            self.propose_in(context, &scope, &comment, &txn, &request_command).await
         };
         self.counted_in(context, "propose", env_label, work).await.map_err(rewrite_violation_paths)
+    }
+
+    /// Proposes a transaction in the namespace and environment of `address`. The caller has checked
+    /// the permissions.
+    pub(crate) async fn propose_txn(
+        &self,
+        context: &Context,
+        address: &Address,
+        comment: &str,
+        txn: &Txn,
+        request_command: &Command,
+    ) -> Result<Change> {
+        self.command(context, Operation::Txn(txn.clone()), None)?.validate()?;
+        self.propose_in(context, &ProposalScope::of(address), comment, txn, request_command).await
+    }
+
+    /// Returns the proposal that an earlier attempt of a [`Service::propose_txn`] request created.
+    pub(crate) fn replayed_proposal(
+        &self,
+        address: &Address,
+        request_command: &Command,
+    ) -> Result<Change> {
+        ProposalScope::of(address).find(&self.replica().view(), &new_id(request_command))
+    }
+
+    async fn propose_in(
+        &self,
+        context: &Context,
+        scope: &ProposalScope,
+        comment: &str,
+        txn: &Txn,
+        request_command: &Command,
+    ) -> Result<Change> {
+        if comment.trim().is_empty() {
+            let reason = "is required; explain the proposal to its approvers";
+            return Err(ServiceError::invalid("comment", reason));
+        }
+        check_comment(comment)?;
+        let id = new_id(request_command);
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(change) = self.find_replayed(context, request_command, scope, &id).await? {
+                return Ok(change);
+            }
+            let proposal = self.proposal(context, comment, txn).await?;
+            if let Some(change) = self.find_duplicate(context, scope, &proposal).await? {
+                return Ok(change);
+            }
+            let set = Set::new(scope.change(&id)?, proposal.to_value(PROPOSAL_BYTES_MAX)?);
+            let set = Set { comment: comment.to_owned(), expected_version: Some(0), ..set };
+            let step = Txn { step: Some(Step::Propose), ..Txn::default() };
+            if let Some(entry) =
+                self.commit_step(context, request_command, step, TxnOp::Set(set)).await?
+            {
+                return Change::evaluate(&self.replica().view(), entry, proposal);
+            }
+        }
+        Err(ServiceError::invalid(
+            "idempotency_key",
+            format!("already used to create proposal {id}, which is still pending"),
+        ))
     }
 
     /// Returns an identical pending proposal, if any, so that rerunning a pipeline doesn't create

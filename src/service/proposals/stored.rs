@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use llm_config_domain::rollouts::{lifecycle, rollout};
 use llm_config_domain::{
     Action, Address, Authorization, CheckedSchema, Command, Compare, Credential, Delete, Details,
     Entry, Environment, JsonValue, Key, Namespace, Operation, Overlay, Reader, Set, Txn, TxnOp,
@@ -20,7 +21,6 @@ use super::policy::ApprovalPolicy;
 use crate::auth::access::{Caller, subject};
 use crate::error::{Result, ServiceError};
 use crate::history::wrote;
-use crate::rollouts::rollout;
 
 /// The comment prefix on the deletion of an applied proposal. Older nodes derive the proposal's
 /// state from it, so it must not change.
@@ -360,11 +360,31 @@ impl Change {
                 edit.value.is_some() && query::is_secret(state, &self.address(&edit.key)?)?;
             check(&edit.key, edit.expected_version, exposes_secret)?;
         }
+        for key in self.paused_promotions(state)? {
+            check(key, 0, true)?;
+        }
         self.proposal
             .compare
             .iter()
             .try_for_each(|condition| check(&condition.key, condition.version, false))?;
         Ok(outdated_keys)
+    }
+
+    /// Returns the keys of the rollouts that this proposal promotes, but that were paused
+    /// after it was created.
+    fn paused_promotions<R: Reader + ?Sized>(&self, state: &R) -> Result<Vec<&str>> {
+        let (edits, mut keys) = (&self.proposal.operations, Vec::new());
+        for edit in edits.iter().filter(|edit| edit.value.is_none()) {
+            let Some(stable) = edit.key.strip_prefix(PREFIX) else { continue };
+            let Some(entry) = query::get(state, &self.address(&edit.key)?)? else { continue };
+            if edits.iter().any(|edit| edit.key == stable && edit.value.is_some())
+                && entry.updated_at_ms > self.entry.created_at_ms
+                && !lifecycle(state, &entry)?.paused.is_empty()
+            {
+                keys.push(edit.key.as_str());
+            }
+        }
+        Ok(keys)
     }
 
     pub fn id(&self) -> &str {

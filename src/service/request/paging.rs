@@ -6,7 +6,7 @@ use llm_config_replica::View;
 use crate::error::{Result, ServiceError};
 
 /// Soft limit on the size of a page.
-const PAGE_BYTES: usize = 8 << 20;
+pub(crate) const PAGE_BYTES: usize = 8 << 20;
 
 /// Number of items read at a time. A page can exceed `PAGE_BYTES` by up to this many values.
 const CHUNK: usize = 16;

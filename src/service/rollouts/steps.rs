@@ -1,201 +1,95 @@
-//! Advances rollouts automatically. The leader writes each new percentage and finally promotes the
-//! candidate value.
-//!
-//! Each step is a transaction conditional on the current versions, so a failover or a second leader
-//! cannot repeat it.
+//! Builds the transactions that change a rollout. Every operation expects the version that it was
+//! built from, so a failover or a second leader cannot repeat a step.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use llm_config_domain::{
+    Address, Delete, Details, JsonValue, Set, Transition, Txn, TxnOp, limits, query,
+};
+use llm_config_replica::View;
+use llm_config_values::rollout::{Next, Rollout, step_comment, step_name};
 
-use bytes::Bytes;
-use llm_config_domain::{Address, Details, Entry, Environment, Namespace, limits, query};
-use llm_config_replica::{Role, wall_clock_ms};
-use llm_config_values::rollout::{Next, Rollout, step_comment};
-use tokio_util::sync::CancellationToken;
-
-use super::{each_rollout, rollout, subject};
-use crate::auth::access::Caller;
+use super::status::{RolloutStatus, plan};
 use crate::error::{Result, ServiceError};
-use crate::request::Target;
-use crate::util::ticks::next_round;
-use crate::write::requests::{CompareRequest, DeleteRequest, SetRequest, TxnOpRequest, TxnRequest};
-use crate::{Context, Service};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay before a failed step is retried.
-const RETRY_MS: u64 = 10_000;
-const ACTOR: &str = "system";
-
-/// The time of each rollout's next step, in milliseconds since the Unix epoch.
-type Due = BTreeMap<Address, u64>;
-
-impl Service {
-    pub async fn run_rollouts(self, closing: CancellationToken) {
-        while next_round(POLL_INTERVAL, &closing).await {
-            if self.is_leader()
-                && let Err(error) = self.lead_rollouts(&closing).await
-                && !closing.is_cancelled()
-            {
-                tracing::warn!(reason = %error, "failed to schedule rollouts; retrying");
-            }
+/// Raises the percentage or promotes the candidate.
+pub(super) fn step(view: &View, status: &RolloutStatus, next: Next, note: &str) -> Result<Txn> {
+    let comment = comment(status, &step_name(&next, status.id), note);
+    let success = match next {
+        Next::Share(share) => {
+            vec![rewrite(status, encode(&Rollout { share, ..plan(&status.step)? })?, comment)]
         }
-    }
-
-    fn is_leader(&self) -> bool {
-        self.replica().status().role == Role::Leader
-    }
-
-    /// Runs the rollout scheduler until this node loses leadership or shuts down.
-    async fn lead_rollouts(&self, closing: &CancellationToken) -> Result<()> {
-        // Subscribe before the initial scan so that no update is missed.
-        let mut changes = self.inner.shared.rollouts.subscribe();
-        let mut due = self.scan_rollouts(closing).await?;
-        while !closing.is_cancelled() && self.is_leader() {
-            match tokio::time::timeout(POLL_INTERVAL, changes.recv()).await {
-                Ok(Ok(Some(address))) => {
-                    let entry = query::get(&self.replica().view(), &address)?;
-                    let at_ms = entry.and_then(|entry| due_ms(&entry, &rollout(&entry)?));
-                    match at_ms {
-                        Some(at_ms) => due.insert(address, at_ms),
-                        None => due.remove(&address),
-                    };
-                }
-                // The state was reset or notifications were dropped, so rescan all rollouts.
-                Ok(Ok(None) | Err(_)) => due = self.scan_rollouts(closing).await?,
-                Err(_) => {}
-            }
-            let now_ms = wall_clock_ms();
-            for (address, _) in due.extract_if(.., |_, at_ms| *at_ms <= now_ms).collect::<Vec<_>>()
-            {
-                // On success, the write notifies this task, which then schedules the next step.
-                if let Err(error) = self.advance(&address).await {
-                    tracing::warn!(rollout = %address, reason = %error, "failed to advance rollout; retrying");
-                    due.insert(address, now_ms + RETRY_MS);
-                }
-            }
+        Next::Promotion => {
+            let before = query::get(view, &status.address)?;
+            let details = match &before {
+                Some(before) if status.step.details == Details::default() => &before.details,
+                _ => &status.step.details,
+            };
+            let value = JsonValue::parse(status.value.get().as_bytes())?;
+            let set = Set {
+                details: details.clone(),
+                comment: comment.clone(),
+                expected_version: Some(before.as_ref().map_or(0, |before| before.version)),
+                ..Set::new(status.address.clone(), value)
+            };
+            vec![TxnOp::Set(set), end(status, comment)]
         }
-        Ok(())
-    }
-
-    async fn scan_rollouts(&self, closing: &CancellationToken) -> Result<Due> {
-        let (service, closing) = (self.clone(), closing.clone());
-        let scan = tokio::task::spawn_blocking(move || service.all_rollouts(&closing));
-        scan.await.map_err(|error| ServiceError::internal(error.to_string()))?
-    }
-
-    pub(crate) fn as_system(&self) -> Context {
-        let mut caller = Caller::anyone();
-        caller.name = ACTOR.into();
-        self.context(caller, None)
-    }
-
-    fn all_rollouts(&self, closing: &CancellationToken) -> Result<Due> {
-        let view = self.replica().view();
-        let (mut due, mut after) = (Due::new(), None::<Namespace>);
-        loop {
-            let page = query::namespaces(&view, "", after, limits::PAGE_LIMIT_MAX)?;
-            for item in &page.items {
-                for environment in Environment::ALL {
-                    each_rollout(&view, &item.namespace, environment, |entry, rollout| {
-                        due.extend(due_ms(entry, rollout).map(|at| (entry.address.clone(), at)));
-                    })?;
-                }
-            }
-            after = page.items.last().map(|item| item.namespace.clone());
-            if !page.more || closing.is_cancelled() {
-                return Ok(due);
-            }
-        }
-    }
-
-    /// Executes the next step of a rollout, if it is due and its entry has not changed.
-    async fn advance(&self, address: &Address) -> Result<()> {
-        let view = self.replica().view();
-        let Some(entry) = query::get(&view, address)? else { return Ok(()) };
-        let Some(rollout) = rollout(&entry) else { return Ok(()) };
-        let due = due_ms(&entry, &rollout).is_some_and(|at_ms| at_ms <= wall_clock_ms());
-        let Some((_, next)) = rollout.next().filter(|_| due) else { return Ok(()) };
-        self.step(&self.as_system(), &entry, next).await.map(drop)
-    }
-
-    /// Immediately executes a step of the rollout in `entry`, provided that neither the rollout nor
-    /// its stable entry has changed.
-    pub async fn step(&self, context: &Context, entry: &Entry, next: Next) -> Result<bool> {
-        let Some(request) = self.step_request(entry, next)? else { return Ok(false) };
-        Ok(self.txn(context, request).await?.succeeded)
-    }
-
-    /// Builds the transaction for a step. Returns `None` if the rollout cannot advance.
-    pub fn step_request(&self, entry: &Entry, next: Next) -> Result<Option<TxnRequest>> {
-        let Some((rollout, stable)) = rollout(entry).zip(subject(&entry.address)) else {
-            return Ok(None);
-        };
-        let before = query::get(&self.replica().view(), &stable)?;
-        if rollout.obstacle(before.as_ref().map_or(0, |before| before.version)).is_some() {
-            return Ok(None);
-        }
-        let comment = step_comment(&entry.comment, &entry.created_by, &next);
-        let request = match next {
-            Next::Share(share) => {
-                let text = serde_json::to_vec(&Rollout { share, ..rollout.clone() });
-                let text = text.map_err(|error| ServiceError::internal(error.to_string()))?;
-                let steps = vec![set(&entry.address, text.into(), Some(entry), comment)];
-                if_unchanged(&stable, rollout.from, entry, steps)
-            }
-            Next::Promotion => promotion(&stable, before.as_ref(), entry, &rollout, comment),
-        };
-        Ok(Some(request))
-    }
-}
-
-/// Builds the transaction that writes the candidate value to the stable entry and deletes the
-/// rollout.
-fn promotion(
-    stable: &Address,
-    before: Option<&Entry>,
-    entry: &Entry,
-    rollout: &Rollout<'_>,
-    comment: String,
-) -> TxnRequest {
-    let value = Bytes::copy_from_slice(rollout.value.get().as_bytes());
-    let end = DeleteRequest {
-        target: Target::of(&entry.address),
-        comment: comment.clone(),
-        ..DeleteRequest::default()
     };
-    let described = Some(entry).filter(|entry| entry.details != Details::default()).or(before);
-    let steps = vec![set(stable, value, described, comment), TxnOpRequest::Delete(end)];
-    if_unchanged(stable, rollout.from, entry, steps)
+    Ok(Txn { success, ..Txn::default() })
 }
 
-/// Builds a transaction that runs `success` only if the stable entry and the rollout are still at
-/// the expected versions.
-fn if_unchanged(
-    stable: &Address,
-    from: u64,
-    rollout: &Entry,
-    success: Vec<TxnOpRequest>,
-) -> TxnRequest {
-    let compare = vec![
-        CompareRequest { target: Target::of(stable), version: from },
-        CompareRequest { target: Target::of(&rollout.address), version: rollout.version },
-    ];
-    TxnRequest { compare, success, ..TxnRequest::default() }
+pub(super) fn start(
+    address: &Address,
+    rollout: &Rollout<'_>,
+    details: Details,
+    comment: &str,
+) -> Result<Txn> {
+    let set = Set::new(address.clone(), encode(rollout)?);
+    let set = Set { details, comment: comment.to_owned(), expected_version: Some(0), ..set };
+    Ok(transition(Transition::Start, TxnOp::Set(set)))
 }
 
-fn due_ms(entry: &Entry, rollout: &Rollout<'_>) -> Option<u64> {
-    rollout
-        .next()
-        .map(|(seconds, _)| entry.updated_at_ms.saturating_add(seconds.saturating_mul(1_000)))
+pub(super) fn pause(status: &RolloutStatus, reason: &str) -> Result<Txn> {
+    let mut reason = reason.replace(char::is_control, " ");
+    reason.truncate(reason.floor_char_boundary(limits::PAUSE_REASON_BYTES_MAX));
+    let value = status.step.value.as_ref().and_then(|value| value.json()).cloned();
+    let value = value.ok_or_else(|| ServiceError::internal("the rollout has no value"))?;
+    let operation = rewrite(status, value, comment(status, "paused", ""));
+    Ok(transition(Transition::Pause(reason), operation))
 }
 
-/// Builds an operation that sets a new value while preserving the entry's description and tags.
-fn set(address: &Address, value: Bytes, before: Option<&Entry>, comment: String) -> TxnOpRequest {
-    TxnOpRequest::Set(SetRequest {
-        target: Target::of(address),
-        value,
-        details: before.map(|before| before.details.clone()).unwrap_or_default(),
+pub(super) fn resume(view: &View, status: &RolloutStatus, note: &str) -> Result<Txn> {
+    let from = query::current_version(view, &status.address)?;
+    let value = encode(&Rollout { from, ..plan(&status.step)? })?;
+    Ok(transition(Transition::Resume, rewrite(status, value, comment(status, "resumed", note))))
+}
+
+pub(super) fn abort(status: &RolloutStatus, reason: &str) -> Txn {
+    transition(Transition::Abort, end(status, reason.to_owned()))
+}
+
+fn transition(transition: Transition, operation: TxnOp) -> Txn {
+    Txn { success: vec![operation], transition: Some(transition), ..Txn::default() }
+}
+
+fn rewrite(status: &RolloutStatus, value: JsonValue, comment: String) -> TxnOp {
+    TxnOp::Set(Set {
+        details: status.step.details.clone(),
         comment,
-        ..SetRequest::default()
+        expected_version: Some(status.version),
+        ..Set::new(status.step.address.clone(), value)
     })
+}
+
+fn end(status: &RolloutStatus, comment: String) -> TxnOp {
+    let address = status.step.address.clone();
+    TxnOp::Delete(Delete { address, expected_version: Some(status.version), comment })
+}
+
+fn comment(status: &RolloutStatus, step: &str, note: &str) -> String {
+    step_comment(&status.step.comment, &status.started_by, step, note)
+}
+
+fn encode(rollout: &Rollout<'_>) -> Result<JsonValue> {
+    let text =
+        serde_json::to_vec(rollout).map_err(|error| ServiceError::internal(error.to_string()))?;
+    Ok(JsonValue::parse(&text)?)
 }

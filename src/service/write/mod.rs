@@ -3,12 +3,15 @@
 
 pub(crate) mod requests;
 
-use llm_config_domain::{
-    AuditKind, Command, Operation, Outcome, Rejection, RequestId, TxnOp, UNREACHABLE_VERSION,
-    limits,
-};
+use std::sync::Arc;
 
-use crate::error::{Result, ServiceError};
+use llm_config_domain::{
+    AuditKind, Command, Entry, Operation, Outcome, Rejection, RequestId, Transition, Txn, TxnOp,
+    TxnResult, UNREACHABLE_VERSION, limits,
+};
+use sha2::{Digest as _, Sha256};
+
+use crate::error::{Result, ServiceError, unexpected};
 use crate::schemas::check::SchemaCheck;
 use crate::{Context, Service};
 
@@ -130,6 +133,55 @@ impl Service {
         Err(ServiceError::overloaded("too many concurrent changes to the entry or its schema"))
     }
 
+    /// Commits a transaction that was built from the current state, counts `events`, and returns
+    /// the last entry written. Returns `None` if the state changed concurrently, or if an earlier
+    /// attempt of `request` was applied.
+    pub(crate) async fn commit_conditional(
+        &self,
+        context: &Context,
+        txn: Txn,
+        request: Option<RequestId>,
+        events: &[AuditKind],
+    ) -> Result<Option<Entry>> {
+        // A pause keeps the value, and must also succeed if that value is no longer valid.
+        let is_pause = matches!(txn.transition, Some(Transition::Pause(_)));
+        let operation = &Operation::Txn(txn);
+        self.authorize(context, &operation.needs()).await?;
+        let build = || async {
+            let check = match is_pause {
+                true => SchemaCheck::default(),
+                false => self.check_values(context, operation).await?,
+            };
+            Ok((self.valid_command(context, operation.clone(), request.clone())?, check))
+        };
+        let commit = match self.submit_with_retries(context, String::new, build).await {
+            Ok(commit) if !commit.replayed => commit,
+            // An earlier attempt already committed a step, possibly a different one. From here on,
+            // errors must not claim that nothing was applied.
+            Ok(_) | Err(ServiceError::IdempotencyKeyReused) => {
+                let unknown = |error: ServiceError| ServiceError::OutcomeUnknown {
+                    reason: error.to_string(),
+                    idempotent: true,
+                };
+                return self.catch_up(context.deadline).await.map(|()| None).map_err(unknown);
+            }
+            Err(ServiceError::VersionConflict { .. } | ServiceError::NotFound { .. }) => {
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+        match &commit.outcome {
+            Outcome::Txn { succeeded: false, .. } => Ok(None),
+            Outcome::Txn { results, .. }
+                if let Some(TxnResult::Set(entry) | TxnResult::Delete(entry)) = results.last() =>
+            {
+                events.iter().for_each(|kind| self.changed(*kind, &commit));
+                Ok(Some(Arc::unwrap_or_clone(entry.clone())))
+            }
+            other => Err(unexpected(other)),
+        }
+    }
+
     /// Converts a state machine rejection to an error, and audits it if access was denied.
     pub(crate) async fn rejected(
         &self,
@@ -150,6 +202,18 @@ impl Service {
             self.inner.metrics.audit_event(kind.as_str());
         }
     }
+}
+
+/// Attaches the idempotency key. The digest covers the request rather than the step's command,
+/// which depends on the current state.
+pub(crate) fn with_idempotency_key(
+    request_command: Command,
+    key: Option<String>,
+    parts: &[&str],
+) -> Command {
+    let Some(key) = key else { return request_command };
+    let digest = Sha256::new_with_prefix(request_command.content()).chain_update(parts.join("\0"));
+    request_command.with_request(key, digest.finalize().into())
 }
 
 /// Modifies an operation so that it fails regardless of the current state.

@@ -43,3 +43,11 @@ fn read(text: &str) -> Result<Settings, SettingsError> {
     }
     Settings::of(&raw)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn replays_fuzz_corpus() {
+        llm_config_fuzz_replay::run("config_file", super::config_file);
+    }
+}

@@ -176,7 +176,7 @@ fn console_url(text: &str) -> Result<String, String> {
 
 /// Returns whether the URL uses HTTPS or a loopback host. Over plain HTTP, an attacker could
 /// substitute the keys and impersonate any user.
-pub(crate) fn is_safe_url(text: &str) -> bool {
+pub fn is_safe_url(text: &str) -> bool {
     let Ok(uri) = text.parse::<Uri>() else { return false };
     let host = uri.host().unwrap_or_default();
     // Unlike browsers, system resolvers may send `*.localhost` lookups to the network.

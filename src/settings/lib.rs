@@ -1,6 +1,7 @@
 //! Settings for `serve`. Flags take precedence over environment variables, followed by the
 //! configuration file and the defaults. All settings are validated before the node starts.
 
+pub mod address;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod issuer;
@@ -22,11 +23,10 @@ use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 
-use crate::util::address::advertised;
+use address::advertised;
 use options::{Input, RawOptions};
 
-pub(crate) use issuer::is_safe_url;
-pub use issuer::{JwtKeys, JwtSettings, SignInSettings, is_loopback};
+pub use issuer::{JwtKeys, JwtSettings, SignInSettings, is_loopback, is_safe_url};
 pub use log_format::LogFormat;
 pub use membership::MembershipSettings;
 pub use options::{Flags, OPTION_NAMES};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
-use crate::util::address::{advertised, host_port};
+use crate::address::{advertised, host_port};
 
 /// Parses a listen address, which is either `IP:PORT` or a local host name with a port.
 pub(super) fn listen(text: &str) -> Result<SocketAddr, String> {

@@ -1,0 +1,180 @@
+//! The lifecycle of a rollout.
+//!
+//! A rollout is stored as the entry `rollout/KEY`, because that is what the SDKs read. Released
+//! SDKs reject unknown fields in its value, so its ID and state are stored next to the value, in a
+//! [`Lifecycle`]. The state machine maintains the lifecycle on every write to the entry (`write`),
+//! so the rules also apply to imports, rollbacks and programs that write the entry directly.
+//!
+//! Versions written before command format 5 have no lifecycle. [`lifecycle`] derives one from their
+//! history.
+
+mod ended;
+pub(crate) mod write;
+
+use llm_config_values::rollout::{PREFIX, Rollout};
+use prost::Message;
+
+use crate::command::{Txn, TxnOp};
+use crate::entry::Entry;
+use crate::limits;
+use crate::names::{Address, InvalidArgument, Key, check_line};
+use crate::query::{self, QueryResult};
+use crate::sealed::Value;
+use crate::store::{Reader, StoreError};
+
+/// The command and record format that introduced lifecycles.
+pub const FORMAT: u8 = 5;
+
+/// The number of earlier versions that are searched for a rollout that has no lifecycle.
+const LOOKBACK_VERSIONS: u64 = 100;
+
+/// The identity and state of the rollout that an entry version belongs to.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Lifecycle {
+    /// The version of `rollout/KEY` that started the rollout.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The revision at which the rollout started.
+    #[prost(uint64, tag = "2")]
+    pub started_revision: u64,
+    /// The revision at which the rollout started or was last resumed. A later restore, or a later
+    /// change to the stable value, pauses the rollout.
+    #[prost(uint64, tag = "3")]
+    pub resumed_revision: u64,
+    /// The reason that the rollout was paused, or empty. See also [`pause_reason`].
+    #[prost(string, tag = "4")]
+    pub paused: String,
+    /// The version of the stable entry that the promotion wrote, or 0.
+    #[prost(uint64, tag = "5")]
+    pub promoted_version: u64,
+}
+
+/// A lifecycle change that a transaction performs with its only operation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Transition {
+    /// Starts a rollout, even if it repeats one that has ended.
+    Start,
+    /// Pauses a rollout for this reason.
+    Pause(String),
+    /// Resumes a rollout on top of the current stable value.
+    Resume,
+    /// Aborts a rollout. Requires the `abort` permission instead of `delete`.
+    Abort,
+}
+
+impl Transition {
+    pub(crate) fn validate(&self, txn: &Txn) -> Result<(), InvalidArgument> {
+        if let Self::Pause(reason) = self {
+            check_line("reason", reason, limits::PAUSE_REASON_BYTES_MAX)?;
+        }
+        let is_valid = match txn.success.as_slice() {
+            [TxnOp::Delete(delete)] => *self == Self::Abort && subject(&delete.address).is_some(),
+            [TxnOp::Set(set)] => *self != Self::Abort && plan(&set.address, &set.value).is_some(),
+            _ => false,
+        };
+        if is_valid && txn.compare.is_empty() && txn.failure.is_empty() && txn.step.is_none() {
+            return Ok(());
+        }
+        Err(InvalidArgument::new("success", "must be a single operation on a rollout"))
+    }
+}
+
+/// Returns the address of the stable entry for the rollout at `address`.
+pub fn subject(address: &Address) -> Option<Address> {
+    let name = address.key.as_str().strip_prefix(PREFIX)?;
+    let key = Key::parse(name).ok().filter(|_| !name.starts_with(PREFIX))?;
+    Some(Address { key, ..address.clone() })
+}
+
+/// Parses an entry as a rollout.
+pub fn rollout(entry: &Entry) -> Option<Rollout<'_>> {
+    plan(&entry.address, entry.value.as_ref()?)
+}
+
+fn plan<'v>(address: &Address, value: &'v Value) -> Option<Rollout<'v>> {
+    subject(address)?;
+    Rollout::read(value.json()?.as_bytes())
+}
+
+/// Returns the lifecycle of a version that contains a rollout.
+pub fn lifecycle<R: Reader + ?Sized>(reader: &R, entry: &Entry) -> Result<Lifecycle, StoreError> {
+    if let Some(lifecycle) = &entry.rollout {
+        return Ok(Lifecycle::clone(lifecycle));
+    }
+    let (fingerprint, mut revision) = (ended::fingerprint_of(entry), entry.revision);
+    for version in (1..entry.version).rev().take(LOOKBACK_VERSIONS as usize) {
+        match query::stored_version(reader, &entry.address, version)? {
+            Some(step) if ended::fingerprint_of(&step) == fingerprint => revision = step.revision,
+            _ => break,
+        }
+    }
+    // The SDKs label this version with its own number, so keep that label from now on.
+    let id = entry.version;
+    Ok(Lifecycle {
+        id,
+        started_revision: revision,
+        resumed_revision: revision,
+        ..Default::default()
+    })
+}
+
+/// The latest state of a rollout.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// The rollout's last version that has a value.
+    pub step: Entry,
+    /// The version that ended the rollout: a tombstone, or a write that replaced it.
+    pub end: Option<Entry>,
+}
+
+/// Finds the rollout with this ID at `address`, or the most recent one.
+pub fn find<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+    id: Option<u64>,
+) -> QueryResult<Option<Found>> {
+    let mut end = None;
+    for version in (1..=query::latest_version(reader, address)?).rev() {
+        let Some(entry) = query::stored_version(reader, address, version)? else { break };
+        let entry_id = entry.rollout_id().unwrap_or(version);
+        if rollout(&entry).is_some() && id.is_none_or(|id| id == entry_id) {
+            return Ok(Some(Found { step: entry, end }));
+        }
+        if id.map_or(end.is_some(), |id| version <= id) {
+            break;
+        }
+        end = Some(entry);
+    }
+    Ok(None)
+}
+
+/// Returns the reason that a rollout is paused, if it is. A restore or a change to the stable value
+/// pauses a rollout without writing to it.
+pub fn pause_reason<R: Reader + ?Sized>(
+    reader: &R,
+    entry: &Entry,
+    lifecycle: &Lifecycle,
+) -> QueryResult<Option<String>> {
+    if !lifecycle.paused.is_empty() {
+        return Ok(Some(lifecycle.paused.clone()));
+    }
+    if lifecycle.resumed_revision <= query::meta(reader)?.restored_revision {
+        return Ok(Some("the cluster was restored from a backup".into()));
+    }
+    let Some((rollout, stable)) = rollout(entry).zip(subject(&entry.address)) else {
+        return Ok(None);
+    };
+    let mut reason = rollout.obstacle(query::current_version(reader, &stable)?);
+    for &environment in stable.environment.lookup_order() {
+        let address = Address { environment, ..stable.clone() };
+        let Some(head) = query::head(reader, &address)? else { continue };
+        let latest = query::referenced_version(reader, &address, head.latest_version)?;
+        if latest.revision > lifecycle.resumed_revision {
+            reason = reason.or_else(|| Some(format!("the stable value changed in {environment}")));
+        }
+        if head.live {
+            return Ok(reason);
+        }
+    }
+    Ok(Some("the entry was deleted".into()))
+}

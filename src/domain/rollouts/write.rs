@@ -1,0 +1,192 @@
+//! Decides what a write means for a rollout: a start, a step, the end, or an attempt to bring back a
+//! rollout that has ended.
+
+use std::collections::BTreeMap;
+
+use llm_config_values::rollout::Rollout;
+
+use super::ended::{Ended, canonical, fingerprint, fingerprint_of};
+use super::{FORMAT, Lifecycle, Transition, lifecycle, plan, rollout, subject};
+use crate::command::{Command, Operation, Set, Txn, TxnOp};
+use crate::entry::Entry;
+use crate::meta::Meta;
+use crate::names::{Address, InvalidArgument};
+use crate::outcome::Rejection;
+use crate::overlay::Overlay;
+use crate::query::{self, QueryResult};
+use crate::sealed::Value;
+use crate::step::Step;
+use crate::store::Reader;
+
+/// Computes the lifecycles of the versions that one command writes.
+pub(crate) struct Lifecycles<'c> {
+    operation: &'c Operation,
+    is_active: bool,
+    /// The rollouts that the command promotes, under both their own and their stable address.
+    promotions: BTreeMap<Address, Lifecycle>,
+}
+
+/// A version that is about to be written.
+pub(crate) struct Write<'w> {
+    pub(crate) address: &'w Address,
+    pub(crate) value: Option<&'w Value>,
+    pub(crate) version: u64,
+    pub(crate) revision: u64,
+}
+
+impl<'c> Lifecycles<'c> {
+    pub(crate) fn new(command: &'c Command, meta: &Meta) -> Self {
+        let is_active = meta.active_format >= FORMAT;
+        Self { operation: &command.operation, is_active, promotions: BTreeMap::new() }
+    }
+
+    fn transition(&self) -> Option<&'c Transition> {
+        if let Operation::Txn(txn) = self.operation { txn.transition.as_ref() } else { None }
+    }
+
+    /// Returns whether the command pauses a rollout, which leaves the value unchanged.
+    pub(crate) fn is_pause(&self) -> bool {
+        matches!(self.transition(), Some(Transition::Pause(_)))
+    }
+
+    /// Finds the promotions among a transaction's operations. A promotion deletes a rollout and
+    /// writes its candidate value to the stable entry.
+    pub(crate) fn find_promotions<R: Reader + ?Sized>(
+        &mut self,
+        reader: &R,
+        operations: &[TxnOp],
+    ) -> QueryResult<()> {
+        for operation in operations.iter().filter(|_| self.is_active) {
+            let TxnOp::Delete(delete) = operation else { continue };
+            let Some(stable) = subject(&delete.address) else { continue };
+            let Some(entry) = query::get(reader, &delete.address)? else { continue };
+            let written = operations.iter().find_map(|operation| match operation {
+                TxnOp::Set(set) if set.address == stable => set.value.json(),
+                _ => None,
+            });
+            if let Some((rollout, written)) = rollout(&entry).zip(written)
+                && canonical(rollout.value.get()) == canonical(written.as_str())
+            {
+                let promoted = Lifecycle {
+                    promoted_version: query::latest_version(reader, &stable)? + 1,
+                    ..ended_lifecycle(&lifecycle(reader, &entry)?)
+                };
+                self.promotions.insert(stable, promoted.clone());
+                self.promotions.insert(entry.address, promoted);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the lifecycle to store with a new version, or rejects the write.
+    pub(crate) fn of<R: Reader + ?Sized>(
+        &mut self,
+        store: &mut Overlay<'_, R>,
+        write: &Write<'_>,
+    ) -> QueryResult<Option<Lifecycle>> {
+        let Write { address, value, version, revision } = *write;
+        let promoted = self.promotions.remove(address);
+        if !self.is_active || subject(address).is_none() {
+            return Ok(promoted);
+        }
+        let entry = query::get(&*store, address)?;
+        let before = match entry.as_ref().and_then(|entry| Some((entry, fingerprint_of(entry)?))) {
+            Some((entry, fingerprint)) => Some((fingerprint, lifecycle(&*store, entry)?)),
+            None => None,
+        };
+        self.check_transition(entry.as_ref(), value)?;
+        let after = value.and_then(|value| plan(address, value));
+        let after = after.map(|rollout| (fingerprint(&rollout), rollout));
+        if let (Some((old, current)), Some((new, _))) = (&before, &after)
+            && old == new
+        {
+            return Ok(Some(self.continued(current.clone(), revision)));
+        }
+
+        let mut ended = Ended::load(&*store, address)?;
+        if let Some((fingerprint, current)) = &before {
+            ended.add(fingerprint.clone(), current.id);
+        }
+        ended.store(store, address);
+        let current = before.map(|(_, current)| current);
+        let Some((fingerprint, rollout)) = after else {
+            let aborted = current.as_ref().map(ended_lifecycle);
+            return Ok(promoted.or(aborted).filter(|_| value.is_none()));
+        };
+        if let (Some(current), Some(Transition::Resume)) = (current, self.transition()) {
+            return Ok(Some(self.continued(current, revision)));
+        }
+        Ok(Some(Lifecycle {
+            id: version,
+            started_revision: revision,
+            resumed_revision: revision,
+            paused: self.check_start(address, &rollout, ended.id_of(&fingerprint))?,
+            promoted_version: 0,
+        }))
+    }
+
+    /// Checks that a transition applies to a rollout. `abort` must not delete any other entry, and a
+    /// pause skips the schema check, so it must not change the value.
+    fn check_transition(&self, entry: Option<&Entry>, value: Option<&Value>) -> QueryResult<()> {
+        let entry = entry.filter(|entry| rollout(entry).is_some());
+        let applies = match self.transition() {
+            None | Some(Transition::Start) => true,
+            Some(Transition::Pause(_)) => entry.is_some_and(|entry| entry.value.as_ref() == value),
+            Some(Transition::Resume | Transition::Abort) => entry.is_some(),
+        };
+        if applies { Ok(()) } else { Err(Rejection::NotFound.into()) }
+    }
+
+    fn continued(&self, current: Lifecycle, revision: u64) -> Lifecycle {
+        match self.transition() {
+            Some(Transition::Pause(reason)) => Lifecycle { paused: reason.clone(), ..current },
+            Some(Transition::Resume) => {
+                Lifecycle { paused: String::new(), resumed_revision: revision, ..current }
+            }
+            _ => current,
+        }
+    }
+
+    /// Decides whether a write can start a rollout that repeats the one with the ID `repeated`.
+    /// Returns the reason that the new rollout starts paused, or an empty string.
+    fn check_start(
+        &self,
+        address: &Address,
+        rollout: &Rollout<'_>,
+        repeated: Option<u64>,
+    ) -> Result<String, Rejection> {
+        let reject = |field, what: &str| {
+            let reason = format!(
+                "{what} has ended and cannot be written back to {}; to try the value again, run \
+                `llm-config rollout start`",
+                address.key
+            );
+            Err(InvalidArgument::new(field, reason).into())
+        };
+        let is_first_step = rollout.steps.first().is_none_or(|first| *first == rollout.share);
+        match (self.operation, repeated) {
+            (Operation::Rollback(_), _) => reject("version", "this rollout"),
+            // An import of a file that an older CLI exported in the middle of a rollout.
+            (Operation::Txn(Txn { transition: None, .. }), None)
+                if !is_first_step && rollout.steps.contains(&rollout.share) =>
+            {
+                Ok("it was copied from a rollout that had already advanced".into())
+            }
+            (_, None) | (Operation::Txn(Txn { transition: Some(Transition::Start), .. }), _) => {
+                Ok(String::new())
+            }
+            (Operation::Txn(Txn { step: Some(Step::Approve), .. }), _) if is_first_step => {
+                Ok(String::new())
+            }
+            // Released programs start a rollout this way, but so could a tool that syncs a file.
+            (Operation::Set(Set { expected_version: Some(0), .. }), Some(id)) if is_first_step => {
+                Ok(format!("it repeats rollout {id}, which has ended"))
+            }
+            (_, Some(id)) => reject("value", &format!("rollout {id}")),
+        }
+    }
+}
+
+fn ended_lifecycle(current: &Lifecycle) -> Lifecycle {
+    Lifecycle { paused: String::new(), ..current.clone() }
+}

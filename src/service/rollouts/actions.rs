@@ -1,0 +1,436 @@
+//! Starts, advances, pauses, resumes, promotes and aborts rollouts on request.
+
+use bytes::Bytes;
+use llm_config_domain::rollouts::{FORMAT, Found, pause_reason, rollout, subject};
+use llm_config_domain::{
+    Action, Address, AuditKind, Command, Details, JsonValue, Need, Operation, Transition, Txn,
+    TxnOp, applied_at, query,
+};
+use llm_config_values::rollout::{Labels, Next, PREFIX, Rollout, percent};
+use serde_json::Number;
+use serde_json::value::RawValue;
+
+use super::status::{RolloutState, RolloutStatus, no_rollout, plan};
+use super::steps;
+use crate::error::{Result, ServiceError};
+use crate::proposals::Change;
+use crate::request::Target;
+use crate::write::{ATTEMPTS_MAX, with_idempotency_key};
+use crate::{Context, Service};
+
+const DEFAULT_STEPS: [f64; 4] = [1.0, 10.0, 50.0, 100.0];
+/// The limit in `rollout.json`.
+const STEP_SECONDS_MAX: u64 = 30 * 24 * 3_600;
+
+/// The fields are documented in `rollout.proto`.
+#[derive(Debug, Clone, Default)]
+pub struct StartRolloutRequest {
+    /// The stable entry.
+    pub target: Target,
+    pub value: Bytes,
+    pub steps: Vec<f64>,
+    pub every_seconds: Option<u64>,
+    pub bake_seconds: Option<u64>,
+    pub abort_on: Vec<Labels>,
+    /// If not empty, replaces the entry's description and tags at the promotion.
+    pub details: Details,
+    pub comment: String,
+    pub propose: Option<String>,
+    pub idempotency_key: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RolloutAction {
+    Advance,
+    Pause,
+    Resume,
+    Promote,
+    Abort,
+}
+
+/// The fields are documented in `rollout.proto`.
+#[derive(Debug, Clone, Default)]
+pub struct UpdateRolloutRequest {
+    /// The stable entry.
+    pub target: Target,
+    pub id: Option<u64>,
+    pub expected_version: Option<u64>,
+    pub percent: Option<f64>,
+    pub force: bool,
+    pub comment: String,
+    pub propose: Option<String>,
+    pub idempotency_key: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+pub enum RolloutAnswer {
+    Applied { rollout: Box<RolloutStatus>, revision: u64, replayed: bool },
+    Proposed(Box<Change>),
+}
+
+/// The parts of a request that are handled the same way for every action.
+struct Call {
+    stable: Address,
+    /// The address of `rollout/KEY`.
+    address: Address,
+    /// The permissions that the action requires unless it is proposed.
+    actions: &'static [Action],
+    propose: Option<String>,
+    idempotency_key: Option<String>,
+    /// The remaining fields of the request. They tell a retry from a reused idempotency key.
+    fields: String,
+}
+
+impl RolloutAction {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Advance => "advance",
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            Self::Promote => "promote",
+            Self::Abort => "abort",
+        }
+    }
+
+    /// Returns the permissions that the action requires unless it is proposed.
+    pub fn permissions(self) -> &'static [Action] {
+        match self {
+            Self::Advance | Self::Pause | Self::Resume => &[Action::Read, Action::Write],
+            Self::Promote => &[Action::Read, Action::Write, Action::Delete],
+            Self::Abort => &[Action::Abort],
+        }
+    }
+
+    /// Rejects the fields that would have no effect on this action.
+    fn check_fields(self, request: &UpdateRolloutRequest) -> Result<()> {
+        let unsupported = [
+            ("percent", request.percent.is_some() && self != Self::Advance),
+            ("force", request.force && !matches!(self, Self::Advance | Self::Promote)),
+            ("propose", request.propose.is_some() && matches!(self, Self::Pause | Self::Resume)),
+        ];
+        match unsupported.into_iter().find(|(_, is_set)| *is_set) {
+            Some((field, _)) => {
+                Err(ServiceError::invalid(field, format!("is not supported by {}", self.as_str())))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl Service {
+    pub async fn start_rollout(
+        &self,
+        context: &Context,
+        request: StartRolloutRequest,
+    ) -> Result<RolloutAnswer> {
+        let work = async {
+            let StartRolloutRequest {
+                target, every_seconds, bake_seconds, abort_on, comment, ..
+            } = &request;
+            let (stable, address) = addresses(target)?;
+            let steps = rising_steps(&request.steps)?;
+            for (field, seconds) in
+                [("every_seconds", every_seconds), ("bake_seconds", bake_seconds)]
+            {
+                if seconds.is_some_and(|seconds| !(1..=STEP_SECONDS_MAX).contains(&seconds)) {
+                    return Err(ServiceError::invalid(
+                        field,
+                        "must be between 1 second and 30 days",
+                    ));
+                }
+            }
+            let value = JsonValue::parse(&request.value)?;
+            let value: &RawValue = serde_json::from_str(value.as_str())
+                .map_err(|error| ServiceError::internal(error.to_string()))?;
+            let fields = ("start", value, &steps, every_seconds, bake_seconds, abort_on, comment);
+            let call = Call {
+                stable: stable.clone(),
+                address: address.clone(),
+                actions: &[Action::Read, Action::Write],
+                propose: request.propose.clone(),
+                idempotency_key: request.idempotency_key.clone(),
+                fields: format!("{fields:?} {:?}", request.details),
+            };
+            let build = |current: Option<RolloutStatus>| {
+                std::future::ready(self.check_startable(&stable, &address, current).and_then(
+                    |from| {
+                        let rollout = Rollout {
+                            value,
+                            from,
+                            share: steps[0].clone(),
+                            steps: steps.clone(),
+                            every: *every_seconds,
+                            bake: *bake_seconds,
+                            abort_on: abort_on.clone(),
+                        };
+                        steps::start(&address, &rollout, request.details.clone(), comment)
+                    },
+                ))
+            };
+            self.perform(context, call, build).await
+        };
+        self.counted(context, "txn", work).await
+    }
+
+    /// Returns the stable entry's version if a rollout can start.
+    fn check_startable(
+        &self,
+        stable: &Address,
+        address: &Address,
+        current: Option<RolloutStatus>,
+    ) -> Result<u64> {
+        if let Some(current) = current.filter(|current| !current.state.has_ended()) {
+            let (key, id) = (&stable.key, current.id);
+            return conflict(format!("{key} already has rollout {id}; promote or abort it first"));
+        }
+        let view = self.replica().view();
+        if query::get(&view, address)?.is_some_and(|entry| rollout(&entry).is_none()) {
+            return conflict(format!("{} is an ordinary entry; delete it first", address.key));
+        }
+        let entry =
+            query::resolve_entry(&view, &stable.namespace, &stable.key, stable.environment)?;
+        let Some(entry) = entry else {
+            let what = format!("entry {stable} not found; set a stable value first");
+            return Err(ServiceError::NotFound { what, revision: None });
+        };
+        if entry.is_secret() || query::is_secret(&view, stable)? {
+            let reason = "is a secret; rollouts are not supported for secrets";
+            return Err(ServiceError::invalid("key", reason));
+        }
+        Ok(query::current_version(&view, stable)?)
+    }
+
+    pub async fn update_rollout(
+        &self,
+        context: &Context,
+        action: RolloutAction,
+        request: UpdateRolloutRequest,
+    ) -> Result<RolloutAnswer> {
+        let work = async {
+            action.check_fields(&request)?;
+            let UpdateRolloutRequest { id, expected_version, percent, force, comment, .. } =
+                &request;
+            let (stable, address) = addresses(&request.target)?;
+            let call = Call {
+                stable: stable.clone(),
+                address,
+                actions: action.permissions(),
+                propose: request.propose.clone(),
+                idempotency_key: request.idempotency_key.clone(),
+                fields: format!("{:?}", (action, id, expected_version, percent, force, comment)),
+            };
+            let (stable, request) = (&stable, &request);
+            let build = |current: Option<RolloutStatus>| async move {
+                let status = current.ok_or_else(|| no_rollout(stable, None))?;
+                self.update(context, action, request, &status).await
+            };
+            self.perform(context, call, build).await
+        };
+        self.counted(context, "txn", work).await
+    }
+
+    /// Builds the transaction for an action, if the rollout's state allows it.
+    async fn update(
+        &self,
+        context: &Context,
+        action: RolloutAction,
+        request: &UpdateRolloutRequest,
+        status: &RolloutStatus,
+    ) -> Result<Txn> {
+        let name = format!("rollout {} of {}", status.id, status.address.key);
+        if let Some(id) = request.id.filter(|id| *id != status.id) {
+            return conflict(format!("the most recent rollout is {name}, not rollout {id}"));
+        }
+        if status.state.has_ended() {
+            return conflict(format!("{name} was already {}", status.state.as_str()));
+        }
+        if request.expected_version.is_some_and(|expected| expected != status.version) {
+            return Err(ServiceError::conflict(status.version).expecting(request.expected_version));
+        }
+        let note = request.comment.as_str();
+        let next = match action {
+            RolloutAction::Abort => return Ok(steps::abort(status, note)),
+            RolloutAction::Pause if note.trim().is_empty() => {
+                return steps::pause(status, &format!("paused by {}", context.caller.name));
+            }
+            RolloutAction::Pause => return steps::pause(status, note),
+            RolloutAction::Resume if status.state == RolloutState::Running => {
+                let status = self.with_schema_check(context, status.clone()).await?;
+                return conflict(match status.state {
+                    RolloutState::Paused => format!("cannot resume {name}: {}", status.reason),
+                    _ => format!("{name} is not paused"),
+                });
+            }
+            RolloutAction::Resume => {
+                if let Some(reason) = self.rejection(status).await? {
+                    return conflict(format!("cannot resume {name}: {reason}"));
+                }
+                return steps::resume(&self.replica().view(), status, note);
+            }
+            RolloutAction::Advance => Next::Share(next_percent(status, request.percent)?),
+            RolloutAction::Promote => Next::Promotion,
+        };
+        let action = action.as_str();
+        if !request.force
+            && let Some(reason) = self.rejection(status).await?
+        {
+            return conflict(format!(
+                "cannot {action} {name}: {reason}; abort the rollout, or use `force` to proceed anyway"
+            ));
+        }
+        // The stable value may have changed while the clients were asked. Check it in the view that
+        // the step is built from.
+        let view = self.replica().view();
+        if let Some(reason) = pause_reason(&view, &status.step, &status.lifecycle)? {
+            let is_outdated =
+                plan(&status.step)?.from != query::current_version(&view, &status.address)?;
+            if is_outdated && next != Next::Promotion {
+                return conflict(format!("{name} is paused: {reason}; resume it first"));
+            }
+            if !request.force {
+                return conflict(format!(
+                    "{name} is paused: {reason}; resume it first, or use `force` to {action} it anyway"
+                ));
+            }
+        }
+        steps::step(&view, status, next, note)
+    }
+
+    /// Commits or proposes the transaction that `build` creates from the entry's most recent
+    /// rollout. If the state changes concurrently, the transaction is built again.
+    async fn perform<F: Future<Output = Result<Txn>>>(
+        &self,
+        context: &Context,
+        call: Call,
+        build: impl Fn(Option<RolloutStatus>) -> F,
+    ) -> Result<RolloutAnswer> {
+        let Call { stable, address, actions, propose, idempotency_key, fields } = call;
+        let actions = if propose.is_some() { &[Action::Read, Action::Propose] } else { actions };
+        let needs: Vec<_> = actions.iter().map(|action| Need::at(*action, &stable)).collect();
+        self.authorize(context, &needs).await?;
+        if propose.as_ref().is_some_and(|why| why.trim().is_empty()) {
+            return Err(ServiceError::invalid(
+                "propose",
+                "must explain the proposal to its approvers",
+            ));
+        }
+        let get = Txn { success: vec![TxnOp::Get(address.clone())], ..Txn::default() };
+        let identity = self.command(context, Operation::Txn(get), None)?;
+        let parts = [fields.as_str(), propose.as_deref().unwrap_or_default()];
+        let identity = with_idempotency_key(identity, idempotency_key, &parts);
+        let applied = |rollout: RolloutStatus, revision, replayed| {
+            let can_read = context.caller.lacks(&[Need::at(Action::Read, &stable)]).is_none();
+            let rollout = Box::new(if can_read { rollout } else { rollout.redacted() });
+            Ok(RolloutAnswer::Applied { rollout, revision, replayed })
+        };
+        for _ in 0..ATTEMPTS_MAX {
+            self.catch_up(context.deadline).await?;
+            let (current, replayed_at) = {
+                let view = self.replica().view();
+                (RolloutStatus::find(&view, &address, None)?, applied_at(&view, &identity)?)
+            };
+            match (&propose, replayed_at) {
+                (Some(_), Some(_)) => {
+                    let change = self.replayed_proposal(&stable, &identity)?;
+                    return Ok(RolloutAnswer::Proposed(Box::new(change)));
+                }
+                (None, Some(revision)) => {
+                    return applied(
+                        current.ok_or_else(|| no_rollout(&stable, None))?,
+                        revision,
+                        true,
+                    );
+                }
+                (_, None) => {}
+            }
+            let txn = build(current.clone()).await?;
+            if let Some(why) = &propose {
+                let txn = Txn { transition: None, ..txn };
+                let change = self.propose_txn(context, &stable, why, &txn, &identity).await;
+                return Ok(RolloutAnswer::Proposed(Box::new(change.map_err(relative_paths)?)));
+            }
+            if let Some(found) = self.commit(context, txn, Some(&identity), current).await? {
+                let status = RolloutStatus::of(&self.replica().view(), found)?;
+                let revision = status.revision;
+                return applied(status, revision, false);
+            }
+        }
+        Err(ServiceError::overloaded("the rollout is being updated concurrently"))
+    }
+
+    /// Commits a transaction from `steps` that updates the rollout `before`, and returns the result.
+    /// Returns `None` if the state changed concurrently.
+    pub(super) async fn commit(
+        &self,
+        context: &Context,
+        mut txn: Txn,
+        identity: Option<&Command>,
+        before: Option<RolloutStatus>,
+    ) -> Result<Option<Found>> {
+        // Plain writes start and abort rollouts until every member supports transitions.
+        if query::meta(&self.replica().view())?.active_format < FORMAT {
+            txn.transition.take_if(|step| matches!(step, Transition::Start | Transition::Abort));
+        }
+        let request = identity.and_then(|identity| identity.request.clone());
+        let committed = self.commit_conditional(context, txn, request, &[AuditKind::ConfigTxn]);
+        let Some(entry) = committed.await.map_err(relative_paths)? else { return Ok(None) };
+        Ok(Some(match before {
+            Some(before) if entry.deleted() => Found { step: before.step, end: Some(entry) },
+            _ => Found { step: entry, end: None },
+        }))
+    }
+}
+
+/// Returns the addresses of the stable entry and of its rollout.
+fn addresses(target: &Target) -> Result<(Address, Address)> {
+    let stable = target.parse()?;
+    let address = target.rollout().parse().ok().filter(|address| subject(address).is_some());
+    let reason = format!("cannot have a rollout, because it starts with {PREFIX} or is too long");
+    Ok((stable, address.ok_or_else(|| ServiceError::invalid("key", reason))?))
+}
+
+fn rising_steps(steps: &[f64]) -> Result<Vec<Number>> {
+    let steps = if steps.is_empty() { &DEFAULT_STEPS } else { steps };
+    let numbers = steps.iter().map(|step| number("steps", *step)).collect::<Result<_>>()?;
+    if let Some([earlier, later]) = steps.windows(2).find(|pair| pair[0] >= pair[1]) {
+        let reason = format!("must increase, but {later} follows {earlier}");
+        return Err(ServiceError::invalid("steps", reason));
+    }
+    Ok(numbers)
+}
+
+fn next_percent(status: &RolloutStatus, requested: Option<f64>) -> Result<Number> {
+    let current = &status.percent;
+    match (requested, &status.next_percent) {
+        (Some(requested), _) if requested <= percent(current) => {
+            let reason = format!("must be higher than the current {current}%");
+            Err(ServiceError::invalid("percent", reason))
+        }
+        (Some(requested), _) => number("percent", requested),
+        (None, Some(next)) => Ok(next.clone()),
+        (None, None) => conflict(format!(
+            "rollout {} of {} is at its last step ({current}%); promote it instead",
+            status.id, status.address.key
+        )),
+    }
+}
+
+/// Converts a percentage to JSON. Whole numbers have no decimal point.
+fn number(field: &'static str, percent: f64) -> Result<Number> {
+    let number = percent.to_string().parse().ok().filter(|_| percent > 0.0 && percent <= 100.0);
+    number.ok_or_else(|| ServiceError::invalid(field, "must be above 0 and at most 100"))
+}
+
+fn conflict<T>(reason: String) -> Result<T> {
+    Err(ServiceError::RolloutConflict { reason })
+}
+
+/// Makes violation paths relative to the rollout, since the caller didn't send a transaction.
+fn relative_paths(mut error: ServiceError) -> ServiceError {
+    if let ServiceError::SchemaViolation { violations, .. } = &mut error {
+        for violation in violations {
+            violation.path = violation.path.replacen("/success/0/value", "", 1);
+        }
+    }
+    error
+}

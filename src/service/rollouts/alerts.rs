@@ -1,0 +1,68 @@
+//! Aborts rollouts when alerts fire.
+
+use llm_config_domain::rollouts::{rollout, subject};
+use llm_config_domain::{Action, Namespace, Need};
+use llm_config_values::rollout::{Labels, PREFIX};
+
+use super::{RolloutAction, UpdateRolloutRequest};
+use crate::error::{Result, ServiceError};
+use crate::request::paging::each_entry;
+use crate::request::{Target, environment};
+use crate::{Context, Service};
+
+/// Maximum number of characters of an alert name to include in a comment.
+const NAME_CHARS_MAX: usize = 200;
+
+impl Service {
+    /// Aborts the rollouts whose `abort_on` labels match any of the firing alerts, and returns
+    /// their keys.
+    pub async fn abort_rollouts(
+        &self,
+        context: &Context,
+        namespace: &str,
+        environment_name: &str,
+        alerts: Vec<Labels>,
+    ) -> Result<Vec<String>> {
+        let (namespace, environment) =
+            (Namespace::parse(namespace)?, environment(environment_name)?);
+        let need = Need::At { action: Action::Abort, namespace: namespace.clone(), environment };
+        self.authorize(context, &[need]).await?;
+        // Catch up first so that no new rollout is missed. Alertmanager won't resend a delivered
+        // alert until its repeat interval elapses.
+        self.catch_up(context.deadline).await?;
+        let requests = self.on_view(context, move |view, _| {
+            let mut requests = Vec::new();
+            each_entry(view, &namespace, environment, PREFIX, |entry| {
+                if let Some((rollout, stable)) = rollout(entry).zip(subject(&entry.address))
+                    && let Some(alert) = alerts.iter().find(|alert| rollout.aborts_on(alert))
+                {
+                    requests.push(UpdateRolloutRequest {
+                        target: Target::of(&stable),
+                        id: entry.rollout_id(),
+                        comment: format!("aborted by the alert {}", name(alert)),
+                        idempotency_key: Some(uuid::Uuid::now_v7().to_string()),
+                        ..UpdateRolloutRequest::default()
+                    });
+                }
+                Ok(())
+            })?;
+            Ok(requests)
+        });
+        let mut keys = Vec::new();
+        for request in requests.await? {
+            let key = request.target.key.clone();
+            match self.update_rollout(context, RolloutAction::Abort, request).await {
+                Ok(_) => keys.push(key),
+                // The rollout has ended in the meantime.
+                Err(ServiceError::RolloutConflict { .. } | ServiceError::NotFound { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(keys)
+    }
+}
+
+fn name(alert: &Labels) -> String {
+    let name = alert.get("alertname").map_or("", String::as_str);
+    name.chars().filter(|char| !char.is_control()).take(NAME_CHARS_MAX).collect()
+}

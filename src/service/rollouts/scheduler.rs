@@ -1,0 +1,200 @@
+//! Takes the timed steps of rollouts on the leader, and pauses the rollouts that must not continue.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use llm_config_domain::{Address, Compare, Txn, query};
+use llm_config_proto::v1::ReportRequest;
+use llm_config_replica::{Role, View, wall_clock_ms};
+use llm_config_values::rollout::PREFIX;
+use tokio_util::sync::CancellationToken;
+
+use super::gate::Verdict;
+use super::status::{RolloutState, RolloutStatus};
+use super::steps;
+use crate::auth::access::Caller;
+use crate::clients::milliseconds;
+use crate::error::Result;
+use crate::util::ticks::next_round;
+use crate::{Context, Service};
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay before a failed step is retried.
+const RETRY_MS: u64 = 10_000;
+/// Maximum time until a pause that follows from other entries is stored. The deleted entry that
+/// caused it may be purged later.
+const RECHECK_MS: u64 = 60_000;
+/// The time that a client needs to find another node when its report fails.
+const FAILOVER: Duration = Duration::from_secs(5);
+const ACTOR: &str = "system";
+
+/// The leader's memory between rounds. A new leader starts with none and rebuilds it.
+#[derive(Debug, Default)]
+pub struct RolloutScheduler {
+    checks: BTreeMap<Address, Check>,
+    /// The members at the last round.
+    members: BTreeSet<u64>,
+    /// The time since which each member's client reports have been missing.
+    missing: BTreeMap<u64, Instant>,
+    /// The time at which a member last left the cluster, taking its client reports with it.
+    removed_at: Option<Instant>,
+}
+
+/// When to look at a rollout again, unless it is written before then.
+#[derive(Debug, Clone, Copy)]
+struct Check {
+    revision: u64,
+    at_ms: u64,
+    /// Whether a client's rejection should prompt an earlier check.
+    is_running: bool,
+}
+
+/// The inputs that all rollouts share in a round.
+struct Round<'r> {
+    now_ms: u64,
+    /// The time within which every live client reports.
+    report_time: Duration,
+    /// Whether the clients of an unavailable node may not have reported to another node yet.
+    has_blind_spot: bool,
+    /// The members whose client reports are known to be missing.
+    missing: &'r [u64],
+    rejections: &'r [ReportRequest],
+}
+
+impl RolloutScheduler {
+    /// Handles every rollout that needs attention. Clocks are read as if `ahead` more time had
+    /// passed.
+    pub async fn run_round(&mut self, service: &Service, ahead: Duration) -> Result<()> {
+        let (now, now_ms) = (Instant::now() + ahead, wall_clock_ms() + milliseconds(ahead));
+        let status = service.replica().status();
+        let members = status.members.iter().map(|member| member.id).collect();
+        if !self.members.is_subset(&members) {
+            self.removed_at = Some(now);
+        }
+        self.members = members;
+        // Followers ask too, so that their index is loaded before a request needs it.
+        let mut active = service.active_rollouts().await?;
+        active.retain(|_| status.role == Role::Leader);
+        let check_of = |(address, revision): (Address, u64)| {
+            let known = self.checks.get(&address).filter(|check| check.revision == revision);
+            (address, known.copied().unwrap_or(Check { revision, at_ms: 0, is_running: true }))
+        };
+        self.checks = active.into_iter().map(check_of).collect();
+        if self.checks.values().all(|check| !check.is_running && check.at_ms > now_ms) {
+            self.missing.clear();
+            return Ok(());
+        }
+
+        let mut survey = service.survey(None, false).await;
+        survey.reports.retain(|report| report.problem.starts_with(PREFIX));
+        let since = |node: &u64| (*node, self.missing.get(node).copied().unwrap_or(now));
+        self.missing = survey.incomplete.iter().map(since).collect();
+        let report_time = service.inner.shared.clients.interval() + FAILOVER;
+        let mut losses = self.missing.values().chain(&self.removed_at);
+        let has_blind_spot = losses.any(|since| now < *since + report_time);
+        let (missing, rejections) = (&survey.incomplete, &survey.reports);
+        let round = Round { now_ms, report_time, has_blind_spot, missing, rejections };
+        let rejecting: BTreeSet<&str> =
+            survey.reports.iter().flat_map(|report| report.namespace.split(',')).collect();
+        for (address, check) in &mut self.checks {
+            let is_rejected = check.is_running && rejecting.contains(address.namespace.as_str());
+            if check.at_ms > now_ms && !is_rejected {
+                continue;
+            }
+            (check.at_ms, check.is_running) = match visit(service, address, &round).await {
+                Ok(Some(at_ms)) => (at_ms, true),
+                Ok(None) => (u64::MAX, false),
+                Err(error) => {
+                    tracing::warn!(rollout = %address, reason = %error, "failed to update rollout; retrying");
+                    (now_ms + RETRY_MS, false)
+                }
+            };
+        }
+        Ok(())
+    }
+}
+
+/// Pauses a rollout or takes its next step, if necessary. Returns the time of the next check, or
+/// `None` if the rollout isn't running.
+async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Result<Option<u64>> {
+    // Build the step from the same view as the status, so that its conditions cover what was checked.
+    let (status, step) = {
+        let view = service.replica().view();
+        let Some(status) = RolloutStatus::find(&view, address, None)? else { return Ok(None) };
+        let step = match status.next_at_ms.is_some_and(|at_ms| at_ms <= round.now_ms) {
+            true => Some(Txn {
+                compare: premise(&view, &status.address)?,
+                ..steps::step(&view, &status, status.next(), "")?
+            }),
+            false => None,
+        };
+        (status, step)
+    };
+    if status.state.has_ended() || !status.lifecycle.paused.is_empty() {
+        return Ok(None);
+    }
+    let pause = |reason: &str| {
+        tracing::warn!(rollout = %address, id = status.id, reason, "pausing rollout");
+        steps::pause(&status, reason)
+    };
+    let txn = match step.filter(|_| !round.has_blind_spot) {
+        None if status.state == RolloutState::Paused => pause(&status.reason)?,
+        None => {
+            let verdict = service.verdict(&status, round.rejections)?;
+            if matches!(verdict, Verdict::Rejected(_))
+                && let Some(reason) = service.rejection(&status).await?
+            {
+                pause(&reason)?
+            } else {
+                let latest_ms = round.now_ms + RECHECK_MS;
+                return Ok(Some(status.next_at_ms.map_or(latest_ms, |at_ms| at_ms.min(latest_ms))));
+            }
+        }
+        Some(step) => {
+            let survey = service.survey(Some(&address.namespace), true).await;
+            let is_complete = survey.incomplete.iter().all(|node| round.missing.contains(node));
+            let patience_ms = status.updated_at_ms + milliseconds(round.report_time);
+            match service.verdict(&status, &survey.reports)? {
+                Verdict::Rejected(reason) | Verdict::Unconfirmed(reason) => pause(&reason)?,
+                Verdict::Accepted if is_complete => step,
+                Verdict::Unseen if is_complete && round.now_ms >= patience_ms => step,
+                _ => return Ok(Some(round.now_ms)),
+            }
+        }
+    };
+    service.commit(&service.as_system(), txn, None, Some(status)).await?;
+    // After a conflict, the next round starts over from the new state.
+    Ok(Some(round.now_ms))
+}
+
+/// Returns the conditions under which the stable value, own or inherited, is still the same.
+fn premise(view: &View, stable: &Address) -> Result<Vec<Compare>> {
+    let mut conditions = Vec::new();
+    for &environment in stable.environment.lookup_order() {
+        let address = Address { environment, ..stable.clone() };
+        let version = query::current_version(view, &address)?;
+        conditions.push(Compare { address, version });
+        if version > 0 {
+            break;
+        }
+    }
+    Ok(conditions)
+}
+
+impl Service {
+    pub async fn run_rollouts(self, closing: CancellationToken) {
+        let mut scheduler = RolloutScheduler::default();
+        while next_round(ROUND_INTERVAL, &closing).await {
+            let round = scheduler.run_round(&self, Duration::ZERO);
+            if let Some(Err(error)) = closing.run_until_cancelled(round).await {
+                tracing::warn!(reason = %error, "failed to schedule rollouts; retrying");
+            }
+        }
+    }
+
+    pub(crate) fn as_system(&self) -> Context {
+        let mut caller = Caller::anyone();
+        caller.name = ACTOR.into();
+        self.context(caller, None)
+    }
+}

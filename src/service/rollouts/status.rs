@@ -1,0 +1,230 @@
+//! Reads the state of rollouts.
+
+use llm_config_domain::rollouts::{self, Found, subject};
+use llm_config_domain::{Action, Address, Entry, Lifecycle, Need, Value};
+use llm_config_replica::View;
+use llm_config_values::rollout::{Labels, Next, Rollout, is_promotion_comment, reason};
+use serde_json::Number;
+use serde_json::value::RawValue;
+
+use crate::error::{Result, ServiceError};
+use crate::history::wrote;
+use crate::request::{Listed, PageOptions, ReadOptions, Target};
+use crate::workflows::{Workflow, WorkflowQuery};
+use crate::{Context, Service};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RolloutState {
+    Running,
+    Paused,
+    Promoted,
+    Aborted,
+}
+
+impl RolloutState {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Paused => "paused",
+            Self::Promoted => "promoted",
+            Self::Aborted => "aborted",
+        }
+    }
+
+    pub fn has_ended(self) -> bool {
+        matches!(self, Self::Promoted | Self::Aborted)
+    }
+}
+
+/// A rollout, evaluated against the current state. The fields are documented in `rollout.proto`.
+#[derive(Debug, Clone)]
+pub struct RolloutStatus {
+    pub id: u64,
+    /// The address of the stable entry.
+    pub address: Address,
+    pub state: RolloutState,
+    pub reason: String,
+    pub value: Box<RawValue>,
+    pub percent: Number,
+    pub steps: Vec<Number>,
+    pub every_seconds: Option<u64>,
+    pub bake_seconds: Option<u64>,
+    pub abort_on: Vec<Labels>,
+    pub next_percent: Option<Number>,
+    pub next_at_ms: Option<u64>,
+    pub started_by: String,
+    pub started_at_ms: u64,
+    pub updated_by: String,
+    pub updated_at_ms: u64,
+    pub comment: String,
+    pub promoted_version: Option<u64>,
+    pub version: u64,
+    pub revision: u64,
+    /// The last version of `rollout/KEY` that contains this rollout.
+    pub step: Entry,
+    pub(super) lifecycle: Lifecycle,
+}
+
+/// An empty namespace or environment matches all of them.
+#[derive(Debug, Clone, Default)]
+pub struct ListRolloutsRequest {
+    pub namespace: String,
+    pub environment: String,
+    /// List ended rollouts, newest first, instead of running and paused ones.
+    pub ended: bool,
+    pub page: PageOptions,
+}
+
+impl RolloutStatus {
+    /// Reads the rollout with this ID at `address` (`rollout/KEY`), or the most recent one.
+    pub(super) fn find(view: &View, address: &Address, id: Option<u64>) -> Result<Option<Self>> {
+        rollouts::find(view, address, id)?.map(|found| Self::of(view, found)).transpose()
+    }
+
+    pub(super) fn of(view: &View, Found { step, end }: Found) -> Result<Self> {
+        let (rollout, address) = (plan(&step)?, subject(&step.address).ok_or_else(not_a_rollout)?);
+        let lifecycle = rollouts::lifecycle(view, &step)?;
+        let (state, why) = match &end {
+            None => match rollouts::pause_reason(view, &step, &lifecycle)? {
+                Some(reason) => (RolloutState::Paused, reason),
+                None => (RolloutState::Running, String::new()),
+            },
+            Some(end) if !end.deleted() => (RolloutState::Aborted, "it was overwritten".into()),
+            Some(end) if was_promoted(view, end, &address, &rollout)? => {
+                (RolloutState::Promoted, String::new())
+            }
+            Some(end) => (RolloutState::Aborted, end.comment.clone()),
+        };
+        let next = rollout.next().filter(|_| state == RolloutState::Running);
+        let last = end.as_ref().unwrap_or(&step);
+        let promoted_version = last.rollout.as_ref().map(|lifecycle| lifecycle.promoted_version);
+        Ok(Self {
+            id: lifecycle.id,
+            address,
+            state,
+            reason: why,
+            value: rollout.value.to_owned(),
+            next_percent: rollout.next_share().filter(|_| end.is_none()).cloned(),
+            next_at_ms: next.map(|(seconds, _)| {
+                step.updated_at_ms.saturating_add(seconds.saturating_mul(1_000))
+            }),
+            percent: rollout.share,
+            steps: rollout.steps,
+            every_seconds: rollout.every,
+            bake_seconds: rollout.bake,
+            abort_on: rollout.abort_on,
+            started_by: step.created_by.clone(),
+            started_at_ms: step.created_at_ms,
+            updated_by: last.updated_by.clone(),
+            updated_at_ms: last.updated_at_ms,
+            comment: reason(&step.comment, &step.created_by).to_owned(),
+            promoted_version: promoted_version.filter(|version| *version > 0),
+            version: last.version,
+            revision: last.revision,
+            step,
+            lifecycle,
+        })
+    }
+
+    /// Returns the step that the timer takes next.
+    pub(super) fn next(&self) -> Next {
+        self.next_percent.clone().map_or(Next::Promotion, Next::Share)
+    }
+
+    /// Removes everything that requires the `read` permission.
+    pub(super) fn redacted(self) -> Self {
+        let step = Entry { value: None, ..self.step };
+        Self { value: RawValue::NULL.to_owned(), comment: String::new(), step, ..self }
+    }
+}
+
+/// Parses a version that is known to contain a rollout.
+pub(super) fn plan(step: &Entry) -> Result<Rollout<'_>> {
+    let json = step.value.as_ref().and_then(Value::json);
+    json.and_then(|json| Rollout::read(json.as_bytes())).ok_or_else(not_a_rollout)
+}
+
+fn not_a_rollout() -> ServiceError {
+    ServiceError::internal("entry is not a rollout")
+}
+
+pub(super) fn no_rollout(stable: &Address, id: Option<u64>) -> ServiceError {
+    let id = id.map(|id| format!(" {id}")).unwrap_or_default();
+    ServiceError::NotFound { what: format!("{stable} has no rollout{id}"), revision: None }
+}
+
+/// Returns whether the tombstone `end` belongs to a promotion. Tombstones from older releases don't
+/// record this, so their outcome comes from the history or, once that is pruned, from the comment.
+fn was_promoted(view: &View, end: &Entry, stable: &Address, rollout: &Rollout<'_>) -> Result<bool> {
+    if let Some(lifecycle) = &end.rollout {
+        return Ok(lifecycle.promoted_version > 0);
+    }
+    let promoted = wrote(view, end.revision, stable, Some(rollout.value.get()))?;
+    Ok(promoted.unwrap_or_else(|| is_promotion_comment(&end.comment)))
+}
+
+impl Service {
+    /// Returns the rollout of the entry `target` that has this ID, or the most recent one.
+    pub async fn get_rollout(
+        &self,
+        context: &Context,
+        target: &Target,
+        id: Option<u64>,
+        read: &ReadOptions,
+    ) -> Result<RolloutStatus> {
+        let work = async {
+            let stable = target.parse()?;
+            self.fresh(context, read, &[Need::at(Action::Read, &stable)]).await?;
+            // A key near the length limit can't have a rollout.
+            let address = target.rollout().parse().map_err(|_| no_rollout(&stable, id))?;
+            let find = move |view: &View, _| RolloutStatus::find(view, &address, id);
+            let status = self.on_view(context, find).await?;
+            self.with_schema_check(context, status.ok_or_else(|| no_rollout(&stable, id))?).await
+        };
+        self.counted(context, "get", work).await
+    }
+
+    /// Lists the rollouts that the caller can read.
+    pub async fn list_rollouts(
+        &self,
+        context: &Context,
+        request: ListRolloutsRequest,
+    ) -> Result<Listed<RolloutStatus>> {
+        let work = async {
+            let ListRolloutsRequest { namespace, environment, ended, page } = request;
+            let query =
+                WorkflowQuery { kind: Workflow::Rollout, namespace, environment, ended, page };
+            let read = move |view: &View, address: &Address| {
+                let status = RolloutStatus::find(view, address, None)?;
+                let status = status.filter(|status| status.state.has_ended() == ended);
+                Ok(status.map(|status| (status.step.size(), status)))
+            };
+            let mut listed = self.list_workflows(context, query, read).await?;
+            for status in std::mem::take(&mut listed.items) {
+                listed.items.push(self.with_schema_check(context, status).await?);
+            }
+            Ok(listed)
+        };
+        self.counted(context, "list", work).await
+    }
+
+    /// Reports a running rollout as paused while its candidate doesn't match the entry's schema,
+    /// because every step would be rejected.
+    pub(super) async fn with_schema_check(
+        &self,
+        context: &Context,
+        status: RolloutStatus,
+    ) -> Result<RolloutStatus> {
+        if status.state != RolloutState::Running || !self.replica().status().has_quorum {
+            return Ok(status);
+        }
+        let violations = match self.check_candidate(context, &status.address, &status.value).await {
+            // Checking references requires a leader, but reads must work without one.
+            Err(error) if error.retryable() => Vec::new(),
+            violations => violations?,
+        };
+        let Some(first) = violations.first() else { return Ok(status) };
+        let reason = format!("schema violation at {}: {}", first.path, first.message);
+        Ok(RolloutStatus { state: RolloutState::Paused, reason, next_at_ms: None, ..status })
+    }
+}
