@@ -23,7 +23,7 @@ def chat(user: str, question: str) -> tuple[int, str]:
         status, text = 200, reply.raise_for_status().json()["choices"][0]["message"]["content"]
     except httpx.HTTPError as error:
         status, text = 502, str(error)
-    # Strip the version so that all steps of a rollout share one time series.
+    # Strip the number, because `--abort-on variant=rollout` is set before the rollout has an ID.
     variant = str(snapshot.variant("prompt/chat")).partition("@")[0]
     with lock:
         responses[f'assistant_answers_total{{variant="{variant}",status="{status}"}}'] += 1

@@ -16,6 +16,12 @@ const ATTEMPT_MIN_MS = 100;
 const WRITE_ATTEMPT_MIN_MS = 1000;
 /** Nodes keep idempotency keys for ten minutes. A later retry could apply the write twice. */
 const IDEMPOTENCY_WINDOW_MS = 540_000;
+/** Path prefixes that older servers don't have, and their features. The first match applies. */
+const FEATURES = [
+  ["/api/v1/changes/", "proposals"],
+  ["/api/v1/changes", "listing the proposals of all namespaces"],
+  ["/api/v1/rollouts", "the rollout API"],
+] as const;
 
 export interface Request<T> {
   readonly method: "GET" | "PUT" | "POST" | "DELETE";
@@ -111,15 +117,17 @@ function minRetryDelay(core: Core, failure: Failure, node: Node, headers: Header
 }
 
 /**
- * Detects servers that predate proposals, whose error would otherwise suggest that the proposal is
- * already closed.
+ * Detects servers that predate a call, whose error would otherwise suggest that the proposal is
+ * already closed or that the rollout doesn't exist.
  * Those servers can only be recognized by their message text. New checks should use `code` and
  * structured fields.
  */
 function translateLegacyError({ path }: Request<unknown>, error: Rejected): Rejected {
-  const isUnknownRoute = path.startsWith("/api/v1/changes/") && error.detail.includes("there is no path");
-  if (!isUnknownRoute && !error.detail.startsWith("change: is not a query parameter")) return error;
-  return new Rejected("UNIMPLEMENTED", "this server version does not support proposals; upgrade all nodes", error);
+  const feature = error.detail.includes("there is no path")
+    ? FEATURES.find(([prefix]) => path.startsWith(prefix))?.[1]
+    : error.detail.startsWith("change: is not a query parameter") && "proposals";
+  if (!feature) return error;
+  return new Rejected("UNIMPLEMENTED", `this server version does not support ${feature}; upgrade all nodes`, error);
 }
 
 type Outcome<T> = Failure | { kind: "success"; value: T };

@@ -1,16 +1,17 @@
 // The API client.
 
 import * as api from "./api.js";
-import { bodyAs, ENTRY, fieldsOf, ONCE, PAGE, READ, stored, WRITE } from "./api.js";
+import { bodyAs, ENTRY, fieldsOf, ONCE, PAGE, READ, START_ROLLOUT, stored, UPDATE_ROLLOUT, WRITE } from "./api.js";
 import { call } from "./call.js";
 import { Core } from "./core.js";
 import * as decode from "./decode.js";
 import { InvalidOption } from "./errors.js";
 import type { Bookmark, Change, Diff, Entry, NamespaceCount, Page, Resolved } from "./models.js";
-import type { Schema, TxnResult, WatchEvent } from "./models.js";
+import type { Rollout, RolloutResult, Schema, TxnResult, WatchEvent } from "./models.js";
 import { checkOptions } from "./options.js";
 import type { CallOptions, EntryOptions, EnvOption, OnceOptions, Optional, Options } from "./options.js";
-import type { PageOptions, ReadOptions, WatchOptions, WriteOptions } from "./options.js";
+import type { ForceOption, PageOptions, ProposeOption, ReadOptions, StartRolloutOptions } from "./options.js";
+import type { UpdateRolloutOptions, WatchOptions, WriteOptions } from "./options.js";
 import { checkTxn, type Txn } from "./txn.js";
 import { Watch } from "./watch.js";
 
@@ -125,9 +126,102 @@ export class Client {
     return this.#read(["changes", namespace, change], checkOptions(options, ["env", ...READ]), decode.change);
   }
 
-  /** Returns a page of pending proposals, sorted by ID. */
-  async changes(namespace: string, options: EnvOption & PageOptions = {}): Promise<Page<Change>> {
-    return this.#read(["changes", namespace], checkOptions(options, ["env", ...PAGE]), decode.page(decode.change));
+  /**
+   * Returns a page of the pending proposals in a namespace and environment, sorted by ID.
+   *
+   * Without `namespace`, lists all namespaces, and all environments unless `env` is set.
+   */
+  async changes(namespace?: string, options: EnvOption & PageOptions = {}): Promise<Page<Change>> {
+    const path = namespace === undefined ? ["changes"] : ["changes", namespace];
+    return this.#read(path, checkOptions(options, ["env", ...PAGE]), decode.page(decode.change));
+  }
+
+  /** Starts a rollout of `value`. Throws `RolloutConflict` if the entry already has one. */
+  async startRollout(
+    namespace: string,
+    key: string,
+    value: unknown,
+    options: StartRolloutOptions = {},
+  ): Promise<RolloutResult> {
+    return this.#writeRollout([namespace, key, "start"], options, START_ROLLOUT, { value: stored(value) });
+  }
+
+  /**
+   * Retrieves an entry's most recent rollout, or the rollout with the specified ID.
+   *
+   * Throws `NotFound` if it doesn't exist. Ended rollouts remain available for a limited time.
+   */
+  async getRollout(
+    namespace: string,
+    key: string,
+    options: EnvOption & ReadOptions & Optional<{ id: number }> = {},
+  ): Promise<Rollout> {
+    return this.#read(["rollouts", namespace, key], checkOptions(options, ["env", "id", ...READ]), decode.rollout);
+  }
+
+  /**
+   * Returns a page of running and paused rollouts.
+   *
+   * By default, all namespaces and environments are listed. Set `ended` to list the last ended
+   * rollout of each entry instead, newest first.
+   */
+  async listRollouts(
+    namespace?: string,
+    options: PageOptions & Optional<{ env: string; ended: boolean }> = {},
+  ): Promise<Page<Rollout>> {
+    // An empty name would be dropped from the query and silently select all namespaces.
+    if (namespace !== undefined && (typeof namespace !== "string" || !namespace)) {
+      throw new InvalidOption("namespace: must be a non-empty string; pass undefined to list all namespaces");
+    }
+    const params = { ...checkOptions(options, ["env", "ended", ...PAGE]), namespace };
+    return this.#read(["rollouts"], params, decode.page(decode.rollout));
+  }
+
+  /**
+   * Raises a rollout's percentage to its next step, or to `percent`.
+   *
+   * Unless `force` is set, throws `RolloutConflict` if the rollout is paused or a client rejects
+   * the candidate.
+   */
+  async advanceRollout(
+    namespace: string,
+    key: string,
+    options: UpdateRolloutOptions & ForceOption & ProposeOption & Optional<{ percent: number }> = {},
+  ): Promise<RolloutResult> {
+    return this.#writeRollout([namespace, key, "advance"], options, ["percent", "force", "propose", ...UPDATE_ROLLOUT]);
+  }
+
+  /** Stops a rollout's timed steps. Users who have the candidate keep it. */
+  async pauseRollout(namespace: string, key: string, options: UpdateRolloutOptions = {}): Promise<RolloutResult> {
+    return this.#writeRollout([namespace, key, "pause"], options, UPDATE_ROLLOUT);
+  }
+
+  /** Resumes a paused rollout. Throws `RolloutConflict` if a client rejects the candidate. */
+  async resumeRollout(namespace: string, key: string, options: UpdateRolloutOptions = {}): Promise<RolloutResult> {
+    return this.#writeRollout([namespace, key, "resume"], options, UPDATE_ROLLOUT);
+  }
+
+  /**
+   * Writes the candidate to the entry and ends the rollout.
+   *
+   * Unless `force` is set, throws `RolloutConflict` if the rollout is paused or a client rejects
+   * the candidate.
+   */
+  async promoteRollout(
+    namespace: string,
+    key: string,
+    options: UpdateRolloutOptions & ForceOption & ProposeOption = {},
+  ): Promise<RolloutResult> {
+    return this.#writeRollout([namespace, key, "promote"], options, ["force", "propose", ...UPDATE_ROLLOUT]);
+  }
+
+  /** Returns all users to the stable value and ends the rollout. */
+  async abortRollout(
+    namespace: string,
+    key: string,
+    options: UpdateRolloutOptions & ProposeOption = {},
+  ): Promise<RolloutResult> {
+    return this.#writeRollout([namespace, key, "abort"], options, ["propose", ...UPDATE_ROLLOUT]);
   }
 
   /** Returns a page of the entries in a namespace and environment, sorted by key. */
@@ -237,6 +331,12 @@ export class Client {
 
   #write<T>(method: "PUT" | "POST", path: string[], content: object, options: OnceOptions, decoder: decode.Decoder<T>) {
     return call(this.#core, api.writeRequest(this.#core, method, path, content, options, bodyAs(decoder)));
+  }
+
+  #writeRollout(path: string[], options: OnceOptions, names: string[], fields: object = {}): Promise<RolloutResult> {
+    const { env, ...document } = fieldsOf(options, names);
+    const content = { params: { env }, document: { ...fields, ...document } };
+    return this.#write("POST", ["rollouts", ...path], content, options, decode.rolloutResult);
   }
 
   #delete(path: string[], options: WriteOptions, names: string[]): Promise<void> {

@@ -29,6 +29,7 @@ function simple<T>(kind: string, isValid: (value: unknown) => boolean): Decoder<
 
 const string = simple<string>("a string", (value) => typeof value === "string");
 const integer = simple<number>("an integer", Number.isInteger);
+const number = simple<number>("a number", Number.isFinite);
 const boolean = simple<boolean>("a boolean", (value) => typeof value === "boolean");
 const json: Decoder<Json> = read;
 
@@ -107,6 +108,7 @@ export const entry = shape<models.Entry>(
     description: optionalString,
     tags,
     comment: optionalString,
+    rolloutId: nullable(integer),
   },
   { text: "value" },
 );
@@ -124,6 +126,7 @@ export const resolved = shape<Omit<models.Resolved, "etag" | "text" | "cluster">
   sources: record(string),
   versions: or(record(integer), "{}"),
   namespaces: or(record(string), "{}"),
+  rolloutIds: or(record(integer), "{}"),
   revision: integer,
 });
 
@@ -172,6 +175,41 @@ export const change = shape<models.Change>({
   waitsFor: list(string),
   outdated: list(string),
   decision: nullable(string),
+  revision: integer,
+});
+
+export const rollout = shape<models.Rollout>(
+  {
+    id: integer,
+    namespace: string,
+    key: string,
+    environment: string,
+    state: oneOf("running", "paused", "promoted", "aborted"),
+    reason: string,
+    value: json,
+    text: (text) => text,
+    percent: number,
+    steps: list(number),
+    everySeconds: nullable(integer),
+    bakeSeconds: nullable(integer),
+    abortOn: list(record(string)),
+    nextPercent: nullable(number),
+    nextAt: nullable(date),
+    startedBy: string,
+    startedAt: date,
+    updatedBy: string,
+    updatedAt: date,
+    comment: string,
+    promotedVersion: nullable(integer),
+    version: integer,
+    revision: integer,
+  },
+  { text: "value" },
+);
+
+export const rolloutResult = shape<models.RolloutResult>({
+  rollout: nullable(rollout),
+  proposal: nullable(change),
   revision: integer,
 });
 

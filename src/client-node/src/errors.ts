@@ -68,7 +68,7 @@ export class Banned extends Rejected {
   readonly retryAfterSeconds = numberOf(this.extensions.retry_after_seconds);
 }
 
-/** The entry, schema or version does not exist. */
+/** The entry, schema, rollout or version does not exist. */
 export class NotFound extends Rejected {}
 
 /** The current version doesn't match `expectedVersion`. */
@@ -79,6 +79,9 @@ export class VersionConflict extends Rejected {
 
 /** The idempotency key was already used for a different request in the last ten minutes. */
 export class IdempotencyKeyReused extends Rejected {}
+
+/** The rollout's state doesn't allow the call, e.g. because it is paused or a client rejects its candidate. */
+export class RolloutConflict extends Rejected {}
 
 /** The requested watch or history revision has been compacted. Reload the current state and continue from there. */
 export class RevisionCompacted extends Rejected {
@@ -144,6 +147,7 @@ const KINDS = new Map<string, typeof Rejected>([
   ["PAYLOAD_TOO_LARGE", PayloadTooLarge],
   ["PERMISSION_DENIED", PermissionDenied],
   ["REVISION_COMPACTED", RevisionCompacted],
+  ["ROLLOUT_CONFLICT", RolloutConflict],
   ["SCHEMA_VIOLATION", SchemaViolation],
   ["SECRETS_UNAVAILABLE", SecretsUnavailable],
   ["STORAGE_FULL", StorageFull],

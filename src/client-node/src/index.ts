@@ -19,6 +19,7 @@ export {
   PermissionDenied,
   Rejected,
   RevisionCompacted,
+  RolloutConflict,
   SchemaViolation,
   SecretsUnavailable,
   StorageFull,
@@ -38,12 +39,24 @@ export type {
   NamespaceCount,
   Page,
   Resolved,
+  Rollout,
+  RolloutResult,
   Schema,
   TxnOpResult,
   TxnResult,
   WatchEvent,
 } from "./models.js";
-export type { Options, PageOptions, ReadOptions, Signal, TLS, WatchOptions, WriteOptions } from "./options.js";
+export type {
+  Options,
+  PageOptions,
+  ReadOptions,
+  Signal,
+  StartRolloutOptions,
+  TLS,
+  UpdateRolloutOptions,
+  WatchOptions,
+  WriteOptions,
+} from "./options.js";
 export { type ChatRequest, Prompt } from "./prompt.js";
 export type { Snapshot } from "./snapshot.js";
 export { Ops, Txn } from "./txn.js";

@@ -218,7 +218,7 @@ export class LiveConfig<T = Values> {
     check(read(json) as Values);
     const items = new Map<string, Item>();
     for (const [key, text] of members(json)) {
-      items.set(key, { value: freeze(read(text)), text, env, version: revision, layer: "" });
+      items.set(key, { value: freeze(read(text)), text, env, version: revision, layer: "", rolloutId: 0 });
     }
     this.#view.apply({ namespace, environment: env, items, revision, cluster: "", etag: "", text: "" });
   }

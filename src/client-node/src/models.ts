@@ -21,6 +21,8 @@ export interface Entry {
   readonly description: string;
   readonly tags: readonly string[];
   readonly comment: string;
+  /** The rollout that this version is a step of, or whose promotion wrote this version. */
+  readonly rolloutId: number | null;
 }
 
 /** A page of results. */
@@ -49,6 +51,8 @@ export interface Resolved {
   readonly versions: Readonly<Record<string, number>>;
   /** The source layer of each value. Empty if layers aren't used. */
   readonly namespaces: Readonly<Record<string, string>>;
+  /** The `rolloutId` of each value whose entry has one. */
+  readonly rolloutIds: Readonly<Record<string, number>>;
   readonly revision: number;
   readonly etag: string;
   /** The raw response body, with full numeric precision. */
@@ -132,6 +136,49 @@ export interface Change {
   readonly outdated: readonly string[];
   /** A summary of the decision, e.g. `approved by evals (score 0.93), ben`. Null while the proposal is pending. */
   readonly decision: string | null;
+  readonly revision: number;
+}
+
+/** A rollout, which serves a candidate value of `key` to a growing percentage of users. */
+export interface Rollout {
+  /** Identifies the rollout among those of the same entry. Its variant is `rollout@ID`. */
+  readonly id: number;
+  readonly namespace: string;
+  readonly key: string;
+  readonly environment: string;
+  readonly state: "running" | "paused" | "promoted" | "aborted";
+  /** The reason that the rollout is paused or was aborted. */
+  readonly reason: string;
+  /** The candidate. Null if the caller isn't allowed to read the entry. */
+  readonly value: Json;
+  /** The candidate as raw JSON, with full numeric precision. */
+  readonly text: string;
+  /** The percentage of users who receive the candidate, or who received it last. */
+  readonly percent: number;
+  readonly steps: readonly number[];
+  readonly everySeconds: number | null;
+  readonly bakeSeconds: number | null;
+  readonly abortOn: readonly Readonly<Record<string, string>>[];
+  /** The next percentage in `steps`. Null after the last step, or if the rollout has ended. */
+  readonly nextPercent: number | null;
+  /** The time of the next timed step or the promotion. Null if no step is scheduled. */
+  readonly nextAt: Date | null;
+  readonly startedBy: string;
+  readonly startedAt: Date;
+  readonly updatedBy: string;
+  readonly updatedAt: Date;
+  readonly comment: string;
+  /** The version of the entry that the promotion wrote. */
+  readonly promotedVersion: number | null;
+  /** Increases with every update. Pass it as `expectedVersion` to make an update conditional. */
+  readonly version: number;
+  readonly revision: number;
+}
+
+/** The result of a rollout write. With `propose`, it has a `proposal` instead of a `rollout`. */
+export interface RolloutResult {
+  readonly rollout: Rollout | null;
+  readonly proposal: Change | null;
   readonly revision: number;
 }
 

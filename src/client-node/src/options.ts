@@ -96,6 +96,43 @@ export type EnvOption = Optional<{
 
 export type EntryOptions = EnvOption & Optional<{ secret: boolean; description: string; tags: readonly string[] }>;
 
+export type ProposeOption = Optional<{
+  /** Create a proposal with this reason instead of applying the write. */
+  propose: string;
+}>;
+
+export type ForceOption = Optional<{
+  /** Proceed even if the rollout is paused or a client rejects the candidate. */
+  force: boolean;
+}>;
+
+export type StartRolloutOptions = EnvOption &
+  OnceOptions &
+  ProposeOption &
+  Optional<{
+    /** Increasing percentages of users. Defaults to 1, 10, 50 and 100. */
+    steps: readonly number[];
+    /** The duration of each step. If omitted, the rollout only advances manually. */
+    everySeconds: number;
+    /** The time at 100% before the promotion. Defaults to `everySeconds`. */
+    bakeSeconds: number;
+    /** Abort the rollout when a firing alert has all the labels in any of these sets. */
+    abortOn: readonly Readonly<Record<string, string>>[];
+    /** The reason for the rollout. */
+    comment: string;
+  }>;
+
+export type UpdateRolloutOptions = EnvOption &
+  OnceOptions &
+  Optional<{
+    /** Throw `RolloutConflict` unless the entry's current rollout has this ID. */
+    id: number;
+    /** Throw `VersionConflict` unless the rollout is at this version. */
+    expectedVersion: number;
+    /** The reason for the update. For a pause or an abort, this becomes the rollout's `reason`. */
+    comment: string;
+  }>;
+
 export type WatchOptions = Optional<{
   /** Watch all namespaces that start with this prefix. Use this instead of `namespace`. */
   namespacePrefix: string;

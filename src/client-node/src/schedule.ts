@@ -1,6 +1,8 @@
 // Decides when a live config sends its next report. This module does no I/O and doesn't read the
 // clock.
 
+import { PREFIX } from "./share.js";
+
 /** Delay range for reporting a change. It is randomized because all clients see a change at the same time. */
 const CHANGE_DELAY_MS = [250, 1000] as const;
 /** Minimum gap between change-triggered reports, so that a burst of changes produces a single report. */
@@ -12,9 +14,10 @@ const PAUSE_MAX_MS = 30_000;
 /** Delay after a non-retryable error, such as from an older server that doesn't support reports. */
 const SILENCE_MS = 300_000;
 
-/** A client report. Fields other than `revision` are only compared for equality. */
+/** A client report. Other fields are only compared for equality. */
 export interface Report {
   readonly revision: number;
+  readonly problem?: string;
 }
 
 /** Tracks changes, reports and responses to compute when the next report is due. The first is due immediately. */
@@ -23,28 +26,34 @@ export class Schedule {
   requestedRevision = 0;
   #planned = -Infinity;
   #changeDue = Infinity;
+  #rejectionDue = Infinity;
   #lastChangeReport = -Infinity;
   #sent: Report = { revision: 0 };
   #hasFailed = false;
   #pauseMs = PAUSE_FIRST_MS;
 
-  /** The time of the next report. Changes don't shorten the backoff after a failure. */
+  /** The time of the next report. Only a rejected rollout shortens the backoff after a failure. */
   get due(): number {
-    return this.#hasFailed ? this.#planned : Math.min(this.#planned, this.#changeDue);
+    return Math.min(this.#planned, this.#hasFailed ? Infinity : this.#changeDue, this.#rejectionDue);
   }
 
   /** Schedules an early report on change. A revision-only change is ignored unless the server requested a report. */
   changed(now: number, report: Report): void {
+    const soon = now + between(...CHANGE_DELAY_MS);
+    // A newly rejected rollout never waits, because the cluster must pause it.
+    if (report.problem?.startsWith(PREFIX) && report.problem !== this.#sent.problem) {
+      this.#rejectionDue = Math.min(this.#rejectionDue, soon);
+    }
     const { revision } = this.#sent.revision < this.requestedRevision ? report : this.#sent;
     if (JSON.stringify({ ...report, revision }) === JSON.stringify(this.#sent) || this.#changeDue !== Infinity) return;
-    this.#changeDue = Math.max(now + between(...CHANGE_DELAY_MS), this.#lastChangeReport + CHANGE_GAP_MS);
+    this.#changeDue = Math.max(soon, this.#lastChangeReport + CHANGE_GAP_MS);
   }
 
   /** Records that a report is being sent. */
   sending(now: number, report: Report): void {
     if (this.#changeDue <= now) this.#lastChangeReport = now;
     this.#sent = report;
-    this.#changeDue = Infinity;
+    this.#changeDue = this.#rejectionDue = Infinity;
   }
 
   /** Schedules the next report without jitter, because the server staggers the intervals itself. */

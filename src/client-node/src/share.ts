@@ -11,8 +11,10 @@ export const PREFIX = "rollout/";
 const REQUIRED = ["value", "from", "share"];
 const FIELDS = [...REQUIRED, "steps", "every", "bake", "abort_on"];
 
-/** A rollout's new value and percentage. `version` and `layer` refer to the rollout entry. */
-export interface Candidate extends Pick<Item, "value" | "version" | "layer"> {
+/** A rollout's new value and percentage. `layer` refers to the rollout entry. */
+export interface Candidate extends Pick<Item, "value" | "layer"> {
+  /** The rollout's ID. With older servers, the version of its current step, or 0 if unknown. */
+  readonly id: number;
   readonly key: string;
   readonly share: number;
 }
@@ -59,14 +61,14 @@ export function check(values: Values): void {
 export function split(items: ReadonlyMap<string, Item>, environments: readonly string[]) {
   const stable = new Map(items);
   const candidates: Candidate[] = [];
-  for (const [name, { value, env, version, layer }] of items) {
+  for (const [name, { value, env, version, layer, rolloutId }] of items) {
     if (!name.startsWith(PREFIX) || !isRollout(value)) continue;
     stable.delete(name);
     const key = name.slice(PREFIX.length);
     const stableItem = items.get(key);
     // A rollout doesn't apply if a higher-priority environment overrides the key.
     if (stableItem && environments.indexOf(env) <= environments.indexOf(stableItem.env)) {
-      candidates.push({ key, value: value.value, share: value.share, version, layer });
+      candidates.push({ key, value: value.value, share: value.share, id: rolloutId || version, layer });
     }
   }
   return { stable, candidates };

@@ -25,14 +25,16 @@ export interface Snapshot<T = Values> {
   /** The cluster ID, or an empty string if the server didn't report it. */
   readonly cluster: string;
   /**
-   * Returns a label that identifies a value's source and version, such as `production@7` or
-   * `rollout@3`, for use in metrics and traces. If layers are used, the label includes the layer,
-   * e.g. `acme/assistant:production@7`.
+   * Returns a label that identifies a value's source and version, such as `production@7`, for use
+   * in metrics and traces. A candidate's label is `rollout@ID` at every step of its rollout. If
+   * layers are used, the label includes the layer, e.g. `acme/assistant:production@7`.
    *
    * Returns undefined if the key doesn't exist or the server is too old to report versions.
    */
   variant(key: string): string | undefined;
 }
+
+type LabeledValue = Pick<Item, "value" | "env" | "version" | "layer">;
 
 /** @internal */
 export type Parse<T> = (values: Values) => { value: T } | ParseFailure;
@@ -55,7 +57,7 @@ export class Snapshots<T> {
   readonly #cache = new Map<string, Snapshot<T> | ParseFailure>();
 
   /** Throws a `RejectedUpdate` if the stable values fail to parse. `lastGood` is the last set of valid values. */
-  constructor(state: State, source: Snapshot["source"], parse: Parse<T>, lastGood: Values) {
+  constructor(state: State, source: Snapshot["source"], parse: Parse<T>, lastGood: Values | undefined) {
     const { items, environment, revision, cluster } = state;
     const { stable: stableItems, candidates } = split(items, environmentsOf(environment));
     const sources = Object.freeze(column(stableItems, (item) => item.env));
@@ -64,18 +66,39 @@ export class Snapshots<T> {
     this.#items = stableItems;
     this.#parse = parse;
     const stable = this.#with([]);
-    const toRejection = (prefix: string, { detail, issues }: ParseFailure, before: Values, values: Values) => {
-      const problem = prefix + problemOf(issues, before, values);
-      return new RejectedUpdate(new ParseError(prefix + detail, revision), problem, revision);
-    };
-    if (stable instanceof ParseFailure) throw toRejection("", stable, lastGood, valuesOf(stableItems));
+    if (stable instanceof ParseFailure) {
+      const problem = this.#stateProblem(stable, candidates, lastGood);
+      throw new RejectedUpdate(new ParseError(stable.detail, revision), problem, revision);
+    }
     this.stable = stable;
     for (const candidate of candidates) {
-      const { key, value } = candidate;
       const result = this.#with([candidate]);
-      if (!(result instanceof ParseFailure)) this.#candidates.push(candidate);
-      else this.rejection = toRejection(`${PREFIX}${key}: `, result, {}, { [key]: value });
+      if (result instanceof ParseFailure) {
+        const error = new ParseError(`${PREFIX}${candidate.key}: ${result.detail}`, revision);
+        this.rejection = new RejectedUpdate(error, rolloutProblem(candidate, result), revision);
+      } else {
+        this.#candidates.push(candidate);
+      }
     }
+  }
+
+  /**
+   * Describes a state whose stable values fail to parse, for the client report.
+   *
+   * The cluster only pauses a rollout if the problem starts with its key, so a rejected candidate
+   * comes first. A candidate is rejected unless it fixes the new state or parses with the last
+   * valid values.
+   */
+  #stateProblem({ issues }: ParseFailure, candidates: readonly Candidate[], lastGood: Values | undefined): string {
+    const problem = problemOf(issues, lastGood ?? {}, valuesOf(this.#items));
+    if (!lastGood) return problem;
+    for (const candidate of [...candidates].reverse()) {
+      const result = this.#parse(Object.freeze({ ...lastGood, [candidate.key]: candidate.value }));
+      if (result instanceof ParseFailure && this.#with([candidate]) instanceof ParseFailure) {
+        return `${rolloutProblem(candidate, result)}; ${problem}`;
+      }
+    }
+    return problem;
   }
 
   of(target: string): Snapshot<T> {
@@ -92,8 +115,8 @@ export class Snapshots<T> {
   }
 
   #build(chosen: readonly Candidate[]): Snapshot<T> | ParseFailure {
-    const items = new Map<string, Omit<Item, "text">>(this.#items);
-    for (const candidate of chosen) items.set(candidate.key, { ...candidate, env: "rollout" });
+    const items = new Map<string, LabeledValue>(this.#items);
+    for (const { key, value, id, layer } of chosen) items.set(key, { value, env: "rollout", version: id, layer });
     const values = Object.freeze(named(valuesOf(items)));
     const result = this.#parse(values);
     if (result instanceof ParseFailure) return result;
@@ -101,11 +124,16 @@ export class Snapshots<T> {
   }
 }
 
+/** Describes a rejected candidate. The cluster identifies the rollout by the prefix. */
+function rolloutProblem({ key, value }: Candidate, { issues }: ParseFailure): string {
+  return `${PREFIX}${key}: ${problemOf(issues, {}, { [key]: value })}`;
+}
+
 function valuesOf(items: ReadonlyMap<string, Pick<Item, "value">>): Values {
   return Object.fromEntries([...items].map(([key, item]) => [key, item.value]));
 }
 
-function variants(items: ReadonlyMap<string, Omit<Item, "text">>): Snapshot["variant"] {
+function variants(items: ReadonlyMap<string, LabeledValue>): Snapshot["variant"] {
   return (key) => {
     const item = items.get(key);
     return item?.version ? `${item.layer && `${item.layer}:`}${item.env}@${item.version}` : undefined;

@@ -14,6 +14,8 @@ export interface Item {
   readonly version: number;
   /** The source layer, or an empty string if layers aren't used. */
   readonly layer: string;
+  /** The entry's rollout ID, or 0 if it has none or the server doesn't report it. */
+  readonly rolloutId: number;
 }
 
 export interface State extends Pick<Resolved, "namespace" | "environment" | "revision" | "cluster" | "etag"> {
@@ -27,12 +29,12 @@ export function environmentsOf(env: string): string[] {
   return env === "base" ? [env] : env === "edge" ? [env, "production", "base"] : [env, "base"];
 }
 
-export function stateOf({ values, sources, versions, namespaces, ...metadata }: Resolved): State {
+export function stateOf({ values, sources, versions, namespaces, rolloutIds, ...metadata }: Resolved): State {
   const own = <T>(all: Readonly<Record<string, T>>, key: string) => (Object.hasOwn(all, key) ? all[key] : undefined);
   const items = new Map<string, Item>();
   for (const [key, text] of members(members(metadata.text).get("values")!)) {
     const [env, version, layer] = [own(sources, key) ?? "", own(versions, key) ?? 0, own(namespaces, key) ?? ""];
-    items.set(key, { value: freeze(values[key]!), text, env, version, layer });
+    items.set(key, { value: freeze(values[key]!), text, env, version, layer, rolloutId: own(rolloutIds, key) ?? 0 });
   }
   return { ...metadata, items };
 }
@@ -49,7 +51,8 @@ export function textOf({ text, namespace, environment, items, revision }: State)
   const sources = column(items, (item) => item.env);
   const versions = column(items, (item) => item.version);
   const namespaces = column(items, (item) => item.layer);
-  return write({ namespace, environment, values, sources, versions, namespaces, revision });
+  const rolloutIds = column(items, (item) => item.rolloutId);
+  return write({ namespace, environment, values, sources, versions, namespaces, rollout_ids: rolloutIds, revision });
 }
 
 /** Applies the events of one revision. Returns undefined if a full reload is required. */
@@ -63,9 +66,10 @@ export function change(state: State, events: readonly WatchEvent[]): State | und
   let revision = state.revision;
   for (const event of events) {
     revision = event.revision;
-    const { namespace, key, env, value, text, version } = event.entry;
+    const { namespace, key, env, value, text, version, rolloutId } = event.entry;
     if (!environments.includes(env)) continue;
-    const item = { value: freeze(value), text, env, version, layer: layers.length > 1 ? namespace : "" };
+    const layer = layers.length > 1 ? namespace : "";
+    const item = { value: freeze(value), text, env, version, layer, rolloutId: rolloutId ?? 0 };
     const existing = items.get(key);
     if (existing && distance(existing) < distance(item)) continue;
     if (event.kind === "delete") {

@@ -105,7 +105,7 @@ export class View<T> {
 
   read(state: State, source: Snapshot["source"]): Snapshots<T> | RejectedUpdate {
     try {
-      return new Snapshots(state, source, this.#parse, this.lastGood?.values ?? {});
+      return new Snapshots(state, source, this.#parse, this.lastGood?.values);
     } catch (error) {
       if (error instanceof RejectedUpdate) return error;
       throw error;

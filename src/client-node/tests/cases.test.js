@@ -18,6 +18,10 @@ const STEP = /^(?:(until) |repeat (\d+) )?([\w.]+)(.*?)(?: -> (.*))?$/;
 const SECONDS = /^(\w*timeout|watch_silence|discovery_interval|bookmark)(_seconds)?$/;
 const PARSERS = {
   settings,
+  tuned(values) {
+    if (typeof values.temperature === "string") throw new TypeError("temperature: must be a number");
+    return settings(values);
+  },
   async: async (values) => settings(values),
   empty: (values) => assert.deepEqual(values, {}),
   prompt(values) {
@@ -233,6 +237,7 @@ async function runCase(t, steps) {
   async function attempt(command, source, expected) {
     const [[args, options], [positional, paths]] = [parse(source), parse(expected)];
     if (["client.commit", "client.propose"].includes(command)) args.unshift(it.txn);
+    if (["client.changes", "client.list_rollouts"].includes(command)) args[0] ??= undefined;
     if (Object.keys(options).length) args.push(Object.fromEntries(Object.entries(options).map(option)));
     const names = camel(command).split(".");
     const [owner, name] = [select(it, names.slice(0, -1)), names.at(-1)];

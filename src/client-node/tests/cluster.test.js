@@ -132,6 +132,7 @@ test("creates, previews and approves a proposal", async (t) => {
   const [change, late] = [await propose(2), await propose(3)];
   deepEqual([change.proposedBy, change.waitsFor, change.compare[0].key], ["ada", ["evals", "1 approval"], "other"]);
   deepEqual((await ben.changes("shop", { env })).items.map(({ id }) => id), [change.id, late.id].sort());
+  deepEqual((await ben.changes()).items.map(({ id }) => id).sort(), [change.id, late.id].sort());
   const after = await ben.resolve("acme,shop", { env, change: change.id });
   deepEqual([after.values, after.namespaces], [{ limit: 2 }, { limit: "shop" }]);
   await failure(ada.decide("shop", change.id, { env, approve: true }), sdk.PermissionDenied);

@@ -85,6 +85,8 @@ export class Cluster {
   /** Set these to false to simulate version 0.2, which reports neither the cluster ID nor entry versions. */
   namesItself = true;
   namesVersions = true;
+  /** Set this to false to simulate a server whose entries have no rollout IDs. */
+  hasRolloutIds = true;
   revision = 0;
   oldestRevision = 0;
   bookmarkMs = 100;
@@ -164,8 +166,11 @@ export class Cluster {
   change(...operations) {
     const revision = ++this.revision;
     const entries = operations.map(({ namespace, key, env = "base", value, secret }) => {
-      const version = (this.entry(namespace, key, env)?.version ?? 0) + 1;
-      this.log.push({ namespace, key, env, value, secret, deleted: value === undefined, version, revision });
+      const previous = this.entry(namespace, key, env);
+      const [version, deleted] = [(previous?.version ?? 0) + 1, value === undefined];
+      const isStep = this.hasRolloutIds && key.startsWith("rollout/") && !deleted;
+      const id = isStep && { rollout_id: previous?.rollout_id ?? version };
+      this.log.push({ namespace, key, env, value, secret, deleted, version, revision, ...id });
       return this.log.at(-1);
     });
     this.#changes.emit("change");
@@ -254,6 +259,7 @@ export class Cluster {
       sources: column("env"),
       ...(layers.length > 1 && { namespaces: column("namespace") }),
       ...(this.namesVersions && { versions: column("version") }),
+      ...(this.namesVersions && visible.some(([, entry]) => entry.rollout_id) && { rollout_ids: column("rollout_id") }),
       revision: this.revision,
     };
   }

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { JsonText } from "../dist/index.js";
 import { RealCluster } from "./real.js";
-import { KEY, PYTHON, reaches, rollout, run, tempDir, test, text } from "./support.js";
+import { KEY, PYTHON, reaches, run, tempDir, test, text } from "./support.js";
 
 const START = `
 import json, sys
@@ -28,7 +28,8 @@ test("each SDK can start from the other's cache files", async (t) => {
   await client.set("n", "k", "old");
   // These writes reach the Node cache files through watch events.
   const lives = await node("node");
-  await client.set("n", "rollout/k", rollout("größer"));
+  await client.startRollout("n", "k", "größer", { steps: [1, 100] });
+  await client.advanceRollout("n", "k");
   const { revision } = await client.set("n", "numbers", [new JsonText("1.0"), 2n ** 70n]);
   for (const live of lives) await reaches(live, revision).then(() => live.close());
   await python("python", "60");

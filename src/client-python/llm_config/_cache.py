@@ -150,7 +150,8 @@ def _text(resolved: Resolved) -> bytes:
 
     Raises `TypeError` or `ValueError` if a value is not JSON serializable.
     """
-    names = ("namespace", "environment", "values", "sources", "versions", "namespaces", "revision")
+    by_key = ("values", "sources", "versions", "namespaces", "rollout_ids")
+    names = ("namespace", "environment", *by_key, "revision")
     return _json.dumps({name: getattr(resolved, name) for name in names})
 
 

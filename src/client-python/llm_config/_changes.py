@@ -21,7 +21,7 @@ def change(
     layers = resolved.namespace.split(",")
     values, sources = dict(resolved.values), dict(resolved.sources)
     versions, namespaces = dict(resolved.versions), dict(resolved.namespaces)
-    revision = resolved.revision
+    rollout_ids, revision = dict(resolved.rollout_ids), resolved.revision
 
     def distance(namespace: str, env: str) -> tuple[int, int]:
         return layers.index(namespace), environments.index(env)
@@ -30,7 +30,7 @@ def change(
         return distance(namespaces.get(key, layers[0]), sources[key]) if key in sources else None
 
     def remove(key: str) -> None:
-        for mapping in (values, sources, versions, namespaces):
+        for mapping in (values, sources, versions, namespaces, rollout_ids):
             mapping.pop(key, None)
 
     for event in events:
@@ -56,6 +56,10 @@ def change(
             if (value := distance_of(changed)) and value[0] < incoming[0]:
                 continue
         values[key], sources[key], versions[key] = freeze(entry.value), entry.env, entry.version
+        if entry.rollout_id:
+            rollout_ids[key] = entry.rollout_id
+        else:
+            rollout_ids.pop(key, None)
         if len(layers) > 1:
             namespaces[key] = entry.namespace
     # Match the server's key order.
@@ -65,6 +69,7 @@ def change(
         sources={key: sources[key] for key in sorted(sources)},
         versions=versions,
         namespaces=namespaces,
+        rollout_ids=rollout_ids,
         revision=revision,
         etag="",
         text=b"",

@@ -52,6 +52,12 @@ WRITE_ATTEMPT_MIN = 1.0
 IDEMPOTENCY_WINDOW = 540.0
 #: Timeout for fetching the member list. Kept short because discovery only saves a network hop.
 DISCOVERY_TIMEOUT = 1.0
+#: Path prefixes that older nodes don't have, and their features. The first match applies.
+FEATURES = (
+    ("/api/v1/changes/", "proposals"),
+    ("/api/v1/changes", "listing the proposals of all namespaces"),
+    ("/api/v1/rollouts", "the rollout API"),
+)
 
 
 @dataclass(frozen=True)
@@ -445,19 +451,20 @@ def again(core: Core, error: Rejected, token: Token | None) -> float | None:
 
 
 def _detect_unsupported(request: Request[Any], error: Rejected) -> Rejected:
-    """Returns an `UNIMPLEMENTED` error if the node predates proposals, or `error` otherwise.
+    """Returns an `UNIMPLEMENTED` error if the node predates the call, or `error` otherwise.
 
-    The error from such a node would otherwise look like the error for a closed proposal. Matching
-    on message text is only acceptable for these old nodes. New code should use `code` and the error
-    fields.
+    The error from such a node would otherwise look like the error for a closed proposal or a
+    missing rollout. Matching on message text is only acceptable for these old nodes. New code
+    should use `code` and the error fields.
     """
-    unknown_path = (
-        request.path.startswith("/api/v1/changes/") and "there is no path" in error.detail
-    )
-    unknown_parameter = error.detail.startswith("change: is not a query parameter")
-    if not (unknown_path or unknown_parameter):
+    feature = None
+    if "there is no path" in error.detail:
+        feature = next((name for path, name in FEATURES if request.path.startswith(path)), None)
+    elif error.detail.startswith("change: is not a query parameter"):
+        feature = "proposals"
+    if feature is None:
         return error
-    detail = "this server version does not support proposals; upgrade all nodes"
+    detail = f"this server version does not support {feature}; upgrade all nodes"
     return Rejected("UNIMPLEMENTED", detail, status=error.status, request_id=error.request_id)
 
 

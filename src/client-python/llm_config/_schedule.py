@@ -7,6 +7,8 @@ import random
 from collections.abc import Mapping
 from typing import Any
 
+from ._share import PREFIX
+
 #: Delay after a change. Randomized because all clients receive the change at the same time.
 CHANGE_DELAY = (0.25, 1.0)
 #: Minimum gap between change-triggered reports, so a burst of changes sends one report.
@@ -25,6 +27,7 @@ class Schedule:
     def __init__(self) -> None:
         self._planned = -math.inf
         self._for_change = math.inf
+        self._for_rejection = math.inf
         self._last_for_change = -math.inf
         self._sent: Mapping[str, Any] = {"revision": 0}
         #: The revision for which a node has requested a report.
@@ -34,26 +37,29 @@ class Schedule:
 
     @property
     def due(self) -> float:
-        """The time of the next report. Changes do not shorten the backoff after a failure."""
-        return self._planned if self._has_failed else min(self._planned, self._for_change)
+        """The time of the next report. Only a rejected rollout shortens the backoff."""
+        due = self._planned if self._has_failed else min(self._planned, self._for_change)
+        return min(due, self._for_rejection)
 
     def changed(self, now: float, report: Mapping[str, Any]) -> None:
         """Schedules an early report if `report` differs from the last one sent.
 
         If only the revision changed, it waits for the next regular report unless a node has
-        requested it.
+        requested it. A newly rejected rollout never waits, because the cluster must pause it.
         """
+        soon, problem = now + random.uniform(*CHANGE_DELAY), report.get("problem", "")
+        if problem.startswith(PREFIX) and problem != self._sent.get("problem"):
+            self._for_rejection = min(self._for_rejection, soon)
         if self._sent["revision"] >= self.requested_revision:
             report = {**report, "revision": self._sent["revision"]}
         if report != self._sent and self._for_change == math.inf:
-            soon = now + random.uniform(*CHANGE_DELAY)
             self._for_change = max(soon, self._last_for_change + CHANGE_GAP)
 
     def sending(self, now: float, report: Mapping[str, Any]) -> None:
         """Records that `report` is being sent."""
         if self._for_change <= now:
             self._last_for_change = now
-        self._sent, self._for_change = report, math.inf
+        self._sent, self._for_change, self._for_rejection = report, math.inf, math.inf
 
     def accepted(self, now: float, interval: float) -> None:
         """Schedules the next report after `interval`. The server has already added jitter."""

@@ -43,8 +43,8 @@ class Candidate:
     key: str
     value: Any = field(repr=False)
     share: float
-    version: int = 0
-    """The rollout's version, or 0 if the node is too old to report it."""
+    id: int = 0
+    """The rollout's ID. With older nodes, the version of its current step, or 0 if unknown."""
     layer: str | None = None
     """The rollout's layer, or None if layers are not used."""
 
@@ -110,8 +110,9 @@ def split(resolved: Resolved, environments: tuple[str, ...]) -> tuple[Resolved, 
             # A rollout does not override a value from a higher-priority environment.
             distance = [environments.index(resolved.sources[entry]) for entry in (name, key)]
             if distance[0] <= distance[1]:
-                version, layer = resolved.versions.get(name, 0), resolved.namespaces.get(name)
-                yield Candidate(key, rollout["value"], float(rollout["share"]), version, layer)
+                rollout_id = resolved.rollout_ids.get(name) or resolved.versions.get(name, 0)
+                layer = resolved.namespaces.get(name)
+                yield Candidate(key, rollout["value"], float(rollout["share"]), rollout_id, layer)
 
     stable = replace(
         resolved,

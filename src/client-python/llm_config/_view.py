@@ -61,6 +61,12 @@ def environments_of(env: str) -> tuple[str, ...]:
     return {"base": ("base",), "edge": ("edge", "production", "base")}.get(env, (env, "base"))
 
 
+def _rollout_problem(candidate: Candidate, error: ParseError) -> str:
+    """Describes a rejected candidate. The cluster identifies the rollout by the prefix."""
+    problem = problem_of(error._issues, {}, {candidate.key: candidate.value})
+    return f"{PREFIX}{candidate.key}: {problem}"
+
+
 @dataclass(frozen=True)
 class Snapshot(Generic[T]):
     """An immutable view of the configuration, with its revision and source."""
@@ -85,17 +91,18 @@ class Snapshot(Generic[T]):
     namespaces: Mapping[str, str] = field(default_factory=dict)
 
     def variant(self, key: str) -> str | None:
-        """Returns a value's source and version, such as `production@7` or `rollout@3`.
+        """Returns a value's source and version, such as `production@7`.
 
-        Use it to label metrics and traces. With layers, the result is prefixed with the layer, as
-        in `acme/assistant:production@7`. Returns None if the key does not exist or the node is too
+        Use it to label metrics and traces. A candidate's variant is `rollout@ID` at every step of
+        its rollout. With layers, the result is prefixed with the layer, as in
+        `acme/assistant:production@7`. Returns None if the key does not exist or the node is too
         old to report versions.
         """
         source, version = self.sources.get(key), self._versions.get(key)
         layer = self.namespaces.get(key)
         for candidate in self._chosen:
             if candidate.key == key:
-                layer, source, version = candidate.layer, "rollout", candidate.version
+                layer, source, version = candidate.layer, "rollout", candidate.id
         if not (source and version):
             return None
         return f"{layer}:{source}@{version}" if layer else f"{source}@{version}"
@@ -332,12 +339,7 @@ class View(Generic[C, T]):
         try:
             snapshot = self._read(resolved, "cluster")
         except ParseError as error:
-            last_valid = {} if self._last_valid is None else self._last_valid.values
-            stable, _ = split(resolved, self._environments)
-            self._rejection = (
-                problem_of(error._issues, last_valid, stable.values),
-                resolved.revision,
-            )
+            self._rejection = self._state_problem(resolved, error), resolved.revision
             self._failed("state", ParseError(error.detail, resolved.revision))
             return False
         self._clear_error("state")
@@ -346,12 +348,35 @@ class View(Generic[C, T]):
         self._publish(snapshot, time.monotonic() - age, is_new)
         return True
 
+    def _state_problem(self, resolved: Resolved, error: ParseError) -> str:
+        """Describes a state whose stable values fail to parse, for the client report.
+
+        The cluster only pauses a rollout if the problem starts with its key, so a rejected
+        candidate comes first. A candidate is rejected unless it fixes the new state or parses with
+        the last valid values.
+        """
+        stable, candidates = split(resolved, self._environments)
+        if self._last_valid is None:
+            return problem_of(error._issues, {}, stable.values)
+        last_valid = self._last_valid.values
+        problem = problem_of(error._issues, last_valid, stable.values)
+        for candidate in reversed(candidates):
+            override = {candidate.key: candidate.value}
+            failure = self._parse_error({**last_valid, **override})
+            if failure and self._parse_error({**stable.values, **override}):
+                return f"{_rollout_problem(candidate, failure)}; {problem}"
+        return problem
+
     def _parses(self, resolved: Resolved) -> bool:
+        return self._parse_error(split(resolved, self._environments)[0].values) is None
+
+    def _parse_error(self, values: Mapping[str, Any]) -> ParseError | None:
         try:
-            self._parse(entries(split(resolved, self._environments)[0].values))
-        except ParseError:
-            return False
-        return True
+            self._parse(entries(values))
+        except ParseError as error:
+            # Drop the traceback, which would keep the stack frames alive.
+            return error.with_traceback(None)
+        return None
 
     def _report(self) -> dict[str, Any]:
         """Builds the client report for the current state."""
@@ -400,8 +425,7 @@ class View(Generic[C, T]):
                 rollout_error = ParseError(
                     f"{PREFIX}{candidate.key}: {state.detail}", resolved.revision
                 )
-                problem = problem_of(state._issues, {}, {candidate.key: candidate.value})
-                self._rejection = f"{PREFIX}{candidate.key}: {problem}", resolved.revision
+                self._rejection = _rollout_problem(candidate, state), resolved.revision
             else:
                 valid.append(candidate)
         if rollout_error is None:

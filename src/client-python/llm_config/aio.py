@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from ._api import Api
@@ -19,6 +19,8 @@ from .models import (
     NamespaceCount,
     Page,
     Resolved,
+    Rollout,
+    RolloutResult,
     Schema,
     TxnResult,
     WatchEvent,
@@ -229,10 +231,174 @@ class AsyncClient:
         return await self._run(self._api.read(Change, at, {"env": env}, read))
 
     async def changes(
-        self, namespace: str, *, env: str | None = None, **read: Unpack[ReadPage]
+        self, namespace: str | None = None, *, env: str | None = None, **read: Unpack[ReadPage]
     ) -> Page[Change]:
-        """Returns a page of pending proposals, sorted by ID."""
-        return await self._run(self._api.page(Change, ("changes", namespace), {"env": env}, read))
+        """Returns a page of the pending proposals in a namespace and environment, sorted by ID.
+
+        Without `namespace`, lists all namespaces, and all environments unless `env` is set.
+        """
+        at = ("changes",) if namespace is None else ("changes", namespace)
+        return await self._run(self._api.page(Change, at, {"env": env}, read))
+
+    async def start_rollout(
+        self,
+        namespace: str,
+        key: str,
+        value: Any,
+        *,
+        env: str | None = None,
+        steps: Sequence[float] | None = None,
+        every_seconds: int | None = None,
+        bake_seconds: int | None = None,
+        abort_on: Sequence[Mapping[str, str]] | None = None,
+        comment: str | None = None,
+        propose: str | None = None,
+        idempotency_key: str | None = None,
+        timeout: float | None = None,
+    ) -> RolloutResult:
+        """Starts a rollout of `value`. Raises `RolloutConflict` if the entry already has one.
+
+        Args:
+            steps: Increasing percentages of users. Defaults to 1, 10, 50 and 100.
+            every_seconds: The duration of each step. If omitted, the rollout only advances manually.
+            bake_seconds: The time at 100% before the promotion. Defaults to `every_seconds`.
+            abort_on: Aborts the rollout when a firing alert has all the labels in any of these sets.
+            propose: Creates a proposal with this reason instead.
+        """
+        document = {
+            "value": value,
+            "steps": steps,
+            "every_seconds": every_seconds,
+            "bake_seconds": bake_seconds,
+            "abort_on": abort_on,
+            "propose": propose,
+        }
+        write: Write = {"comment": comment, "idempotency_key": idempotency_key, "timeout": timeout}
+        return await self._write_rollout(namespace, key, "start", env, document, write)
+
+    async def get_rollout(
+        self,
+        namespace: str,
+        key: str,
+        *,
+        env: str | None = None,
+        id: int | None = None,
+        **read: Unpack[Read],
+    ) -> Rollout:
+        """Retrieves an entry's most recent rollout, or the rollout with the specified ID.
+
+        Raises `NotFound` if it does not exist. Ended rollouts remain available for a limited time.
+        """
+        at = ("rollouts", namespace, key)
+        return await self._run(self._api.read(Rollout, at, {"env": env, "id": id}, read))
+
+    async def list_rollouts(
+        self,
+        namespace: str | None = None,
+        *,
+        env: str | None = None,
+        ended: bool = False,
+        **read: Unpack[ReadPage],
+    ) -> Page[Rollout]:
+        """Returns a page of running and paused rollouts.
+
+        By default, all namespaces and environments are listed. Set `ended` to list the last ended
+        rollout of each entry instead, newest first.
+        """
+        if namespace == "":
+            # An empty name would be dropped from the query and silently select all namespaces.
+            raise InvalidOption("namespace: must not be empty; pass None to list all namespaces")
+        params = {"namespace": namespace, "env": env, "ended": ended}
+        return await self._run(self._api.page(Rollout, ("rollouts",), params, read))
+
+    async def advance_rollout(
+        self,
+        namespace: str,
+        key: str,
+        *,
+        env: str | None = None,
+        id: int | None = None,
+        percent: float | None = None,
+        force: bool = False,
+        propose: str | None = None,
+        **write: Unpack[Write],
+    ) -> RolloutResult:
+        """Raises a rollout's percentage to its next step, or to `percent`.
+
+        Raises `RolloutConflict` if `id` is set and is not the entry's current rollout. Unless
+        `force` is set, also raises it if the rollout is paused or a client rejects the candidate.
+        """
+        document = {"id": id, "percent": percent, "force": force or None, "propose": propose}
+        return await self._write_rollout(namespace, key, "advance", env, document, write)
+
+    async def pause_rollout(
+        self,
+        namespace: str,
+        key: str,
+        *,
+        env: str | None = None,
+        id: int | None = None,
+        **write: Unpack[Write],
+    ) -> RolloutResult:
+        """Stops a rollout's timed steps. Users who have the candidate keep it."""
+        return await self._write_rollout(namespace, key, "pause", env, {"id": id}, write)
+
+    async def resume_rollout(
+        self,
+        namespace: str,
+        key: str,
+        *,
+        env: str | None = None,
+        id: int | None = None,
+        **write: Unpack[Write],
+    ) -> RolloutResult:
+        """Resumes a paused rollout. Raises `RolloutConflict` if a client rejects the candidate."""
+        return await self._write_rollout(namespace, key, "resume", env, {"id": id}, write)
+
+    async def promote_rollout(
+        self,
+        namespace: str,
+        key: str,
+        *,
+        env: str | None = None,
+        id: int | None = None,
+        force: bool = False,
+        propose: str | None = None,
+        **write: Unpack[Write],
+    ) -> RolloutResult:
+        """Writes the candidate to the entry and ends the rollout.
+
+        Unless `force` is set, raises `RolloutConflict` if the rollout is paused or a client rejects
+        the candidate.
+        """
+        document = {"id": id, "force": force or None, "propose": propose}
+        return await self._write_rollout(namespace, key, "promote", env, document, write)
+
+    async def abort_rollout(
+        self,
+        namespace: str,
+        key: str,
+        *,
+        env: str | None = None,
+        id: int | None = None,
+        propose: str | None = None,
+        **write: Unpack[Write],
+    ) -> RolloutResult:
+        """Returns all users to the stable value and ends the rollout."""
+        document = {"id": id, "propose": propose}
+        return await self._write_rollout(namespace, key, "abort", env, document, write)
+
+    async def _write_rollout(
+        self,
+        namespace: str,
+        key: str,
+        action: str,
+        env: str | None,
+        document: Mapping[str, Any],
+        write: Write,
+    ) -> RolloutResult:
+        at = ("rollouts", namespace, key, action)
+        return await self._run(self._api.write(RolloutResult, "POST", at, document, write, env))
 
     async def list(
         self, namespace: str, *, env: str | None = None, prefix: str = "", **read: Unpack[ReadPage]

@@ -95,7 +95,7 @@ class Banned(Rejected):
 
 
 class NotFound(Rejected):
-    """The entry, schema or version does not exist."""
+    """The entry, schema, rollout or version does not exist."""
 
 
 class VersionConflict(Rejected):
@@ -109,6 +109,13 @@ class VersionConflict(Rejected):
 
 class IdempotencyKeyReused(Rejected):
     """The idempotency key was used for a different request in the last ten minutes."""
+
+
+class RolloutConflict(Rejected):
+    """The rollout's state does not allow the call. See `detail` for the reason.
+
+    For example, the rollout is paused or has ended, or a client rejects its candidate.
+    """
 
 
 class RevisionCompacted(Rejected):

@@ -5,12 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Any, Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from ._parse import parser
 from .errors import ParseError
 
 T = TypeVar("T")
+
+if TYPE_CHECKING:
+    Percent = float
+else:
+    # `parse_float` can produce any type, so `Rollout` converts percentages itself.
+    Percent = Any
 
 
 @dataclass(frozen=True)
@@ -32,6 +38,8 @@ class Entry:
     description: str = ""
     tags: tuple[str, ...] = ()
     comment: str = ""
+    rollout_id: int | None = None
+    """The rollout that this version is a step of, or whose promotion wrote this version."""
 
 
 @dataclass(frozen=True)
@@ -72,6 +80,8 @@ class Resolved:
     """The entry version of each value. Empty if the node is too old to report versions."""
     namespaces: Mapping[str, str] = field(default_factory=dict)
     """The layer that each value comes from. Empty if layers are not used."""
+    rollout_ids: Mapping[str, int] = field(default_factory=dict)
+    """The `Entry.rollout_id` of each value that has one."""
 
 
 @dataclass(frozen=True)
@@ -169,6 +179,57 @@ class Change:
     """Keys modified since the proposal was created. An outdated proposal can only be rejected."""
     decision: str | None
     """The outcome, such as `approved by evals (score 0.93), ben`. None while pending."""
+    revision: int
+
+
+@dataclass(frozen=True)
+class Rollout:
+    """A rollout, which serves a candidate value of `key` to a growing percentage of users."""
+
+    id: int
+    """Identifies the rollout among those of the same entry. Its variant is `rollout@ID`."""
+    namespace: str
+    key: str
+    environment: str
+    state: Literal["running", "paused", "promoted", "aborted"]
+    reason: str
+    """The reason that the rollout is paused or was aborted."""
+    value: Any = field(repr=False)
+    """The candidate. None if the caller is not allowed to read the entry."""
+    percent: Percent
+    """The percentage of users who receive the candidate, or who received it last."""
+    steps: tuple[Percent, ...]
+    every_seconds: int | None
+    bake_seconds: int | None
+    abort_on: tuple[Mapping[str, str], ...]
+    next_percent: Percent | None
+    """The next percentage in `steps`. None after the last step, or if the rollout has ended."""
+    next_at: datetime | None
+    """The time of the next timed step or the promotion. None if no step is scheduled."""
+    started_by: str
+    started_at: datetime
+    updated_by: str
+    updated_at: datetime
+    comment: str
+    promoted_version: int | None
+    """The version of the entry that the promotion wrote."""
+    version: int
+    """Increases with every update. Pass it as `expected_version` to make an update conditional."""
+    revision: int
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "percent", float(self.percent))
+        object.__setattr__(self, "steps", tuple(map(float, self.steps)))
+        if self.next_percent is not None:
+            object.__setattr__(self, "next_percent", float(self.next_percent))
+
+
+@dataclass(frozen=True)
+class RolloutResult:
+    """The result of a rollout write. With `propose`, it has a `proposal` instead of a `rollout`."""
+
+    rollout: Rollout | None
+    proposal: Change | None
     revision: int
 
 

@@ -230,6 +230,8 @@ class Cluster:
         self.names_itself = True
         #: Whether to include versions in resolve responses. Older nodes don't.
         self.names_versions = True
+        #: Whether entries have rollout IDs. With older nodes, they don't.
+        self.has_rollout_ids = True
         self.revision = 0
         self.log: list[tuple[int, str, dict[str, Any]]] = []
         self.entries: dict[tuple[str, str, str], dict[str, Any]] = {}
@@ -300,6 +302,8 @@ class Cluster:
             "version": self.version(address) + 1,
             "revision": self.revision,
         }
+        if self.has_rollout_ids and op["key"].startswith("rollout/") and "value" in op:
+            entry["rollout_id"] = self.entries.get(address, {}).get("rollout_id", entry["version"])
         self.entries[address] = entry
         self.log.append((self.revision, "set" if "value" in op else "delete", entry))
         return entry
@@ -408,6 +412,9 @@ class Cluster:
             content["namespaces"] = {key: resolved[key]["namespace"] for key in values}
         if self.names_versions:
             content["versions"] = versions
+            ids = {key: resolved[key].get("rollout_id") for key in values}
+            if any(ids.values()):
+                content["rollout_ids"] = {key: ids[key] for key in ids if ids[key]}
         tag = f'"{hash(json.dumps(content)) & 0xFFFFFFFF:x}"'
         if request.headers.get("if-none-match") == tag:
             return Reply(304, None, {"etag": tag})

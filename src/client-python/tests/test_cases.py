@@ -34,6 +34,7 @@ TOKEN = re.compile(r'"(?:\\.|[^"\\])*"|[\w.*/-]+:|.')
 STEP = re.compile(r"(?:(until) |repeat (\d+) )?([\w.]+)(.*?)(?: -> (.*))?")
 PARSERS: dict[str, Any] = {
     "settings": Settings,
+    "tuned": make_dataclass("Tuned", [("model", str), ("temperature", float, 1.0)]),
     "empty": lambda values: 1 / (not values),
     "pydantic": Model,
     "function": lambda values: Settings(values["model"] + ""),

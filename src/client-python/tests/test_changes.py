@@ -69,6 +69,7 @@ def test_applied_events_match_server_resolve(transactions: Any) -> None:
                 else:
                     assert is_same(result, expected)
                     assert result.versions == expected.versions
+                    assert result.rollout_ids == expected.rollout_ids
                     assert list(result.values) == sorted(expected.values)
                 states[layers, env] = expected
 

@@ -52,6 +52,7 @@ def test_propose_preview_and_approve(team: dict[str, Client]) -> None:
     assert (change.proposed_by, change.waits_for) == ("ada", ("evals", "1 approval"))
     assert [item.key for item in change.compare] == ["other"]
     assert {item.id for item in ben.paginate(ben.changes, "shop", env=env)} == {change.id, late.id}
+    assert {item.id for item in ben.paginate(ben.changes, limit=1)} == {change.id, late.id}
     assert ben.resolve("shop", env=env).values == {}
     after = ben.resolve("acme,shop", env=env, change=change.id)
     assert (after.values, after.namespaces) == ({"limit": 2}, {"limit": "shop"})
@@ -66,6 +67,19 @@ def test_propose_preview_and_approve(team: dict[str, Client]) -> None:
     with pytest.raises(VersionConflict):
         ben.decide("shop", late.id, env=env, approve=True)
     assert ben.decide("shop", late.id, env=env, approve=False).decision == "declined by ben"
+
+
+def test_propose_rollout(team: dict[str, Client]) -> None:
+    ada, env = team["ada"], "production"
+    team["root"].set("shop", "limit", 1, env=env)
+    result = ada.start_rollout("shop", "limit", 2, env=env, propose="try it")
+    assert result.rollout is None
+    assert result.proposal is not None
+    assert (result.proposal.comment, ada.list_rollouts().items) == ("try it", ())
+    for name in "ben", "evals":
+        team[name].decide("shop", result.proposal.id, env=env, approve=True)
+    rollout = ada.get_rollout("shop", "limit", env=env)
+    assert (rollout.state, rollout.value, rollout.percent) == ("running", 2, 1)
 
 
 def test_evaluation_handles_pending_and_new_proposals(

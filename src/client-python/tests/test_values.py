@@ -32,7 +32,7 @@ from llm_config._core import BACKOFF_MAX, WAIT_MAX, backoff, retry_after
 from llm_config._nodes import LEARNED_MAX, Nodes, parse
 from llm_config._token import REPLICATION_DELAY, Bearer
 
-from .fake import Cluster
+from .fake import Cluster, Reply
 
 JSON = st.recursive(
     st.none()
@@ -63,6 +63,21 @@ def test_request_preserves_number_precision(nodes: Cluster) -> None:
     client = nodes.connect(parse_float=Decimal)
     client.set("n", "k", {"price": Decimal("1.10"), "big": 10**30})
     assert b'{"price":1.10,"big":1000000000000000000000000000000}' in nodes.writes()[0].body
+
+
+def test_parse_float_applies_to_candidate_but_not_percentages(nodes: Cluster) -> None:
+    rollout = {
+        **{"namespace": "n", "key": "k", "environment": "base", "state": "running"},
+        **{"value": 0.1, "percent": 0.1, "steps": [0.1, 0.2], "next_percent": 0.2, "abort_on": []},
+        **dict.fromkeys(["id", "version", "revision"], 1),
+        **dict.fromkeys(["reason", "comment", "started_by", "updated_by"], ""),
+        **dict.fromkeys(["started_at", "updated_at"], "2026-01-31T12:00:00Z"),
+        **dict.fromkeys(["every_seconds", "bake_seconds", "next_at", "promoted_version"]),
+    }
+    nodes.script(lambda request: Reply(200, rollout) if "/rollouts/" in request.path else None)
+    result = nodes.connect(parse_float=Decimal).get_rollout("n", "k")
+    assert result.value == Decimal("0.1")
+    assert (result.percent, result.steps, result.next_percent) == (0.1, (0.1, 0.2), 0.2)
 
 
 def test_unserializable_value_sends_no_request(nodes: Cluster) -> None:

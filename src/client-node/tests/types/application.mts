@@ -2,7 +2,7 @@
 // packed package but never run.
 
 import { Client, LiveConfig, NotFound, OutcomeUnknown, Prompt, Txn, VersionConflict } from "llm-config-client";
-import type { Entry, Json, Signal, Snapshot, Values } from "llm-config-client";
+import type { Entry, Json, Rollout, Signal, Snapshot, Values } from "llm-config-client";
 
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
 /** Asserts an exact type. Unlike an assignment, this rejects `any`. */
@@ -49,6 +49,9 @@ for await (const event of client.watch("n", { bookmarks: true })) {
   else is<Entry>()(event.entry);
 }
 
+is<Rollout | null>()((await client.startRollout("n", "k", settings, { steps: [5, 100], everySeconds: 60 })).rollout);
+for await (const item of client.paginate((cursor) => client.listRollouts(undefined, { cursor }))) is<Rollout>()(item);
+
 await client.delete("n", "k").catch((error: unknown) => {
   if (error instanceof VersionConflict) is<number | undefined>()(error.currentVersion);
   else if (error instanceof OutcomeUnknown) is<string>()(error.idempotencyKey);
@@ -57,6 +60,8 @@ await client.delete("n", "k").catch((error: unknown) => {
 
 // @ts-expect-error: misspelled option
 await client.set("n", "k", 1, { expectedVerison: 1 });
+// @ts-expect-error: a pause can't be proposed
+await client.pauseRollout("n", "k", { propose: "why" });
 // @ts-expect-error: a type argument requires `parse`
 await LiveConfig.start<Settings>(client, "n", {});
 // @ts-expect-error: values are read-only
