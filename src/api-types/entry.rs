@@ -41,6 +41,11 @@ pub struct Entry {
     pub tags: Vec<String>,
     /// The reason for this change.
     pub comment: String,
+    /// On a version of `rollout/KEY`, the ID of its rollout. On a version that a promotion wrote,
+    /// the ID of the promoted rollout. Otherwise omitted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = u64, required = false)]
+    pub rollout_id: Option<u64>,
 }
 
 impl From<v1::Entry> for Entry {
@@ -62,6 +67,7 @@ impl From<v1::Entry> for Entry {
             description,
             tags,
             comment,
+            rollout_id,
         } = entry;
         Self {
             namespace,
@@ -79,6 +85,7 @@ impl From<v1::Entry> for Entry {
             description,
             tags,
             comment,
+            rollout_id: (rollout_id > 0).then_some(rollout_id),
         }
     }
 }
@@ -288,6 +295,11 @@ pub struct Resolved {
     /// The entry version of each key. Together with `sources`, this forms the variant name used in
     /// OpenFeature responses, such as `production@7`.
     pub versions: BTreeMap<String, u64>,
+    /// The rollout ID of each `rollout/KEY` entry, and of each value that a promotion wrote. A
+    /// candidate's variant is `rollout@ID`. Omitted if empty.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(required = false)]
+    pub rollout_ids: BTreeMap<String, u64>,
     /// The layer that defines each key. Omitted unless layers were requested.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(required = false)]
@@ -302,10 +314,21 @@ impl From<v1::ResolveResponse> for Resolved {
         // Older nodes don't report versions.
         let versions = values.iter().filter(|item| item.version > 0);
         let versions = versions.map(|item| (item.key.clone(), item.version)).collect();
+        let linked = values.iter().filter(|item| item.rollout_id > 0);
+        let rollout_ids = linked.map(|item| (item.key.clone(), item.rollout_id)).collect();
         let layered = values.iter().filter(|item| !item.namespace.is_empty());
         let namespaces = layered.map(|item| (item.key.clone(), item.namespace.clone())).collect();
         let values = values.into_iter().map(|item| (item.key, item.value.into())).collect();
-        Self { namespace, environment, values, sources, versions, namespaces, revision }
+        Self {
+            namespace,
+            environment,
+            values,
+            sources,
+            versions,
+            rollout_ids,
+            namespaces,
+            revision,
+        }
     }
 }
 

@@ -10,6 +10,7 @@ mod client;
 mod cluster;
 mod entry;
 mod json;
+mod rollout;
 mod schema;
 mod txn;
 
@@ -26,6 +27,7 @@ pub use entry::{
     Diff, Entry, NamespaceItem, OpBody, OpName, Resolved, SetBody, replace_value, set_request,
 };
 pub use json::{Json, JsonObject, present};
+pub use rollout::{RolloutResult, RolloutView};
 pub use schema::Schema;
 pub use txn::{CompareBody, TxnAnswer, TxnBody, TxnResult};
 

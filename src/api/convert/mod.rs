@@ -16,6 +16,7 @@ use prost_types::Timestamp;
 
 pub(crate) mod change;
 pub(crate) mod cluster;
+pub(crate) mod rollout;
 pub(crate) mod security;
 
 pub(crate) fn target(namespace: String, key: String, environment: String) -> Target {
@@ -113,6 +114,7 @@ pub(crate) fn brief(entry: &Entry, revealed: Option<&Plaintext>) -> v1::Entry {
         value: entry.value.as_ref().map(|stored| value(stored, revealed)).unwrap_or_default(),
         version: entry.version,
         revision: entry.revision,
+        rollout_id: entry.rollout_id().unwrap_or_default(),
         ..Default::default()
     }
 }
@@ -171,6 +173,7 @@ pub(crate) fn resolved(result: &ResolveAnswer) -> v1::ResolveResponse {
         secret: item.value.is_secret(),
         version: item.version,
         namespace: if result.layers.len() > 1 { item.namespace.to_string() } else { String::new() },
+        rollout_id: item.rollout_id.unwrap_or_default(),
     });
     v1::ResolveResponse {
         namespace: result.layers.to_string(),

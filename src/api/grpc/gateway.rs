@@ -19,6 +19,7 @@ use llm_config_proto::v1::change_service_server::{self as change_server, ChangeS
 use llm_config_proto::v1::client_service_server::{self as client_server, ClientServiceServer};
 use llm_config_proto::v1::cluster_service_server::{self as cluster_server, ClusterServiceServer};
 use llm_config_proto::v1::config_service_server::{self as config_server, ConfigServiceServer};
+use llm_config_proto::v1::rollout_service_server::{self as rollout_server, RolloutServiceServer};
 use llm_config_proto::v1::schema_service_server::{self as schema_server, SchemaServiceServer};
 use llm_config_proto::v1::security_service_server::{
     self as security_server, SecurityServiceServer,
@@ -38,7 +39,7 @@ use crate::guarded_body::{GuardedBody, guard_body};
 use crate::request_id::RequestId;
 
 /// The services that report a health status. The empty name refers to the node as a whole.
-pub(super) const HEALTH_NAMES: [&str; 8] = [
+pub(super) const HEALTH_NAMES: [&str; 9] = [
     "",
     config_server::SERVICE_NAME,
     cluster_server::SERVICE_NAME,
@@ -47,6 +48,7 @@ pub(super) const HEALTH_NAMES: [&str; 8] = [
     schema_server::SERVICE_NAME,
     change_server::SERVICE_NAME,
     client_server::SERVICE_NAME,
+    rollout_server::SERVICE_NAME,
 ];
 
 /// A response that holds an admission permit until its body has been sent.
@@ -67,6 +69,7 @@ struct Inner {
     schema: SchemaServiceServer<Handlers>,
     change: ChangeServiceServer<Handlers>,
     client: ClientServiceServer<Handlers>,
+    rollout: RolloutServiceServer<Handlers>,
     /// Serves health checks and reflection, and rejects unknown methods.
     fallback: Routes,
 }
@@ -95,6 +98,9 @@ pub fn gateway(service: &Service) -> (Gateway, HealthReporter) {
             .max_decoding_message_size(REQUEST_BYTES_MAX)
             .max_encoding_message_size(RESPONSE_BYTES_MAX),
         client: ClientServiceServer::new(handlers.clone())
+            .max_encoding_message_size(RESPONSE_BYTES_MAX),
+        rollout: RolloutServiceServer::new(handlers.clone())
+            .max_decoding_message_size(REQUEST_BYTES_MAX)
             .max_encoding_message_size(RESPONSE_BYTES_MAX),
         fallback: fallback.prepare(),
         service: service.clone(),
@@ -171,6 +177,7 @@ impl Inner {
             Some(schema_server::SERVICE_NAME) => self.schema.clone().call(request).await,
             Some(change_server::SERVICE_NAME) => self.change.clone().call(request).await,
             Some(client_server::SERVICE_NAME) => self.client.clone().call(request).await,
+            Some(rollout_server::SERVICE_NAME) => self.rollout.clone().call(request).await,
             _ => {
                 return unwrap_infallible(
                     self.fallback.clone().call(request.map(TonicBody::new)).await,

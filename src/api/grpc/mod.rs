@@ -14,6 +14,7 @@ pub mod fuzzing;
 mod gateway;
 mod metadata;
 mod options;
+mod rollout;
 mod schema;
 mod security;
 

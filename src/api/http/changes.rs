@@ -3,7 +3,7 @@
 use axum::response::Response;
 use http::StatusCode;
 use llm_config_api_types::{Change, DecideBody, ProposeBody};
-use llm_config_service::{DecideRequest, ProposeRequest};
+use llm_config_service::{DecideRequest, Listed, ProposeRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -11,7 +11,9 @@ use super::body::{JsonBody, TXN_BODY_BYTES_MAX};
 use super::call::Call;
 use super::configs::target;
 use super::headers::Headers;
-use super::params::{ChangePath, ENV, EnvOnly, EnvPage, IdempotencyKey, NamespacePath, parameters};
+use super::params::{
+    ChangePath, ENV, ENV_FILTER, EnvOnly, EnvPage, IdempotencyKey, NamespacePath, parameters,
+};
 use super::problem::{ReadErrors, WriteErrors};
 use super::{HandlerResult, render, txn};
 use crate::convert::change::change;
@@ -69,6 +71,7 @@ pub(super) async fn decide(call: Call<EnvOnly>, headers: Headers, body: JsonBody
 
 parameters! {
     GetParameters: [ENV, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
+    ListAllParameters: [ENV_FILTER, LIMIT, CURSOR, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
 }
 
 /// Get a proposal
@@ -105,9 +108,26 @@ pub(super) async fn list(call: Call<EnvPage>) -> HandlerResult {
     let (namespace, page) = (call.path.namespace()?, call.query.page()?);
     let result =
         call.service.changes(&call.context(), &namespace, call.query.text(ENV), page).await?;
+    Ok(list_response(result))
+}
+
+/// List pending proposals in all namespaces
+///
+/// Lists the pending proposals that the caller can read.
+#[utoipa::path(
+    get, path = "/api/v1/changes", tag = "changes", operation_id = "listAllChanges",
+    params(ListAllParameters),
+    responses((status = 200, description = "A page of proposals, sorted by namespace and ID", body = ChangeList), ReadErrors)
+)]
+pub(super) async fn list_all(call: Call<ListAllParameters>) -> HandlerResult {
+    let (environment, page) = (call.query.text(ENV_FILTER), call.query.page()?);
+    Ok(list_response(call.service.changes(&call.context(), "", environment, page).await?))
+}
+
+fn list_response(result: Listed<llm_config_service::Change>) -> Response {
     let items = result.items.into_iter().map(|item| change(item).into()).collect();
     let list = ChangeList { items, next_cursor: result.next_cursor, revision: result.revision };
-    Ok(render::serialized(StatusCode::OK, result.revision, &list))
+    render::serialized(StatusCode::OK, result.revision, &list)
 }
 
 fn proposal_response<P>(

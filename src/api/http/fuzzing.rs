@@ -10,16 +10,17 @@ use llm_config_service::{
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::alerts::AlertsBody;
 use super::body::{ENTRY_BODY_BYTES_MAX, JsonBody, TXN_BODY_BYTES_MAX, check_media_type};
 use super::configs::{self, RollbackBody};
 use super::headers::Headers;
 use super::members::{ForceBody, ReplaceBody, TransferBody};
 use super::params::{self, ParameterSet, Query, parameters};
 use super::path::{self, Segments};
-use super::rollouts::AlertsBody;
+use super::rollouts::{self, StartRolloutBody, UpdateRolloutBody};
 use super::security::RotateBody;
 use super::txn::{compare, ops};
-use super::{audit, compression, history, listings, watch};
+use super::{audit, changes, compression, history, listings, watch};
 use crate::convert::accepted;
 use crate::request_id::RequestId;
 
@@ -44,7 +45,7 @@ parameters! {
     /// A combined parameter set for fuzzing. No real route accepts all of these.
     AllParameters: [
         ENV, CONSISTENCY, MIN_REVISION, MAX_STALENESS, RESOLVE, VERSION, PREFIX, LIMIT, CURSOR, EXPECTED_VERSION, COMMENT,
-        FROM, TO, ENV_FROM, ENV_TO, NAMESPACE, FROM_REVISION, FORCE,
+        FROM, TO, ENV_FROM, ENV_TO, NAMESPACE, FROM_REVISION, FORCE, ENDED, ROLLOUT_ID,
     ]
 }
 
@@ -56,6 +57,9 @@ pub fn http_query(data: &[u8]) {
     parameters::<history::DiffParameters>(text);
     parameters::<watch::WatchParameters>(text);
     parameters::<audit::AuditParameters>(text);
+    parameters::<rollouts::GetParameters>(text);
+    parameters::<rollouts::ListParameters>(text);
+    parameters::<changes::ListAllParameters>(text);
     parameters::<params::NoParameters>(text);
     let Some(query) = parameters::<AllParameters>(text) else { return };
     accepted(query.read_options());
@@ -126,6 +130,8 @@ pub fn http_body(data: &[u8]) {
     decoded::<PutRoleRequest>(&body);
     decoded::<RotateBody>(&body);
     decoded::<AlertsBody>(&body);
+    decoded::<StartRolloutBody<'_>>(&body);
+    accepted(body.optional::<UpdateRolloutBody>());
     accepted(body.optional::<RollbackBody>());
     accepted(body.optional::<ForceBody>());
     accepted(body.optional::<TransferBody>());

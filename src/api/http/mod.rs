@@ -1,6 +1,7 @@
 //! The HTTP server, which combines the `/api/v1` endpoints, API docs, health checks and frontend
 //! routes.
 
+mod alerts;
 mod audit;
 mod backup;
 pub mod body;
@@ -38,7 +39,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
-use axum::routing::post;
+use axum::routing::{get, post};
 use llm_config_service::error::ServiceError;
 use llm_config_service::{JOIN_ROUTE, Service};
 use utoipa_swagger_ui::{Config, SwaggerUi};
@@ -58,6 +59,8 @@ pub type HandlerResult = Result<Response, Failure>;
 pub fn router<F: Frontend>(service: Service, browser: &Browser, pages: Router<Service>) -> Router {
     let (api, document) = openapi::routes().split_for_parts();
     let document = openapi::finalize(document);
+    // The webhook's route would otherwise hide the rollout of a key named `alerts`.
+    let api = api.route(alerts::ROUTE, get(rollouts::get));
     let api: Router = api.route(JOIN_ROUTE, post(join::join)).with_state(service.clone());
     // Disable the default validator, which would send this node's address to a third party.
     let swagger_config = Config::default().validator_url("none");

@@ -15,8 +15,8 @@ use utoipa_axum::routes;
 
 use super::problem::Problem;
 use super::{
-    audit, backup, changes, clients, cluster, configs, history, listings, members, openfeature,
-    resolve, rollouts, schemas, security, txn, watch,
+    alerts, audit, backup, changes, clients, cluster, configs, history, listings, members,
+    openfeature, resolve, rollouts, schemas, security, txn, watch,
 };
 
 #[derive(OpenApi)]
@@ -32,6 +32,7 @@ use super::{
     components(schemas(Problem, Entry)),
     tags(
         (name = "configs", description = "Configuration entries"),
+        (name = "rollouts", description = "Gradual rollouts of new values"),
         (name = "changes", description = "Proposals and approvals"),
         (name = "clients", description = "Client status reports"),
         (name = "schemas", description = "JSON Schemas for validating values"),
@@ -57,9 +58,18 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(resolve::resolve))
         .routes(routes!(openfeature::evaluate))
         .routes(routes!(openfeature::evaluate_all))
-        .routes(routes!(rollouts::alerts))
+        .routes(routes!(rollouts::list))
+        .routes(routes!(rollouts::get))
+        .routes(routes!(rollouts::start))
+        .routes(routes!(rollouts::advance))
+        .routes(routes!(rollouts::pause))
+        .routes(routes!(rollouts::resume))
+        .routes(routes!(rollouts::promote))
+        .routes(routes!(rollouts::abort))
+        .routes(routes!(alerts::webhook))
         .routes(routes!(txn::txn))
         .routes(routes!(watch::watch))
+        .routes(routes!(changes::list_all))
         .routes(routes!(changes::list, changes::propose))
         .routes(routes!(changes::get, changes::decide))
         .routes(routes!(clients::list))

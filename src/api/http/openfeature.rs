@@ -56,8 +56,8 @@ pub(super) struct FlagDocument {
     /// The evaluation reason, which is `SPLIT` during a rollout and `STATIC` otherwise.
     #[schema(example = "STATIC")]
     reason: &'static str,
-    /// The source environment (or `rollout`) and the version of the value. The variant is recorded
-    /// in traces, so you can see which version of a prompt was used.
+    /// The source environment and version of the value, or `rollout@ID` for a rollout's candidate.
+    /// The variant is recorded in traces, so you can see which version of a prompt was used.
     #[schema(example = "production@7")]
     variant: String,
     #[serde(skip_serializing_if = "Metadata::is_empty")]

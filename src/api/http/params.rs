@@ -137,6 +137,18 @@ pub(super) const CLIENT_ENV: Param = param(
 );
 pub(super) const CLIENT_STATE: Param =
     param("state", Kind::OneOf(&["current", "behind", "refused"]), "Filter by client state.");
+pub(super) const NAMESPACE_FILTER: Param =
+    param("namespace", Kind::Text, "Filter by namespace. Defaults to all namespaces.");
+pub(super) const ENV_FILTER: Param =
+    param("env", ENVIRONMENTS, "Filter by environment. Defaults to all environments.");
+pub(super) const ENDED: Param = param(
+    "ended",
+    Kind::Flag,
+    "List the last ended rollout of each entry, newest first, instead of the running and paused \
+     rollouts.",
+);
+pub(super) const ROLLOUT_ID: Param =
+    param("id", Kind::Number, "The rollout ID. Defaults to the entry's most recent rollout.");
 pub(super) const FROM_REVISION: Param = param(
     "from_revision",
     Kind::Number,

@@ -1,57 +1,256 @@
-//! An Alertmanager webhook that aborts rollouts when alerts fire.
+//! Endpoints to start, read and update rollouts.
 
 use std::collections::BTreeMap;
 
+use axum::response::Response;
 use http::StatusCode;
+use llm_config_api_types::{RolloutResult, RolloutView, present};
+use llm_config_domain::Details;
+use llm_config_service::error::ServiceError;
+use llm_config_service::{
+    ListRolloutsRequest, RolloutAction, RolloutAnswer, StartRolloutRequest, UpdateRolloutRequest,
+};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::HandlerResult;
-use super::body::{JsonBody, TXN_BODY_BYTES_MAX};
+use super::body::JsonBody;
 use super::call::Call;
-use super::params::{ENV, EnvOnly, NamespacePath};
-use super::problem::WriteErrors;
+use super::configs::target;
+use super::headers::Headers;
+use super::params::{
+    ENDED, ENV, ENV_FILTER, EnvOnly, IdempotencyKey, KeyPath, NAMESPACE_FILTER, ROLLOUT_ID,
+    parameters,
+};
+use super::problem::{ReadErrors, WriteErrors};
+use super::{HandlerResult, render};
+use crate::convert::rollout::{response, rollout};
 
-/// An Alertmanager webhook payload. Unknown fields are ignored.
-#[derive(Deserialize, ToSchema)]
-pub(super) struct AlertsBody {
-    alerts: Vec<Alert>,
+parameters! {
+    GetParameters: [ENV, ROLLOUT_ID, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
+    ListParameters: [
+        NAMESPACE_FILTER, ENV_FILTER, ENDED, LIMIT, CURSOR, CONSISTENCY, MIN_REVISION, MAX_STALENESS,
+    ]
 }
 
+/// A request to start a rollout.
 #[derive(Deserialize, ToSchema)]
-pub(super) struct Alert {
-    /// The alert status. Alerts that are not `firing` are ignored.
-    status: String,
-    labels: BTreeMap<String, String>,
+#[serde(deny_unknown_fields)]
+pub(super) struct StartRolloutBody<'a> {
+    /// The candidate, which can be any JSON value, including `null`.
+    #[serde(borrow, default, deserialize_with = "present")]
+    #[schema(value_type = serde_json::Value, required)]
+    value: Option<&'a RawValue>,
+    /// Up to 20 increasing percentages. Defaults to 1, 10, 50 and 100.
+    steps: Option<Vec<f64>>,
+    /// The duration of each step. If omitted, the rollout only advances manually.
+    every_seconds: Option<u64>,
+    /// The time at 100% before the promotion. Defaults to `every_seconds`.
+    bake_seconds: Option<u64>,
+    /// The rollout is aborted when a firing alert has all the labels in any of these sets.
+    abort_on: Option<Vec<BTreeMap<String, String>>>,
+    /// The reason for the rollout.
+    comment: Option<String>,
+    /// If set, creates a proposal with this reason instead. Requires the `read` and `propose`
+    /// permissions.
+    propose: Option<String>,
 }
 
-/// The aborted rollouts.
+/// A request to advance, pause, resume, promote or abort a rollout.
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct UpdateRolloutBody {
+    /// If set, the request fails with `ROLLOUT_CONFLICT` unless the entry's current rollout has
+    /// this ID.
+    id: Option<u64>,
+    /// If set, the request fails with `VERSION_CONFLICT` unless the rollout is at this version.
+    expected_version: Option<u64>,
+    /// For `advance` only. The new percentage. Defaults to the next step.
+    percent: Option<f64>,
+    /// For `advance` and `promote` only. Proceeds even if the rollout is paused or a client rejects
+    /// the candidate.
+    force: Option<bool>,
+    /// The reason for this update. For `pause` and `abort`, it becomes the rollout's `reason`.
+    comment: Option<String>,
+    /// If set, creates a proposal with this reason instead. Requires the `read` and `propose`
+    /// permissions. Not supported by `pause` and `resume`.
+    propose: Option<String>,
+}
+
+/// A page of rollouts.
 #[derive(Serialize, ToSchema)]
-pub(super) struct AbortedView {
-    /// The keys whose rollouts were aborted.
-    aborted: Vec<String>,
+pub(super) struct RolloutList {
+    items: Vec<RolloutView>,
+    /// The cursor for the next page, or null on the last page.
+    next_cursor: Option<String>,
+    /// The revision at which the page was read.
+    revision: u64,
 }
 
-/// Abort rollouts on alerts
+/// List rollouts
 ///
-/// Receives Alertmanager webhooks (payload version 4). Aborts every rollout in the environment for
-/// which a firing alert matches one of the `abort_on` label sets. Requires the `read` and `delete`
-/// permissions on the namespace and environment.
+/// Lists the running and paused rollouts that the caller can read, sorted by namespace, key and
+/// environment.
 #[utoipa::path(
-    post, path = "/api/v1/rollouts/{ns}/alerts", tag = "configs", operation_id = "abortRollouts",
-    params(NamespacePath, EnvOnly),
-    request_body = AlertsBody,
-    responses((status = 200, description = "The aborted rollouts, if any", body = AbortedView), WriteErrors)
+    get, path = "/api/v1/rollouts", tag = "rollouts", operation_id = "listRollouts",
+    params(ListParameters),
+    responses((status = 200, description = "A page of rollouts", body = RolloutList), ReadErrors)
 )]
-pub(super) async fn alerts(
+pub(super) async fn list(call: Call<ListParameters>) -> HandlerResult {
+    let request = ListRolloutsRequest {
+        namespace: call.query.text(NAMESPACE_FILTER),
+        environment: call.query.text(ENV_FILTER),
+        ended: call.query.flag(ENDED)?,
+        page: call.query.page()?,
+    };
+    let result = call.service.list_rollouts(&call.context(), request).await?;
+    let items = result.items.into_iter().map(|item| rollout(item).into()).collect();
+    let list = RolloutList { items, next_cursor: result.next_cursor, revision: result.revision };
+    Ok(render::serialized(StatusCode::OK, result.revision, &list))
+}
+
+/// Get a rollout
+///
+/// An ended rollout remains available until its last revision is compacted from the change log.
+#[utoipa::path(
+    get, path = "/api/v1/rollouts/{ns}/{key}", tag = "rollouts", operation_id = "getRollout",
+    params(KeyPath, GetParameters),
+    responses((status = 200, description = "The rollout", body = RolloutView), ReadErrors)
+)]
+pub(super) async fn get(call: Call<GetParameters>) -> HandlerResult {
+    let target = target(&call.path, call.query.text(ENV))?;
+    let (id, read) = (call.query.number(ROLLOUT_ID)?, call.query.read_options()?);
+    let status = call.service.get_rollout(&call.context(), &target, id, &read).await?;
+    Ok(call.respond(StatusCode::OK, &RolloutView::from(rollout(status))))
+}
+
+/// Start a rollout
+///
+/// Starts a rollout at its first step. The entry must have a stable value, which can be inherited.
+/// Requires the `read` and `write` permissions.
+#[utoipa::path(
+    post, path = "/api/v1/rollouts/{ns}/{key}/start", tag = "rollouts", operation_id = "startRollout",
+    params(KeyPath, IdempotencyKey, EnvOnly),
+    request_body = StartRolloutBody,
+    responses((status = 200, description = "The new rollout or proposal", body = RolloutResult), WriteErrors)
+)]
+pub(super) async fn start(call: Call<EnvOnly>, headers: Headers, body: JsonBody) -> HandlerResult {
+    let input: StartRolloutBody<'_> = body.required()?;
+    let missing = || ServiceError::invalid("value", "is required (null is allowed)");
+    let request = StartRolloutRequest {
+        target: target(&call.path, call.query.text(ENV))?,
+        value: body.text(input.value.ok_or_else(missing)?),
+        steps: input.steps.unwrap_or_default(),
+        every_seconds: input.every_seconds,
+        bake_seconds: input.bake_seconds,
+        abort_on: input.abort_on.unwrap_or_default(),
+        details: Details::default(),
+        comment: input.comment.unwrap_or_default(),
+        propose: input.propose,
+        idempotency_key: headers.idempotency_key()?,
+    };
+    Ok(write_response(call.service.start_rollout(&call.context(), request).await?))
+}
+
+/// Advance a rollout
+///
+/// Raises the percentage. Requires the `read` and `write` permissions.
+#[utoipa::path(
+    post, path = "/api/v1/rollouts/{ns}/{key}/advance", tag = "rollouts", operation_id = "advanceRollout",
+    params(KeyPath, IdempotencyKey, EnvOnly),
+    request_body = Option<UpdateRolloutBody>,
+    responses((status = 200, description = "The rollout or proposal", body = RolloutResult), WriteErrors)
+)]
+pub(super) async fn advance(
     call: Call<EnvOnly>,
-    body: JsonBody<TXN_BODY_BYTES_MAX>,
+    headers: Headers,
+    body: JsonBody,
 ) -> HandlerResult {
-    let AlertsBody { alerts } = body.required()?;
-    let firing = alerts.into_iter().filter(|alert| alert.status == "firing");
-    let labels = firing.map(|alert| alert.labels).collect();
-    let (namespace, environment) = (call.path.namespace()?, call.query.text(ENV));
-    let context = call.context();
-    let keys = call.service.abort_rollouts(&context, &namespace, &environment, labels).await?;
-    Ok(call.respond(StatusCode::OK, &AbortedView { aborted: keys }))
+    update(RolloutAction::Advance, call, headers, body).await
+}
+
+/// Pause a rollout
+///
+/// Stops the timed steps. Users who have the candidate keep it. Requires the `read` and `write`
+/// permissions.
+#[utoipa::path(
+    post, path = "/api/v1/rollouts/{ns}/{key}/pause", tag = "rollouts", operation_id = "pauseRollout",
+    params(KeyPath, IdempotencyKey, EnvOnly),
+    request_body = Option<UpdateRolloutBody>,
+    responses((status = 200, description = "The rollout", body = RolloutResult), WriteErrors)
+)]
+pub(super) async fn pause(call: Call<EnvOnly>, headers: Headers, body: JsonBody) -> HandlerResult {
+    update(RolloutAction::Pause, call, headers, body).await
+}
+
+/// Resume a rollout
+///
+/// Resumes a paused rollout on top of the current stable value, and restarts the timer of the
+/// current step. Requires the `read` and `write` permissions.
+#[utoipa::path(
+    post, path = "/api/v1/rollouts/{ns}/{key}/resume", tag = "rollouts", operation_id = "resumeRollout",
+    params(KeyPath, IdempotencyKey, EnvOnly),
+    request_body = Option<UpdateRolloutBody>,
+    responses((status = 200, description = "The rollout", body = RolloutResult), WriteErrors)
+)]
+pub(super) async fn resume(call: Call<EnvOnly>, headers: Headers, body: JsonBody) -> HandlerResult {
+    update(RolloutAction::Resume, call, headers, body).await
+}
+
+/// Promote a rollout
+///
+/// Writes the candidate to the entry and ends the rollout. Requires the `read`, `write` and
+/// `delete` permissions.
+#[utoipa::path(
+    post, path = "/api/v1/rollouts/{ns}/{key}/promote", tag = "rollouts", operation_id = "promoteRollout",
+    params(KeyPath, IdempotencyKey, EnvOnly),
+    request_body = Option<UpdateRolloutBody>,
+    responses((status = 200, description = "The rollout or proposal", body = RolloutResult), WriteErrors)
+)]
+pub(super) async fn promote(
+    call: Call<EnvOnly>,
+    headers: Headers,
+    body: JsonBody,
+) -> HandlerResult {
+    update(RolloutAction::Promote, call, headers, body).await
+}
+
+/// Abort a rollout
+///
+/// Returns all users to the stable value and ends the rollout. Requires the `abort` permission.
+#[utoipa::path(
+    post, path = "/api/v1/rollouts/{ns}/{key}/abort", tag = "rollouts", operation_id = "abortRollout",
+    params(KeyPath, IdempotencyKey, EnvOnly),
+    request_body = Option<UpdateRolloutBody>,
+    responses((status = 200, description = "The rollout or proposal", body = RolloutResult), WriteErrors)
+)]
+pub(super) async fn abort(call: Call<EnvOnly>, headers: Headers, body: JsonBody) -> HandlerResult {
+    update(RolloutAction::Abort, call, headers, body).await
+}
+
+async fn update(
+    action: RolloutAction,
+    call: Call<EnvOnly>,
+    headers: Headers,
+    body: JsonBody,
+) -> HandlerResult {
+    let input: UpdateRolloutBody = body.optional()?;
+    let request = UpdateRolloutRequest {
+        target: target(&call.path, call.query.text(ENV))?,
+        id: input.id,
+        expected_version: input.expected_version,
+        percent: input.percent,
+        force: input.force.unwrap_or_default(),
+        comment: input.comment.unwrap_or_default(),
+        propose: input.propose,
+        idempotency_key: headers.idempotency_key()?,
+    };
+    Ok(write_response(call.service.update_rollout(&call.context(), action, request).await?))
+}
+
+fn write_response(result: RolloutAnswer) -> Response {
+    let message = response(result);
+    let (revision, replayed) = (message.revision, message.replayed);
+    let body = RolloutResult::from(message);
+    render::written(render::serialized(StatusCode::OK, revision, &body), replayed)
 }

@@ -1,0 +1,71 @@
+//! Rollouts, which serve a candidate value to a growing percentage of users.
+
+use std::collections::BTreeMap;
+
+use llm_config_proto::v1;
+
+use crate::{Change, Json, document, optional_time, some, time};
+
+document! {
+    /// A rollout of a candidate value for one entry.
+    RolloutView of Rollout {
+        /// Identifies the rollout among those of the same entry. The candidate's variant is
+        /// `rollout@ID`.
+        id: u64,
+        namespace: String,
+        /// The key of the entry being rolled out.
+        key: String,
+        environment: String,
+        /// One of `running`, `paused`, `promoted` or `aborted`.
+        state: String,
+        /// The reason that the rollout is paused or was aborted. Otherwise empty.
+        reason: String,
+        /// The candidate. Null if the caller is not allowed to read the entry.
+        #[schema(value_type = serde_json::Value)]
+        value: Json,
+        /// The percentage of users who receive the candidate, or who received it last.
+        percent: f64,
+        /// The planned percentages.
+        steps: Vec<f64>,
+        /// The duration of each step. Null if the rollout only advances manually.
+        every_seconds: Option<u64>,
+        /// The time at 100% before the promotion. If null, `every_seconds` applies.
+        bake_seconds: Option<u64>,
+        /// The rollout is aborted when a firing alert has all the labels in any of these sets.
+        abort_on: Vec<BTreeMap<String, String>> => label_sets,
+        /// The next percentage in `steps`. Null after the last step, or if the rollout has ended.
+        next_percent: Option<f64>,
+        /// The time of the next timed step, which is the promotion if `next_percent` is null. Null
+        /// if no step is scheduled.
+        next_at: Option<String> => optional_time,
+        started_by: String,
+        /// The start time, as an RFC 3339 timestamp in UTC.
+        started_at: String => time,
+        updated_by: String,
+        updated_at: String => time,
+        /// The reason for the rollout.
+        comment: String,
+        /// The version of the entry that the promotion wrote.
+        promoted_version: Option<u64>,
+        /// Increases with every update of the rollout.
+        version: u64,
+        /// The revision of the last update.
+        revision: u64,
+    }
+}
+
+document! {
+    /// The result of starting or updating a rollout.
+    RolloutResult of RolloutResponse {
+        /// The rollout. Null if the request set `propose`.
+        rollout: Option<RolloutView> => some,
+        /// The proposal. Null unless the request set `propose`.
+        proposal: Option<Change> => some,
+        /// The revision of the write.
+        revision: u64,
+    }
+}
+
+fn label_sets(sets: Vec<v1::AlertLabels>) -> Vec<BTreeMap<String, String>> {
+    sets.into_iter().map(|set| set.labels.into_iter().collect()).collect()
+}

@@ -1,0 +1,82 @@
+//! Protobuf conversions for rollouts.
+
+use llm_config_domain::Details;
+use llm_config_proto::v1;
+use llm_config_service::{RolloutAnswer, RolloutStatus, StartRolloutRequest, UpdateRolloutRequest};
+use serde_json::Number;
+
+use super::change::change;
+use super::{non_empty, target, timestamp};
+
+pub(crate) fn start_request(message: v1::StartRolloutRequest) -> StartRolloutRequest {
+    let labels = |set: v1::AlertLabels| set.labels.into_iter().collect();
+    StartRolloutRequest {
+        target: target(message.namespace, message.key, message.environment),
+        value: message.value,
+        steps: message.steps,
+        every_seconds: message.every_seconds,
+        bake_seconds: message.bake_seconds,
+        abort_on: message.abort_on.into_iter().map(labels).collect(),
+        details: Details::default(),
+        comment: message.comment,
+        propose: message.propose,
+        idempotency_key: non_empty(message.idempotency_key),
+    }
+}
+
+pub(crate) fn update_request(message: v1::UpdateRolloutRequest) -> UpdateRolloutRequest {
+    UpdateRolloutRequest {
+        target: target(message.namespace, message.key, message.environment),
+        id: message.id,
+        expected_version: message.expected_version,
+        percent: message.percent,
+        force: message.force,
+        comment: message.comment,
+        propose: message.propose,
+        idempotency_key: non_empty(message.idempotency_key),
+    }
+}
+
+pub(crate) fn response(result: RolloutAnswer) -> v1::RolloutResponse {
+    match result {
+        RolloutAnswer::Applied { rollout: status, revision, replayed } => {
+            let rollout = Some(rollout(*status));
+            v1::RolloutResponse { rollout, proposal: None, revision, replayed }
+        }
+        RolloutAnswer::Proposed(proposal) => {
+            let proposal = change(*proposal);
+            let revision = proposal.revision;
+            v1::RolloutResponse { proposal: Some(proposal), revision, ..Default::default() }
+        }
+    }
+}
+
+pub(crate) fn rollout(status: RolloutStatus) -> v1::Rollout {
+    let percent = |number: &Number| number.as_f64().unwrap_or_default();
+    let label_sets = status.abort_on.into_iter();
+    let abort_on = label_sets.map(|set| v1::AlertLabels { labels: set.into_iter().collect() });
+    v1::Rollout {
+        id: status.id,
+        namespace: status.address.namespace.to_string(),
+        key: status.address.key.to_string(),
+        environment: status.address.environment.to_string(),
+        state: status.state.as_str().to_owned(),
+        reason: status.reason,
+        value: String::from(Box::<str>::from(status.value)).into(),
+        percent: percent(&status.percent),
+        steps: status.steps.iter().map(percent).collect(),
+        every_seconds: status.every_seconds,
+        bake_seconds: status.bake_seconds,
+        abort_on: abort_on.collect(),
+        next_percent: status.next_percent.as_ref().map(percent),
+        next_at: status.next_at_ms.map(timestamp),
+        started_by: status.started_by,
+        started_at: Some(timestamp(status.started_at_ms)),
+        updated_by: status.updated_by,
+        updated_at: Some(timestamp(status.updated_at_ms)),
+        comment: status.comment,
+        promoted_version: status.promoted_version,
+        version: status.version,
+        revision: status.revision,
+    }
+}
