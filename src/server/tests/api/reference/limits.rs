@@ -156,6 +156,8 @@ fn page_is_up_to_date() {
             "Duration of a step (`--every`)" milliseconds(1_000 * rollout("every", "maximum")),
             "Time at 100% before promotion (`--bake`)" milliseconds(1_000 * rollout("bake", "maximum")),
             "Alert label sets (`--abort-on`)" count(rollout("abort_on", "maxItems")),
+            "Length of the reason for a pause (longer reasons are truncated)" bytes(PAUSE_REASON_BYTES_MAX),
+            "Ended rollouts per entry that are protected from being written back" count(ENDED_ROLLOUTS_MAX),
         }
         "Tokens and roles" "" {
             "Tokens per cluster" count(TOKENS_MAX),

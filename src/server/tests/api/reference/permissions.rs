@@ -47,14 +47,19 @@ fn describe(action: Action) -> (&'static str, &'static str) {
         Action::Read => (
             SCOPED,
             "Read, list, export and watch entries, with secrets masked. Read history, schemas, \
-             proposals and client status.",
+             rollouts, proposals and client status.",
         ),
         Action::Write => (
             SCOPED,
-            "Create and update entries without approval. Includes `propose` and `approve`. To \
-             change a schema, you need `write` in every environment of its namespace.",
+            "Create and update entries without approval. With `read`, also start, advance, pause \
+             and resume rollouts. Includes `propose` and `approve`. To change a schema, you need \
+             `write` in every environment of its namespace.",
         ),
-        Action::Delete => (SCOPED, "Delete entries and abort rollouts without approval."),
+        Action::Delete => (
+            SCOPED,
+            "Delete entries without approval. Includes `abort`. To promote a rollout, you also need \
+             `read` and `write`.",
+        ),
         Action::Rollback => (SCOPED, "Restore an earlier version of an entry without approval."),
         Action::Reveal => (SCOPED, "Read secrets in plaintext. Also requires `read`."),
         Action::Audit => (CLUSTER_WIDE, "Read and verify the audit log."),
@@ -76,6 +81,11 @@ fn describe(action: Action) -> (&'static str, &'static str) {
         Action::Approve => {
             (SCOPED, "Approve or decline other users' proposals. Also requires `read`.")
         }
+        Action::Abort => (
+            SCOPED,
+            "Abort rollouts without approval, directly or through the alert webhook. Doesn't \
+             require `read`.",
+        ),
     }
 }
 
