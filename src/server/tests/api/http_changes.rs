@@ -389,8 +389,8 @@ async fn inherited_value_change_outdates_proposal() {
 async fn abort_proposal_is_outdated_by_new_value_but_not_by_step() {
     let team = Team::new().await;
     let path = "/api/v1/configs/shop%2Fapp/rollout%2Fgreet";
-    for (later, status) in [("hi", 200), ("hey", 409)] {
-        team.put(path, json!({"value": "hi", "from": 1, "share": 5})).await.expect(201);
+    for (first, later, status) in [("hi", "hi", 200), ("howdy", "hey", 409)] {
+        team.put(path, json!({"value": first, "from": 1, "share": 5})).await.expect(201);
         let abort = json!([{"op": "delete", "key": "rollout/greet"}]);
         let proposal = proposal_path(&team.propose("ada", abort).await.expect(201));
         team.put(path, json!({"value": later, "from": 1, "share": 50})).await.expect(200);

@@ -177,6 +177,10 @@ async fn responses_match_document() {
     matches(&schemas, "TxnAnswer", &txn);
     matches(&schemas, "TxnResult", &txn["results"][0]);
     node.put(path, r#"{"value": 1}"#).await.expect(201);
+    let started = node.post("/api/v1/rollouts/app/k/start", r#"{"value": 2}"#).await.expect(200);
+    matches(&schemas, "RolloutResult", &started);
+    matches(&schemas, "RolloutView", &started["rollout"]);
+    matches(&schemas, "RolloutList", &node.get("/api/v1/rollouts").await.expect(200));
     let namespaces = node.get("/api/v1/namespaces").await.expect(200);
     matches(&schemas, "NamespaceList", &namespaces);
     matches(&schemas, "NamespaceItem", &namespaces["items"][0]);

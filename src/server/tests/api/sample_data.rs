@@ -46,8 +46,8 @@ async fn assert_loaded(node: &Api) {
     let secret = node.get(&format!("{CONFIGS}/openai-api-key")).await;
     assert_eq!(secret.expect(200)["secret"], true);
     assert!(!secret.text().contains("sk-demo"));
-    let context = node.service.context(Caller::anyone(), None);
-    assert_eq!(node.service.all_changes(&context, false).await.unwrap().0.len(), 1);
+    let proposals = node.get("/api/v1/changes").await.expect(200);
+    assert_eq!(column(&proposals["items"], "namespace"), ["shop/assistant"]);
     let page = overview(node).await;
     contains_all(&page, &["Pending proposals", "Active rollouts", "prompt/summary"]);
     assert!(!page.contains("Needs attention") && !page.contains(BUTTON), "{page}");

@@ -21,8 +21,9 @@ use crate::support::grpc::{message, op, v1};
 use crate::support::*;
 
 const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/api/access_matrix/table.txt");
-/// The built-in roles, plus two custom roles that cover `reveal`, `cluster` and `backup`.
-const ROLES: [&str; 6] = ["admin", "editor", "viewer", "auditor", "revealer", "operator"];
+/// The built-in roles, plus custom roles that cover `reveal`, `cluster`, `backup` and `abort`.
+const ROLES: [&str; 7] =
+    ["admin", "editor", "viewer", "auditor", "revealer", "operator", "aborter"];
 /// A scope that restricted tokens can access, followed by two that they cannot.
 const INSIDE: (&str, &str) = ("team/app", "production");
 const OTHER_NAMESPACE: (&str, &str) = ("teams", "production");
@@ -63,8 +64,18 @@ POST /api/v1/txn get <- {"success": [{"op": "get", "namespace": "{ns}", "key": "
 POST /api/v1/txn set <- {"success": [{"op": "set", "namespace": "{ns}", "key": "matrix", "env": "{env}", "value": 1}]}
 POST /api/v1/txn compare <- {"compare": [{"namespace": "{ns}", "key": "matrix", "env": "{env}", "version": 9999}]}
 POST /api/v1/txn delete in the branch not taken <- {"failure": [{"op": "delete", "namespace": "{ns}", "key": "matrix", "env": "{env}"}]}
+GET /api/v1/rollouts
+GET /api/v1/rollouts ?namespace={ns}&env={env}
+GET /api/v1/rollouts/{ns}/{key} ?env={env}
+POST /api/v1/rollouts/{ns}/{key}/start ?env={env} <- {"value": 1}
+POST /api/v1/rollouts/{ns}/{key}/advance ?env={env} <- {"id": 9999}
+POST /api/v1/rollouts/{ns}/{key}/pause ?env={env} <- {"id": 9999}
+POST /api/v1/rollouts/{ns}/{key}/resume ?env={env} <- {"id": 9999}
+POST /api/v1/rollouts/{ns}/{key}/promote ?env={env} <- {"id": 9999}
+POST /api/v1/rollouts/{ns}/{key}/abort ?env={env} <- {"id": 9999}
 POST /api/v1/rollouts/{ns}/alerts ?env={env} <- {"alerts": []}
 POST /api/v1/changes/{ns} ?env={env} <- {"comment": "why", "operations": [{"op": "delete", "key": "absent"}]}
+GET /api/v1/changes
 GET /api/v1/changes/{ns} ?env={env}
 GET /api/v1/changes/{ns}/{id} ?env={env}
 POST /api/v1/changes/{ns}/{id} ?env={env} <- {"decision": "approve"}
@@ -170,12 +181,27 @@ fn grpc_probes() -> Vec<Probe> {
         "ConfigService/DryRun": TxnRequest(success: [get(ns, env)]);
         "ConfigService/Export": ExportRequest(namespace: ns, environment: env);
         "ConfigService/Watch": WatchRequest(namespace: ns, environment: env);
+        "RolloutService/ListRollouts": ListRolloutsRequest(namespace: ns, environment: env);
+        "RolloutService/GetRollout": GetRolloutRequest(namespace: ns, environment: env, key: KEY);
+        "RolloutService/StartRollout":
+            StartRolloutRequest(namespace: ns, environment: env, key: KEY, value: "1");
+        "RolloutService/AdvanceRollout":
+            UpdateRolloutRequest(namespace: ns, environment: env, key: KEY, id: UNKNOWN);
+        "RolloutService/PauseRollout":
+            UpdateRolloutRequest(namespace: ns, environment: env, key: KEY, id: UNKNOWN);
+        "RolloutService/ResumeRollout":
+            UpdateRolloutRequest(namespace: ns, environment: env, key: KEY, id: UNKNOWN);
+        "RolloutService/PromoteRollout":
+            UpdateRolloutRequest(namespace: ns, environment: env, key: KEY, id: UNKNOWN);
+        "RolloutService/AbortRollout":
+            UpdateRolloutRequest(namespace: ns, environment: env, key: KEY, id: UNKNOWN);
         "ChangeService/Propose":
             ProposeRequest(namespace: ns, environment: env, comment: "why", operations: [absent()]);
         "ChangeService/Decide":
             DecideRequest(namespace: ns, environment: env, id: "77", decision: "approve");
         "ChangeService/GetChange": GetChangeRequest(namespace: ns, environment: env, id: "77");
         "ChangeService/ListChanges": ListChangesRequest(namespace: ns, environment: env);
+        "ChangeService/ListChanges all namespaces": ListChangesRequest();
         "ChangeService/Preview": PreviewRequest(
             resolve: message!(ResolveRequest, namespace: ns, environment: env), change: "77");
         "ClientService/Report": ReportRequest(namespace: ns, environment: env, id: "77");
@@ -270,6 +296,7 @@ struct Server {
 impl Server {
     async fn start() -> Self {
         let node = secured().await;
+        node.wait_until_upgraded().await;
         let (grpc, _) = grpc::gateway(&node.service);
         Server { node, grpc }
     }
@@ -360,7 +387,11 @@ async fn access_matches_table() {
     assert_eq!(probed_endpoints, endpoints(), "every route and RPC must have a probe");
 
     let server = Server::start().await;
-    for (role, actions) in [("revealer", ["read", "reveal"]), ("operator", ["cluster", "backup"])] {
+    for (role, actions) in [
+        ("revealer", json!(["read", "reveal"])),
+        ("operator", json!(["cluster", "backup"])),
+        ("aborter", json!(["abort"])),
+    ] {
         let body = json!({"grants": [{"actions": actions}]}).to_string();
         let path = format!("/api/v1/auth/roles/{role}");
         assert_eq!(server.status(&Method::PUT, &path, ROOT, &body).await, 200);

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 pub use llm_config_proto::v1;
 pub use llm_config_proto::v1::config_service_client::ConfigServiceClient;
 use llm_config_server::node::{Node, Sockets};
+use llm_config_server::service::Service;
 use llm_config_server::settings::Settings;
 use llm_config_tests::{Ports, own_ip};
 pub use tonic::Code;
@@ -54,8 +55,12 @@ impl ListeningNode {
         }
     }
 
+    pub fn service(&self) -> &Service {
+        self.node.as_ref().unwrap().service()
+    }
+
     pub fn metrics(&self) -> String {
-        self.node.as_ref().unwrap().service().metrics().render().unwrap()
+        self.service().metrics().render().unwrap()
     }
 }
 

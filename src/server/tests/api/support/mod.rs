@@ -4,6 +4,7 @@
 //! any limit. [`grpc::ListeningNode`] runs a complete node with real sockets.
 
 pub mod grpc;
+pub mod rollouts;
 mod secured;
 
 use std::collections::BTreeMap;
@@ -160,12 +161,8 @@ impl Api {
         wait_until("the node to become ready", async || self.service.replica().ready()).await;
     }
 
-    /// Waits for a new cluster to activate the latest command format.
     pub async fn wait_until_upgraded(&self) {
-        let active_format = || query::meta(&self.service.replica().view()).unwrap().active_format;
-        wait_until("the latest command format", async || active_format() == COMMAND_FORMAT).await;
-        // The view shows the upgrade slightly before the replica has finished applying it.
-        self.service.replica().linearizable(self.service.deadline(None)).await.unwrap();
+        wait_until_upgraded(&self.service).await;
     }
 
     /// Returns the response without reading its body.
@@ -210,6 +207,14 @@ impl Api {
         let body = json!({"value": value, "env": env});
         self.put(&format!("/api/v1/configs/{entry}"), body).await.expect(201);
     }
+}
+
+/// Waits for a new cluster to activate the latest command format.
+pub async fn wait_until_upgraded(service: &Service) {
+    let active_format = || query::meta(&service.replica().view()).unwrap().active_format;
+    wait_until("the latest command format", async || active_format() == COMMAND_FORMAT).await;
+    // The view shows the upgrade slightly before the replica has finished applying it.
+    service.replica().linearizable(service.deadline(None)).await.unwrap();
 }
 
 pub struct SingleNode {
