@@ -2,5 +2,6 @@
 #![expect(clippy::unwrap_used, reason = "tests are expected to panic on failure")]
 
 mod properties;
+mod rollouts;
 mod scripts;
 mod security;

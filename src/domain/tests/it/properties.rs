@@ -14,12 +14,14 @@ use llm_config_domain::{
     Credential, DataKey, Delete, DeleteSchema, Details, DropDataKey, Entry, Environment, Grant,
     JsonValue, Key, KeyFilter, ListQuery, MemoryStore, Meta, Namespace, Node, Operation, Order,
     Origin, Outcome, Overlay, PutSchema, QueryError, Reader, Rejection, RemoveNode, Reseal,
-    ResealedVersion, ResolvedValue, Role, Rollback, Scope, Sealed, Set, Token, Txn, TxnOp, Value,
-    audit, digest, key_ring, limits, query, schemas,
+    ResealedVersion, ResolvedValue, Role, Rollback, Scope, Sealed, Set, Token, Transition, Txn,
+    TxnOp, Value, audit, digest, key_ring, limits, query, schemas,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
+
+const KEYS: [&str; 4] = ["k", "k/1", "rollout/k", "ключ"];
 
 // ---- Generators ----
 
@@ -103,7 +105,7 @@ fn txn_op() -> impl Strategy<Value = TxnOp> {
 fn txn() -> impl Strategy<Value = Txn> {
     let compare = (address(), 0..4_u64).prop_map(|(address, version)| Compare { address, version });
     (vec(compare, 0..2), vec(txn_op(), 0..4), vec(txn_op(), 0..3))
-        .prop_map(|(compare, success, failure)| Txn { compare, success, failure, step: None })
+        .prop_map(|(compare, success, failure)| Txn { compare, success, failure, ..Txn::default() })
 }
 
 fn node() -> impl Strategy<Value = Node> {
@@ -134,8 +136,33 @@ fn operation() -> impl Strategy<Value = Operation> {
         1 => (0..3_u64).prop_map(|id| Operation::RemoveNode(RemoveNode { id })),
         2 => schema(),
         6 => security(),
-        1 => Just(Operation::Upgrade(3)),
+        2 => (3..=5_u8).prop_map(Operation::Upgrade),
+        8 => rollout(),
     ]
+}
+
+/// Generates writes to `rollout/k`, with and without a transition.
+fn rollout() -> impl Strategy<Value = Operation> {
+    let address = |key| Address::parse("a", key, "base").unwrap();
+    (json(), 0..2_u64, 1..3_u64, expected(), 0..8).prop_map(
+        move |(candidate, from, share, expected_version, kind)| {
+            let plan =
+                format!(r#"{{"value":{},"from":{from},"share":{share}}}"#, candidate.as_str());
+            let set = Set::new(address("rollout/k"), JsonValue::parse(plan.as_bytes()).unwrap());
+            let set = Set { expected_version, ..set };
+            let (address, stable, comment) = (set.address.clone(), address("k"), String::new());
+            let delete = TxnOp::Delete(Delete { address, expected_version, comment });
+            let (transition, success) = match kind {
+                0 => (Some(Transition::Start), vec![TxnOp::Set(set)]),
+                1 => (Some(Transition::Pause("why".into())), vec![TxnOp::Set(set)]),
+                2 => (Some(Transition::Resume), vec![TxnOp::Set(set)]),
+                3 => (Some(Transition::Abort), vec![delete]),
+                4 => (None, vec![TxnOp::Set(Set::new(stable, candidate)), delete]),
+                _ => return Operation::Set(set),
+            };
+            Operation::Txn(Txn { success, transition, ..Txn::default() })
+        },
+    )
 }
 
 /// Generates either an exact schema key or the wildcard `k/*`.
@@ -341,7 +368,7 @@ fn meta(store: &MemoryStore) -> Meta {
 }
 
 fn all_addresses() -> Vec<Address> {
-    let names = ["a", "a/b"].into_iter().flat_map(|ns| ["k", "k/1", "ключ"].map(|key| (ns, key)));
+    let names = ["a", "a/b"].into_iter().flat_map(|ns| KEYS.map(|key| (ns, key)));
     let environments =
         |(ns, key)| Environment::ALL.map(|env| Address::parse(ns, key, env.as_str()).unwrap());
     names.flat_map(environments).collect()
@@ -576,7 +603,10 @@ proptest! {
             for change in changes {
                 let address = change.entry.address.clone();
                 let before = latest.get(&address).map_or(0, |change| change.entry.version);
-                prop_assert_eq!(change.entry.version, before + 1);
+                // Since format 3, a new entry starts above the highest purged version.
+                let is_new = latest.get(&address).is_none_or(|change| change.entry.deleted());
+                let may_skip = is_new && meta(&store).active_format >= 3 && meta(&store).oldest_revision > 1;
+                prop_assert!(change.entry.version == before + 1 || (may_skip && change.entry.version > before));
                 prop_assert_eq!(change.entry.revision, revision);
                 latest.insert(address, change);
             }
@@ -724,11 +754,12 @@ proptest! {
         for namespace in ["a", "a/b"].map(|ns| Namespace::parse(ns).unwrap()) {
             for environment in Environment::ALL {
                 let mut expected = Vec::new();
-                for key in ["k", "k/1", "ключ"].map(|key| Key::parse(key).unwrap()) {
+                for key in KEYS.map(|key| Key::parse(key).unwrap()) {
                     if let Some(entry) = query::resolve_entry(&store, &namespace, &key, environment).unwrap() {
                         expected.push(ResolvedValue {
                             namespace: namespace.clone(),
                             key,
+                            rollout_id: entry.rollout_id(),
                             value: entry.value.unwrap(),
                             environment: entry.address.environment,
                             version: entry.version,

@@ -250,7 +250,7 @@ fn txn(words: &[String]) -> Option<Txn> {
         compare: compare.collect::<Option<_>>()?,
         success: txn_ops(&words[question + 1..colon])?,
         failure: txn_ops(words.get(colon + 1..).unwrap_or_default())?,
-        step: None,
+        ..Txn::default()
     })
 }
 
