@@ -23,7 +23,7 @@ use llm_config_service::auth::jwt::BACK;
 use links::{ROOT, SAMPLE_DATA, SIGN_IN, SIGN_OUT, SSO_START, STYLE};
 use pages::{
     access, audit, browse, changes, clients, cluster, compare, entry, environments, overview,
-    rollouts, sample_data, search,
+    rollout_actions, rollouts, sample_data, search,
 };
 use session::error_page::RequestSnapshot;
 use session::issuer;
@@ -57,7 +57,7 @@ fn routes() -> Router<Service> {
         .route("/console/changes", get(changes::all))
         .route("/console/change/{ns}/{id}", get(changes::show).post(changes::decide))
         .route("/console/rollouts", get(rollouts::all))
-        .route("/console/rollout/{ns}/{key}", get(rollouts::show).post(rollouts::act))
+        .route("/console/rollout/{ns}/{key}", get(rollouts::show).post(rollout_actions::act))
         .route("/console/e/{ns}/{key}", get(entry::show).post(entry::reveal))
         .route("/console/schema/{ns}/{key}", get(entry::schema))
         .route("/console/difference/{ns}/{key}", get(compare::show).post(compare::roll_back))

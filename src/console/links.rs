@@ -4,6 +4,7 @@ use axum::response::IntoResponse;
 use http::{StatusCode, header};
 use llm_config_api::http::HandlerResult;
 use llm_config_api::http::path::ENCODED;
+use llm_config_domain::rollouts::subject;
 use llm_config_domain::{APPROVAL_POLICY_KEY, Address, Entry};
 use llm_config_service::Target;
 use llm_config_service::auth::jwt::BACK;
@@ -67,9 +68,11 @@ pub(crate) fn proposal_link(address: &Address) -> Option<String> {
     ))
 }
 
-/// Returns the URL of the proposal list.
-pub(crate) fn proposals_link() -> String {
-    link(&["changes"], &[])
+/// Returns the URL of the rollout with this ID, or of the most recent one. `address` is the stable
+/// entry or its `rollout/KEY`.
+pub(crate) fn rollout_link(address: &Address, id: Option<u64>) -> String {
+    let target = Target::of(subject(address).as_ref().unwrap_or(address));
+    entry_link("rollout", &target, &[("id", &id.map(|id| id.to_string()).unwrap_or_default())])
 }
 
 /// Returns the URL of the diff between this version of an entry and the previous version.

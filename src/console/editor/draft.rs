@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use llm_config_domain::rollouts::rollout;
 use llm_config_domain::{Details, Entry};
 use llm_config_service::error::{Result, ServiceError, Violation};
 use llm_config_service::{
-    CompareRequest, ReadOptions, SetRequest, Target, TxnOpRequest, TxnRequest, rollout,
+    CompareRequest, ReadOptions, SetRequest, Target, TxnOpRequest, TxnRequest,
 };
 use llm_config_values::json::Tree;
 use llm_config_values::rollout::Rollout;

@@ -5,14 +5,13 @@ use std::slice;
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::Action;
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{SetRequest, TxnOpRequest};
+use llm_config_service::{SetRequest, StartRolloutRequest, TxnOpRequest};
 use llm_config_values::rollout::{Labels, PREFIX, Rollout, labels};
 use maud::{Markup, html};
 use serde_json::Number;
 
 use super::draft::Draft;
 use super::preview;
-use crate::links::{entry_link, redirect};
 use crate::parts::{history, proposals, rollouts};
 use crate::request::ConsoleCall;
 use crate::ui::advice::schema_warnings;
@@ -43,36 +42,23 @@ pub(crate) async fn act(call: &ConsoleCall, draft: &Draft, action: &str) -> Hand
     if action == "review" {
         return show(call, draft, None).await;
     }
-    let start = async {
-        let set = match action {
-            "propose" => set,
-            _ => SetRequest {
-                target: draft.target.rollout(),
-                value: rollout(call, draft)?.into(),
-                expected_version: Some(0),
-                ..set
-            },
-        };
-        if action.starts_with("propose") {
-            return proposals::propose(
-                call,
-                &draft.target,
-                vec![TxnOpRequest::Set(set)],
-                Vec::new(),
-            )
-            .await;
+    let submit = async {
+        if action == "propose" {
+            return proposals::propose(call, &draft.target, vec![TxnOpRequest::Set(set)]).await;
         }
-        let revision = call.service.set(&call.context(), set).await?.revision.to_string();
-        let query = [("revision", &*revision), ("draft", call.form.text("draft"))];
-        redirect(&entry_link("rollout", &draft.target, &query))
+        // A rollout starts from the current value, so check that the draft is based on it.
+        draft.dry_run(call).await?;
+        let propose =
+            (action == "propose-rollout").then(|| proposals::comment(call)).transpose()?;
+        let request = start_request(call, draft, propose)?;
+        rollouts::open(call, call.service.start_rollout(&call.context(), request).await?)
     };
-    match start.await.map_err(|failure| failure.0) {
+    match submit.await.map_err(|failure| failure.0) {
         Ok(page) => Ok(page),
-        Err(ServiceError::VersionConflict { .. }) if action != "propose" => {
-            show(call, draft, Some("This entry already has an active rollout.")).await
-        }
         Err(
-            error @ (ServiceError::InvalidArgument { .. } | ServiceError::SchemaViolation { .. }),
+            error @ (ServiceError::InvalidArgument { .. }
+            | ServiceError::SchemaViolation { .. }
+            | ServiceError::RolloutConflict { .. }),
         ) => show(call, draft, Some(&error.to_string())).await,
         Err(error) => Err(error.into()),
     }
@@ -101,15 +87,18 @@ pub(crate) fn fields(rollout: &Rollout<'_>) -> [(&'static str, String); 4] {
     ]
 }
 
-fn rollout(call: &ConsoleCall, draft: &Draft) -> Result<Vec<u8>> {
+fn start_request(
+    call: &ConsoleCall,
+    draft: &Draft,
+    propose: Option<String>,
+) -> Result<StartRolloutRequest> {
     let invalid =
         |[_, label, _]: [&'static str; 3], reason: &str| ServiceError::invalid(label, reason);
     let tokens = field_value(call, STEPS).split([',', ' ', '%']).filter(|word| !word.is_empty());
-    let steps: Vec<Number> = tokens.map(str::parse).collect::<Result<_, _>>().unwrap_or_default();
-    let percentages = [Some(0.0)].into_iter().chain(steps.iter().map(Number::as_f64));
-    let is_increasing =
-        percentages.is_sorted_by(|previous, next| previous < next && *next <= Some(100.0));
-    let share = steps.first().filter(|_| is_increasing).cloned();
+    let steps: Vec<f64> = tokens.map(str::parse).collect::<Result<_, _>>().unwrap_or_default();
+    if steps.is_empty() {
+        return Err(invalid(STEPS, "must be a list of percentages, such as 1, 10, 50, 100"));
+    }
     let seconds = |field| match field_value(call, field) {
         "" => Ok(None),
         text => match text.parse::<u32>() {
@@ -118,20 +107,18 @@ fn rollout(call: &ConsoleCall, draft: &Draft) -> Result<Vec<u8>> {
         },
     };
     let alerts = field_value(call, ALERT).split(';').filter(|set| !set.is_empty()).map(labels);
-    let json = draft.value.compact();
-    let rollout = Rollout {
-        value: serde_json::from_str(&json)
-            .map_err(|error| ServiceError::invalid("value", error.to_string()))?,
-        from: draft.version,
-        share: share.ok_or_else(|| {
-            invalid(STEPS, "must be increasing percentages up to 100, such as 1, 10, 50, 100")
-        })?,
+    Ok(StartRolloutRequest {
+        target: draft.target.clone(),
+        value: draft.value.compact().into(),
+        details: draft.details.clone(),
         steps,
-        every: seconds(EVERY)?,
-        bake: seconds(BAKE)?,
+        every_seconds: seconds(EVERY)?,
+        bake_seconds: seconds(BAKE)?,
         abort_on: alerts.collect::<Result<_, _>>().map_err(|reason| invalid(ALERT, &reason))?,
-    };
-    serde_json::to_vec(&rollout).map_err(|error| ServiceError::internal(error.to_string()))
+        comment: draft.comment.clone(),
+        propose,
+        idempotency_key: call.form.non_empty("once"),
+    })
 }
 
 async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> HandlerResult {

@@ -2,8 +2,10 @@
 
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::query::parent_prefix;
-use llm_config_domain::{Action, KeyFilter};
-use llm_config_service::{ListRequest, NamespacesRequest, Target, rollout};
+use llm_config_domain::rollouts::rollout;
+use llm_config_domain::{APPROVAL_POLICY_KEY, Action, Entry, Environment, KeyFilter, Namespace};
+use llm_config_service::error::Result;
+use llm_config_service::{ListRequest, NamespacesRequest, Target};
 use maud::{Markup, html};
 
 use super::check;
@@ -12,16 +14,17 @@ use crate::parts::{proposals, rollouts};
 use crate::request::{ConsoleCall, from_cursor, in_environment};
 use crate::ui::page::Page;
 use crate::ui::value;
-use crate::ui::widgets::{hidden, input, next_page, table, text, truncate, updated_by};
+use crate::ui::widgets::{checkbox, hidden, input, next_page, table, text, truncate, updated_by};
 
 pub(crate) async fn namespaces(call: ConsoleCall) -> HandlerResult {
-    let prefix = call.query.text("prefix");
+    let (prefix, all) = (call.query.text("prefix"), call.query.text("all"));
     let request = NamespacesRequest {
         prefix: prefix.to_owned(),
         page: from_cursor(call.query.non_empty("cursor"), 100),
     };
     let listing = call.service.namespaces(&call.context(), request).await?;
-    let names: Vec<_> = listing.items.into_iter().map(|item| item.namespace).collect();
+    let mut names: Vec<_> = listing.items.into_iter().map(|item| item.namespace).collect();
+    names.retain(|name| !all.is_empty() || name.proposal_target().is_none());
     let (counts, environments) =
         (call.service.counts(&call.context(), names.clone()).await?, call.readable());
     let rows = names.iter().zip(counts).map(|(name, counts)| {
@@ -39,13 +42,18 @@ pub(crate) async fn namespaces(call: ConsoleCall) -> HandlerResult {
     let heads: Vec<_> =
         ["Namespace"].into_iter().chain(environments.iter().map(|env| env.as_str())).collect();
     let main = html! {
-        form.row { (input("Name prefix", "prefix", prefix)) button { "Filter" } }
-        @if names.is_empty() {
-            p.card { "No namespaces" @if !prefix.is_empty() { " match this prefix" } ". Namespaces are created automatically when you add an entry." }
-        } @else {
-            (table("Entries by environment", heads, rows))
+        form.row {
+            (input("Name prefix", "prefix", prefix)) (checkbox("Include .changes namespaces", "all", !all.is_empty()))
+            button { "Filter" }
         }
-        (next_page("Next page", listing.next_cursor.map(|cursor| link(&["namespaces"], &[("prefix", prefix), ("cursor", &cursor)]))))
+        @if !names.is_empty() {
+            (table("Entries by environment", heads, rows))
+        } @else if listing.next_cursor.is_some() || call.query.has("cursor") {
+            p.card { "No namespaces on this page." }
+        } @else {
+            p.card { "No namespaces" @if !prefix.is_empty() { " match this prefix" } ". Namespaces are created automatically when you add an entry." }
+        }
+        (next_page("Next page", listing.next_cursor.map(|cursor| link(&["namespaces"], &[("prefix", prefix), ("all", all), ("cursor", &cursor)]))))
     };
     let actions = html! { a.button href=(link(&["search"], &[("deleted", "1")])) { "Deleted entries" } (new_entry(&call)) };
     Ok(Page::new("Namespaces").actions(actions).render(&call, &main))
@@ -88,8 +96,15 @@ pub(crate) async fn entries(call: ConsoleCall) -> HandlerResult {
     let can_propose = call.can(Action::Propose, &namespace, environment);
     let page_url = |fields: &[(&str, &str)]| link(&["ns", name], fields);
     let directory_link = |directory| page_url(&[("env", env), ("in", directory)]);
-    let rows = listing.items.iter().filter(|entry| rollout(entry).is_none()).map(|entry| {
-        if let Some(directory) = parent_prefix(&entry.address.key, prefix).filter(|_| is_grouped) {
+    let mut listed = Vec::new();
+    for entry in &listing.items {
+        let directory = parent_prefix(&entry.address.key, prefix).filter(|_| is_grouped);
+        if is_listed(&call, entry, env, directory).await? {
+            listed.push((entry, directory));
+        }
+    }
+    let rows = listed.into_iter().map(|(entry, directory)| {
+        if let Some(directory) = directory {
             return [html! { a href=(directory_link(directory)) { (text(directory)) } }, html! { span.hint { "directory" } }, html! {}, html! {}];
         }
         let (target, from) = (in_environment(&Target::of(&entry.address), env), entry.address.environment);
@@ -128,6 +143,7 @@ pub(crate) async fn entries(call: ConsoleCall) -> HandlerResult {
     };
     let actions = html! {
         @if counts.len() > 1 { a.button href=(link(&["compare", name], &[("in", prefix)])) { "Compare environments" } }
+        (approval_policy(&call, &namespace, environment).await?)
         a.button href=(link(&["clients"], &[("namespace", name), ("env", env)])) { "Clients" }
         a.button href=(link(&["search"], &[("namespace", name), ("deleted", "1")])) { "Deleted entries" }
         @if call.can_cluster_wide(Action::Audit) { a.button href=(link(&["audit"], &[("namespace", name)])) { "Audit log" } }
@@ -146,4 +162,49 @@ pub(crate) async fn entries(call: ConsoleCall) -> HandlerResult {
         page = page.breadcrumb(parent, directory_link(parent));
     }
     Ok(page.actions(actions).render(&call, &main))
+}
+
+/// Returns whether the entries table has a row for `entry`, or for the `directory` that starts with
+/// it. Rollouts have their own table.
+async fn is_listed(
+    call: &ConsoleCall,
+    entry: &Entry,
+    environment: &str,
+    directory: Option<&str>,
+) -> Result<bool> {
+    let is_ordinary = |entry: &Entry| rollout(entry).is_none();
+    let Some(directory) = directory.filter(|_| !is_ordinary(entry)) else {
+        return Ok(is_ordinary(entry));
+    };
+    let request = ListRequest {
+        namespace: entry.address.namespace.to_string(),
+        environment: environment.to_owned(),
+        prefix: directory.to_owned(),
+        pick: KeyFilter::All,
+        resolve: true,
+        page: from_cursor(None, 100),
+    };
+    let contents = call.service.list(&call.context(), request).await?;
+    Ok(contents.next_cursor.is_some() || contents.items.iter().any(is_ordinary))
+}
+
+/// Renders a link to the namespace's own approval policy, if it has one in any environment.
+async fn approval_policy(
+    call: &ConsoleCall,
+    namespace: &Namespace,
+    environment: Environment,
+) -> Result<Markup> {
+    let Ok(namespace) = namespace.proposal_namespace() else { return Ok(html! {}) };
+    let target = Target {
+        namespace: namespace.to_string(),
+        key: APPROVAL_POLICY_KEY.to_owned(),
+        environment: environment.to_string(),
+    };
+    let policies = call.service.everywhere(&call.context(), &target).await?;
+    let defined_in =
+        |at: &Environment| policies.iter().find(|entry| entry.address.environment == *at);
+    let policy = environment.lookup_order().iter().find_map(defined_in).or(policies.first());
+    Ok(html! {
+        @if let Some(policy) = policy { a.button href=(entry_link("e", &Target::of(&policy.address), &[])) { "Approval policy" } }
+    })
 }

@@ -1,6 +1,7 @@
 //! Pages for listing, reviewing, approving and declining proposals.
 
 use llm_config_api::http::HandlerResult;
+use llm_config_domain::rollouts::rollout as stored_rollout;
 use llm_config_domain::{Action, Details, Environment};
 use llm_config_service::error::Result;
 use llm_config_service::{Change, ChangeState, DecideRequest, Edit, ReadOptions, Target};
@@ -8,10 +9,10 @@ use llm_config_values::json::Tree;
 use llm_config_values::rollout::{PREFIX, Rollout};
 use maud::{Markup, html};
 
-use crate::links::{entry_link, revision_link};
-use crate::parts::proposals::{list, open, state, target};
+use crate::links::{entry_link, link, revision_link};
+use crate::parts::proposals::{all_pending, list, open, state, target};
 use crate::parts::rollouts;
-use crate::request::ConsoleCall;
+use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::advice::schema_warnings;
 use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
@@ -23,15 +24,21 @@ use crate::ui::{details, value};
 
 /// Maximum number of operations shown per page.
 const SHOWN_MAX: usize = 50;
+const CLOSED_SHOWN: u64 = 20;
 
 pub(crate) async fn all(call: ConsoleCall) -> HandlerResult {
-    let (pending, more) = call.service.all_changes(&call.context(), false).await?;
-    let (closed, _) = call.service.all_changes(&call.context(), true).await?;
+    let pending = all_pending(&call, call.query.non_empty("cursor")).await?;
+    let page = from_cursor(call.query.non_empty("closed"), CLOSED_SHOWN);
+    let closed = call.service.closed_changes(&call.context(), page).await?;
+    let page_url = |field, cursor: String| link(&["changes"], &[(field, &cursor)]);
     let main = html! {
-        @if pending.is_empty() { p.card { "No pending proposals. To create one, edit an entry and select “Propose” on the review page." } }
-        (list("Pending proposals", &pending))
-        @if more { p { "Some proposals are not shown. Open a namespace to see its proposals." } }
-        (list("Recently closed", &closed))
+        @if pending.items.is_empty() && pending.next_cursor.is_none() && !call.query.has("cursor") {
+            p.card { "No pending proposals. To create one, edit an entry and select “Propose” on the review page." }
+        }
+        (list("Pending proposals", &pending.items))
+        (next_page("Next page", pending.next_cursor.map(|cursor| page_url("cursor", cursor))))
+        div #closed { (list("Recently closed", &closed.items)) }
+        (next_page("Older proposals", closed.next_cursor.map(|cursor| page_url("closed", cursor) + "#closed")))
     };
     Ok(Page::new("Proposals").render(&call, &main))
 }
@@ -102,9 +109,7 @@ async fn operation_diff(
         None if version == 0 => "No value".to_owned(),
         None => format!("Version {version} is not available"),
     };
-    if let Some(ended) =
-        before.as_deref().filter(|_| value.is_none()).and_then(llm_config_service::rollout)
-    {
+    if let Some(ended) = before.as_deref().filter(|_| value.is_none()).and_then(stored_rollout) {
         let entry_target = Target { key: key.trim_start_matches(PREFIX).to_owned(), ..target };
         let is_promotion =
             change.proposal.operations.iter().any(|other| other.key == entry_target.key);
@@ -139,7 +144,7 @@ async fn operation_diff(
                 @if can_reuse { a.actions href=(entry_link("edit", &target, &query)) aria-label={ "Open in editor: " (key) } { "Open in editor" } }
             }
             @if let Some((_, rollout)) = &rollout {
-                @if let Some(active) = running.as_deref().and_then(llm_config_service::rollout) {
+                @if let Some(active) = running.as_deref().and_then(stored_rollout) {
                     p.notice { "This proposal moves the active rollout from " (active.share) "% to " (rollout.share) "%." }
                 }
                 (rollouts::plan(rollout))

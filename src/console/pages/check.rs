@@ -1,8 +1,9 @@
 //! Validates the stored values in a namespace against the current schemas.
 
 use llm_config_domain::Value;
+use llm_config_domain::rollouts::rollout;
 use llm_config_service::error::{Result, ServiceError, Violation};
-use llm_config_service::{ListRequest, SetRequest, Target, TxnOpRequest, TxnRequest, rollout};
+use llm_config_service::{ListRequest, SetRequest, Target, TxnOpRequest, TxnRequest};
 use maud::{Markup, html};
 
 use crate::links::entry_link;

@@ -15,7 +15,7 @@ use crate::request::{ConsoleCall, in_environment};
 use crate::ui::details;
 use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
-use crate::ui::widgets::{absolute_time, input, select, text};
+use crate::ui::widgets::{absolute_time, checkbox, input, select, text};
 
 struct Side {
     target: Target,
@@ -91,7 +91,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             div.halves { (from.selector(&call, "From", "from")) (to.selector(&call, "To", "to")) }
             p.actions {
                 button { "Compare" }
-                label { input type="checkbox" name="whole" value="1" checked[whole]; " Show unchanged lines" }
+                (checkbox("Show unchanged lines", "whole", whole))
             }
         }
         @if from.entry.is_none() && to.entry.is_none() { p.card { "Neither side has a value." } }

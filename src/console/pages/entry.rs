@@ -11,7 +11,7 @@ use llm_config_values::yaml;
 use maud::{Markup, html};
 
 use super::search;
-use crate::links::{entry_link, link, proposal_link, redirect, version_diff_link};
+use crate::links::{entry_link, link, proposal_link, redirect, rollout_link, version_diff_link};
 use crate::parts::history::{roll_back_form, versions};
 use crate::parts::{proposals, rollouts};
 use crate::request::{ConsoleCall, in_environment};
@@ -174,7 +174,7 @@ async fn metadata(
             dt { "Type" } dd { (value.map_or("secret", value::kind)) }
             dt { "Version" }
             dd { (entry.version) ", revision " (entry.revision) br; a href=(version_diff_link(entry)) { "Diff" } " · " a href=(history) { "History" } }
-            dt { "Updated" } dd { (updated_by(entry)) }
+            dt { "Updated" } dd { (updated_by(entry)) (source_rollout(entry)) }
             @if !entry.comment.is_empty() { dt { "Comment" } dd { (text(&entry.comment)) } }
             (details::render(&entry.details))
             @if let Some(name) = search::reference(target) {
@@ -205,6 +205,15 @@ async fn other_environments(call: &ConsoleCall, at: &Address) -> Result<Markup> 
     )
 }
 
+/// Renders a link to the rollout that wrote this version, if any.
+fn source_rollout(entry: &Entry) -> Markup {
+    html! {
+        @if let Some(id) = entry.rollout_id() {
+            small { "From " a href=(rollout_link(&entry.address, Some(id))) { "rollout " (id) } }
+        }
+    }
+}
+
 fn history(target: &Target, versions: &[Entry]) -> Markup {
     let rows = versions.iter().map(|entry| {
         let version = entry.version.to_string();
@@ -215,7 +224,7 @@ fn history(target: &Target, versions: &[Entry]) -> Markup {
             },
             absolute_time(entry.updated_at_ms),
             text(&entry.updated_by),
-            text(&entry.comment),
+            html! { (text(&entry.comment)) (source_rollout(entry)) },
             text(entry.revision),
             html! {
                 a href=(version_diff_link(entry)) aria-label={ "Diff for version " (version) } { "Diff" } " · "
@@ -274,8 +283,7 @@ pub(crate) async fn delete(call: ConsoleCall) -> HandlerResult {
         idempotency_key: call.form.non_empty("once"),
     };
     if call.form.text("do") == "propose" {
-        return proposals::propose(&call, &target, vec![TxnOpRequest::Delete(request)], Vec::new())
-            .await;
+        return proposals::propose(&call, &target, vec![TxnOpRequest::Delete(request)]).await;
     }
     let revision = call.service.delete(&call.context(), request).await?.revision;
     redirect(&entry_link("e", &target, &[("revision", &revision.to_string())]))

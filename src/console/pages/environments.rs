@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 
 use llm_config_api::http::HandlerResult;
+use llm_config_domain::rollouts::rollout;
 use llm_config_domain::{Action, Entry, Environment};
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{
-    ListRequest, SetRequest, Target, TxnOpRequest, TxnRequest, environment, rollout,
-};
+use llm_config_service::{ListRequest, SetRequest, Target, TxnOpRequest, TxnRequest, environment};
 use maud::{Markup, html};
 
 use super::check::locate_violation;
@@ -217,7 +216,7 @@ pub(crate) async fn promote(call: ConsoleCall) -> HandlerResult {
     }
     let promoted = async {
         if call.form.text("do") == "propose" {
-            return proposals::propose(&call, &targets[0], success, Vec::new()).await;
+            return proposals::propose(&call, &targets[0], success).await;
         }
         let idempotency_key = call.form.non_empty("once");
         let request = TxnRequest { success, idempotency_key, ..TxnRequest::default() };

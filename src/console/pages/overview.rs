@@ -1,44 +1,49 @@
 //! The overview page: cluster health, items that need attention, rollouts and recent changes.
 
 use llm_config_api::http::HandlerResult;
+use llm_config_domain::rollouts::rollout;
 use llm_config_domain::{Action, Entry};
 use llm_config_replica::wall_clock_ms;
 use llm_config_service::error::Result;
-use llm_config_service::{rollout, subject};
 use maud::{Markup, html};
 
 use super::{browse, cluster, sample_data};
-use crate::links::{link, proposal_link, proposals_link, revision_link, version_diff_link};
+use crate::links::{link, proposal_link, revision_link, version_diff_link};
 use crate::parts::{proposals, rollouts};
 use crate::request::ConsoleCall;
 use crate::ui::page::Page;
-use crate::ui::widgets::{badge, count, entry_location, table, text, truncate, updated_by};
+use crate::ui::widgets::{
+    badge, count, entry_location, next_page, table, text, truncate, updated_by,
+};
 
 const REVISIONS: usize = 20;
 const CHANGES_MAX: usize = 1_000;
 const COLUMNS: [&str; 5] = ["Entry", "Change", "Comment", "Updated", "Revision"];
 
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
-    let results = rollouts::find(&call, false).await?;
-    let rows = rollouts::rows(&call, &results.entries).await?;
+    let active = rollouts::all_active(&call, None).await?;
     let (needs_attention, running): (Vec<_>, Vec<_>) =
-        rows.into_iter().partition(|row| row.needs_attention);
-    let recent = call.service.recent(&call.context(), REVISIONS).await?;
-    let (proposed, more) = call.service.all_changes(&call.context(), false).await?;
+        active.items.into_iter().partition(rollouts::needs_attention);
+    let pending = proposals::all_pending(&call, None).await?;
+    let mut recent = Vec::new();
+    for (entry, others) in call.service.recent(&call.context(), REVISIONS).await? {
+        recent.push(change(&call, &entry, others).await?);
+    }
+    let page_url = |page, cursor: String| link(&[page], &[("cursor", &cursor)]);
     let main = html! {
         (cluster::Health::read(&call).await?.notice())
         (expiring(&call).await?)
-        (proposals::list("Pending proposals", &proposed))
-        @if more { p { a href=(proposals_link()) { "View all proposals" } } }
-        @if needs_attention.is_empty() && running.is_empty() && !results.more { p.hint { "No active rollouts." } }
-        (rollouts::list("Needs attention", needs_attention))
-        (rollouts::list("Active rollouts", running))
-        @if results.more { p { a href=(link(&["rollouts"], &[])) { "View all rollouts" } } }
+        (proposals::list("Pending proposals", &pending.items))
+        (next_page("More proposals", pending.next_cursor.map(|cursor| page_url("changes", cursor))))
+        @if needs_attention.is_empty() && running.is_empty() && active.next_cursor.is_none() { p.hint { "No active rollouts." } }
+        (rollouts::list("Needs attention", &needs_attention))
+        (rollouts::list("Active rollouts", &running))
+        (next_page("More rollouts", active.next_cursor.map(|cursor| page_url("rollouts", cursor))))
         @if recent.is_empty() {
             p.card { "No recent changes to show. Create an entry, or import a file with " code { "llm-config import" } "." }
             (sample_data::offer(&call))
         } @else {
-            (table("Recent changes", COLUMNS, recent.iter().map(|(entry, others)| change(entry, *others))))
+            (table("Recent changes", COLUMNS, recent))
         }
     };
     Ok(Page::new("Overview").actions(browse::new_entry(&call)).render(&call, &main))
@@ -48,8 +53,12 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
 pub(crate) async fn revision(call: ConsoleCall) -> HandlerResult {
     let revision = call.query.number("revision")?.unwrap_or(0);
     let entries = call.service.revision(&call.context(), revision).await?;
+    let mut rows = Vec::new();
+    for entry in entries.iter().take(CHANGES_MAX) {
+        rows.push(change(&call, entry, 0).await?);
+    }
     let main = html! {
-        (table(&count(entries.len(), "change"), COLUMNS, entries.iter().take(CHANGES_MAX).map(|entry| change(entry, 0))))
+        (table(&count(entries.len(), "change"), COLUMNS, rows))
         @if entries.len() > CHANGES_MAX { p { "Showing the first " (CHANGES_MAX) " changes." } }
     };
     Ok(Page::new(format!("Revision {revision}"))
@@ -57,9 +66,8 @@ pub(crate) async fn revision(call: ConsoleCall) -> HandlerResult {
         .render(&call, &main))
 }
 
-fn change(entry: &Entry, others: usize) -> [Markup; 5] {
-    let is_rollout =
-        rollout(entry).is_some() || entry.deleted() && subject(&entry.address).is_some();
+async fn change(call: &ConsoleCall, entry: &Entry, others: usize) -> Result<[Markup; 5]> {
+    let is_rollout = rollouts::is_rollout(call, entry).await?;
     let summary = html! {
         @if proposal_link(&entry.address).is_some() { (badge("", "proposal")) }
         @else if let Some(rollout) = rollout(entry) { (rollout.share) "%" }
@@ -68,8 +76,17 @@ fn change(entry: &Entry, others: usize) -> [Markup; 5] {
         @else { a.word href=(version_diff_link(entry)) { "Version " (entry.version) } }
         @if others > 0 { small { "and " a href=(revision_link(entry.revision)) { (count(others, "other change")) } } }
     };
-    let name = if is_rollout { rollouts::name(entry) } else { entry_location(&entry.address) };
-    [name, summary, text(truncate(&entry.comment, 200)), updated_by(entry), text(entry.revision)]
+    let name = match is_rollout {
+        true => rollouts::name(&entry.address, entry.rollout_id()),
+        false => entry_location(&entry.address),
+    };
+    Ok([
+        name,
+        summary,
+        text(truncate(&entry.comment, 200)),
+        updated_by(entry),
+        text(entry.revision),
+    ])
 }
 
 async fn expiring(call: &ConsoleCall) -> Result<Markup> {

@@ -1,196 +1,116 @@
-//! Pages for monitoring, advancing, promoting and aborting rollouts.
+//! Pages for listing rollouts and viewing a single rollout.
 
+use http::StatusCode;
 use llm_config_api::http::HandlerResult;
-use llm_config_domain::{Action, Entry};
-use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{DeleteRequest, Target, TxnOpRequest, TxnRequest, rollout};
+use llm_config_domain::Entry;
+use llm_config_domain::rollouts::rollout;
+use llm_config_service::{ListRolloutsRequest, RolloutStatus};
 use llm_config_values::json::Tree;
-use llm_config_values::rollout::{Next, Rollout, reason};
 use maud::{Markup, html};
 
-use crate::links::{entry_link, redirect};
-use crate::parts::rollouts::{find, list, name, rows};
-use crate::parts::{history, paging, proposals};
-use crate::request::ConsoleCall;
+use super::rollout_actions;
+use crate::links::{entry_link, link, rollout_link};
+use crate::parts::history;
+use crate::parts::rollouts::{all_active, get, list, name, needs_attention, state, steps};
+use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
 use crate::ui::value;
-use crate::ui::widgets::{
-    absolute_time, badge, hidden, idempotency_input, input, table, text, updated_by,
-};
+use crate::ui::widgets::{absolute_time, badge, next_page, relative_time, table, text, truncate};
 
-const ENDED_SHOWN: usize = 20;
-
-/// Renders the outcome of a finished rollout. `end` is the rollout's tombstone.
-fn outcome(call: &ConsoleCall, end: &Entry) -> Result<Markup> {
-    if !call.service.was_promoted(end)? {
-        return Ok(text(&end.comment));
-    }
-    Ok(html! { (badge("good", "Promoted")) " " (text(reason(&end.comment, &end.created_by))) })
-}
+const ENDED_SHOWN: u64 = 20;
 
 pub(crate) async fn all(call: ConsoleCall) -> HandlerResult {
-    let (results, mut ended) = (find(&call, false).await?, find(&call, true).await?.entries);
-    let mut rows = rows(&call, &results.entries).await?;
-    rows.sort_by_key(|row| !row.needs_attention);
-    ended.sort_by_key(|entry| std::cmp::Reverse(entry.revision));
-    let ended = ended
-        .iter()
-        .take(ENDED_SHOWN)
-        .map(|end| Ok([name(end), updated_by(end), outcome(&call, end)?]));
-    let ended = ended.collect::<Result<Vec<_>>>()?;
+    let mut active = all_active(&call, call.query.non_empty("cursor")).await?;
+    active.items.sort_by_key(|status| !needs_attention(status));
+    let request = ListRolloutsRequest {
+        ended: true,
+        page: from_cursor(call.query.non_empty("ended"), ENDED_SHOWN),
+        ..ListRolloutsRequest::default()
+    };
+    let ended = call.service.list_rollouts(&call.context(), request).await?;
+    let rows = ended.items.iter().map(|status| {
+        let comment = text(truncate(&status.comment, 200));
+        [name(&status.address, Some(status.id)), state(status), updated(status), comment]
+    });
+    let page_url = |field, cursor: String| link(&["rollouts"], &[(field, &cursor)]);
     let main = html! {
-        @if rows.is_empty() { p.card { "No active rollouts. To start one, edit an entry and select “Start rollout” on the review page." } }
-        (list("Active rollouts", rows))
-        (paging::next_page_link(&call, "rollouts", &results))
-        @if !ended.is_empty() {
-            (table("Recently ended", ["Rollout", "Ended", "Outcome"], ended))
+        @if active.items.is_empty() && active.next_cursor.is_none() && !call.query.has("cursor") {
+            p.card { "No active rollouts. To start one, edit an entry and select “Start rollout” on the review page." }
         }
+        (list("Active rollouts", &active.items))
+        (next_page("Next page", active.next_cursor.map(|cursor| page_url("cursor", cursor))))
+        @if !ended.items.is_empty() {
+            div #ended { (table("Recently ended", ["Rollout", "Outcome", "Ended", "Comment"], rows)) }
+        }
+        (next_page("Older rollouts", ended.next_cursor.clone().map(|cursor| page_url("ended", cursor) + "#ended")))
     };
     Ok(Page::new("Rollouts").render(&call, &main))
 }
 
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
-    let target = call.target()?;
-    let (versions, _) = history::versions(&call, &target.rollout().parse()?).await?;
-    let history = versions.iter().map(|entry| {
-        let share = rollout(entry)
-            .map_or_else(|| "ended".to_owned(), |rollout| format!("{}%", rollout.share));
-        [
-            text(share),
-            absolute_time(entry.updated_at_ms),
-            text(&entry.updated_by),
-            text(&entry.comment),
-        ]
+    let (target, id) = (call.target()?, call.query.number("id")?);
+    let status = get(&call, &target, id).await?;
+    let (versions, older) = history::versions(&call, &target.rollout().parse()?).await?;
+    let older = older.map(|cursor| {
+        entry_link("rollout", &target, &[("id", call.query.text("id")), ("cursor", &cursor)])
     });
     let current = call.effective(&target).await?.as_deref().and_then(value::tree);
     let main = html! {
-        @match versions.first() {
-            None => p.card { "No rollouts for this entry." },
-            Some(end) if end.deleted() => p.notice role="status" { "Ended " (updated_by(end)) ". " (outcome(&call, end)?) },
-            Some(entry) => { (list("Status", rows(&call, &versions[..1]).await?)) (decisions(&call, &target, entry).await) }
+        @match (&status, id) {
+            (None, None) => p.card { "No rollouts for this entry." },
+            (None, Some(id)) => p.card { "Rollout " (id) " was not found. Ended rollouts are removed when the change log is compacted." },
+            (Some(status), _) => {
+                (summary(status))
+                (rollout_actions::form(&call, status))
+                p { a href=(entry_link("edit", &target, &[("like_rollout", &status.step.version.to_string())])) { "Open candidate value in editor" } }
+                (DiffView(["Current value", "Candidate value"], false).values([current.as_ref(), Tree::of(&status.value).as_ref()]))
+            }
         }
-        @if let Some((entry, rollout)) = versions.iter().find_map(|entry| Some((entry, rollout(entry)?))) {
-            p { a href=(entry_link("edit", &target, &[("like_rollout", &entry.version.to_string())])) { "Open candidate value in editor" } }
-            (DiffView(["Current value", "Candidate value"], false).values([current.as_ref(), Tree::of(rollout.value).as_ref()]))
+        @if !versions.is_empty() {
+            (table("History", ["Percentage", "Rollout", "Time", "Author", "Comment"], versions.iter().map(history_row)))
         }
-        @if !versions.is_empty() { (table("History", ["Percentage", "Time", "Author", "Comment"], history)) }
+        (next_page("Older steps", older))
     };
-    Ok(Page::new("Rollout")
+    let title = status.as_ref().map_or("Rollout".into(), |status| format!("Rollout {}", status.id));
+    let mut page = Page::new(title)
         .for_entry(&target)
         .script(call.query.has("draft"))
         .preserve_input(true)
-        .render(&call, &main))
-}
-
-/// Returns the percentage of the next step, even if the rollout does not advance automatically.
-fn next_percentage(entry: &Entry) -> Option<serde_json::Number> {
-    match (Rollout { every: Some(0), ..rollout(entry)? }).next()? {
-        (_, Next::Share(share)) => Some(share),
-        (_, Next::Promotion) => None,
+        .render(&call, &main);
+    if status.is_none() && id.is_some() {
+        *page.status_mut() = StatusCode::NOT_FOUND;
     }
+    Ok(page)
 }
 
-async fn decisions(call: &ConsoleCall, target: &Target, entry: &Entry) -> Markup {
-    let can = |action| call.can(action, &entry.address.namespace, entry.address.environment);
-    let can_advance = can(Action::Write)
-        && call.service.rollout_obstacle(&call.context(), entry).await == Ok(None);
-    let address = entry_link("rollout", target, &[]);
+fn summary(status: &RolloutStatus) -> Markup {
     html! {
-        @if !can(Action::Write) && !can(Action::Delete) && can(Action::Propose) {
-            form.card method="post" action=(address) {
-                button hidden disabled { "Select an action" }
-                (hidden([("version", &*entry.version.to_string())])) (idempotency_input())
-                div.row {
-                    (input("Comment", "comment", ""))
-                    @if let Some(share) = next_percentage(entry) { button name="do" value="propose-step" { "Propose " (share) "%" } }
-                    button.main name="do" value="propose-promotion" { "Propose promotion" }
-                    button name="do" value="propose-abort" { "Propose abort" }
-                }
-            }
-        }
-        @if can_advance || can(Action::Delete) {
-            form.card method="post" action=(address) {
-                p { "Promote to serve the candidate value to all users, or abort to return all users to the stable value." }
-                // Disable implicit submission, so that pressing Enter doesn't trigger an action.
-                button hidden disabled { "Select an action" }
-                (hidden([("version", &*entry.version.to_string())])) (idempotency_input())
-                div.row {
-                    (input("Comment", "comment", ""))
-                    @if let Some(share) = next_percentage(entry).filter(|_| can_advance) { button name="do" value="advance" { "Advance to " (share) "%" } }
-                    @if can(Action::Delete) {
-                        @if can_advance { button.main name="do" value="promote" { "Promote" } }
-                        button.danger name="do" value="abort" { "Abort" }
-                    }
-                }
-            }
+        dl.card {
+            dt { "Status" } dd { (state(status)) }
+            dt { "Steps" } dd { (steps(&status.percent, &status.steps, &status.abort_on)) }
+            dt { "Variant" } dd { code { "rollout@" (status.id) } }
+            @if !status.comment.is_empty() { dt { "Comment" } dd { (text(&status.comment)) } }
+            dt { "Started" } dd { (relative_time(status.started_at_ms)) " by " (text(&status.started_by)) }
+            dt { (if status.state.has_ended() { "Ended" } else { "Updated" }) } dd { (updated(status)) }
         }
     }
 }
 
-pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
-    let (context, target) = (call.context(), call.target()?);
-    let conflict = || ServiceError::conflict(0);
-    // Act on the version shown on the page, so that users can't promote a value they haven't seen.
-    let displayed_entry = async || {
-        call.entry(&target.rollout(), call.form.number("version")?).await?.ok_or_else(conflict)
-    };
-    match call.form.text("do") {
-        action @ ("promote" | "advance") => {
-            let entry = displayed_entry().await?;
-            let reasons = [reason(&entry.comment, &entry.created_by), call.form.text("comment")];
-            let comment = reasons
-                .into_iter()
-                .filter(|comment| !comment.is_empty())
-                .collect::<Vec<_>>()
-                .join("; ");
-            let entry = Entry { comment, ..Entry::clone(&entry) };
-            let next = if action == "promote" {
-                Some(Next::Promotion)
-            } else {
-                next_percentage(&entry).map(Next::Share)
-            };
-            if !call.service.step(&context, &entry, next.ok_or_else(conflict)?).await? {
-                return Err(conflict().into());
-            }
-        }
-        action @ ("propose-promotion" | "propose-step") => {
-            let entry = displayed_entry().await?;
-            let next = match action {
-                "propose-step" => Next::Share(next_percentage(&entry).ok_or_else(conflict)?),
-                _ => Next::Promotion,
-            };
-            let step = call.service.step_request(&entry, next)?;
-            let TxnRequest { compare, success, .. } = step.ok_or_else(conflict)?;
-            return proposals::propose(&call, &target, success, compare).await;
-        }
-        // Pages rendered by older nodes submit the second spelling during a rolling upgrade.
-        "propose-abort" | "propose-abortion" => {
-            let end = DeleteRequest { target: target.rollout(), ..DeleteRequest::default() };
-            return proposals::propose(&call, &target, vec![TxnOpRequest::Delete(end)], Vec::new())
-                .await;
-        }
-        "abort" => {
-            let request = DeleteRequest {
-                target: target.rollout(),
-                comment: call
-                    .form
-                    .non_empty("comment")
-                    .map_or_else(|| "aborted".into(), |comment| format!("aborted: {comment}")),
-                idempotency_key: call.form.non_empty("once"),
-                expected_version: None,
-            };
-            call.service.delete(&context, request).await?;
-        }
-        _ => {
-            return Err(
-                ServiceError::invalid("do", "expected one of: advance, promote, abort").into()
-            );
-        }
-    }
-    redirect(&entry_link(
-        "rollout",
-        &target,
-        &[("revision", &call.service.replica().applied_revision().to_string())],
-    ))
+fn updated(status: &RolloutStatus) -> Markup {
+    html! { (relative_time(status.updated_at_ms)) " by " (text(&status.updated_by)) }
+}
+
+fn history_row(entry: &Entry) -> [Markup; 5] {
+    let paused = entry.rollout.as_ref().map_or("", |lifecycle| lifecycle.paused.as_str());
+    [
+        html! {
+            @if let Some(rollout) = rollout(entry) { (rollout.share) "%" } @else { "ended" }
+            @if !paused.is_empty() { " " (badge("bad", "paused")) small { (text(paused)) } }
+        },
+        html! { @if let Some(id) = entry.rollout_id() { a.word href=(rollout_link(&entry.address, Some(id))) { "Rollout " (id) } } },
+        absolute_time(entry.updated_at_ms),
+        text(&entry.updated_by),
+        text(&entry.comment),
+    ]
 }

@@ -4,17 +4,19 @@ use llm_config_api::http::HandlerResult;
 use llm_config_domain::search::Search;
 use llm_config_domain::{Entry, Environment};
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{Target, searched, subject};
+use llm_config_service::{Target, searched};
 use llm_config_values::json::quoted;
 use maud::{Markup, html};
 
 use crate::links::{entry_link, proposal_link};
 use crate::parts::paging::{after, next_page_link};
+use crate::parts::rollouts::is_rollout;
 use crate::request::ConsoleCall;
 use crate::ui::page::Page;
 use crate::ui::value;
 use crate::ui::widgets::{
-    badge, count, entry_location, input, select, table, text, truncate, updated_by, visible,
+    badge, checkbox, count, entry_location, input, select, table, text, truncate, updated_by,
+    visible,
 };
 
 const RESULTS: usize = 100;
@@ -30,7 +32,6 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         deleted,
         after: after(&call)?,
         limit: RESULTS,
-        ..Search::default()
     };
     let environments =
         call.readable().into_iter().map(|environment| (environment.as_str(), environment.as_str()));
@@ -40,14 +41,14 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             (input("Namespace prefix", "namespace", &search.namespace_prefix))
             (select("Environment", "env", call.query.text("env"), [("", "all")].into_iter().chain(environments)))
             (select("Entries", "deleted", call.query.text("deleted"), [("", "current"), ("1", "deleted (key search only)")]))
+            (checkbox("Include rollouts and proposals", "all", call.query.has("all")))
             button.main { "Search" }
         }
         @if term.is_empty() && !deleted {
             p.card { "Search all entries you have access to. Search is case-insensitive and excludes secret values." }
         } @else {
             @let results = call.service.search(&call.context(), search, term).await?;
-            // Finished rollouts and closed proposals are listed on their own pages.
-            @let entries: Vec<_> = results.entries.iter().filter(|entry| !deleted || subject(&entry.address).is_none() && proposal_link(&entry.address).is_none()).collect();
+            @let entries = listed(&call, &results.entries).await?;
             @let caption = count(entries.len(), "result") + if results.more { " so far" } else { "" };
             @if entries.is_empty() {
                 p.card { "No results found" @if results.more { " so far" } "." @if term.contains(' ') { " Multiple words are matched as an exact phrase." } }
@@ -60,6 +61,20 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         }
     };
     Ok(Page::new(if deleted { "Deleted entries" } else { "Search" }).render(&call, &main))
+}
+
+/// Omits rollouts and proposals, which have their own pages, unless the user asked for them. They
+/// can't be restored, so they are never listed as deleted entries.
+async fn listed<'e>(call: &ConsoleCall, entries: &'e [Entry]) -> Result<Vec<&'e Entry>> {
+    let mut listed = Vec::new();
+    for entry in entries {
+        let is_workflow =
+            proposal_link(&entry.address).is_some() || is_rollout(call, entry).await?;
+        if !is_workflow || call.query.has("all") && !entry.deleted() {
+            listed.push(entry);
+        }
+    }
+    Ok(listed)
 }
 
 fn deletion(entry: &Entry) -> [Markup; 4] {

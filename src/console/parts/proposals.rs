@@ -2,9 +2,7 @@
 
 use llm_config_api::http::HandlerResult;
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{
-    Change, ChangeState, CompareRequest, Edit, ProposeRequest, Target, TxnOpRequest,
-};
+use llm_config_service::{Change, ChangeState, Edit, Listed, ProposeRequest, Target, TxnOpRequest};
 use llm_config_values::rollout::PREFIX;
 use maud::{Markup, html};
 
@@ -12,10 +10,26 @@ use crate::links::{entry_link, redirect};
 use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::widgets::{badge, relative_time, table, text, truncate};
 
+const LISTED: u64 = 100;
 const KEYS_SHOWN_MAX: usize = 3;
 
 pub(crate) fn target(change: &Change) -> Target {
     Target { namespace: change.namespace.to_string(), ..Target::of(&change.entry.address) }
+}
+
+/// Returns a page of the pending proposals in all namespaces.
+pub(crate) async fn all_pending(
+    call: &ConsoleCall,
+    cursor: Option<String>,
+) -> Result<Listed<Change>> {
+    call.service.changes(&call.context(), "", String::new(), from_cursor(cursor, LISTED)).await
+}
+
+/// Returns the submitted comment, which is required for a proposal.
+pub(crate) fn comment(call: &ConsoleCall) -> Result<String> {
+    let reason = "required for proposals; describe the change for reviewers";
+    let comment = call.form.non_empty("comment").filter(|comment| !comment.trim().is_empty());
+    comment.ok_or_else(|| ServiceError::invalid("Comment", reason))
 }
 
 /// Creates a proposal with the submitted comment and redirects to it. The proposal page discards
@@ -24,23 +38,15 @@ pub(crate) async fn propose(
     call: &ConsoleCall,
     at: &Target,
     operations: Vec<TxnOpRequest>,
-    compare: Vec<CompareRequest>,
 ) -> HandlerResult {
     let request = ProposeRequest {
         namespace: at.namespace.clone(),
         environment: at.environment.clone(),
-        comment: call.form.text("comment").to_owned(),
+        comment: comment(call)?,
         operations,
         idempotency_key: call.form.non_empty("once"),
-        compare,
+        compare: Vec::new(),
     };
-    if request.comment.trim().is_empty() {
-        return Err(ServiceError::invalid(
-            "Comment",
-            "required for proposals; describe the change for reviewers",
-        )
-        .into());
-    }
     let change =
         call.service.propose_change(&call.context(), request).await.map_err(
             |error| match error {
@@ -101,7 +107,7 @@ pub(crate) async fn pending(
 ) -> Result<Markup> {
     let mut changes = match call
         .service
-        .changes(&call.context(), namespace, environment.into(), from_cursor(None, 100))
+        .changes(&call.context(), namespace, environment.into(), from_cursor(None, LISTED))
         .await
     {
         // This namespace does not support proposals.

@@ -1,110 +1,166 @@
 //! Rollout tables, progress indicators and warnings shared by multiple pages.
 
-use llm_config_domain::search::{Search, SearchResults};
+use llm_config_api::http::HandlerResult;
+use llm_config_domain::rollouts::{rollout, subject};
 use llm_config_domain::{Address, Entry};
-use llm_config_service::error::Result;
-use llm_config_service::{ListRequest, Target, rollout, subject};
-use llm_config_values::rollout::{Next, PREFIX, Rollout, reason};
+use llm_config_service::error::{Result, ServiceError};
+use llm_config_service::{
+    ListRolloutsRequest, Listed, ReadOptions, RolloutAnswer, RolloutState, RolloutStatus, Target,
+};
+use llm_config_values::rollout::{Labels, Rollout, percent};
 use maud::{Markup, html};
+use serde_json::Number;
 
-use super::paging;
-use crate::links::entry_link;
+use super::proposals;
+use crate::links::{entry_link, link, redirect, rollout_link};
 use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::widgets::{badge, relative_time, table, text, truncate};
 
-const LISTED: usize = 100;
+const LISTED: u64 = 100;
 
-/// A row in a rollout table.
-pub(crate) struct Row {
-    pub(crate) needs_attention: bool,
-    cells: [Markup; 4],
+/// Returns a page of the running and paused rollouts in all namespaces.
+pub(crate) async fn all_active(
+    call: &ConsoleCall,
+    cursor: Option<String>,
+) -> Result<Listed<RolloutStatus>> {
+    let page = from_cursor(cursor, LISTED);
+    let request = ListRolloutsRequest { page, ..ListRolloutsRequest::default() };
+    call.service.list_rollouts(&call.context(), request).await
 }
 
-pub(crate) async fn find(call: &ConsoleCall, deleted: bool) -> Result<SearchResults> {
-    let limit = if deleted { 100 * LISTED } else { LISTED };
-    let search = Search {
-        key_prefix: PREFIX.to_owned(),
-        deleted,
-        after: paging::after(call)?,
-        limit,
-        ..Search::default()
-    };
-    call.service.search(&call.context(), search, "").await
+/// Returns the rollout of `target` that has this ID, or the most recent one.
+pub(crate) async fn get(
+    call: &ConsoleCall,
+    target: &Target,
+    id: Option<u64>,
+) -> Result<Option<RolloutStatus>> {
+    match call.service.get_rollout(&call.context(), target, id, &ReadOptions::default()).await {
+        Err(ServiceError::NotFound { .. }) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
-pub(crate) async fn rows(call: &ConsoleCall, entries: &[Entry]) -> Result<Vec<Row>> {
-    let (mut rows, context) = (Vec::new(), call.context());
-    for entry in entries {
-        let Some(rollout) = rollout(entry) else { continue };
-        let obstacle = match call.service.rollout_obstacle(&context, entry).await {
-            // Checking references requires a leader, but the page must still load without one.
-            Err(error) if error.retryable() => Some(error.to_string()),
-            obstacle => obstacle?,
-        };
+/// Returns the running or paused rollout of `target`, if any.
+pub(crate) async fn active(call: &ConsoleCall, target: &Target) -> Result<Option<RolloutStatus>> {
+    Ok(get(call, target, None).await?.filter(|status| !status.state.has_ended()))
+}
+
+/// Returns whether an entry version is a step or the end of a rollout. Keys that start with
+/// `rollout/` can also contain ordinary values.
+pub(crate) async fn is_rollout(call: &ConsoleCall, entry: &Entry) -> Result<bool> {
+    if !entry.deleted() || subject(&entry.address).is_none() {
+        return Ok(rollout(entry).is_some());
+    }
+    if entry.rollout_id().is_some() {
+        return Ok(true);
+    }
+    // Tombstones from older releases have no rollout ID.
+    let previous = call.entry(&Target::of(&entry.address), Some(entry.version - 1)).await?;
+    Ok(previous.is_none_or(|previous| rollout(&previous).is_some()))
+}
+
+/// Returns whether a rollout stays at its current step until a user acts.
+pub(crate) fn needs_attention(status: &RolloutStatus) -> bool {
+    status.next_at_ms.is_none()
+}
+
+/// Redirects to the rollout or proposal in a response. Both pages discard the browser's local draft.
+pub(crate) fn open(call: &ConsoleCall, response: RolloutAnswer) -> HandlerResult {
+    match response {
+        RolloutAnswer::Proposed(change) => proposals::open(call, &change),
+        RolloutAnswer::Applied { rollout, revision, .. } => redirect(&entry_link(
+            "rollout",
+            &Target::of(&rollout.address),
+            &[("revision", &revision.to_string()), ("draft", call.form.text("draft"))],
+        )),
+    }
+}
+
+pub(crate) fn list(caption: &str, rollouts: &[RolloutStatus]) -> Markup {
+    let rows = rollouts.iter().map(|status| {
         let comment = html! {
-            (text(truncate(reason(&entry.comment, &entry.created_by), 200)))
-            small { (relative_time(entry.created_at_ms)) " by " (text(&entry.created_by)) }
+            (text(truncate(&status.comment, 200)))
+            small { (relative_time(status.started_at_ms)) " by " (text(&status.started_by)) }
         };
-        let cells =
-            [name(entry), state(entry, &rollout, obstacle.as_deref()), steps(&rollout), comment];
-        rows.push(Row { needs_attention: obstacle.is_some() || rollout.next().is_none(), cells });
-    }
-    Ok(rows)
+        // Rollouts from older releases get a new ID at each step, so their links omit the ID.
+        let name = name(&status.address, status.step.rollout_id());
+        let steps = steps(&status.percent, &status.steps, &status.abort_on);
+        [name, state(status), steps, comment]
+    });
+    html! { @if !rollouts.is_empty() { (table(caption, ["Rollout", "Status", "Steps", "Comment"], rows)) } }
 }
 
-pub(crate) fn list(caption: &str, rows: Vec<Row>) -> Markup {
-    html! { @if !rows.is_empty() { (table(caption, ["Rollout", "Status", "Steps", "Comment"], rows.into_iter().map(|row| row.cells))) } }
-}
-
-/// Renders a link to the page for the rollout stored in `entry`.
-pub(crate) fn name(entry: &Entry) -> Markup {
-    let target = Target::of(subject(&entry.address).as_ref().unwrap_or(&entry.address));
+/// Renders a link to a rollout. `address` is the stable entry or its `rollout/KEY`.
+pub(crate) fn name(address: &Address, id: Option<u64>) -> Markup {
+    let Address { namespace, key, environment } =
+        subject(address).unwrap_or_else(|| address.clone());
     html! {
-        a href=(entry_link("rollout", &target, &[])) { "Rollout of " (text(truncate(&target.key, 100))) }
-        small { (text(&target.namespace)) " " (badge(&target.environment, &target.environment)) }
+        a href=(rollout_link(address, id)) { "Rollout " @if let Some(id) = id { (id) " " } "of " (text(truncate(key.as_str(), 100))) }
+        small { (text(namespace)) " " (badge(environment.as_str(), environment)) }
     }
 }
 
-pub(crate) fn state(entry: &Entry, rollout: &Rollout<'_>, obstacle: Option<&str>) -> Markup {
+pub(crate) fn state(status: &RolloutStatus) -> Markup {
     html! {
-        @if let Some(obstacle) = obstacle {
-            (badge("bad", "Paused"))
-            small { "Reason: " (text(obstacle)) ". " (rollout.share) "% of users will keep receiving the candidate value until you abort the rollout." }
-        } @else if let Some((seconds, next)) = rollout.next() {
-            (badge("good", "Running"))
-            small {
-                @match next { Next::Share(share) => { "Advances to " (share) "% " } Next::Promotion => "Promotion ", }
-                (relative_time(entry.updated_at_ms.saturating_add(seconds.saturating_mul(1_000))))
+        @match status.state {
+            RolloutState::Running => {
+                (badge("good", "Running"))
+                small {
+                    @match (status.next_at_ms, &status.next_percent) {
+                        (None, _) => "Awaiting manual action",
+                        (Some(at_ms), Some(next)) => { "Advances to " (next) "% " (relative_time(at_ms)) }
+                        (Some(at_ms), None) => { "Promotion " (relative_time(at_ms)) }
+                    }
+                }
             }
-        } @else {
-            (badge("warn", "Awaiting manual action"))
+            RolloutState::Paused => {
+                (badge("bad", "Paused"))
+                small { "Reason: " (text(&status.reason)) }
+                small { (status.percent) "% of users keep receiving the candidate value." }
+            }
+            RolloutState::Promoted => {
+                (badge("good", "Promoted"))
+                @if let Some(version) = status.promoted_version {
+                    small { "Saved as " a href=(entry_link("e", &Target::of(&status.address), &[("version", &version.to_string())])) { "version " (version) } }
+                }
+            }
+            RolloutState::Aborted => {
+                (badge("", "Aborted"))
+                @if !status.reason.is_empty() { small { "Reason: " (text(&status.reason)) } }
+            }
         }
     }
 }
 
-pub(crate) fn steps(rollout: &Rollout<'_>) -> Markup {
-    let share = rollout.share.as_f64().unwrap_or_default();
-    let mut steps: Vec<f64> =
-        rollout.steps.iter().filter_map(|step| step.as_f64()).chain([share]).collect();
+pub(crate) fn steps(current: &Number, steps: &[Number], abort_on: &[Labels]) -> Markup {
+    let current = percent(current);
+    let mut steps: Vec<f64> = steps.iter().map(percent).chain([current]).collect();
     steps.sort_by(f64::total_cmp);
     steps.dedup();
     html! {
-        ol.steps { @for step in steps { li.past[step < share] aria-current=[(step == share).then_some("step")] { (step) "%" } } }
-        @if rollout.abort_on.is_empty() { small { "No abort alerts configured" } }
-        @for labels in &rollout.abort_on {
+        ol.steps { @for step in steps { li.past[step < current] aria-current=[(step == current).then_some("step")] { (step) "%" } } }
+        @if abort_on.is_empty() { small { "No abort alerts configured" } }
+        @for labels in abort_on {
             small { "Aborts on " (text(labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", "))) }
         }
     }
 }
 
-/// Renders the steps of a proposed rollout.
+/// Renders the steps of a proposed rollout, and which of them happen automatically.
 pub(crate) fn plan(rollout: &Rollout<'_>) -> Markup {
+    let last = rollout.steps.iter().map(percent).fold(percent(&rollout.share), f64::max);
     html! {
-        (steps(rollout))
+        (steps(&rollout.share, &rollout.steps, &rollout.abort_on))
         p.hint {
-            @match rollout.every {
-                Some(seconds) => { "Once approved, the rollout advances automatically every " (seconds) "s." }
-                None => "Each step must be advanced manually.",
+            @if rollout.next_share().is_some() {
+                @match rollout.every {
+                    Some(seconds) => { "Once approved, the rollout advances automatically every " (seconds) "s. " }
+                    None => "Each step must be advanced manually. ",
+                }
+            }
+            @match rollout.bake.or(rollout.every).filter(|_| last >= 100.0) {
+                Some(seconds) => { "The candidate value is promoted automatically after " (seconds) "s at 100%." }
+                None => { "The rollout stays at " (last) "% until it is promoted manually." }
             }
         }
     }
@@ -115,31 +171,17 @@ pub(crate) async fn for_namespace(
     namespace: &str,
     environment: &str,
 ) -> Result<Markup> {
-    let request = ListRequest {
+    let request = ListRolloutsRequest {
         namespace: namespace.to_owned(),
         environment: environment.to_owned(),
-        prefix: PREFIX.to_owned(),
-        page: from_cursor(None, LISTED as u64),
-        ..ListRequest::default()
+        ended: false,
+        page: from_cursor(None, LISTED),
     };
-    Ok(list(
-        "Rollouts",
-        rows(call, &call.service.list(&call.context(), request).await?.items).await?,
-    ))
-}
-
-/// Returns the active rollout entry for `target`, if any.
-pub(crate) async fn active(call: &ConsoleCall, target: &Target) -> Result<Option<Entry>> {
-    // A key near the length limit can't have a rollout, because the prefixed key would be too long.
-    if target.rollout().parse().is_err() {
-        return Ok(None);
-    }
-    Ok(call
-        .entry(&target.rollout(), None)
-        .await?
-        .filter(|entry| rollout(entry).is_some())
-        .as_deref()
-        .cloned())
+    let listed = call.service.list_rollouts(&call.context(), request).await?;
+    Ok(html! {
+        (list("Rollouts", &listed.items))
+        @if listed.next_cursor.is_some() { p { a href=(link(&["rollouts"], &[])) { "View all rollouts" } } }
+    })
 }
 
 /// Renders the rollouts for an entry and for the entry it inherits from.
@@ -148,21 +190,20 @@ pub(crate) async fn for_entry(
     at: &Address,
     inherited: Option<&Address>,
 ) -> Result<Markup> {
-    let mut entries = Vec::new();
+    let mut rollouts = Vec::new();
     for at in [at].into_iter().chain(inherited) {
-        entries.extend(active(call, &Target::of(at)).await?);
+        rollouts.extend(active(call, &Target::of(at)).await?);
     }
-    Ok(list("Rollout", rows(call, &entries).await?))
+    Ok(list("Rollout", &rollouts))
 }
 
 /// Renders a warning if the entry being modified has an active rollout.
 pub(crate) async fn warning(call: &ConsoleCall, target: &Target) -> Result<Markup> {
-    let entry = active(call, target).await?;
     Ok(html! {
-        @if let Some(rollout) = entry.as_ref().and_then(rollout) {
+        @if let Some(status) = active(call, target).await? {
             p.notice.warn {
                 "This entry has an " a href=(entry_link("rollout", target, &[])) { "active rollout" } ". Changing the entry will pause the rollout, and "
-                (rollout.share) "% of users will keep receiving the candidate value. Abort or promote the rollout first."
+                (status.percent) "% of users will keep receiving the candidate value. Abort or promote the rollout first."
             }
         }
     })

@@ -116,6 +116,10 @@ pub(crate) fn input(label: &str, name: &str, value: &str) -> Markup {
     html! { div.field { label for=(name) { (label) } input id=(name) name=(name) value=(value) dir="auto"; } }
 }
 
+pub(crate) fn checkbox(label: &str, name: &str, is_checked: bool) -> Markup {
+    html! { label { input type="checkbox" name=(name) value="1" checked[is_checked]; " " (label) } }
+}
+
 /// Renders a drop-down list. `options` contains `(value, label)` pairs.
 pub(crate) fn select<'o>(
     label: &str,

@@ -112,6 +112,31 @@ fn form(page: &str, button: &str) -> (String, Vec<(String, String)>) {
     (attribute(form.split('>').next().unwrap(), "action").unwrap(), fields)
 }
 
+/// Returns the URL of the link with this label.
+fn href(page: &str, label: &str) -> String {
+    let before = page.split_once(&format!(">{label}</a>"));
+    let before = before.unwrap_or_else(|| panic!("link {label} not found in {page}")).0;
+    attribute(before.rsplit('<').next().unwrap(), "href").unwrap()
+}
+
+/// Returns the actions that the page's buttons submit.
+fn actions(page: &str) -> Vec<&str> {
+    page.split("name=\"do\" value=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect()
+}
+
+const GREETING: &str = "/api/v1/configs/app/greeting";
+const ROLLOUT: &str = "/api/v1/rollouts/app/greeting";
+const ROLLOUT_PAGE: &str = "/console/rollout/app/greeting";
+
+/// Starts a node on which `greeting` is being rolled out from "hello" to "hi".
+async fn node_with_rollout() -> SingleNode {
+    let node = single_node().await;
+    node.wait_until_upgraded().await;
+    node.put(GREETING, json!({"value": "hello"})).await.expect(201);
+    node.post(&format!("{ROLLOUT}/start"), json!({"value": "hi"})).await.expect(200);
+    node
+}
+
 async fn value(node: &SingleNode, path: &str) -> Value {
     node.get(path).await.expect(200)["value"].clone()
 }
@@ -224,6 +249,7 @@ async fn shows_edit_conflicts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn starts_and_promotes_rollout() {
     let node = single_node().await;
+    node.wait_until_upgraded().await;
     let user = User::anonymous(&node);
     node.put("/api/v1/configs/app/greeting", r#"{"value": "hello"}"#).await.expect(201);
     let begin = async |steps| {
@@ -234,7 +260,8 @@ async fn starts_and_promotes_rollout() {
         user.press(&review, "do=roll-out", &plan).await
     };
     let rejected = begin("50, 5").await.text();
-    contains_all(&rejected, &["increasing percentages", "app=shop"]);
+    contains_all(&rejected, &["must increase, but 5 follows 50", "app=shop"]);
+    assert_contains(&begin("half").await.text(), "must be a list of percentages");
     let address = begin("5, 20 %").await.header("location").to_owned();
     assert!(
         user.open("/console/edit/app/greeting")
@@ -242,18 +269,17 @@ async fn starts_and_promotes_rollout() {
             .contains("Abort or promote the rollout first")
     );
     let first = user.open(&address).await;
-    contains_all(&first, &["Running", "Aborts on app=shop"]);
+    contains_all(&first, &["<h1>Rollout 1<", "Running", "rollout@1", "Aborts on app=shop"]);
     node.put("/api/v1/schemas/app/greeting", r#"{"schema": {"minLength": 3}}"#).await.expect(201);
     assert!(user.open("/console/").await.contains("Reason: schema violation"));
     node.put("/api/v1/schemas/app/greeting", r#"{"schema": {}}"#).await.expect(200);
-    user.press(&first, "do=abort", &[]).await;
+    user.press(&first, "do=abort", &[("comment", "too curt")]).await;
     assert_eq!(value(&node, "/api/v1/configs/app/greeting").await, "hello");
     begin("5, 20").await;
-    assert_eq!(
-        user.press(&first, "do=promote", &[]).await.status,
-        409,
-        "the page shows a previous rollout"
-    );
+    for button in ["do=advance", "do=pause", "do=promote", "do=abort"] {
+        let response = user.press(&first, button, &[]).await;
+        assert_eq!(response.status, 409, "{button} applies to the previous rollout");
+    }
     for button in ["do=advance", "do=promote"] {
         let page = user.open(&address).await;
         assert_eq!(user.press(&page, button, &[("comment", "fine")]).await.status, 303);
@@ -261,8 +287,244 @@ async fn starts_and_promotes_rollout() {
     let entry = node.get("/api/v1/configs/app/greeting").await.text();
     contains_all(
         &entry,
-        &[r#""value":"hi""#, r#""description":"new""#, "for everybody: shorter; fine"],
+        &[r#""value":"hi""#, r#""description":"new""#, "(rollout@3): shorter; fine"],
     );
+
+    // The promoted version and its rollout link to each other.
+    let entry = user.open("/console/e/app/greeting").await;
+    let promoted =
+        user.open(&href(entry.split_once("id=\"versions\"").unwrap().1, "rollout 3")).await;
+    contains_all(&promoted, &["<h1>Rollout 3<", "Promoted"]);
+    assert_eq!(href(&promoted, "version 2"), "/console/e/app/greeting?env=base&version=2");
+    let aborted = user.open(&href(&promoted, "Rollout 1")).await;
+    contains_all(&aborted, &["<h1>Rollout 1<", "Aborted", "Reason: too curt"]);
+    assert!(actions(&promoted).is_empty() && actions(&aborted).is_empty());
+    let missing = user.send(Method::GET, &format!("{ROLLOUT_PAGE}?id=9"), "").await;
+    assert_eq!(missing.status, 404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn start_reports_changes_made_during_review() {
+    let node = single_node().await;
+    let user = User::anonymous(&node);
+    node.put(GREETING, json!({"value": "hello"})).await.expect(201);
+    let editor = user.open("/console/edit/app/greeting").await;
+    let review = user.review(&editor, &[("whole-text", "hi")]).await;
+    node.put(GREETING, json!({"value": "hotfix"})).await.expect(200);
+    let conflict = user.press(&review, "do=roll-out", &[]).await.text();
+    assert_contains(&conflict, "while you were editing");
+    node.get(ROLLOUT).await.problem(404, "NOT_FOUND");
+
+    let review = user.review(&conflict, &[]).await;
+    node.post(&format!("{ROLLOUT}/start"), json!({"value": "hey"})).await.expect(200);
+    let conflict = user.press(&review, "do=roll-out", &[]).await.text();
+    assert_contains(&conflict, "already has rollout 1");
+    assert_eq!(value(&node, ROLLOUT).await, "hey");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pauses_and_resumes_rollout() {
+    let node = node_with_rollout().await;
+    let user = User::anonymous(&node);
+    let running = user.open(ROLLOUT_PAGE).await;
+    assert_eq!(actions(&running), ["advance", "pause", "promote", "abort"]);
+    assert_eq!(user.press(&running, "do=pause", &[("comment", "lunch")]).await.status, 303);
+    for path in ["/console/", "/console/rollouts", "/console/ns/app", "/console/e/app/greeting"] {
+        contains_all(&user.open(path).await, &["Rollout 1 of greeting", "Paused", "Reason: lunch"]);
+    }
+    let paused = user.open(ROLLOUT_PAGE).await;
+    assert_eq!(actions(&paused), ["resume", "promote", "abort"]);
+    assert_eq!(user.press(&paused, "do=resume", &[]).await.status, 303);
+    assert_eq!(node.get(ROLLOUT).await.json()["state"], "running");
+    // An outdated page can stop the rollout, but it can't move it forward.
+    for (button, status) in [("do=advance", 409), ("do=promote", 409), ("do=abort", 303)] {
+        assert_eq!(user.press(&running, button, &[]).await.status, status, "{button}");
+    }
+    assert_eq!(node.get(ROLLOUT).await.json()["state"], "aborted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn promoting_paused_rollout_requires_confirmation() {
+    let node = node_with_rollout().await;
+    let user = User::anonymous(&node);
+    node.put(GREETING, json!({"value": "hotfix"})).await.expect(200);
+    let page = user.open(ROLLOUT_PAGE).await;
+    let confirmation = user.press(&page, "do=promote", &[("comment", "checked")]).await.text();
+    contains_all(&confirmation, &["is paused", "Promote anyway"]);
+    assert_eq!(value(&node, GREETING).await, "hotfix");
+    assert_eq!(user.press(&confirmation, "do=promote", &[]).await.status, 303);
+    let entry = node.get(GREETING).await.text();
+    contains_all(&entry, &[r#""value":"hi""#, "checked"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn promoting_rejected_candidate_requires_confirmation() {
+    let node = node_with_rollout().await;
+    let user = User::anonymous(&node);
+    let report = json!({"name": "pod-1", "sdk": "test", "cluster": "", "revision": 1, "problem": "rollout/greeting: too short"});
+    assert!(node.put("/api/v1/clients/app/1", report).await.status.is_success());
+    let page = user.open(ROLLOUT_PAGE).await;
+    let confirmation = user.press(&page, "do=promote", &[]).await.text();
+    contains_all(&confirmation, &["pod-1", "too short", "Promote anyway"]);
+    // The confirmation doesn't carry over to a later rollout.
+    user.press(&page, "do=abort", &[]).await;
+    node.post(&format!("{ROLLOUT}/start"), json!({"value": "hey"})).await.expect(200);
+    assert_eq!(user.press(&confirmation, "do=promote", &[]).await.status, 409);
+    assert_eq!(value(&node, GREETING).await, "hello");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn accepts_rollout_forms_from_older_nodes() {
+    let node = node_with_rollout().await;
+    let user = User::anonymous(&node);
+    for (path, form, status) in [
+        (ROLLOUT_PAGE, "do=advance&version=1&once=a", 303),
+        (ROLLOUT_PAGE, "do=promote&version=1&once=b", 409),
+        (ROLLOUT_PAGE, "do=abort&version=1&once=c", 303),
+        ("/console/edit/app/greeting", "do=save&for=share&version=1&whole-json=7", 303),
+        (ROLLOUT_PAGE, "do=promote&version=4&once=d", 303),
+    ] {
+        assert_eq!(user.send(Method::POST, path, form).await.status, status, "{form}");
+    }
+    assert_eq!(value(&node, GREETING).await, 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rollout_buttons_follow_permissions() {
+    let node = secured().await;
+    node.wait_until_upgraded().await;
+    node.put_as(ROOT, GREETING, &json!({"value": "hello"})).await.expect(201);
+    node.post_as(ROOT, &format!("{ROLLOUT}/start"), &json!({"value": "hi"})).await.expect(200);
+    let mut user = User::anonymous(&node);
+    for (action, buttons) in [
+        ("approve", &[][..]),
+        ("propose", &["propose-step", "propose-promotion", "propose-abort"]),
+        ("write", &["advance", "pause", "propose-promotion", "propose-abort"]),
+        ("delete", &["abort"]),
+        ("abort", &["abort"]),
+    ] {
+        let role = json!({"grants": [{"actions": ["read", action]}]});
+        node.put_as(ROOT, &format!("/api/v1/auth/roles/{action}"), &role).await.expect(200);
+        let token = node.make_token(action, json!({})).await.1;
+        node.wait_until_token_accepted(&token).await;
+        user = User::signed_in(&node, &token).await;
+        assert_eq!(actions(&user.open(ROLLOUT_PAGE).await), buttons, "{action}");
+    }
+    assert_eq!(user.press(&user.open(ROLLOUT_PAGE).await, "do=abort", &[]).await.status, 303);
+    assert_eq!(node.get_as(ROOT, ROLLOUT).await.json()["state"], "aborted");
+    let admin = User::signed_in(&node, ROOT).await;
+    assert_contains(&admin.open("/console/access").await, "read, abort (global)");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn proposal_describes_rollout_plan() {
+    let node = single_node().await;
+    node.wait_until_upgraded().await;
+    let user = User::anonymous(&node);
+    node.put(GREETING, json!({"value": "hello"})).await.expect(201);
+    let review = user.review(&user.open("/console/edit/app/greeting").await, &[]).await;
+    let manual = "Each step must be advanced manually. ";
+    let timed = "Once approved, the rollout advances automatically every 60s. ";
+    let promoted = |seconds| {
+        format!("The candidate value is promoted automatically after {seconds}s at 100%.")
+    };
+    let stays = |percent| format!("The rollout stays at {percent}% until it is promoted manually.");
+    for (steps, every, bake, advance, promotion) in [
+        ("100", "", "2", "", promoted(120)),
+        ("10, 100", "", "2", manual, promoted(120)),
+        ("10, 100", "", "", manual, stays(100)),
+        ("10, 100", "1", "", timed, promoted(60)),
+        ("10, 100", "1", "2", timed, promoted(120)),
+        ("10, 50", "1", "2", timed, stays(50)),
+    ] {
+        let plan = [("rollout-steps", steps), ("rollout-every", every), ("rollout-bake", bake)];
+        let fields = [&plan[..], &[("comment", "trial"), ("once", "")]].concat();
+        let response = user.press(&review, "do=propose-rollout", &fields).await;
+        let page = user.open(response.header("location")).await;
+        assert_contains(&page, &format!(">{advance}{promotion}<"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn paginates_rollouts_and_proposals() {
+    let node = single_node().await;
+    node.wait_until_upgraded().await;
+    let user = User::anonymous(&node);
+    let namespaces: Vec<_> = (0..101).map(|n| format!("app-{n:03}")).collect();
+    let write_all = async |namespaces: &[String], operation: Value| {
+        let operation = |name| merged(operation.clone(), &json!({"namespace": name}));
+        let success: Vec<_> = namespaces.iter().map(operation).collect();
+        node.post("/api/v1/txn", json!({"success": success})).await.expect(200);
+    };
+    write_all(&namespaces, set_op("limit", json!(1))).await;
+    write_all(&namespaces, set_op("rollout/limit", json!({"value": 2, "from": 1, "share": 5})))
+        .await;
+    let mut proposals = Vec::new();
+    for namespace in &namespaces {
+        let path = format!("/console/edit/{namespace}/other");
+        let response = user.send(Method::POST, &path, "do=propose&whole-json=1&comment=new").await;
+        proposals.push(response.header("location").to_owned());
+    }
+    let follow = async |path, label, links: &str| {
+        let page = user.open(path).await;
+        let next = href(&page, label);
+        let next = user.open(next.split('#').next().unwrap()).await;
+        assert!(!next.contains(label), "{path}: {next}");
+        let shown =
+            |page: &str| page.split("Recent changes").next().unwrap().matches(links).count();
+        [shown(&page), shown(&next)]
+    };
+    let (rollout, proposal) = ("href=\"/console/rollout/", "href=\"/console/change/");
+    assert_eq!(follow("/console/", "More rollouts", rollout).await, [100, 1]);
+    assert_eq!(follow("/console/rollouts", "Next page", rollout).await, [100, 1]);
+    assert_eq!(follow("/console/", "More proposals", proposal).await, [100, 1]);
+    assert_eq!(follow("/console/changes", "Next page", proposal).await, [100, 1]);
+
+    write_all(&namespaces[..21], json!({"op": "delete", "key": "rollout/limit"})).await;
+    for path in &proposals[..21] {
+        assert_eq!(user.send(Method::POST, path, "do=decline").await.status, 303);
+    }
+    assert_eq!(follow("/console/rollouts", "Older rollouts", ">Aborted<").await, [20, 1]);
+    assert_eq!(follow("/console/changes", "Older proposals", ">Declined<").await, [20, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_omit_rollouts_and_proposals() {
+    let node = node_with_rollout().await;
+    let user = User::anonymous(&node);
+    let proposal = "do=propose&whole-json=1&comment=new";
+    assert_eq!(user.send(Method::POST, "/console/edit/app/hint", proposal).await.status, 303);
+    node.create("app%2F.changes/rule", "production", json!({"approvals": 2})).await;
+    let sets: Vec<_> = (0..101).map(|n| set_op(&format!("many/{n}"), json!(1))).collect();
+    node.post("/api/v1/txn", json!({"success": sets})).await.expect(200);
+    assert!(!user.open("/console/ns/app").await.contains(">rollout/<"));
+    node.create("app/rollout%2Fnotes", "base", json!("this week")).await;
+    node.create("app/rollout%2Fnotes", "staging", json!("this month")).await;
+    let namespace = user.open("/console/ns/app").await;
+    for path in [
+        &href(&namespace, "rollout/"),
+        "/console/ns/app?contains=rollout",
+        "/console/compare/app",
+        "/console/search?q=hi",
+    ] {
+        let page = user.open(path).await;
+        assert_contains(&page, ">rollout/notes<");
+        assert!(!page.contains(">rollout/greeting<") && !page.contains(">Proposal "), "{path}");
+    }
+    let all = user.open("/console/search?q=hi&all=1").await;
+    contains_all(&all, &[">rollout/greeting<", ">Proposal "]);
+
+    assert!(!user.open("/console/namespaces").await.contains("app/.changes"));
+    assert_contains(&user.open("/console/namespaces?all=1").await, "app/.changes");
+    let policy = "/console/e/app%2F.changes/rule?env=production";
+    assert_eq!(href(&namespace, "Approval policy"), policy);
+    assert_eq!(href(&user.open("/console/search?q=approvals").await, "rule"), policy);
+
+    for key in ["greeting", "notes"] {
+        node.delete(&format!("/api/v1/configs/app/rollout%2F{key}")).await.expect(204);
+    }
+    let deleted = user.open("/console/search?deleted=1").await;
+    assert!(deleted.contains(">rollout/notes<") && !deleted.contains(">rollout/greeting<"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -607,7 +869,7 @@ async fn proposal_approval_workflow() {
     for (button, decision) in [
         ("do=propose-abort", "do=decline"),
         ("do=propose-step", "do=approve"),
-        ("do=propose-promotion", "do=approve"),
+        ("do=propose-promotion", "do=decline"),
     ] {
         let page = ada.open("/console/rollout/app/greet").await;
         let response = ada.press(&page, button, &[("comment", "enough")]).await;
@@ -615,5 +877,11 @@ async fn proposal_approval_workflow() {
         assert_eq!(page.contains("from 5% to 50%"), button == "do=propose-step", "{page}");
         ben.press(&page, decision, &[]).await;
     }
+    node.post_as(ROOT, "/api/v1/rollouts/app/greet/pause", &json!({})).await.expect(200);
+    let page = ada.open("/console/rollout/app/greet").await;
+    let page = ada.press(&page, "do=propose-promotion", &[("comment", "enough")]).await.text();
+    assert_contains(&page, "Propose promotion anyway");
+    let response = ada.press(&page, "do=propose-promotion", &[]).await;
+    ben.press(&ben.open(response.header("location")).await, "do=approve", &[]).await;
     assert_eq!(node.get_as(ROOT, entry).await.json()["value"], "Hi.");
 }
