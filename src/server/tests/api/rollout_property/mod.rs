@@ -6,7 +6,8 @@
 //! a value only for an explicit action, or for a timed step that it has checked.
 //!
 //! Set `LLM_CONFIG_ROLLOUT_SEEDS` to run more seeds, and `LLM_CONFIG_ROLLOUT_SEED` to choose the
-//! first one.
+//! first one. A seed's operations can vary between runs, because they depend on the rollouts' state
+//! and the timer waits for a while after a restore.
 
 mod model;
 mod operations;
@@ -75,7 +76,7 @@ impl Drop for Log {
             for (index, operation) in self.operations.iter().enumerate() {
                 eprintln!("{index:4} {operation:?}");
             }
-            eprintln!("to repeat these operations, set LLM_CONFIG_ROLLOUT_SEED={}", self.seed);
+            eprintln!("to start with this seed, set LLM_CONFIG_ROLLOUT_SEED={}", self.seed);
         }
     }
 }
@@ -87,7 +88,7 @@ fn variable(name: &str, default: u64) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn aborted_or_rejected_value_needs_explicit_action() {
-    let first = variable("LLM_CONFIG_ROLLOUT_SEED", 0);
+    let first = variable("LLM_CONFIG_ROLLOUT_SEED", 1);
     let end = first + variable("LLM_CONFIG_ROLLOUT_SEEDS", 2);
     let mut cluster = Cluster::upgraded().await;
     let mut missing = BTreeSet::from(Situation::ALL);

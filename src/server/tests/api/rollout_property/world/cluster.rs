@@ -46,7 +46,8 @@ impl World {
             restore(&file, &RestoreTarget { data_dir, node_id, initial_cluster, token }).unwrap();
             nodes.push(Api::start(node_id, listener, BTreeMap::new(), dir.path(), &options).await);
         }
-        self.cluster = Cluster { nodes, dir };
+        let old = std::mem::replace(&mut self.cluster, Cluster { nodes, dir });
+        self.stopping.spawn_blocking(|| drop(old));
         self.cluster.leader().await;
         (self.model, self.scheduler) = (model.restored(), RolloutScheduler::default());
     }

@@ -12,6 +12,7 @@ use llm_config_server::service::{
     ReportRequest, RolloutAction, RolloutScheduler, RolloutState, Target,
 };
 use llm_config_values::rollout::in_share;
+use tokio::task::JoinSet;
 
 use super::Situation;
 use super::model::{CLIENTS, KEYS, Model, Place, STEPS, Site, ValueId};
@@ -23,6 +24,8 @@ pub struct World {
     pub model: Model,
     pub situations: BTreeMap<Situation, u32>,
     cluster: Cluster,
+    /// Replaced clusters stop in the background, because their last leader waits for a successor.
+    stopping: JoinSet<()>,
     /// Each seed has its own namespaces, so that the seeds can share a cluster.
     seed: u64,
     /// The index of the node that receives the current operation.
@@ -57,6 +60,7 @@ impl World {
             model: Model::default(),
             situations: BTreeMap::new(),
             cluster,
+            stopping: JoinSet::new(),
             seed,
             node: 0,
             last_value: 0,
@@ -78,6 +82,7 @@ impl World {
             self.update(site, RolloutAction::Abort, false).await;
         }
         (0..CLIENTS.len()).for_each(|client| self.leave(client));
+        self.stopping.join_all().await;
         self.cluster
     }
 
