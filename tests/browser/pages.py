@@ -37,6 +37,7 @@ PAGES = [
     ("delete", f"delete/{SHOP}/limits", "This will delete"),
     ("rollouts", "rollouts", "alertname=LlmErrors"),
     ("rollout", f"rollout/{SHOP}/max-tokens?env=production", "Advance to 50%"),
+    ("rollout-paused", f"rollout/{SHOP}/timeout?env=production", "Resume"),
     ("clients", "clients", "Environment"),
     ("search", "search?q=gpt-4o", "support/triage"),
     ("deleted-entries", "search?deleted=1", "gone"),

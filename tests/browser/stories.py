@@ -110,13 +110,20 @@ def handles_incident(user: User) -> None:
     user.open("")
     user.expect_text("the entry is at version 2, not 1", "[aria-label='Needs attention']")
     user.expect_text("hotfix", "[aria-label='Recent changes']")
-    user.press("Rollout of timeout")
+    user.press("Rollout 1 of timeout")
+    user.press("Promote…")
+    user.expect_text("Promote anyway")
+    user.inspect(user.page, "rollout-confirmation")
+    user.press("Cancel")
     user.fill("Comment", "overtaken")
     user.press("Abort")
     user.press("Rollouts")
-    user.expect_text("aborted: overtaken")
-    for name in ("Rollout of max-tokens", "Advance to 50%", "Promote"):
+    user.expect_text("Reason: overtaken", "[aria-label='Recently ended']")
+    user.inspect(user.page, "rollouts-ended")
+    for name in ("Rollout 1 of max-tokens", "Pause", "Resume", "Advance to 50%", "Promote", "version 2", "rollout 1"):
         user.press(name)
+    user.expect_text("Promoted")
+    user.inspect(user.page, "rollout-promoted")
     assert "responses are truncated" in user.nodes.get("max-tokens", "production")["comment"]
     user.open(f"e/{SHOP}/streaming")
     for name in ("Delete", "Delete", "shop/assistant", "Deleted entries", "Restore streaming", "Restore version 1"):
