@@ -315,9 +315,12 @@ impl Change {
             Ok(policy) => policy.missing(&change.proposal.approvals),
             Err(address) => vec![format!("a valid {address}")],
         };
+        let paused = change.paused_promotions(state)?;
         for index in 0..change.proposal.operations.len() {
             let edit = &change.proposal.operations[index];
-            if let Some(version) = edit.later_step(state, &change.address(&edit.key)?)? {
+            if !paused.contains(&edit.key)
+                && let Some(version) = edit.later_step(state, &change.address(&edit.key)?)?
+            {
                 change.proposal.operations[index].expected_version = version;
             }
         }
@@ -360,9 +363,6 @@ impl Change {
                 edit.value.is_some() && query::is_secret(state, &self.address(&edit.key)?)?;
             check(&edit.key, edit.expected_version, exposes_secret)?;
         }
-        for key in self.paused_promotions(state)? {
-            check(key, 0, true)?;
-        }
         self.proposal
             .compare
             .iter()
@@ -370,18 +370,17 @@ impl Change {
         Ok(outdated_keys)
     }
 
-    /// Returns the keys of the rollouts that this proposal promotes, but that were paused
-    /// after it was created.
-    fn paused_promotions<R: Reader + ?Sized>(&self, state: &R) -> Result<Vec<&str>> {
+    /// Returns the keys of the rollouts that this proposal promotes and that are paused. A pause
+    /// outdates the promotion, although a step does not.
+    fn paused_promotions<R: Reader + ?Sized>(&self, state: &R) -> Result<Vec<String>> {
         let (edits, mut keys) = (&self.proposal.operations, Vec::new());
         for edit in edits.iter().filter(|edit| edit.value.is_none()) {
             let Some(stable) = edit.key.strip_prefix(PREFIX) else { continue };
             let Some(entry) = query::get(state, &self.address(&edit.key)?)? else { continue };
             if edits.iter().any(|edit| edit.key == stable && edit.value.is_some())
-                && entry.updated_at_ms > self.entry.created_at_ms
                 && !lifecycle(state, &entry)?.paused.is_empty()
             {
-                keys.push(edit.key.as_str());
+                keys.push(edit.key.clone());
             }
         }
         Ok(keys)

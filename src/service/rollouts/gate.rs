@@ -31,12 +31,12 @@ pub(super) enum Verdict {
 }
 
 impl Service {
-    /// Asks all nodes whether a client rejects the candidate, and returns the reason if one does.
+    /// Asks all nodes whether a client rejects the candidate or may reject it, and returns the reason.
     pub(super) async fn rejection(&self, status: &RolloutStatus) -> Result<Option<String>> {
         // Collect all reports, because a client may have withdrawn its rejection on another node.
         let survey = self.survey(Some(&status.address.namespace), true).await;
         Ok(match self.verdict(status, &survey.reports)? {
-            Verdict::Rejected(reason) => Some(reason),
+            Verdict::Rejected(reason) | Verdict::Unconfirmed(reason) => Some(reason),
             _ => None,
         })
     }
