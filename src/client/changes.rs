@@ -2,47 +2,29 @@
 
 use std::future::IntoFuture;
 
-use tonic::{Code, Status};
-
 use crate::client::{Client, Effect, RESPONSE_BYTES_MAX};
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::link::Link;
 use crate::namespace::Namespace;
+use crate::newer_calls::newer_calls;
 use crate::pages::Pages;
 use crate::reads::CallFuture;
 use crate::v1::change_service_client::ChangeServiceClient;
 use crate::v1::txn_op::Op;
 use crate::v1::{self, Change};
 
-/// Like `calls!`, but adds a helpful error message for nodes that don't support proposals.
-macro_rules! change_calls {
-    ($($(#[$doc:meta])* $call:ident($($effect:expr)?) $name:ident($request:ident) -> $response:ident;)*) => {$(
-        $(#[$doc])*
-        ///
-        /// # Errors
-        /// Returns [`Error::Rejected`] or [`Error::NotSent`]. Writes may also return
-        /// [`Error::OutcomeUnknown`]. Nodes that predate proposals reject the call with
-        /// `UNIMPLEMENTED`.
-        pub async fn $name(&self, request: v1::$request) -> Result<v1::$response, Error> {
-            let attempt =
-                |link, request| async move { changes(link).$name(request).await.map_err(explain_unimplemented) };
-            let response = self.$call($(&$effect,)? request, attempt).await?.into_inner();
-            self.seen(response.revision);
-            Ok(response)
-        }
-    )*};
-}
-
 impl Client {
-    change_calls! {
+    newer_calls! {
+        changes, "proposals";
         /// Creates a proposal, which stays pending until it is approved or rejected.
         write() propose(ProposeRequest) -> Change;
         /// Approves or rejects a proposal. The proposal is applied once it has enough approvals.
         write() decide(DecideRequest) -> Change;
         /// Fetches a proposal. Closed proposals remain available for a limited time.
         read(Effect::Read) get_change(GetChangeRequest) -> Change;
-        /// Fetches a page of pending proposals, sorted by ID.
+        /// Fetches a page of pending proposals, sorted by namespace and ID. An empty namespace
+        /// matches all namespaces.
         read(Effect::Read) list_changes(ListChangesRequest) -> ListChangesResponse;
         /// Resolves a namespace as if a proposal had been applied.
         read(Effect::Read) preview(PreviewRequest) -> ResolveResponse;
@@ -51,14 +33,6 @@ impl Client {
 
 fn changes(link: Link) -> ChangeServiceClient<Link> {
     ChangeServiceClient::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX)
-}
-
-fn explain_unimplemented(status: Status) -> Status {
-    if status.code() != Code::Unimplemented {
-        return status;
-    }
-    let reason = "this node's version does not support proposals; upgrade all nodes";
-    Status::with_metadata(Code::Unimplemented, reason, status.metadata().clone())
 }
 
 /// Converts a transaction into a proposal, scoped to the namespace and environment of the first

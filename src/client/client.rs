@@ -112,6 +112,7 @@ fields! {
     Read, options, read: Option<ReadOptions>,
     GetRequest ListRequest ListNamespacesRequest HistoryRequest DiffRequest ResolveRequest ExportRequest
     GetSchemaRequest ListSchemasRequest ListAuditRequest GetChangeRequest ListChangesRequest ListClientsRequest
+    GetRolloutRequest ListRolloutsRequest
 }
 impl Read for v1::PreviewRequest {
     fn options(&mut self) -> &mut Option<ReadOptions> {
@@ -121,7 +122,7 @@ impl Read for v1::PreviewRequest {
 fields! {
     Write, key, idempotency_key: String,
     SetRequest DeleteRequest RollbackRequest TxnRequest PutSchemaRequest DeleteSchemaRequest
-    ProposeRequest DecideRequest
+    ProposeRequest DecideRequest StartRolloutRequest UpdateRolloutRequest
 }
 
 /// Generates methods that return the raw response message.

@@ -7,9 +7,10 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use llm_config_values::rollout::PREFIX;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use crate::client::{Client, Effect, RESPONSE_BYTES_MAX};
 use crate::error::Error;
@@ -142,20 +143,31 @@ impl Reporter {
                     let urgent =
                         async { drop(state.wait_for(|state| state.is_urgent(&sent)).await) };
                     if tokio::time::timeout_at(due, urgent).await.is_ok() {
-                        let delay = DELAY_MAX.mul_f64(rand::random_range(0.25..=1.0));
-                        due = due.min(not_before.max(Instant::now() + delay));
+                        due = due.min(not_before.max(soon()));
                         not_before = due + CHANGE_INTERVAL;
                     }
-                    sleep_until(due).await;
+                    self.sleep_until(due, &sent).await;
                 }
                 Err(failure) => {
                     tracing::debug!(reason = %failure.reason(), "failed to send client report");
                     (*self.node(), failed) = (None, node);
                     let is_rejected = matches!(failure, Failure::Rejected(_));
-                    tokio::time::sleep(if is_rejected { REJECTED_BACKOFF } else { backoff }).await;
+                    let delay = if is_rejected { REJECTED_BACKOFF } else { backoff };
+                    self.sleep_until(Instant::now() + delay, &sent).await;
                     backoff = BACKOFF_MAX.min(backoff * 2);
                 }
             }
+        }
+    }
+
+    /// Waits until the next report is due. A newly rejected rollout cuts the wait short, because
+    /// its timer keeps running until a node receives the report.
+    async fn sleep_until(&self, due: Instant, sent: &v1::ReportRequest) {
+        let mut state = self.state.subscribe();
+        let is_new = |problem: &String| problem.starts_with(PREFIX) && *problem != sent.problem;
+        let rejected = async { drop(state.wait_for(|state| is_new(&state.report.problem)).await) };
+        if tokio::time::timeout_at(due, rejected).await.is_ok() {
+            tokio::time::sleep_until(due.min(soon())).await;
         }
     }
 
@@ -183,6 +195,11 @@ impl Drop for Reporter {
             runtime.spawn(self.leave());
         }
     }
+}
+
+/// Returns the time at which to send an urgent report.
+fn soon() -> Instant {
+    Instant::now() + DELAY_MAX.mul_f64(rand::random_range(0.25..=1.0))
 }
 
 /// Returns `LLM_CONFIG_CLIENT_NAME` if set, or `EXECUTABLE/HOSTNAME` otherwise.

@@ -53,6 +53,9 @@ pub struct Versioned<T> {
     pub tags: Vec<String>,
     /// The comment attached to this version.
     pub comment: String,
+    /// The ID of the rollout whose promotion wrote this version. For the key `rollout/KEY`, the ID
+    /// of the rollout that this version is a step of.
+    pub rollout_id: Option<u64>,
 }
 
 /// Generates builder methods that set metadata on a new version.
@@ -122,6 +125,7 @@ impl<T> Versioned<T> {
             description,
             tags,
             comment,
+            rollout_id,
         } = entry;
         Self {
             value,
@@ -138,6 +142,7 @@ impl<T> Versioned<T> {
             description,
             tags,
             comment,
+            rollout_id: Some(rollout_id).filter(|id| *id > 0),
         }
     }
 }
@@ -259,7 +264,7 @@ mod tests {
             source: "base".into(),
             secret,
             version: 1,
-            namespace: String::new(),
+            ..Default::default()
         })
     }
 

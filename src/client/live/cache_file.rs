@@ -300,7 +300,7 @@ mod tests {
             source: "base".into(),
             secret: true,
             version: 1,
-            namespace: String::new(),
+            ..Default::default()
         };
         let resolved = ResolveResponse {
             namespace: "shop/assistant".into(),

@@ -133,6 +133,7 @@ impl Values {
                 secret: entry.secret,
                 version: entry.version,
                 namespace: if layers.len() > 1 { entry.namespace.clone() } else { String::new() },
+                rollout_id: entry.rollout_id,
             });
             match find(values, &entry.key) {
                 Ok(index) => values[index] = value,
@@ -196,6 +197,7 @@ mod tests {
             secret: entry.secret,
             version: entry.version,
             namespace: if count > 1 { entry.namespace.clone() } else { String::new() },
+            rollout_id: entry.rollout_id,
         });
         let (namespace, values) = (LAYERS[..count].join(","), values.collect());
         let resolved = ResolveResponse { namespace, values, revision, ..Default::default() }.into();
@@ -210,6 +212,7 @@ mod tests {
             value: value.map(|value| value.to_string().into()).unwrap_or_default(),
             secret: value.is_some_and(|value| value % 5 == 0),
             version: revision,
+            rollout_id: revision / 2,
             revision,
             ..Default::default()
         };

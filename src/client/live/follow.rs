@@ -157,7 +157,7 @@ impl<T: DeserializeOwned> Updater<T> {
             (Arc::clone(&state.resolution), state.source)
         };
         if current.is_lost_in(&latest) {
-            self.report_values(Problem { error: latest.lost(), revision: 0 });
+            self.report_values(Problem { error: latest.lost(), revision: 0 }, &latest);
             return Next::Watch { after: revision, values: None };
         }
         let latest = Arc::new(latest);
@@ -176,11 +176,11 @@ impl<T: DeserializeOwned> Updater<T> {
             });
             return next;
         }
-        match self.read(latest) {
+        match self.read(Arc::clone(&latest)) {
             Ok(fresh) => self.publish(fresh).await,
             Err(error) => {
                 self.publish_last_valid(skipped).await;
-                self.report_values(Problem { error, revision });
+                self.report_values(Problem { error, revision }, &latest);
             }
         }
         next
@@ -277,7 +277,13 @@ impl<T: DeserializeOwned> Updater<T> {
         report(&self.state, |state| &mut state.link_problem, Problem { error, revision: 0 });
     }
 
-    fn report_values(&self, problem: Problem) {
+    fn report_values(&self, problem: Problem, rejected: &Resolution) {
+        let last_valid = Arc::clone(&self.state.borrow().rollouts);
+        let candidate_error = last_valid.rejected_in(&rejected.resolved);
+        self.state.send_if_modified(|state| {
+            state.candidate_error = candidate_error;
+            false
+        });
         report(&self.state, |state| &mut state.problem, problem);
     }
 }

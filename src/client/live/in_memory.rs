@@ -85,9 +85,8 @@ fn resolution<V: Serialize + ?Sized>(values: &V, revision: u64) -> Result<Resolu
         key,
         value: value.get().to_owned().into(),
         source: environment.to_owned(),
-        secret: false,
         version: revision,
-        namespace: String::new(),
+        ..Default::default()
     };
     let resolved = ResolveResponse {
         namespace: "test".to_owned(),

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Number;
 
 use super::state::{Resolution, all_match, has_same_origin};
-use super::{Config, Problem, Snapshot};
+use super::{Config, Problem, Snapshot, Values};
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::v1::ResolvedValue;
@@ -43,10 +43,44 @@ struct Candidate {
     index: usize,
     value: Bytes,
     share: Number,
-    /// The rollout's version.
-    version: u64,
+    /// The rollout's ID, or the version of its entry if the node is too old to report IDs.
+    id: u64,
     /// The rollout's layer. Empty if layers aren't used.
     layer: String,
+}
+
+impl Candidate {
+    /// Returns the candidate of the rollout `entry`, if it applies to one of the stable `values`.
+    fn of(entry: &ResolvedValue, values: &[Arc<ResolvedValue>], resolved: &Values) -> Option<Self> {
+        let key = entry.key.strip_prefix(PREFIX)?;
+        let index = values.iter().position(|value| value.key == key)?;
+        let rollout = Rollout::read(&entry.value)?;
+        let environment: Environment = resolved.environment.parse().unwrap_or_default();
+        // A rollout doesn't apply if a more specific environment overrides its entry.
+        let is_overridden =
+            environment.distance(&values[index].source) < environment.distance(&entry.source);
+        (!values[index].secret && !is_overridden).then(|| Self {
+            index,
+            value: entry.value.slice_ref(rollout.value.get().as_bytes()),
+            share: rollout.share,
+            id: if entry.rollout_id > 0 { entry.rollout_id } else { entry.version },
+            layer: entry.namespace.clone(),
+        })
+    }
+}
+
+/// Returns a namespace's rollouts and its stable values.
+fn split(resolved: &Values) -> (Vec<Arc<ResolvedValue>>, Vec<Arc<ResolvedValue>>) {
+    let values = resolved.values.iter().cloned();
+    values.partition(|value| value.key.starts_with(PREFIX) && Rollout::read(&value.value).is_some())
+}
+
+/// Attributes a deserialization error to the rollout whose candidate caused it.
+fn attribute(mut error: Error, rollout: &ResolvedValue) -> Error {
+    if let Error::Deserialize { key, .. } = &mut error {
+        key.clone_from(&rollout.key);
+    }
+    error
 }
 
 /// Omits the values.
@@ -63,12 +97,7 @@ impl<T: DeserializeOwned> Rollouts<T> {
         before: Option<&Self>,
     ) -> Result<(Arc<T>, Self), Error> {
         let resolved = &resolution.resolved;
-        let is_rollout = |value: &Arc<ResolvedValue>| {
-            value.key.starts_with(PREFIX) && Rollout::read(&value.value).is_some()
-        };
-        let (rollouts, values): (Vec<_>, Vec<_>) =
-            resolved.values.iter().cloned().partition(is_rollout);
-        let environment: Environment = resolved.environment.parse().unwrap_or_default();
+        let (rollouts, values) = split(resolved);
         let (sources, namespaces) = match before {
             Some(before) if all_match(&before.values, &values, has_same_origin) => {
                 (Arc::clone(&before.sources), Arc::clone(&before.namespaces))
@@ -87,27 +116,13 @@ impl<T: DeserializeOwned> Rollouts<T> {
         };
         let stable = read.parse(&read.values)?;
         for entry in &rollouts {
-            let is_target = |value: &Arc<ResolvedValue>| {
-                entry.key.strip_prefix(PREFIX) == Some(value.key.as_str())
-            };
-            let Some(index) = read.values.iter().position(is_target) else { continue };
-            let Some(rollout) = Rollout::read(&entry.value) else { continue };
-            // A rollout doesn't apply if a more specific environment overrides its entry.
-            let is_overridden = environment.distance(&read.values[index].source)
-                < environment.distance(&entry.source);
-            if read.values[index].secret || is_overridden {
-                continue;
-            }
-            let value = entry.value.slice_ref(rollout.value.get().as_bytes());
-            let (version, layer) = (entry.version, entry.namespace.clone());
+            let Some(candidate) = Candidate::of(entry, &read.values, resolved) else { continue };
             let candidate_index = read.candidates.len();
-            read.candidates.push(Candidate { index, value, share: rollout.share, version, layer });
+            read.candidates.push(candidate);
             match read.with(&[candidate_index]) {
                 Ok(value) => read.remember(vec![candidate_index], Some(value)),
-                Err(mut error) => {
-                    if let Error::Deserialize { key, .. } = &mut error {
-                        key.clone_from(&entry.key);
-                    }
+                Err(error) => {
+                    let error = attribute(error, entry);
                     tracing::warn!(reason = %error, "ignoring rollout with invalid candidate value");
                     read.problem = Some(Problem { error, revision: resolved.revision });
                     read.candidates.pop();
@@ -115,6 +130,26 @@ impl<T: DeserializeOwned> Rollouts<T> {
             }
         }
         Ok((stable, read))
+    }
+
+    /// Finds a rejected candidate in `latest`, whose stable values failed to deserialize. A
+    /// candidate is rejected if it is valid neither with those values nor with the last valid ones.
+    pub(super) fn rejected_in(&self, latest: &Values) -> Option<Error> {
+        let (rollouts, values) = split(latest);
+        rollouts.iter().find_map(|entry| {
+            let Candidate { index, value, .. } = Candidate::of(entry, &values, latest)?;
+            let candidate = Arc::new(ResolvedValue { value, ..(*values[index]).clone() });
+            let error_with = |values: &[Arc<ResolvedValue>]| {
+                let mut values = values.to_vec();
+                match values.binary_search_by(|value| value.key.cmp(&candidate.key)) {
+                    Ok(index) => values[index] = Arc::clone(&candidate),
+                    Err(index) => values.insert(index, Arc::clone(&candidate)),
+                }
+                self.parse(&values).err()
+            };
+            error_with(&values)?;
+            error_with(&self.values).map(|error| attribute(error, entry))
+        })
     }
 
     /// Builds the config with the specified candidates applied.
@@ -195,9 +230,10 @@ impl<T: DeserializeOwned> Config<T> {
 }
 
 impl<T> Snapshot<T> {
-    /// Returns a label with a value's source and version, such as `production@7` or `rollout@3`,
-    /// for use in metrics and traces. If layers are used, the label starts with the layer:
-    /// `acme/assistant:production@7`.
+    /// Returns a label for use in metrics and traces. A stable value's label has its source and
+    /// version, such as `production@7`. A candidate's label has its rollout's ID, such as
+    /// `rollout@3`, and stays the same through all steps. If layers are used, the label starts with
+    /// the layer: `acme/assistant:production@7`.
     ///
     /// Returns `None` if the key doesn't exist or the node is too old to report versions.
     #[must_use]
@@ -206,7 +242,7 @@ impl<T> Snapshot<T> {
         let index = values.iter().position(|value| value.key == key)?;
         let mut choice = self.selected.iter().filter_map(|index| candidates.get(*index));
         let (layer, source, version) = match choice.find(|candidate| candidate.index == index) {
-            Some(candidate) => (&candidate.layer, "rollout", candidate.version),
+            Some(candidate) => (&candidate.layer, "rollout", candidate.id),
             None => (&values[index].namespace, &*values[index].source, values[index].version),
         };
         let colon = if layer.is_empty() { "" } else { ":" };

@@ -57,7 +57,8 @@ where
     let result = tokio::time::timeout(timeout, result).await.unwrap_or_else(|_| {
         Err(Error::NotSent { reason: format!("no node responded within {timeout:?}") })
     });
-    let cluster_revision = result.as_ref().ok().map(|latest| latest.resolved.revision);
+    let cluster_values = result.as_ref().ok().map(|latest| latest.resolved.clone());
+    let cluster_revision = cluster_values.as_ref().map(|values| values.revision);
     let (state, next) = match result.and_then(|latest| from_cluster(latest, last_values)) {
         Ok(mut state) => {
             // Overwrite a corrupt cache file, but never a foreign one.
@@ -76,6 +77,8 @@ where
             let invalid_revision =
                 cluster_revision.filter(|_| matches!(error, Error::Deserialize { .. }));
             let problem = Some(Problem { error, revision: invalid_revision.unwrap_or(0) });
+            state.candidate_error =
+                cluster_values.and_then(|values| state.rollouts.rejected_in(&values));
             match cluster_revision {
                 Some(_) => state.problem = problem,
                 None => state.link_problem = problem,

@@ -33,6 +33,8 @@ pub(super) struct State<T> {
     pub(super) source: Source,
     /// Set if newer values were rejected.
     pub(super) problem: Option<Problem>,
+    /// Set if the newer values that `problem` refers to also contain an invalid candidate.
+    pub(super) candidate_error: Option<Error>,
     /// Set if the client is not receiving updates from the cluster.
     pub(super) link_problem: Option<Problem>,
     pub(super) cache_problem: Option<Error>,
@@ -115,6 +117,7 @@ impl<T: DeserializeOwned> State<T> {
             resolution,
             source,
             problem: None,
+            candidate_error: None,
             link_problem: None,
             cache_problem: None,
             stopped: false,
@@ -125,27 +128,46 @@ impl<T: DeserializeOwned> State<T> {
     /// that the client is behind.
     pub(super) fn update_report(&self, reporter: &Reporter) {
         let Resolution { resolved, cluster, .. } = &*self.resolution;
-        let problem = self.problem.as_ref().or(self.rollouts.problem.as_ref()).map(|problem| {
-            let text = match &problem.error {
-                Error::Deserialize { key, path, reason, .. } => {
-                    // For a rollout, the path starts with the target entry's key, so add the
-                    // rollout prefix.
-                    let location = if key.starts_with(PREFIX) {
-                        format!("{PREFIX}{path}")
-                    } else {
-                        path.clone()
-                    };
-                    format!("{location}: {}", public_reason(reason))
-                        .trim_start_matches(".: ")
-                        .to_owned()
-                }
-                _ => {
-                    "connected to a different cluster with no entries for this namespace".to_owned()
-                }
-            };
-            (text, problem.revision.max(resolved.revision))
-        });
+        // Nodes look for a rejected rollout at the start of the text.
+        let problem = match (&self.problem, &self.rollouts.problem) {
+            (Some(Problem { error, revision }), _) => {
+                let candidate = self.candidate_error.iter().map(describe_candidate);
+                let parts: Vec<_> = candidate.chain([describe(error)]).collect();
+                Some((parts.join("; "), *revision))
+            }
+            (None, Some(Problem { error, revision })) => {
+                Some((describe_candidate(error), *revision))
+            }
+            (None, None) => None,
+        };
+        let problem = problem.map(|(text, revision)| (text, revision.max(resolved.revision)));
         reporter.tell(cluster, resolved.revision, problem);
+    }
+}
+
+/// Describes the reason that stable values were rejected, without including any value.
+fn describe(error: &Error) -> String {
+    match error {
+        Error::Deserialize { path, reason, .. } if path == "." => public_reason(reason).to_owned(),
+        Error::Deserialize { path, reason, .. } => format!("{path}: {}", public_reason(reason)),
+        _ => "connected to a different cluster with no entries for this namespace".to_owned(),
+    }
+}
+
+fn describe_candidate(error: &Error) -> String {
+    let Error::Deserialize { key, path, reason, .. } = error else { return describe(error) };
+    format!("{}: {}", candidate_location(key, path), public_reason(reason))
+}
+
+/// Returns the location of an error at `path` that the candidate of `rollout_key` causes. It always
+/// starts with `rollout_key`, which is how nodes decide which rollout to pause.
+fn candidate_location(rollout_key: &str, path: &str) -> String {
+    match rollout_key.strip_prefix(PREFIX).and_then(|key| path.strip_prefix(key)) {
+        Some(inner) if inner.is_empty() || inner.starts_with(['.', '[']) => {
+            format!("{rollout_key}{inner}")
+        }
+        _ if path == "." => rollout_key.to_owned(),
+        _ => format!("{rollout_key}: {path}"),
     }
 }
 
@@ -170,4 +192,22 @@ pub(super) fn report<T>(
         *slot = Some(problem);
         is_new
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn candidate_location_starts_with_rollout_key() {
+        for (path, expected) in [
+            ("model", "rollout/model"),
+            ("model.name", "rollout/model.name"),
+            (".", "rollout/model"),
+            ("models[0]", "rollout/model: models[0]"),
+            ("limit", "rollout/model: limit"),
+        ] {
+            assert_eq!(candidate_location("rollout/model", path), expected);
+        }
+    }
 }

@@ -14,6 +14,7 @@ mod fake;
 mod live;
 mod members;
 mod network;
+mod reports;
 mod runtimes;
 mod support;
 mod tls;

@@ -86,6 +86,9 @@ pub(crate) struct Script {
     pub statuses: usize,
     /// The staleness to report in responses.
     pub staleness_ms: Option<u64>,
+    pub reports: Vec<v1::ReportRequest>,
+    /// The error code to reject reports with.
+    pub report_error: Option<&'static str>,
 }
 
 /// An event broadcast to open watches. `None` disconnects them.
@@ -146,6 +149,7 @@ impl Fake {
             .add_service(ConfigServiceServer::new(fake.clone()))
             .add_service(SchemaServiceServer::new(fake.clone()))
             .add_service(v1::cluster_service_server::ClusterServiceServer::new(fake.clone()))
+            .add_service(v1::client_service_server::ClientServiceServer::new(fake.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(server);
         fake
@@ -366,7 +370,8 @@ impl Fake {
 /// Returns the error details that a real node would send with `code`.
 fn details_of(code: &str) -> ErrorDetails {
     let retryable =
-        ["NO_LEADER", "OVERLOADED", "RATE_LIMITED", "STALE", "OUTCOME_UNKNOWN"].contains(&code);
+        ["NO_LEADER", "NOT_READY", "OVERLOADED", "RATE_LIMITED", "STALE", "OUTCOME_UNKNOWN"]
+            .contains(&code);
     let applied = if code == "OUTCOME_UNKNOWN" { "unknown" } else { "no" };
     let details = [
         ("retryable", retryable.to_string()),
@@ -529,7 +534,7 @@ impl ConfigService for Fake {
             }
             let entries = state.live.values.values().map(|entry| masked(entry, request.reveal));
             let value = |Entry { key, value, environment: source, secret, version, .. }| {
-                v1::ResolvedValue { key, value, source, secret, version, namespace: String::new() }
+                v1::ResolvedValue { key, value, source, secret, version, ..Default::default() }
             };
             entries.map(value).collect()
         };
@@ -605,6 +610,37 @@ impl v1::cluster_service_server::ClusterService for Fake {
         member_replace(MemberReplaceRequest) -> MemberReplaceResponse: |_, _, _| Default::default();
         transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse: |_, _, _| Default::default();
         clear_cache(ClearCacheRequest) -> ClearCacheResponse: |_, _, _| Default::default();
+    }
+}
+
+/// Reports are sent in the background, so they don't consume scripted replies.
+#[tonic::async_trait]
+impl v1::client_service_server::ClientService for Fake {
+    async fn report(
+        &self,
+        request: Request<v1::ReportRequest>,
+    ) -> Result<Response<v1::ReportResponse>, Status> {
+        self.script(|script| {
+            script.reports.push(request.into_inner());
+            if let Some(code) = script.report_error {
+                return Err(rejection(code, None));
+            }
+            Ok(Response::new(v1::ReportResponse { interval_ms: 600_000 }))
+        })
+    }
+
+    async fn leave(
+        &self,
+        _: Request<v1::LeaveRequest>,
+    ) -> Result<Response<v1::LeaveResponse>, Status> {
+        Ok(Response::new(v1::LeaveResponse::default()))
+    }
+
+    async fn list_clients(
+        &self,
+        _: Request<v1::ListClientsRequest>,
+    ) -> Result<Response<v1::ListClientsResponse>, Status> {
+        Err(unknown_call())
     }
 }
 

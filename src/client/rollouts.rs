@@ -1,0 +1,40 @@
+//! Rollouts: workflows that serve a candidate value to a growing percentage of users.
+
+use crate::client::{Client, Effect, RESPONSE_BYTES_MAX};
+use crate::error::Error;
+use crate::link::Link;
+use crate::newer_calls::newer_calls;
+use crate::v1;
+use crate::v1::rollout_service_client::RolloutServiceClient;
+
+impl Client {
+    newer_calls! {
+        rollouts, "the rollout API";
+        /// Starts a rollout at its first step. Fails with `ROLLOUT_CONFLICT` if the entry already
+        /// has one.
+        write() start_rollout(StartRolloutRequest) -> RolloutResponse;
+        /// Fetches an entry's most recent rollout, or the rollout with the specified ID. Ended
+        /// rollouts remain available for a limited time.
+        read(Effect::Read) get_rollout(GetRolloutRequest) -> Rollout;
+        /// Fetches a page of rollouts. An empty namespace or environment matches all of them.
+        read(Effect::Read) list_rollouts(ListRolloutsRequest) -> ListRolloutsResponse;
+        /// Raises a rollout's percentage. If the rollout is paused or a client rejects the
+        /// candidate, fails with `ROLLOUT_CONFLICT` unless [`v1::UpdateRolloutRequest::force`] is
+        /// set.
+        write() advance_rollout(UpdateRolloutRequest) -> RolloutResponse;
+        /// Stops a rollout's timed steps. Users who have the candidate keep it.
+        write() pause_rollout(UpdateRolloutRequest) -> RolloutResponse;
+        /// Resumes a paused rollout on top of the current stable value. Fails with
+        /// `ROLLOUT_CONFLICT` while a client rejects the candidate.
+        write() resume_rollout(UpdateRolloutRequest) -> RolloutResponse;
+        /// Writes the candidate to the entry and ends the rollout. Requires `force` in the same
+        /// cases as [`Client::advance_rollout`].
+        write() promote_rollout(UpdateRolloutRequest) -> RolloutResponse;
+        /// Returns all users to the stable value and ends the rollout.
+        write() abort_rollout(UpdateRolloutRequest) -> RolloutResponse;
+    }
+}
+
+fn rollouts(link: Link) -> RolloutServiceClient<Link> {
+    RolloutServiceClient::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX)
+}
