@@ -106,7 +106,8 @@ fn report(error: &anyhow::Error) -> u8 {
     if broken_pipe {
         return 0;
     }
-    say!("error: {error:#}");
+    // The server refers to the request field, which is an option here.
+    say!("error: {}", format!("{error:#}").replace("use `force`", "use `--force`"));
     // The first violation is already part of the message.
     for violation in violations(error).iter().skip(1) {
         say!("       also{}: {}", at_path(&violation.path), violation.message);

@@ -37,7 +37,7 @@ pub(crate) fn violations(error: &anyhow::Error) -> &[Violation] {
     rejection(error).map_or(&[], |rejection| &rejection.violations)
 }
 
-/// Returns true if the error is a missing `write`, `delete` or `rollback` permission.
+/// Returns true if the error is a missing `write`, `delete`, `rollback` or `abort` permission.
 pub(crate) fn is_write_denied(error: &anyhow::Error) -> bool {
     rejection(error).is_some_and(|Rejection { code, details, message, .. }| {
         code == "PERMISSION_DENIED" && denies_write(details, message)
@@ -45,7 +45,7 @@ pub(crate) fn is_write_denied(error: &anyhow::Error) -> bool {
 }
 
 fn denies_write(details: &HashMap<String, String>, message: &str) -> bool {
-    ["write", "delete", "rollback"].into_iter().any(|action| match details.get("action") {
+    ["write", "delete", "rollback", "abort"].into_iter().any(|action| match details.get("action") {
         Some(missing) => missing == action,
         // Older nodes report the action only in the message.
         None => message.contains(&format!(": {action} in namespace")),

@@ -1,11 +1,11 @@
-//! Tests for import, export, transactions, schemas and rollouts, including dry runs.
+//! Tests for import, export, transactions and schemas, including dry runs.
 
 use std::sync::atomic::Ordering;
 
 use llm_config_tests::has;
 use serde_json::json;
 
-use super::harness::{Cli, column, put};
+use super::harness::{Cli, put};
 use super::proxy::{self, Fault};
 
 const IMPORT: &str = "import - --namespace n";
@@ -216,32 +216,6 @@ fn check_and_dry_run_report_schema_violations() {
     cli.fails("txn --set n a 2 --set n c \"wrong\" --dry-run", 1, &at("c"));
     cli.fails("rollback n b 1 --dry-run", 1, &at("b"));
     assert_eq!(cli.revision(), revision);
-}
-
-#[test]
-fn rollout_lifecycle() {
-    let cli = Cli::start();
-    let start = "rollout start n greet - --steps 5,100 --every 10m --abort-on alertname=High,app=a";
-    cli.fails("rollout promote n greet", 1, "NOT_FOUND");
-    cli.ok("set n greet 1 --description why");
-    cli.pipe(start, "2.10").ok();
-    let expected = r#"{"value":2.10,"from":1,"share":5,"steps":[5,100],"every":600,"abort_on":[{"alertname":"High","app":"a"}]}"#;
-    assert_eq!(cli.value("rollout/greet"), expected);
-    cli.pipe(start, "3").exits(1, "rollout abort");
-    let list = cli.json("rollout list n");
-    assert_eq!(column(&list, "key"), json!(["greet"]));
-    assert!(list[0]["next"].as_str().unwrap().starts_with("100 %"), "{list}");
-    cli.ok("rollout list n").prints("100%");
-
-    cli.ok("set n greet 7 --description why");
-    cli.ok("rollout list n").prints("paused: the entry is at version 2, not 1");
-    cli.fails("rollout promote n greet", 1, "was modified concurrently");
-    cli.ok("rollout abort n greet");
-
-    cli.pipe(start, "3").ok();
-    cli.ok("rollout promote n greet");
-    has(&cli.get("greet").json(), json!({"value": 3, "description": "why"}));
-    assert_eq!(cli.get("rollout/greet").status, 404);
 }
 
 #[test]

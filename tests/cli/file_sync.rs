@@ -36,6 +36,17 @@ fn applies_events_without_reexporting() {
 }
 
 #[test]
+fn omits_rollouts() {
+    let cli = Cli::start();
+    cli.ok("set n a 1");
+    let _running = follow(&cli, None);
+    wait_for_file(&cli, "f.json", ONE);
+    cli.ok(r#"set n rollout/a {"value":2,"from":1,"share":10}"#);
+    cli.ok("set n b 2");
+    wait_for_file(&cli, "f.json", "{\n  \"a\": 1,\n  \"b\": 2\n}\n");
+}
+
+#[test]
 fn keeps_file_after_cluster_data_loss() {
     let mut cli = Cli::start();
     cli.ok("set n a 1");

@@ -123,7 +123,8 @@ fn tools_have_typed_arguments_and_read_only_hints() {
     let cli = Cli::offline(1);
     let response = rpc(&cli, "", "tools/list", Value::Null);
     for tool in response["result"]["tools"].as_array().unwrap() {
-        assert_eq!(tool["annotations"]["readOnlyHint"], tool["name"] != "propose");
+        let is_write = tool["name"] == "propose" || tool["name"] == "propose_rollout";
+        assert_eq!(tool["annotations"]["readOnlyHint"], !is_write);
         for (name, schema) in tool["inputSchema"]["properties"].as_object().unwrap() {
             assert!(schema["type"].is_string(), "{name}");
             assert_eq!(
@@ -171,7 +172,7 @@ fn check_and_propose_reject_same_operations() {
     let set = |key: &str, json: &str| json!({"op": "set", "key": key, "json": json});
     let many = (0..1_001).map(|number| set(&format!("k{number}"), "1")).collect();
     for (namespace, operations, expected) in [
-        ("n", vec![set("rollout/k", r#"{"percent":10,"new":"x"}"#)], "\"share\""),
+        ("n", vec![set("rollout/k", r#"{"percent":10,"new":"x"}"#)], "`propose_rollout`"),
         ("n", vec![set("rollout/k", r#"{"value":1,"share":10}"#)], "not a valid rollout"),
         ("n", vec![set("rollout/k", "0.5")], "not a valid rollout"),
         ("n", vec![set("k", "1"), set("k", "2")], "duplicate key k"),
@@ -214,4 +215,22 @@ fn paginates_long_response() {
     cli.pipe("set n k - --string", &"y".repeat(40_000)).ok();
     let (text, is_error) = tool(&cli, "get", next);
     assert!(is_error && text.contains("retry without the cursor"), "{text}");
+}
+
+#[test]
+fn propose_rollout_rejects_invalid_arguments() {
+    let cli = Cli::offline(1);
+    for (mut arguments, expected) in [
+        (json!({"action": "pause"}), "action: expected one of"),
+        (json!({"action": "start"}), "json: required"),
+        (json!({"action": "start", "json": "hello"}), "json: invalid JSON"),
+        (json!({"action": "start", "json": "1", "abort_on": ["High"]}), "abort_on: expected"),
+        (json!({"action": "start", "json": "1", "percent": 5}), "percent: only valid for advance"),
+        (json!({"action": "promote", "json": "1"}), "json: only valid for start"),
+        (json!({"action": "advance", "steps": [5]}), "steps: only valid for start"),
+    ] {
+        (arguments["key"], arguments["why"]) = (json!("k"), json!("why"));
+        let (text, is_error) = tool(&cli, "propose_rollout", arguments);
+        assert!(is_error && text.contains(expected), "{expected}: {text}");
+    }
 }

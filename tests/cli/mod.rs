@@ -14,3 +14,6 @@ mod mcp;
 mod ops;
 mod prometheus;
 mod proxy;
+mod rollouts;
+mod wait;
+mod workflows;

@@ -297,3 +297,27 @@ async def test_render_and_review_proposed_rollout(team: Team, env: str, version:
         assert "pauses the entry's rollout" in await call(host, "check", operations=setting(key, new))
         assert "pauses the entry's rollout" in await call(host, "propose", why="w", operations=setting(key, new))
         assert "No problems found" in await call(host, "check")
+
+
+@pytest.mark.parametrize(("ending", "state", "value"), [("promote", "promoted", 2), ("abort", "aborted", 1)])
+async def test_propose_each_rollout_step(team: Team, ending: str, state: str, value: int) -> None:
+    namespace = f"shop/{ending}"
+    team.run("root", f"set {namespace} limit 1")
+    async with team.host("agent", namespace) as host:
+
+        async def apply(action: str, **arguments: Any) -> None:
+            before = await call(host, "rollouts")
+            text = await call(host, "propose_rollout", why="w", key="limit", action=action, **arguments)
+            assert await call(host, "rollouts") == before
+            team.run("ben", f"change approve {namespace} {text.split()[0]} --env production")
+
+        await apply("start", json="2", steps=[5, 50], every_seconds=600, bake_seconds=60, abort_on=["a=b"])
+        plan = {"value": 2, "from": 0, "share": 5, "steps": [5, 50], "every": 600, "bake": 60, "abort_on": [{"a": "b"}]}
+        assert rows(await call(host, "get", key="rollout/limit"))[0]["value"] == plan
+        await apply("advance", percent=20)
+        (rollout,) = rows(await call(host, "rollouts"))
+        assert (rollout["id"], rollout["state"], rollout["percent"]) == (1, "running", 20)
+        await apply(ending)
+        assert "No running or paused rollouts" in await call(host, "rollouts")
+        assert rows(await call(host, "rollouts", ended=True))[0]["state"] == state
+        assert rows(await call(host, "get", key="limit"))[0]["value"] == value

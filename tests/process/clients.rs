@@ -111,7 +111,7 @@ fn every_node_lists_client_rejections() {
     run(first, &format!("rollout start app limit {}", value.display()), 0);
     let output = run(first, "clients app --wait", 3);
     assert!(output.contains("strict (rollout/limit: invalid type, expected u64)"), "{output}");
-    assert!(output.contains("will keep advancing"), "{output}");
+    assert!(output.contains("a rollout is paused when a client rejects it"), "{output}");
     let id = run(first, "set app other 1 --propose unrelated", 0);
     let approve = format!("change approve app {} --wait --expect 2", id.lines().next().unwrap());
     assert!(run(first, &approve, 0).contains("all clients applied this write"));

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use llm_config_client::{Client, Config, Environment, Source};
+use llm_config_client::{Client, Config, Environment, Live, Source, v1};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::backup::{create, restore};
-use llm_config_tests::{Cluster, Node, http, wait_for};
+use llm_config_tests::{Cluster, Node, http, wait_for, wait_until};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
@@ -127,5 +127,45 @@ fn variants_match_server_when_loaded_from_node_or_cache_file() {
         let snapshot = runtime.block_on(live.into_future()).unwrap().snapshot_for("u");
         assert_eq!((snapshot.source, &*snapshot.namespaces["b"]), (source, "near"));
         assert_eq!(["a", "b"].map(|key| json!(snapshot.variant(key))), expected);
+    }
+}
+
+#[test]
+fn variant_is_the_same_at_every_step() {
+    let (mut cluster, dir) = (Cluster::started(1), tempfile::tempdir().unwrap());
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let client = Client::builder().endpoint(cluster.grpc_addresses()).build().unwrap();
+    let (app, cache) = (client.namespace("n"), dir.path().join("cache"));
+    let load = |live: Live<Value>| runtime.block_on(live.into_future()).unwrap();
+    runtime.block_on(app.set("a", &1).into_future()).unwrap();
+    let watching = load(app.live().cache_file(&cache));
+
+    let (namespace, key) = ("n".to_owned(), "a".to_owned());
+    let update = v1::UpdateRolloutRequest { namespace, key, ..Default::default() };
+    let start = v1::StartRolloutRequest {
+        namespace: update.namespace.clone(),
+        key: update.key.clone(),
+        value: "2".into(),
+        steps: vec![50.0, 100.0],
+        ..Default::default()
+    };
+    let last = runtime.block_on(async {
+        client.start_rollout(start.clone()).await.unwrap();
+        client.abort_rollout(update.clone()).await.unwrap();
+        client.start_rollout(start).await.unwrap();
+        client.pause_rollout(update.clone()).await.unwrap();
+        client.resume_rollout(update.clone()).await.unwrap();
+        client.advance_rollout(update.clone()).await.unwrap().rollout.unwrap()
+    });
+    assert_eq!((last.id, last.version), (3, 6));
+    let step = runtime.block_on(app.get::<Value>("rollout/a").into_future()).unwrap().unwrap();
+    assert_eq!(step.rollout_id, Some(3));
+    wait_until("the last step is applied", || watching.snapshot().revision >= last.revision);
+    let loaded = load(app.live());
+    cluster.nodes[0].kill();
+    let cached = load(app.live().cache_file(&cache).start_timeout(Duration::from_millis(100)));
+    assert_eq!(cached.snapshot().source, Source::File);
+    for config in [watching, loaded, cached] {
+        assert_eq!(config.snapshot_for("u").variant("a").unwrap(), "rollout@3");
     }
 }

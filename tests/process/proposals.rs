@@ -128,7 +128,7 @@ fn proposal_lifecycle() {
         &["was declined by ben"],
     );
     assert_eq!(team.json("ben", "change list shop --env production"), json!([]));
-    assert_contains_all(&team.ok("root", "namespaces"), &["shop/.changes"]);
+    assert_contains_all(&team.ok("root", "namespaces --all"), &["shop/.changes"]);
 }
 
 #[test]
@@ -162,18 +162,19 @@ fn all_write_commands_support_propose() {
     team.ok("root", "set shop a 1 --description kept");
     team.file("values.json", r#"{"a": 3, "old/x": 1, "old/y": 1}"#);
     team.file("new.json", "4");
-    let values = || team.json("ada", "export --namespace shop");
-    let rollout = json!({"value": 4, "from": 4, "share": 5, "steps": [5]});
-    let second_rollout = json!({"value": 4, "from": 5, "share": 5, "steps": [5]});
+    let values = || team.json("ada", "resolve shop")["values"].clone();
+    let rollout =
+        |from: u64, share: u64| json!({"value": 4, "from": from, "share": share, "steps": [5]});
     for (line, after) in [
         ("edit shop a", json!({"a": 7})),
         ("txn --compare shop a 2 --set shop b 2", json!({"a": 7, "b": 2})),
         ("import values.json --namespace shop --replace", json!({"a": 3, "old/x": 1, "old/y": 1})),
         ("delete shop --prefix old/", json!({"a": 3})),
         ("rollback shop a 1", json!({"a": 1})),
-        ("rollout start shop a new.json --steps 5", json!({"a": 1, "rollout/a": rollout})),
+        ("rollout start shop a new.json --steps 5", json!({"a": 1, "rollout/a": rollout(4, 5)})),
+        ("rollout advance shop a --percent 20", json!({"a": 1, "rollout/a": rollout(4, 20)})),
         ("rollout promote shop a", json!({"a": 4})),
-        ("rollout start shop a new.json --steps 5", json!({"a": 4, "rollout/a": second_rollout})),
+        ("rollout start shop a new.json --steps 5", json!({"a": 4, "rollout/a": rollout(5, 5)})),
         ("rollout abort shop a", json!({"a": 4})),
     ] {
         let before = values();
@@ -190,7 +191,7 @@ fn all_write_commands_support_propose() {
     team.ok("ada", "set shop/app a 1 --propose below");
     assert_contains_all(&team.ok("ben", "change list shop"), &["shop/app", "below"]);
     for (line, expected) in [
-        ("rollout start shop a new.json", "already has a rollout"),
+        ("rollout start shop a new.json", "already has rollout"),
         ("txn --set shop a 1 --set acme a 1", "this proposal is limited to shop"),
         ("set shop key 1", "secret"),
         ("edit shop key", "secret"),
@@ -198,6 +199,22 @@ fn all_write_commands_support_propose() {
         ("set acme,shop a 1", "expected a single namespace"),
     ] {
         team.fails("ada", &format!("{line} --propose why"), expected);
+    }
+}
+
+#[test]
+fn proposed_rollout_is_outdated_when_entry_changes() {
+    let team = Team::start();
+    team.ok("root", "set shop a 1");
+    team.fails("ada", "rollout start shop a 2", "--propose WHY");
+    let id = team.ok("ada", "rollout start shop a 2 --propose why");
+    team.ok("root", "set shop a 3");
+    team.fails("ben", &format!("change approve shop {id}"), "VERSION_CONFLICT");
+    assert_contains_all(&team.ok("ben", "change list"), &[&id, "(outdated)"]);
+
+    team.ok("root", "rollout start shop a 2");
+    for command in ["advance", "promote", "abort"] {
+        team.fails("ada", &format!("rollout {command} shop a"), "--propose WHY");
     }
 }
 

@@ -3,10 +3,12 @@
 use clap::{Args, Subcommand};
 
 use super::clients::Wait;
+use super::scope::ListScope;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
   llm-config set shop/assistant temperature 0.3 --env production --propose 'more varied replies'
+  llm-config change list
   llm-config change list shop/assistant --env production
   llm-config change show shop/assistant k3f9q2bd --env production
   llm-config resolve shop/assistant --env production --change k3f9q2bd
@@ -22,12 +24,10 @@ pub(crate) struct Propose {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Changes {
-    /// List pending proposals in a namespace and its children, for one environment.
-    List {
-        /// Namespace.
-        #[arg(value_name = "NS")]
-        namespace: String,
-    },
+    /// List pending proposals, oldest first.
+    ///
+    /// With NS, lists the namespace and its children in one environment.
+    List(ListScope),
     /// Show a proposal's diff, its approvals and the approvals it still needs.
     Show(ChangeTarget),
     /// Approve another user's proposal. The final required approval applies it.

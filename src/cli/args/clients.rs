@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::{NonEmptyStringValueParser, Resettable};
 
 use super::shared::Read;
 use super::units::age;
@@ -11,9 +12,13 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   llm-config clients gateway --env production
   llm-config clients --state refused
-  llm-config clients gateway --env production --wait=5m --expect 12";
+  llm-config clients gateway --env production --wait=5m --expect 12
+  llm-config clients gateway --env production --wait --client 'gateway/prod-*'";
 
 #[derive(Debug, Args)]
+// The selection also filters a plain listing.
+#[command(mut_arg("client", |arg| arg.requires(Resettable::Reset)))]
+#[command(mut_arg("client_token", |arg| arg.requires(Resettable::Reset)))]
 pub(crate) struct Clients {
     /// Only show clients that read this namespace, directly or as a layer [default: all].
     #[arg(value_name = "NS")]
@@ -34,7 +39,28 @@ pub(crate) struct Wait {
     #[arg(id = "wait", long = "wait", value_name = "TIME", value_parser = age)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "2m")]
     pub(crate) limit: Option<Duration>,
-    /// Minimum number of clients that must be up to date for --wait to succeed.
+    /// Minimum number of clients that must be up to date for --wait to succeed [default: 1 with
+    /// --client or --client-token, otherwise 0].
     #[arg(long, value_name = "N", requires = "wait")]
     pub(crate) expect: Option<usize>,
+    #[command(flatten)]
+    pub(crate) selection: Selection,
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct Selection {
+    /// Only consider clients with this name. `*` matches any characters. Can be repeated.
+    ///
+    /// Other clients don't count toward --expect and cannot fail --wait. Clients that use a layer
+    /// you cannot read are never selected, because their names are hidden.
+    #[arg(id = "client", long = "client", value_name = "PATTERN", requires = "wait")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) names: Vec<String>,
+    /// Only consider clients whose token has this name. `*` matches any characters. Can be
+    /// repeated.
+    ///
+    /// If --client is also set, a client must match both options.
+    #[arg(id = "client_token", long = "client-token", value_name = "PATTERN", requires = "wait")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) tokens: Vec<String>,
 }

@@ -10,7 +10,8 @@ use super::cluster::{self, Backup, Cluster, Status};
 use super::contexts::Contexts;
 use super::documents::{self, Check, Edit, Export, Import, Schemas, Txn};
 use super::entries::{
-    self, DeleteEntries, Diff, Get, List, Namespaces, ReadTarget, Resolve, Rollback, Set, Watch,
+    self, DeleteEntries, Diff, Get, ListEntries, Namespaces, ReadTarget, Resolve, Rollback, Set,
+    Watch,
 };
 use super::global::Global;
 use super::operations::{Baseline, Ops};
@@ -81,7 +82,7 @@ pub(crate) enum Command {
     Delete(DeleteEntries),
     /// List the entries in a namespace and environment, sorted by key.
     #[command(after_help = entries::LIST_EXAMPLES)]
-    List(List),
+    List(ListEntries),
     /// List namespaces.
     Namespaces(Namespaces),
     /// List the versions of an entry, newest first, including deletions.
@@ -116,22 +117,27 @@ pub(crate) enum Command {
     /// Langfuse prompts. Only entries that differ are written, and their descriptions are
     /// preserved. If another client modifies one of the entries concurrently, the import is
     /// retried. Secrets remain secret and are always rewritten, unless they are masked in the file.
-    /// A transaction is limited to 10,000 entries and 4 MiB.
+    /// Rollouts and proposals in the file are skipped with a warning. A transaction is limited to
+    /// 10,000 entries and 4 MiB.
     #[command(after_help = documents::IMPORT_EXAMPLES)]
     Import(Import),
     /// Export a namespace as a map of keys to values.
     ///
-    /// All entries are read at the same revision. Secrets are omitted.
+    /// All entries are read at the same revision. Secrets, rollouts and proposals are omitted.
     #[command(after_help = documents::EXPORT_EXAMPLES)]
     Export(Export),
     /// List, review, approve and reject proposals.
     ///
-    /// To create a proposal, add `--propose WHY` to set, edit, delete, rollback, txn, import or
-    /// rollout start. The approval policy is the entry `rule` in the namespace NS/.changes, for
-    /// example {"approvals": 1, "checks": ["evals"]}. By default, one approval is required.
+    /// To create a proposal, add `--propose WHY` to set, edit, delete, rollback, txn, import, or
+    /// to rollout start, advance, promote or abort. The approval policy is the entry `rule` in the
+    /// namespace NS/.changes, for example {"approvals": 1, "checks": ["evals"]}. By default, one
+    /// approval is required.
     #[command(subcommand, after_help = changes::EXAMPLES)]
     Change(Changes),
     /// Roll out a new value gradually to a percentage of users.
+    ///
+    /// A rollout pauses if a client rejects the new value, if the stable value changes, or after a
+    /// backup is restored. `rollout get` shows the reason.
     #[command(subcommand)]
     Rollout(Rollouts),
     /// Show which clients are up to date, behind or rejecting new values.
@@ -227,10 +233,7 @@ impl Command {
             Self::Rollback(args) => &args.propose,
             Self::Txn(args) => &args.propose,
             Self::Import(args) => &args.propose,
-            Self::Rollout(Rollouts::Start(args)) => &args.propose,
-            Self::Rollout(Rollouts::Promote { end, .. } | Rollouts::Abort { end, .. }) => {
-                &end.propose
-            }
+            Self::Rollout(command) if let Some(propose) = command.propose() => propose,
             _ => return false,
         };
         propose.why.is_none()

@@ -77,8 +77,8 @@ pub(crate) struct Import {
     pub(crate) allow_empty: bool,
     /// Delete keys that are not in the file, including secrets. Prompts for confirmation.
     ///
-    /// A rollout is deleted only if its entry is deleted. With --format, only keys that the format
-    /// can represent are deleted.
+    /// A rollout is deleted only if its entry is deleted, and proposals are never deleted. With
+    /// --format, only keys that the format can represent are deleted.
     #[arg(long)]
     pub(crate) replace: bool,
     /// Limit --replace to keys with this prefix.
@@ -90,6 +90,12 @@ pub(crate) struct Import {
     /// Split a large import into multiple transactions. The import as a whole is then not atomic.
     #[arg(long, conflicts_with = "propose")]
     pub(crate) in_parts: bool,
+    /// Import the rollouts in the file instead of skipping them, which starts or updates them.
+    ///
+    /// The import fails if a rollout has ended or is based on a different version of its entry.
+    /// With `--replace --prefix rollout/`, rollouts that are not in the file are aborted.
+    #[arg(long)]
+    pub(crate) include_rollouts: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -115,6 +121,10 @@ pub(crate) struct Export {
     /// Include entries inherited from other environments.
     #[arg(long)]
     pub(crate) resolve: bool,
+    /// Include running and paused rollouts as `rollout/KEY`, for applications that read them from
+    /// the file.
+    #[arg(long, conflicts_with = "format")]
+    pub(crate) include_rollouts: bool,
     /// Write to this file instead of stdout, and keep it in sync until interrupted. The file is
     /// left unchanged while the cluster is unreachable.
     #[arg(long, value_name = "FILE")]

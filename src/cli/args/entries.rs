@@ -4,6 +4,7 @@ use clap::Args;
 use llm_config_client::v1;
 
 use super::changes::Propose;
+use super::clients::Wait;
 use super::shared::{Read, Target, Write};
 
 pub(super) const GET_EXAMPLES: &str = "\
@@ -34,7 +35,8 @@ Examples:
 pub(super) const ROLLBACK_EXAMPLES: &str = "\
 Examples:
   llm-config rollback shop/assistant model 3 --dry-run
-  llm-config rollback shop/assistant model 3 --comment 'version 4 was too slow'";
+  llm-config rollback shop/assistant model 3 --comment 'version 4 was too slow'
+  llm-config rollback shop/assistant model 3 --env production --wait --client 'assistant/*'";
 
 pub(super) const DIFF_EXAMPLES: &str = "\
 Examples:
@@ -170,10 +172,24 @@ pub(crate) struct List {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct ListEntries {
+    #[command(flatten)]
+    pub(crate) list: List,
+    /// Show rollouts in the table. Implied by `--prefix rollout/`. JSON and YAML output always
+    /// include them.
+    #[arg(long)]
+    pub(crate) all: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Namespaces {
     /// Only list namespaces with this prefix.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
+    /// Show the NS/.changes namespaces, which store proposals and approval policies, in the table.
+    /// JSON and YAML output always include them.
+    #[arg(long)]
+    pub(crate) all: bool,
     #[command(flatten)]
     pub(crate) read: Read,
 }
@@ -187,6 +203,7 @@ pub(crate) struct ReadTarget {
 }
 
 #[derive(Debug, Args)]
+#[command(mut_arg("wait", |arg| arg.conflicts_with_all(["dry_run", "propose"])))]
 pub(crate) struct Rollback {
     #[command(flatten)]
     pub(crate) target: Target,
@@ -200,6 +217,8 @@ pub(crate) struct Rollback {
     pub(crate) propose: Propose,
     #[command(flatten)]
     pub(crate) write: Write,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
 }
 
 #[derive(Debug, Args)]
@@ -234,6 +253,9 @@ pub(crate) struct Resolve {
     /// Show secrets in plaintext. Requires the `reveal` permission and is audited.
     #[arg(long)]
     pub(crate) reveal: bool,
+    /// Show rollouts in the table. Implied by --change. JSON and YAML output always include them.
+    #[arg(long)]
+    pub(crate) all: bool,
     #[command(flatten)]
     pub(crate) read: Read,
 }

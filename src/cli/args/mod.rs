@@ -13,12 +13,13 @@ mod help;
 pub(crate) mod names;
 mod operations;
 mod rollouts;
+mod scope;
 mod security;
 mod shared;
 mod units;
 
 pub(crate) use changes::{ChangeTarget, Changes, Decide};
-pub(crate) use clients::{Clients, Wait};
+pub(crate) use clients::{Clients, Selection, Wait};
 pub(crate) use cluster::*;
 pub use command::Cli;
 pub(crate) use command::Command;
@@ -28,6 +29,7 @@ pub(crate) use entries::*;
 pub(crate) use global::*;
 pub(crate) use operations::*;
 pub(crate) use rollouts::*;
+pub(crate) use scope::ListScope;
 pub(crate) use security::*;
 pub(crate) use shared::*;
 
@@ -103,6 +105,13 @@ mod tests {
             "diff ns key --from 1",
             "diff ns key --from 1 --to 2 --env-from a --env-to b",
             "import f.json",
+            "export --namespace n --format litellm --include-rollouts",
+            "rollback ns key 1 --wait --dry-run",
+            "rollback ns key 1 --wait --propose why",
+            "rollback ns key 1 --client web",
+            "change approve ns id --client-token prod",
+            "clients --client=",
+            "schema list ns --all",
             "txn",
             "txn f --set n k 1",
             "txn --set n k",
@@ -110,6 +119,10 @@ mod tests {
             "rollout start ns key",
             "rollout start ns key f --steps 1,x",
             "rollout start ns key f --abort-on alertname",
+            "rollout start ns key f --string --format yaml",
+            "rollout advance ns key --propose why --wait",
+            "rollout pause ns key --propose why",
+            "rollout abort ns key --force",
             "schema put ns key f --kind model",
             "watch",
             "watch ns --namespace-prefix n",

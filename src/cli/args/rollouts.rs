@@ -1,67 +1,120 @@
 //! Arguments for `rollout`.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use llm_config_values::rollout::{Labels, labels};
-use serde_json::Number;
 
 use super::changes::Propose;
 use super::clients::Wait;
 use super::documents::FileFormat;
+use super::scope::ListScope;
 use super::shared::{Comment, Target};
 use super::units::age;
 
 const START_EXAMPLES: &str = "\
 Examples:
+  llm-config rollout start shop/assistant temperature 0.7 --env production --steps 10,50,100
+  llm-config rollout start shop/assistant greeting --string 'Hi!' --env production --wait
   llm-config rollout start shop/assistant prompt/greet greet.json --env production --every 10m
   llm-config rollout start shop/assistant prompt/greet greet.json --env production \\
       --steps 1,10,50,100 --every 10m --bake 30m \\
       --abort-on alertname=LlmErrorRateHigh,app=assistant --comment 'shorter'";
+
+const LIST_EXAMPLES: &str = "\
+Examples:
+  llm-config rollout list
+  llm-config rollout list shop/assistant --env production --ended";
+
+const ADVANCE_EXAMPLES: &str = "\
+Examples:
+  llm-config rollout advance shop/assistant temperature --env production --wait
+  llm-config rollout advance shop/assistant temperature --env production --percent 25 --id 3";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Rollouts {
     /// Start rolling out a new value to an increasing percentage of users.
     #[command(after_help = START_EXAMPLES)]
     Start(StartRollout),
-    /// List the rollouts in a namespace and environment, with their next step.
-    List {
-        /// Namespace.
-        #[arg(value_name = "NS")]
-        namespace: String,
+    /// Show a rollout's state, steps and candidate value.
+    Get {
+        #[command(flatten)]
+        target: Target,
+        /// Rollout ID [default: the entry's most recent rollout].
+        #[arg(long, value_name = "ID")]
+        id: Option<u64>,
     },
+    /// List running and paused rollouts, with their next step.
+    #[command(after_help = LIST_EXAMPLES)]
+    List {
+        #[command(flatten)]
+        scope: ListScope,
+        /// List each entry's last promoted or aborted rollout instead, newest first.
+        #[arg(long)]
+        ended: bool,
+    },
+    /// Raise the percentage of users who receive the new value.
+    #[command(after_help = ADVANCE_EXAMPLES)]
+    Advance {
+        #[command(flatten)]
+        update: UpdateRollout,
+        /// New percentage, higher than the current one [default: the next step].
+        #[arg(long, value_name = "PERCENT", value_parser = percent)]
+        percent: Option<f64>,
+        /// Advance even if the rollout is paused or a client rejects the new value.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        delivery: ProposeOrWait,
+    },
+    /// Stop the timed steps. Users who have the new value keep it.
+    Pause(UpdateRollout),
+    /// Resume a paused rollout on top of the current stable value.
+    ///
+    /// Restarts the timer of the current step. Fails while a client rejects the new value.
+    Resume(UpdateRollout),
     /// Promote the new value to all users immediately.
-    #[command(mut_arg("wait", |wait| wait.conflicts_with("propose")))]
     Promote {
         #[command(flatten)]
-        end: EndRollout,
+        update: UpdateRollout,
+        /// Promote even if the rollout is paused or a client rejects the new value.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
-        wait: Wait,
+        delivery: ProposeOrWait,
     },
     /// Abort the rollout and return all users to the stable value.
-    #[command(mut_arg("wait", |wait| wait.conflicts_with("propose")))]
     Abort {
         #[command(flatten)]
-        end: EndRollout,
+        update: UpdateRollout,
         #[command(flatten)]
-        wait: Wait,
+        delivery: ProposeOrWait,
     },
+}
+
+impl Rollouts {
+    /// Returns the `--propose` option, if the subcommand has one.
+    pub(super) fn propose(&self) -> Option<&Propose> {
+        match self {
+            Self::Start(StartRollout { delivery, .. })
+            | Self::Advance { delivery, .. }
+            | Self::Promote { delivery, .. }
+            | Self::Abort { delivery, .. } => Some(&delivery.propose),
+            Self::Get { .. } | Self::List { .. } | Self::Pause(_) | Self::Resume(_) => None,
+        }
+    }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct StartRollout {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// JSON or YAML file with the new value, or `-` for stdin.
-    #[arg(value_name = "FILE")]
-    pub(crate) file: PathBuf,
-    /// File format [default: detected from the file name or content].
-    #[arg(long, value_enum)]
-    pub(crate) format: Option<FileFormat>,
-    /// Percentage of users at each step.
+    #[command(flatten)]
+    pub(crate) candidate: Candidate,
+    /// Increasing percentages of users, one for each step.
     #[arg(long, value_name = "PERCENT", value_delimiter = ',', value_parser = percent, default_values = ["1", "10", "50", "100"])]
-    pub(crate) steps: Vec<Number>,
+    pub(crate) steps: Vec<f64>,
     /// Duration of each step [default: until advanced manually].
     #[arg(long, value_name = "TIME", value_parser = age)]
     pub(crate) every: Option<Duration>,
@@ -72,21 +125,45 @@ pub(crate) struct StartRollout {
     #[arg(long, value_name = "LABEL=VALUE[,…]", value_parser = labels)]
     pub(crate) abort_on: Vec<Labels>,
     #[command(flatten)]
-    pub(crate) propose: Propose,
+    pub(crate) comment: Comment,
+    #[command(flatten)]
+    pub(crate) delivery: ProposeOrWait,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Candidate {
+    /// New value as JSON, a JSON or YAML file that contains it, or `-` for stdin. If a file with
+    /// this name exists, the file is read.
+    #[arg(value_name = "VALUE|FILE", allow_negative_numbers = true)]
+    pub(crate) value: OsString,
+    /// Treat VALUE, or the text on stdin, as a plain string.
+    #[arg(long, conflicts_with = "format")]
+    pub(crate) string: bool,
+    /// File format [default: detected from the file name or content].
+    #[arg(long, value_enum)]
+    pub(crate) format: Option<FileFormat>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UpdateRollout {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// Only proceed if the entry's current rollout has this ID.
+    #[arg(long, value_name = "ID")]
+    pub(crate) id: Option<u64>,
     #[command(flatten)]
     pub(crate) comment: Comment,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct EndRollout {
-    #[command(flatten)]
-    pub(crate) target: Target,
+#[command(group = clap::ArgGroup::new("propose_or_wait").args(["propose", "wait"]))]
+pub(crate) struct ProposeOrWait {
     #[command(flatten)]
     pub(crate) propose: Propose,
     #[command(flatten)]
-    pub(crate) comment: Comment,
+    pub(crate) wait: Wait,
 }
 
-fn percent(text: &str) -> Result<Number, String> {
-    serde_json::from_str(text).map_err(|_| "expected percentages such as 1,10,50,100".to_owned())
+fn percent(text: &str) -> Result<f64, String> {
+    serde_json::from_str(text).map_err(|_| "expected a number such as 10 or 0.5".to_owned())
 }

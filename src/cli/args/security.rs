@@ -92,8 +92,8 @@ pub(crate) struct PutRole {
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) description: String,
     /// Permissions to grant, such as read,write@team/app:production,staging. Can be repeated.
-    /// Actions: read, write, delete, rollback, propose, approve, reveal, audit, auth, cluster,
-    /// backup. Omit the namespaces or environments to grant access to all of them.
+    /// Actions: read, write, delete, rollback, propose, approve, abort, reveal, audit, auth,
+    /// cluster, backup. Omit the namespaces or environments to grant access to all of them.
     #[arg(
         long = "grant",
         value_name = "ACTION[,ACTION…][@NS[,NS…]][:ENV[,ENV…]]",

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::ensure;
+use comfy_table::ColumnConstraint;
 use futures::{StreamExt as _, TryStreamExt as _};
 use llm_config_api_types::{Change, ChangeOperation};
 use llm_config_client::v1::txn_op::Op;
@@ -10,9 +12,9 @@ use llm_config_values::rollout::{PREFIX, Rollout};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::args::names::quoted;
-use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format, Wait};
+use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format, ListScope, Wait};
 use crate::commands::clients::{self, Written};
-use crate::error::{Usage, WaitFailed};
+use crate::error::{Usage, WaitFailed, rejection};
 use crate::output::view::{raw, views};
 use crate::output::{self, Paint, cell, diff, name, one_line, table};
 use crate::session::pagination::{self, PAGE_LIMIT};
@@ -21,22 +23,26 @@ use crate::session::{Session, plaintext_history};
 
 pub(crate) async fn run(session: &Session, command: Changes) -> anyhow::Result<()> {
     match command {
-        Changes::List { namespace } => list(session, &namespace).await,
+        Changes::List(scope) => list(session, scope).await,
         Changes::Show(target) => show(session, target).await,
         Changes::Approve { decision, wait } => approve(session, decision, wait).await,
         Changes::Decline(args) => decide(session, args, "decline").await.map(drop),
     }
 }
 
-/// Submits a transaction as a proposal. Table output is just the ID, so that scripts can capture
-/// it.
+/// Submits a transaction as a proposal.
 pub(crate) async fn propose(
     session: &Session,
     txn: v1::TxnRequest,
     why: String,
 ) -> anyhow::Result<()> {
     let request = proposal(txn, why).map_err(|error| Usage(format!("--propose: {error}")))?;
-    let change = Change::from(session.client.propose(request).await?);
+    print_proposed(session, session.client.propose(request).await?)
+}
+
+/// Prints a new proposal. Table output is just the ID, so that scripts can capture it.
+pub(crate) fn print_proposed(session: &Session, proposal: v1::Change) -> anyhow::Result<()> {
+    let change = Change::from(proposal);
     session.output.print_text(&change, |change| format!("{}\n", cell(&change.id)))?;
     let Change { id, namespace, environment, .. } = &change;
     let args = format!("{} {id} --env {environment}", quoted(namespace));
@@ -66,7 +72,8 @@ pub(crate) fn txn_from_set(request: v1::SetRequest) -> v1::TxnRequest {
     single(Op::Set(set), request.idempotency_key)
 }
 
-/// Returns the pending proposals in a namespace and its children, oldest first.
+/// Returns the pending proposals in a namespace and its children, oldest first. If `root` is empty,
+/// returns those of all namespaces, and an empty `environment` matches all environments.
 pub(crate) async fn pending(
     client: &Client,
     root: &str,
@@ -83,48 +90,70 @@ pub(crate) async fn pending(
         })
         .await
     };
-    let mut changes = pending(root).await?;
-    let children = pagination::all(async |cursor| {
-        let request = v1::ListNamespacesRequest {
-            prefix: format!("{root}/"),
-            limit: PAGE_LIMIT,
-            cursor,
-            read,
-        };
-        let page = client.list_namespaces(request).await?;
-        Ok((page.items, page.next_cursor))
-    })
-    .await?;
-    let children = children.iter().filter_map(|item| item.namespace.strip_suffix("/.changes"));
-    for namespace in children.filter(|namespace| *namespace != root) {
-        changes.extend(pending(namespace).await?);
+    // Request the root separately, so that an invalid name or a missing permission is an error.
+    let (mut changes, prefix) = match root {
+        "" => (Vec::new(), String::new()),
+        root => (pending(root).await?, format!("{root}/")),
+    };
+    match pending("").await {
+        Err(error) if requires_namespace(&error) => {
+            ensure!(
+                !root.is_empty(),
+                "a node runs a release that cannot list all namespaces; specify NS, or finish upgrading the cluster"
+            );
+            let children = pagination::all(async |cursor| {
+                let prefix = prefix.clone();
+                let request = v1::ListNamespacesRequest { prefix, limit: PAGE_LIMIT, cursor, read };
+                let page = client.list_namespaces(request).await?;
+                Ok((page.items, page.next_cursor))
+            })
+            .await?;
+            let children =
+                children.iter().filter_map(|item| item.namespace.strip_suffix("/.changes"));
+            for namespace in children.filter(|namespace| *namespace != root) {
+                changes.extend(pending(namespace).await?);
+            }
+        }
+        all => changes.extend(all?.into_iter().filter(|item| item.namespace.starts_with(&prefix))),
     }
     let mut changes: Vec<Change> = views(changes);
     changes.sort_by(|a, b| a.proposed_at.cmp(&b.proposed_at));
     Ok(changes)
 }
 
-async fn list(session: &Session, root: &str) -> anyhow::Result<()> {
-    let changes = pending(&session.client, root, &session.global.environment()).await?;
+/// Returns true if an older node rejected a request for the proposals of all namespaces.
+fn requires_namespace(error: &anyhow::Error) -> bool {
+    rejection(error).is_some_and(|rejection| {
+        rejection.code == "INVALID_ARGUMENT"
+            && rejection.violations.iter().any(|violation| violation.path == "namespace")
+    })
+}
+
+async fn list(session: &Session, scope: ListScope) -> anyhow::Result<()> {
+    let (root, environment) = scope.resolve(&session.global)?;
+    let changes = pending(&session.client, &root, &environment).await?;
     session.output.print(&changes, |changes| {
-        table(
-            ["NAMESPACE", "ID", "KEYS", "WAITING FOR", "BY", "PROPOSED", "COMMENT"],
-            changes,
-            |change| {
-                let keys = output::list(change.operations.iter().map(|op| name(&op.key)));
-                let missing_approvals = match change.outdated.is_empty() {
-                    true => missing_approvals(change),
-                    false => "(outdated)".to_owned(),
-                };
-                let Change { namespace, id, proposed_by, proposed_at, comment, .. } = change;
-                [namespace, id, &keys, &missing_approvals, proposed_by, proposed_at, comment]
-                    .map(|text| cell(text))
-            },
-        )
+        let header = ["NAMESPACE", "ENV", "ID", "KEYS", "WAITING FOR", "BY", "PROPOSED", "COMMENT"];
+        let mut table = table(header, changes, |change| {
+            let keys = output::list(change.operations.iter().map(|op| name(&op.key)));
+            let missing = match change.outdated.is_empty() {
+                true => missing_approvals(change),
+                false => "(outdated)".to_owned(),
+            };
+            let Change { namespace, environment, id, proposed_by, proposed_at, comment, .. } =
+                change;
+            [namespace, environment, id, &keys, &missing, proposed_by, proposed_at, comment]
+                .map(|text| cell(text))
+        });
+        if let Some(column) = table.column_mut(1).filter(|_| !root.is_empty()) {
+            column.set_constraint(ColumnConstraint::Hidden);
+        }
+        table
     })?;
-    if changes.is_empty() {
-        let environment = session.global.environment();
-        say!("no pending proposals in {environment}; use --env to select another environment");
+    match environment.as_str() {
+        _ if !changes.is_empty() => {}
+        "" => say!("no pending proposals"),
+        _ => say!("no pending proposals in {environment}; use --env to select another environment"),
     }
     Ok(())
 }

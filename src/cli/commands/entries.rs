@@ -8,7 +8,8 @@ use llm_config_values::json::Tree;
 use serde::Serialize;
 
 use crate::args::{self, Format, names};
-use crate::commands::{changes, import, rollouts, value};
+use crate::commands::clients::{self, Written};
+use crate::commands::{changes, import, rollouts, value, workflow};
 use crate::error::Usage;
 use crate::output::view::{EntryView, entries_table, history_table, raw, views};
 use crate::output::{self, Output, cell, diff, name, table};
@@ -48,8 +49,9 @@ pub(crate) async fn get(session: &Session, args: args::Get) -> anyhow::Result<()
     session.output.print_text(&entry, |entry| format!("{}\n", entry.value_text()))?;
     if session.output.format == Format::Table {
         let layer = if is_layered { format!("{}:", entry.namespace) } else { String::new() };
+        let rollout = entry.rollout_id.map(|id| format!(", rollout {id}")).unwrap_or_default();
         output::say_if_terminal(&format!(
-            "version {}, revision {}, {layer}{}, updated {} by {}",
+            "version {}{rollout}, revision {}, {layer}{}, updated {} by {}",
             entry.version, entry.revision, entry.env, entry.updated_at, entry.updated_by,
         ));
     }
@@ -121,9 +123,10 @@ pub(crate) async fn delete(session: &Session, args: args::DeleteEntries) -> anyh
     })
 }
 
-pub(crate) async fn list(session: &Session, args: args::List) -> anyhow::Result<()> {
+pub(crate) async fn list(session: &Session, args: args::ListEntries) -> anyhow::Result<()> {
+    let args::ListEntries { list: args, all } = args;
     let read = args.read.consistency.options();
-    let entries = pagination::all(async |cursor| {
+    let mut entries = pagination::all(async |cursor| {
         let request = v1::ListRequest {
             namespace: args.namespace.clone(),
             environment: session.global.environment(),
@@ -136,6 +139,11 @@ pub(crate) async fn list(session: &Session, args: args::List) -> anyhow::Result<
         Ok((page.items, page.next_cursor))
     })
     .await?;
+    if !all && !workflow::selects_rollouts(&args.prefix) {
+        hide_rows(session.output, &mut entries, "rollout", |entry| {
+            workflow::is_rollout(&entry.key, &entry.value)
+        });
+    }
     session.output.print(&EntryView::all(entries)?, |entries| entries_table(entries))
 }
 
@@ -152,7 +160,13 @@ pub(crate) async fn namespaces(session: &Session, args: args::Namespaces) -> any
         Ok((page.items, page.next_cursor))
     })
     .await?;
-    let rows: Vec<NamespaceItem> = views(items);
+    let mut rows: Vec<NamespaceItem> = views(items);
+    if !args.all {
+        hide_rows(session.output, &mut rows, ".changes namespace", |row| {
+            workflow::is_proposal_namespace(&row.namespace)
+                && !workflow::selects_proposal_namespace(&args.prefix, &row.namespace)
+        });
+    }
     session.output.print(&rows, |rows| {
         let row = |row: &NamespaceItem| [name(&row.namespace), row.entries.to_string()];
         table(["NAMESPACE", "ENTRIES"], rows, row)
@@ -205,7 +219,14 @@ pub(crate) async fn rollback(session: &Session, args: args::Rollback) -> anyhow:
     };
     let entry = session.client.rollback(request).await?;
     rollouts::warn(session, &entry).await;
-    print_entry(EntryView::new(entry)?, session.output)
+    let written = Written {
+        namespace: entry.namespace.clone(),
+        environment: entry.environment.clone(),
+        revision: entry.revision,
+        keys: vec![(entry.key.clone(), true)],
+    };
+    print_entry(EntryView::new(entry)?, session.output)?;
+    clients::wait(session, written, args.wait).await
 }
 
 /// Expresses a rollback as a set of the old value, description and tags, because proposals have no
@@ -322,7 +343,14 @@ pub(crate) async fn resolve(session: &Session, args: args::Resolve) -> anyhow::R
         read: Some(args.read.consistency.options()),
         reveal: args.reveal,
     };
-    let response = layers::resolve(&session.client, request, args.change).await?;
+    // The previewed proposal may be the one that starts a rollout.
+    let shows_rollouts = args.all || args.change.is_some();
+    let mut response = layers::resolve(&session.client, request, args.change).await?;
+    if !shows_rollouts {
+        hide_rows(session.output, &mut response.values, "rollout", |resolved| {
+            workflow::is_rollout(&resolved.key, &resolved.value)
+        });
+    }
     session.output.print(&Resolved::from(response), |config| {
         let values = config.values.iter().zip(config.sources.values());
         if config.namespaces.is_empty() {
@@ -335,6 +363,19 @@ pub(crate) async fn resolve(session: &Session, args: args::Resolve) -> anyhow::R
             [name(key), cell(value.as_str()), cell(source), name(layer)]
         })
     })
+}
+
+/// Removes rows from table output and reports how many are hidden. Scripts read JSON and YAML
+/// output, so those formats keep every row.
+fn hide_rows<T>(output: Output, rows: &mut Vec<T>, noun: &str, is_hidden: impl Fn(&T) -> bool) {
+    if output.format != Format::Table {
+        return;
+    }
+    let count = rows.len();
+    rows.retain(|row| !is_hidden(row));
+    if rows.len() < count {
+        say!("{} hidden; use --all to show everything", output::count(count - rows.len(), noun));
+    }
 }
 
 fn print_entry(entry: EntryView, output: Output) -> anyhow::Result<()> {

@@ -1,5 +1,5 @@
-//! The `export` command, which prints a namespace as a single document without secrets. Also
-//! provides the snapshots that `import` compares against.
+//! The `export` command, which prints a namespace as a single document without secrets, rollouts
+//! or proposals. Also provides the snapshots that `import` compares against.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use llm_config_client::{Client, v1};
 use serde_json::value::RawValue;
 
 use crate::args::{Consistency, Export, ExportFormat, Format};
+use crate::commands::workflow::Workflow;
 use crate::formats::{litellm, yaml};
 use crate::output;
 use crate::output::view::raw;
@@ -68,6 +69,7 @@ pub(crate) async fn read(
         secret: entry.secret,
         version: entry.version,
         namespace: String::new(),
+        rollout_id: entry.rollout_id,
     });
     Ok(v1::ResolveResponse { revision, values: values.collect(), ..Default::default() })
 }
@@ -78,10 +80,20 @@ pub(crate) fn document(
     read: &v1::ResolveResponse,
 ) -> anyhow::Result<Document> {
     let mut values = BTreeMap::new();
-    for resolved in read.values.iter().filter(|resolved| !resolved.secret) {
-        let value = raw(&resolved.value)
-            .with_context(|| format!("invalid value for {:?}", resolved.key))?;
-        values.insert(resolved.key.clone(), value);
+    let (mut secrets, mut rollouts, mut proposals) = (0, 0, 0);
+    for resolved in &read.values {
+        let is_layered = !resolved.namespace.is_empty();
+        let namespace = if is_layered { &resolved.namespace } else { &export.namespace };
+        match Workflow::of(namespace, &resolved.key, &resolved.value) {
+            Some(Workflow::Rollout) if !export.include_rollouts => rollouts += 1,
+            Some(Workflow::Proposal) => proposals += 1,
+            _ if resolved.secret => secrets += 1,
+            _ => {
+                let value = raw(&resolved.value)
+                    .with_context(|| format!("invalid value for {:?}", resolved.key))?;
+                values.insert(resolved.key.clone(), value);
+            }
+        }
     }
     let text = match (export.format, session.output.format) {
         // JSON output has one line per key and preserves each value's original text.
@@ -99,11 +111,15 @@ pub(crate) fn document(
         session.global.environment(),
         read.revision,
     );
-    match read.values.len() - values.len() {
-        0 => {}
-        1 => summary.push_str("\nomitted 1 secret; use `get --reveal` to read it"),
-        count => {
-            summary.push_str(&format!("\nomitted {count} secrets; use `get --reveal` to read them"))
+    for (count, noun, command) in [
+        (secrets, "secret", "`get --reveal` to read"),
+        (rollouts, "rollout", "`rollout list` to see"),
+        (proposals, "proposal", "`change list` to see"),
+    ] {
+        if count > 0 {
+            let (omitted, pronoun) =
+                (output::count(count, noun), if count == 1 { "it" } else { "them" });
+            summary.push_str(&format!("\nomitted {omitted}; use {command} {pronoun}"));
         }
     }
     Ok(Document { text, summary })

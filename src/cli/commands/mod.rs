@@ -23,3 +23,4 @@ pub(crate) mod tokens;
 pub(crate) mod txn;
 mod value;
 pub(crate) mod watch;
+mod workflow;

@@ -5,6 +5,7 @@ pub(crate) mod catalog;
 pub(crate) mod parts;
 mod prompts;
 pub(crate) mod protocol;
+mod rollouts;
 mod scope;
 mod tools;
 

@@ -1,4 +1,4 @@
-//! Tool implementations. No tool requests secret plaintext, and only `propose` writes to the store.
+//! Tool implementations. No tool requests secret plaintext, and the only writes are proposals.
 
 use std::collections::HashSet;
 
@@ -11,14 +11,14 @@ use llm_config_api_types::{
 use llm_config_client::v1::txn_op::{Delete, Op, Set};
 use llm_config_client::{Environment, proposal, v1};
 use llm_config_values::json::MASK;
-use llm_config_values::rollout::{PREFIX, Rollout, SCHEMA};
+use llm_config_values::rollout::{PREFIX, Rollout};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::catalog::{Arguments, Name, Operation, Tool, Verb};
 use super::scope::Scope;
-use super::{parts, prompts};
+use super::{parts, prompts, rollouts};
 use crate::args::Consistency;
 use crate::args::names::quoted;
 use crate::commands::{changes, check, clients, txn};
@@ -71,6 +71,12 @@ pub(super) async fn call(
         Name::Check => check_operations(scope, args).await,
         Name::Propose => propose(scope, args).await,
         Name::Changes => proposed(scope, args).await,
+        Name::Rollouts => {
+            let state = if args.ended { "ended" } else { "running or paused" };
+            let rows = rollouts::rows(scope, args.ended).await?;
+            lines(rows, format!("No {state} rollouts in {}.", scope.label()))
+        }
+        Name::ProposeRollout => Ok(next_steps(&rollouts::propose(scope, args).await?, "")),
     };
     parts::part(&text?, cursor.as_deref(), &tool.narrowing_hint())
 }
@@ -370,13 +376,18 @@ async fn propose(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> {
     let others = changes::warnings(scope.client, &draft).await?;
     warnings.extend(others.iter().take(WARNINGS_MAX).map(|text| format!("Warning: {text}.\n")));
     let change = Change::from(scope.client.propose(proposal(request, args.why)?).await?);
+    Ok(next_steps(&change, &warnings))
+}
+
+/// Tells the model how a new proposal can be reviewed and tracked.
+fn next_steps(change: &Change, warnings: &str) -> String {
     let cli_args =
         format!("{} {} --env {}", quoted(&change.namespace), change.id, change.environment);
-    Ok(format!(
+    format!(
         "{}. Nothing has changed yet.\nA user can review it in the console or with `llm-config change show {cli_args}`.\n\
          {warnings}Call `changes` with this ID to see all warnings and the proposal's status.",
-        changes::state(&change)
-    ))
+        changes::state(change)
+    )
 }
 
 /// Builds a transaction and the equivalent draft proposal from the operations.
@@ -463,7 +474,7 @@ async fn operation(scope: &Scope<'_>, operation: Operation) -> anyhow::Result<Op
     // The server accepts any value under this prefix, but applications ignore invalid rollouts.
     ensure!(
         !key.starts_with(PREFIX) || Rollout::read(json.get().as_bytes()).is_some(),
-        "json: not a valid rollout, so {key} would have no effect. The rollout schema is:\n{SCHEMA}"
+        "json: not a valid rollout, so {key} would have no effect; use `propose_rollout` instead"
     );
     let is_secret = entry.secret || json.get() == MASK;
     ensure!(

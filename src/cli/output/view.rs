@@ -4,13 +4,13 @@
 use std::ops::Deref;
 
 use anyhow::Context as _;
-use comfy_table::Table;
+use comfy_table::{ColumnConstraint, Table};
 use llm_config_api_types::{Entry, Json};
 use llm_config_client::v1;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::output::{cell, name, table};
+use crate::output::{cell, display_or_dash, name, table};
 
 /// Converts protobuf messages to their printable views.
 pub(crate) fn views<M, V: From<M>>(messages: Vec<M>) -> Vec<V> {
@@ -72,17 +72,27 @@ pub(crate) fn entries_table(entries: &[EntryView]) -> Table {
     })
 }
 
+/// Builds the history table. It has a ROLLOUT column only if a version belongs to a rollout.
 pub(crate) fn history_table(versions: &[EntryView]) -> Table {
-    table(["VERSION", "REVISION", "VALUE", "UPDATED", "BY", "COMMENT"], versions, |entry| {
+    const ROLLOUT_COLUMN: usize = 5;
+    let header = ["VERSION", "REVISION", "VALUE", "UPDATED", "BY", "ROLLOUT", "COMMENT"];
+    let mut table = table(header, versions, |entry| {
         [
             entry.version.to_string(),
             entry.revision.to_string(),
             entry.value.as_ref().map_or("(deleted)".to_owned(), |value| cell(value.as_str())),
             cell(&entry.updated_at),
             cell(&entry.updated_by),
+            display_or_dash(entry.rollout_id),
             cell(&entry.comment),
         ]
-    })
+    });
+    if versions.iter().all(|entry| entry.rollout_id.is_none())
+        && let Some(column) = table.column_mut(ROLLOUT_COLUMN)
+    {
+        column.set_constraint(ColumnConstraint::Hidden);
+    }
+    table
 }
 
 #[cfg(test)]
@@ -111,6 +121,16 @@ mod tests {
         let view = EntryView::new(tombstone).unwrap();
         assert!(!serde_json::to_string(&view).unwrap().contains("\"value\""));
         assert!(history_table(&[view]).to_string().contains("(deleted)"));
+    }
+
+    #[test]
+    fn history_shows_rollout_id_if_there_is_one() {
+        let history = |rollout_id| {
+            let view = EntryView::new(v1::Entry { rollout_id, ..entry("1") }).unwrap();
+            history_table(&[view]).to_string()
+        };
+        assert!(history(77).contains("ROLLOUT") && history(77).contains("77"));
+        assert!(history(0).contains("COMMENT") && !history(0).contains("ROLLOUT"));
     }
 
     #[test]

@@ -1,15 +1,17 @@
 //! The `clients` command, which shows whether applications have applied the latest values.
 
 mod reports;
+mod selection;
 mod wait;
 
 use llm_config_api_types::ClientList;
 use llm_config_client::{Client, v1};
 
-use crate::args::{Clients, Consistency};
+use crate::args::{Clients, Consistency, Selection};
 use crate::output::{cell, name, one_line, or_dash, table};
 use crate::session::Session;
 use reports::{list, rejections, summary};
+use selection::Filter;
 use wait::{WaitCondition, Write};
 pub(crate) use wait::{Written, wait};
 
@@ -24,8 +26,10 @@ pub(crate) async fn run(session: &Session, args: Clients) -> anyhow::Result<()> 
     };
     let first = list(&session.client, &request).await?;
     let Some(mut condition) = WaitCondition::of(&args.wait, first.revision, Write::Any) else {
-        print(session, &first)?;
-        say!("{}", summary(&first, &request));
+        let mut filter = Filter::new(args.wait.selection);
+        let selected = filter.apply(first);
+        print(session, &selected)?;
+        say!("{}", summary(&selected, &request, &filter));
         return Ok(());
     };
     let last = condition.poll(session, &request).await?;
@@ -45,7 +49,8 @@ pub(crate) async fn namespace_summary(
         list.items.iter().filter_map(|client| Some((client, client.problem.as_deref()?))),
     );
     let label = if rejections.is_empty() { "" } else { "\nrejected by " };
-    Ok(format!("{}{label}{rejections}", summary(&list, &request)))
+    let summary = summary(&list, &request, &Filter::new(Selection::default()));
+    Ok(format!("{summary}{label}{rejections}"))
 }
 
 fn print(session: &Session, list: &ClientList) -> anyhow::Result<()> {

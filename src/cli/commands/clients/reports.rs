@@ -4,6 +4,7 @@ use anyhow::anyhow;
 use llm_config_api_types::{ClientList, ClientView};
 use llm_config_client::{Client, Error, v1};
 
+use super::selection::Filter;
 use crate::output::{self, name, one_line};
 
 pub(super) async fn list(
@@ -31,14 +32,22 @@ pub(super) fn rejections<'c>(problems: impl Iterator<Item = (&'c ClientView, &'c
     output::list(rejections.into_iter())
 }
 
-pub(super) fn summary(list: &ClientList, request: &v1::ListClientsRequest) -> String {
-    let mut lines = vec![match (list.summary(), &*request.state) {
+pub(super) fn summary(
+    list: &ClientList,
+    request: &v1::ListClientsRequest,
+    filter: &Filter,
+) -> String {
+    let mut lines = filter.notes(list);
+    lines.push(match (list.summary(), &*request.state) {
+        (counts, "") if counts.is_empty() && filter.is_active() => {
+            format!("no clients match {}", filter.options())
+        }
         (counts, "") if counts.is_empty() => {
             "no clients found; only recent versions of the SDKs and `export --follow` report their status".to_owned()
         }
         (counts, state) if counts.is_empty() => format!("no clients in state {state}"),
         (counts, _) => format!("clients: {counts}"),
-    }];
+    });
     for gap in &list.unanswered {
         lines.push(format!(
             "clients connected to node {} may be missing: {}",

@@ -9,6 +9,7 @@ use llm_config_client::{Client, v1};
 use llm_config_values::rollout::PREFIX;
 
 use super::reports::{list, rejections, summary};
+use super::selection::Filter;
 use crate::args::Wait;
 use crate::error::WaitFailed;
 use crate::output::{self, name, span};
@@ -96,6 +97,7 @@ pub(super) struct WaitCondition {
     write: Write,
     limit: Duration,
     expected: usize,
+    filter: Filter,
     /// Clients that were behind in the most recent poll.
     late: Vec<ClientView>,
     /// Clients that were behind and then disappeared without shutting down cleanly.
@@ -104,12 +106,14 @@ pub(super) struct WaitCondition {
 
 impl WaitCondition {
     pub(super) fn of(wait: &Wait, revision: u64, write: Write) -> Option<Self> {
-        let (limit, expected) = (wait.limit?, wait.expect.unwrap_or(0));
-        Some(Self { revision, write, limit, expected, late: Vec::new(), lost: Vec::new() })
+        let (limit, filter) = (wait.limit?, Filter::new(wait.selection.clone()));
+        // A misspelled pattern must not let the wait succeed.
+        let expected = wait.expect.unwrap_or(usize::from(filter.is_active()));
+        Some(Self { revision, write, limit, expected, filter, late: Vec::new(), lost: Vec::new() })
     }
 
-    /// Polls until every client has applied or rejected the revision, or until the timeout. Returns
-    /// the last client list.
+    /// Polls until every selected client has applied or rejected the revision, or until the
+    /// timeout. Returns the last list of selected clients.
     pub(super) async fn poll(
         &mut self,
         session: &Session,
@@ -121,7 +125,7 @@ impl WaitCondition {
         let (started, mut printed_progress) = (Instant::now(), false);
         loop {
             let poll_started = Instant::now();
-            let list = list(&session.client, &request).await?;
+            let list = self.filter.apply(list(&session.client, &request).await?);
             self.record(&list);
             let is_complete = list.unanswered.is_empty() || started.elapsed() >= FAILOVER_TIME;
             let has_all = is_complete && list.items.len() >= self.expected;
@@ -129,7 +133,9 @@ impl WaitCondition {
                 return Ok(list);
             }
             if !printed_progress && started.elapsed() > PROGRESS_DELAY {
-                let others = if self.late.is_empty() {
+                let others = if list.items.is_empty() && self.filter.is_active() {
+                    format!("a client that matches {}", self.filter.options())
+                } else if self.late.is_empty() {
                     "more clients to report".to_owned()
                 } else {
                     names(&self.late)
@@ -173,14 +179,14 @@ impl WaitCondition {
         list: &ClientList,
         request: &v1::ListClientsRequest,
     ) -> anyhow::Result<()> {
-        say!("{}", summary(list, request));
+        say!("{}", summary(list, request, &self.filter));
         let responded = list.items.iter().filter(|client| !self.is_late(list, client));
         let rejecting: Vec<_> =
             responded.filter_map(|client| Some((client, self.rejection(list, client)?))).collect();
         let applied = list.items.len() - self.late.len() - rejecting.len();
         if rejecting.iter().any(|(_, problem)| problem.starts_with(PREFIX)) {
             say!(
-                "the rejected rollout will keep advancing; run `llm-config rollout abort` to stop it"
+                "a rollout is paused when a client rejects it; run `llm-config rollout abort` to end it"
             );
         } else if rejecting.is_empty()
             && list.items.iter().any(|client| client.problem.is_some())
@@ -189,8 +195,12 @@ impl WaitCondition {
             say!("all clients applied this write; the reported rejections are unrelated");
         }
         let missing = list.unanswered.iter().filter(|_| self.limit < FAILOVER_TIME);
-        let too_few = (applied < self.expected)
-            .then(|| format!("{applied} of the {} expected clients", self.expected));
+        let too_few = if list.items.is_empty() && self.filter.is_active() {
+            ("no clients match", self.filter.options())
+        } else {
+            ("applied by only", format!("{applied} of the {} expected clients", self.expected))
+        };
+        let (label, too_few) = if applied < self.expected { too_few } else { Default::default() };
         let failures = [
             ("rejected by".to_owned(), rejections(rejecting.into_iter())),
             (format!("not applied within {} by", span(self.limit.as_secs())), names(&self.late)),
@@ -199,7 +209,7 @@ impl WaitCondition {
                 "status unknown for clients connected to".to_owned(),
                 output::list(missing.map(|gap| format!("node {}", gap.node))),
             ),
-            ("applied by only".to_owned(), too_few.unwrap_or_default()),
+            (label.to_owned(), too_few),
         ];
         let failures = failures.iter().filter(|(_, clients)| !clients.is_empty());
         let failures: Vec<_> =
@@ -215,9 +225,12 @@ fn names(clients: &[ClientView]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::args::Selection;
 
     fn condition(write: Write) -> WaitCondition {
-        WaitCondition::of(&Wait { limit: Some(FAILOVER_TIME), expect: None }, 10, write).unwrap()
+        let wait =
+            Wait { limit: Some(FAILOVER_TIME), expect: None, selection: Selection::default() };
+        WaitCondition::of(&wait, 10, write).unwrap()
     }
 
     /// Returns a list with a single client connected to node 1.

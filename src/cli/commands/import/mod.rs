@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 use crate::args::{DeleteEntries, Import};
 use crate::commands::export::{self, Snapshot};
 use crate::commands::txn::OPERATIONS_MAX;
+use crate::commands::workflow::Workflow;
 use crate::commands::{changes, value};
 use crate::error::{Usage, rejected_operation};
 use crate::formats::document::{self, Entries};
@@ -50,6 +51,7 @@ struct ApplyOptions<'a> {
 
 pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()> {
     let entries = document::read(&import.file, import.format, FILE_BYTES_MAX, document::entries)?;
+    let entries = skip_workflows(entries, import);
     // Check the raw text first to avoid parsing most values.
     let is_corrupt = |value: &RawValue| {
         let text = value.get();
@@ -80,8 +82,14 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         comment: &import.comment.text,
         secret: import.secret,
     };
+    let scope = Scope {
+        prefix: &import.prefix,
+        format: import.format,
+        rollouts: import.include_rollouts,
+        proposals: false,
+    };
     let options = ApplyOptions {
-        deletes: import.replace.then_some(Scope { prefix: &import.prefix, format: import.format }),
+        deletes: import.replace.then_some(scope),
         skip_confirmation: import.yes,
         empty_secrets: import.allow_empty,
         several_transactions: import.in_parts,
@@ -89,6 +97,30 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         propose: import.propose.why.as_deref(),
     };
     apply(session, &entries, destination, options).await
+}
+
+/// Removes rollouts and proposals from a file's entries, with a warning. Importing a rollout would
+/// start it, and the server rejects a direct write of a proposal.
+fn skip_workflows(mut entries: Entries, import: &Import) -> Entries {
+    let (mut rollouts, mut proposals) = (Vec::new(), Vec::new());
+    entries.retain(|(key, value)| {
+        match Workflow::of(&import.namespace, key, value.get().as_bytes()) {
+            Some(Workflow::Rollout) if !import.include_rollouts => rollouts.push(key.clone()),
+            Some(Workflow::Proposal) => proposals.push(key.clone()),
+            _ => return true,
+        }
+        false
+    });
+    for (keys, noun, hint) in [
+        (rollouts, "rollout", "use --include-rollouts to import rollouts"),
+        (proposals, "proposal", "proposals cannot be imported"),
+    ] {
+        if !keys.is_empty() {
+            let skipped = output::count(keys.len(), noun);
+            say!("warning: skipped {skipped}: {}; {hint}", list(keys.iter().map(String::as_str)));
+        }
+    }
+    entries
 }
 
 /// Returns the warning for credentials that are imported without `--secret`.
@@ -111,7 +143,7 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
         secret: false,
     };
     let options = ApplyOptions {
-        deletes: Some(Scope { prefix, format: None }),
+        deletes: Some(Scope { prefix, format: None, rollouts: true, proposals: true }),
         skip_confirmation: args.yes,
         empty_secrets: false,
         several_transactions: args.in_parts,

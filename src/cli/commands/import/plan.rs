@@ -7,13 +7,14 @@ use llm_config_api_types::replace_value;
 use llm_config_client::v1;
 use llm_config_client::v1::txn_op::Op;
 use llm_config_values::json::{self, MASK};
-use llm_config_values::rollout::{PREFIX, Rollout};
+use llm_config_values::rollout::PREFIX;
 use prost::Message as _;
 
 use crate::args::FileFormat;
 use crate::commands::export::{Current, Snapshot};
 use crate::commands::txn::{BYTES_MAX, OPERATIONS_MAX};
 use crate::commands::value;
+use crate::commands::workflow::Workflow;
 use crate::formats::document::Entries;
 use crate::formats::{langfuse, litellm};
 use crate::output::diff::{Preview, State};
@@ -57,6 +58,11 @@ impl Step {
 pub(super) struct Scope<'a> {
     pub(super) prefix: &'a str,
     pub(super) format: Option<FileFormat>,
+    /// Whether a prefix that starts with `rollout/` deletes rollouts. Otherwise, a rollout is only
+    /// deleted along with its entry.
+    pub(super) rollouts: bool,
+    /// Whether pending proposals are deleted.
+    pub(super) proposals: bool,
 }
 
 impl Scope<'_> {
@@ -137,14 +143,17 @@ pub(super) fn plan(
             let current = stored.entries.get(key).filter(|current| scope.contains(key, current));
             !keys.contains(key) && (current.is_some() || done.contains(key))
         };
+        let targets_rollouts = scope.rollouts && scope.prefix.starts_with(PREFIX);
         for (key, current) in &stored.entries {
-            // Delete a rollout only along with its entry, unless the prefix targets rollouts.
-            let entry = key.strip_prefix(PREFIX).filter(|_| !scope.prefix.starts_with(PREFIX));
-            let should_delete =
-                match entry.filter(|_| Rollout::read(&current.entry.value).is_some()) {
-                    Some(entry) => !keys.contains(key.as_str()) && should_delete(entry),
-                    None => should_delete(key),
-                };
+            let workflow = Workflow::of(destination.namespace, key, &current.entry.value);
+            let should_delete = match workflow {
+                Some(Workflow::Rollout) if !targets_rollouts => {
+                    !keys.contains(key.as_str())
+                        && key.strip_prefix(PREFIX).is_some_and(should_delete)
+                }
+                Some(Workflow::Proposal) if !scope.proposals => false,
+                _ => should_delete(key),
+            };
             if !should_delete || done.contains(key) {
                 continue;
             }
@@ -225,7 +234,7 @@ mod tests {
     const DESTINATION: Destination<'_> =
         Destination { namespace: "n", environment: "base", comment: "why", secret: false };
 
-    const ALL: Scope<'_> = Scope { prefix: "", format: None };
+    const ALL: Scope<'_> = Scope { prefix: "", format: None, rollouts: false, proposals: false };
 
     fn raw(text: &str) -> Box<RawValue> {
         serde_json::from_str(text).unwrap()
@@ -304,20 +313,24 @@ mod tests {
             ("rollout/none", "1", false),
             ("rollout/old", rollout, false),
         ]);
-        let deleted = |prefix, file: &[(&str, &str)]| -> Vec<String> {
+        let deleted = |prefix, rollouts, file: &[(&str, &str)]| -> Vec<String> {
             let entries = self::file(file);
             let plan = plan(
                 &entries,
                 &stored,
                 DESTINATION,
-                Some(Scope { prefix, ..ALL }),
+                Some(Scope { prefix, rollouts, ..ALL }),
                 &HashSet::new(),
             );
             plan.deletes().map(str::to_owned).collect()
         };
-        assert_eq!(deleted("", &[("a", "5")]), ["old", "rollout/none", "rollout/old"]);
-        assert_eq!(deleted("old", &[]), ["old", "rollout/old"]);
-        assert_eq!(deleted("rollout/a", &[]), ["rollout/a"]);
+        for rollouts in [false, true] {
+            let replaced = deleted("", rollouts, &[("a", "5")]);
+            assert_eq!(replaced, ["old", "rollout/none", "rollout/old"]);
+            assert_eq!(deleted("old", rollouts, &[]), ["old", "rollout/old"]);
+        }
+        assert_eq!(deleted("rollout/", false, &[]), ["rollout/none"]);
+        assert_eq!(deleted("rollout/a", true, &[]), ["rollout/a"]);
     }
 
     #[test]

@@ -1,0 +1,162 @@
+//! The `rollout list` command.
+
+use std::collections::BTreeMap;
+
+use comfy_table::ColumnConstraint;
+use llm_config_api_types::{RolloutView, optional_time};
+use llm_config_client::{Client, v1};
+use llm_config_values::rollout::{PREFIX, Rollout};
+use serde::Serialize;
+use serde_json::Number;
+
+use super::show;
+use crate::args::Format;
+use crate::output::{self, cell, name, one_line, or_dash, table};
+use crate::session::Session;
+use crate::session::pagination::{self, PAGE_LIMIT};
+
+/// A list item in JSON or YAML output. Scripts may compare the fields that are not part of the API,
+/// so those keep the names and wording of earlier releases.
+#[derive(Serialize)]
+struct Item {
+    #[serde(flatten)]
+    subject: Subject,
+    share: Option<Number>,
+    next: String,
+    at: Option<String>,
+    by: String,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Subject {
+    Rollout(Box<RolloutView>),
+    /// An entry whose key starts with `rollout/`, but whose value is not a rollout.
+    Invalid {
+        key: String,
+        comment: String,
+    },
+}
+
+impl From<v1::Rollout> for Item {
+    fn from(rollout: v1::Rollout) -> Self {
+        let next = match (rollout.state.as_str(), rollout.next_at, rollout.next_percent) {
+            ("paused", ..) => format!("stands still: {}", rollout.reason),
+            ("running", None, _) => "waits for a decision".to_owned(),
+            ("running", Some(_), Some(percent)) => format!("{percent} %"),
+            ("running", Some(_), None) => "everybody".to_owned(),
+            (ended, ..) => ended.to_owned(),
+        };
+        Self {
+            // Whole numbers have no decimal point.
+            share: rollout.percent.to_string().parse().ok(),
+            next,
+            at: optional_time(rollout.next_at),
+            by: rollout.started_by.clone(),
+            subject: Subject::Rollout(Box::new(rollout.into())),
+        }
+    }
+}
+
+/// Fetches all pages of rollouts. An empty namespace or environment matches all of them.
+pub(crate) async fn fetch(
+    client: &Client,
+    namespace: &str,
+    environment: &str,
+    ended: bool,
+) -> anyhow::Result<Vec<v1::Rollout>> {
+    pagination::all(async |cursor| {
+        let request = v1::ListRolloutsRequest {
+            namespace: namespace.to_owned(),
+            environment: environment.to_owned(),
+            ended,
+            limit: PAGE_LIMIT,
+            cursor,
+            read: None,
+        };
+        let page = client.list_rollouts(request).await?;
+        Ok((page.items, page.next_cursor))
+    })
+    .await
+}
+
+pub(super) async fn print(
+    session: &Session,
+    namespace: &str,
+    environment: &str,
+    ended: bool,
+) -> anyhow::Result<()> {
+    let rollouts = fetch(&session.client, namespace, environment, ended).await?;
+    if session.output.format == Format::Table {
+        return output::line(&format_table(&rollouts, namespace.is_empty()));
+    }
+    let items = match namespace.is_empty() || ended {
+        true => rollouts.into_iter().map(Item::from).collect(),
+        false => with_entries(&session.client, namespace, environment, rollouts).await?,
+    };
+    session.output.print_text(&items, |_| String::new())
+}
+
+/// Adds what earlier releases listed from a namespace's `rollout/` entries: the comment of the last
+/// step, and the entries that are not rollouts.
+async fn with_entries(
+    client: &Client,
+    namespace: &str,
+    environment: &str,
+    rollouts: Vec<v1::Rollout>,
+) -> anyhow::Result<Vec<Item>> {
+    let entries = pagination::all(async |cursor| {
+        let request = v1::ListRequest {
+            namespace: namespace.to_owned(),
+            environment: environment.to_owned(),
+            prefix: PREFIX.to_owned(),
+            limit: PAGE_LIMIT,
+            cursor,
+            read: None,
+        };
+        let page = client.list(request).await?;
+        Ok((page.items, page.next_cursor))
+    });
+    let mut rollouts: BTreeMap<_, _> =
+        rollouts.into_iter().map(|rollout| (rollout.key.clone(), rollout)).collect();
+    let item = |entry: v1::Entry| {
+        let (key, comment) = (entry.key.strip_prefix(PREFIX)?.to_owned(), entry.comment);
+        match rollouts.remove(&key) {
+            Some(rollout) => Some(v1::Rollout { comment, ..rollout }.into()),
+            // The rollout started between the two requests.
+            None if Rollout::read(&entry.value).is_some() => None,
+            None => Some(Item {
+                subject: Subject::Invalid { key, comment },
+                share: None,
+                next: "is no rollout".to_owned(),
+                at: None,
+                by: entry.created_by,
+            }),
+        }
+    };
+    Ok(entries.await?.into_iter().filter_map(item).collect())
+}
+
+fn format_table(rollouts: &[v1::Rollout], shows_scope: bool) -> String {
+    let header =
+        ["NAMESPACE", "ENV", "KEY", "ID", "STATE", "PERCENT", "NEXT", "BY", "COMMENT", "REASON"];
+    let mut table = table(header, rollouts, |rollout| {
+        [
+            cell(&rollout.namespace),
+            cell(&rollout.environment),
+            name(&rollout.key),
+            rollout.id.to_string(),
+            cell(&rollout.state),
+            format!("{}%", rollout.percent),
+            or_dash(&show::next_step(rollout)),
+            cell(&rollout.started_by),
+            or_dash(&rollout.comment),
+            // A client's problem comes at the end of the reason, so don't cut it to a cell's length.
+            if rollout.reason.is_empty() { "-".to_owned() } else { one_line(&rollout.reason) },
+        ]
+    });
+    for column in table.column_iter_mut().take(if shows_scope { 0 } else { 2 }) {
+        column.set_constraint(ColumnConstraint::Hidden);
+    }
+    table.trim_fmt()
+}

@@ -1,0 +1,191 @@
+//! Tests for the `rollout` command. The service's tests cover the lifecycle rules.
+
+use std::sync::atomic::Ordering;
+
+use llm_config_client::Client;
+use llm_config_tests::{has, wait_for};
+use serde_json::json;
+
+use super::harness::{Cli, column, put, run};
+use super::proxy::{self, Fault};
+
+/// Starts a node on which `greet` is 1.
+fn start() -> Cli {
+    let cli = Cli::start();
+    cli.ok("set n greet 1 --description why");
+    cli
+}
+
+#[test]
+fn lifecycle() {
+    let cli = start();
+    for command in ["get", "advance", "pause", "resume", "promote", "abort"] {
+        cli.fails(&format!("rollout {command} n greet"), 1, "NOT_FOUND").says("check --env");
+    }
+    cli.fails("rollout start n greet 2 --steps 50,5", 1, "must increase");
+    let start = "rollout start n greet 2.10 --steps 5,50,100 --every 10m --comment shorter";
+    cli.ok(&format!("{start} --abort-on app=a,alertname=High"))
+        .says("rollout 1 of greet is running at 5%")
+        .prints("50% at 20");
+    let expected = r#"{"value":2.10,"from":1,"share":5,"steps":[5,50,100],"every":600,"abort_on":[{"alertname":"High","app":"a"}]}"#;
+    assert_eq!(cli.value("rollout/greet"), expected);
+    cli.fails(start, 1, "already has rollout 1");
+
+    cli.ok("rollout advance n greet --percent 7.5").says("running at 7.5%").prints_only("");
+    has(&cli.json("rollout advance n greet --id 1"), json!({"id": 1, "percent": 50.0}));
+    cli.fails("rollout advance n greet --percent 10", 1, "higher than the current 50%");
+    cli.ok("rollout pause n greet --comment lunch").says("paused at 50%: lunch");
+    cli.ok("rollout get n greet")
+        .prints("State:       paused\nReason:      lunch\n")
+        .prints("Steps:       5%, 50%, 100%\nEvery:       10m\n")
+        .prints("Abort on:    alertname=High,app=a\n")
+        .prints("Comment:     shorter\nCandidate:   2.10\n");
+    cli.fails("rollout advance n greet", 1, "use `--force`");
+    cli.ok("rollout resume n greet").says("running at 50%");
+
+    cli.fails("rollout promote n greet --id 2", 1, "ROLLOUT_CONFLICT");
+    cli.ok("rollout promote n greet --wait").says("promoted the new value of greet");
+    has(&cli.get("greet").json(), json!({"version": 2, "description": "why", "rollout_id": 1}));
+    assert_eq!((cli.value("greet").as_str(), cli.get("rollout/greet").status), ("2.10", 404));
+
+    cli.ok("rollout start n greet 3");
+    cli.ok("rollout abort n greet --comment slow --wait").says("aborted the rollout of greet");
+    has(&cli.json("rollout get n greet"), json!({"state": "aborted", "reason": "slow"}));
+    cli.ok("rollout get n greet --id 1").prints("Promoted to: version 2");
+    assert_eq!(cli.value("greet"), "2.10");
+}
+
+#[test]
+fn start_takes_value_file_or_stdin() {
+    let cli = start();
+    cli.write("new.yaml", "a: 1.10");
+    cli.write("7", "8");
+    for (args, stdin, expected, message) in [
+        ("-0.5", "", json!(-0.5), ""),
+        (r#"{"a":[1]}"#, "", json!({"a": [1]}), ""),
+        ("hello --string", "", json!("hello"), ""),
+        ("- --string", "a: b\n", json!("a: b\n"), ""),
+        ("new.yaml --string", "", json!("new.yaml"), "literal string"),
+        ("new.yaml", "", json!({"a": 1.1}), ""),
+        ("7", "", json!(8), "from the file 7"),
+        ("-", "a: b", json!({"a": "b"}), ""),
+        ("/dev/stdin", "[2]", json!([2]), ""),
+        ("- --format yaml", "{a: c}", json!({"a": "c"}), ""),
+    ] {
+        cli.pipe(&format!("rollout start n greet {args}"), stdin).exits(0, message);
+        assert_eq!(cli.json("rollout abort n greet")["value"], expected, "{args}");
+    }
+    let revision = cli.revision();
+    cli.fails("rollout start n greet typo.json", 2, "is not a file and is not valid JSON");
+    cli.fails("rollout start n greet 5 --format json", 2, "failed to read 5");
+    assert_eq!(cli.revision(), revision);
+}
+
+#[test]
+fn list_keeps_fields_of_earlier_releases() {
+    let cli = start();
+    let started = cli.json("rollout start n greet 2 --steps 5,100 --every 10m --comment why");
+    let expected = json!({"key": "greet", "share": 5, "next": "100 %", "comment": "why", "id": 1});
+    has(&started[0], expected);
+    assert!(started[0]["at"].is_string() && started[0]["by"] == started[0]["started_by"]);
+
+    cli.ok("rollout advance n greet");
+    let comment = cli.get("rollout/greet").json()["comment"].clone();
+    let expected = json!({"share": 100, "next": "everybody", "comment": comment});
+    has(&cli.json("rollout list n")[0], expected);
+
+    for line in ["set n greet 7", "set n a 1", "rollout start n a 2", "set n rollout/b 1"] {
+        cli.ok(line);
+    }
+    let list = cli.json("rollout list n");
+    let paused = "stands still: the entry is at version 2, not 1";
+    assert_eq!(column(&list, "next"), json!(["waits for a decision", "is no rollout", paused]));
+    assert_eq!(column(&list, "at"), json!([null, null, null]));
+    cli.ok("rollout list n").prints("10% (manual)").prints("the entry is at version 2, not 1");
+}
+
+#[test]
+fn lists_without_namespace_cover_all_namespaces() {
+    let cli = Cli::start();
+    for (namespace, environment) in [("m", "production"), ("n", "base"), ("n/child", "base")] {
+        cli.ok(&format!("set {namespace} k 1"));
+        cli.ok(&format!("rollout start {namespace} k 2 --env {environment}"));
+        cli.ok(&format!("set {namespace} other 1 --env {environment} --propose why"));
+    }
+    for (line, expected) in [
+        ("rollout list", json!(["m", "n", "n/child"])),
+        ("rollout list --env prod", json!(["m"])),
+        ("rollout list n", json!(["n"])),
+        ("rollout list m", json!([])),
+        ("rollout list --ended", json!([])),
+        ("change list", json!(["m", "n", "n/child"])),
+        ("change list --env prod", json!(["m"])),
+        ("change list n", json!(["n", "n/child"])),
+        ("change list m", json!([])),
+    ] {
+        assert_eq!(column(&cli.json(line), "namespace"), expected, "{line}");
+    }
+    for command in ["rollout", "change"] {
+        cli.ok(&format!("{command} list")).prints("ENV").prints("production");
+        cli.ok(&format!("{command} list n")).omits("ENV");
+        let mut empty = cli.command(&format!("{command} list"));
+        run(empty.arg(""), "").exits(2, "NS is empty");
+    }
+    cli.ok("rollout promote n k");
+    cli.ok("rollout abort m k --env production");
+    assert_eq!(column(&cli.json("rollout list --ended"), "state"), json!(["aborted", "promoted"]));
+}
+
+#[test]
+fn rejected_candidate_fails_wait_and_requires_force() {
+    #[derive(serde::Deserialize)]
+    struct Settings {
+        #[expect(dead_code, reason = "only used to reject other types")]
+        greet: u64,
+    }
+    let (cli, runtime) = (start(), tokio::runtime::Runtime::new().unwrap());
+    let _config = runtime.block_on(async {
+        let client = Client::builder().endpoint(&cli.endpoints).build().unwrap();
+        client.namespace("n").live::<Settings>().name("strict").await.unwrap()
+    });
+    cli.fails("rollout start n greet text --string --wait --expect 1", 3, "rejected by strict");
+    let paused = || Some(cli.json("rollout get n greet")).filter(|got| got["state"] == "paused");
+    let reason = "client strict rejects rollout/greet: invalid type, expected u64";
+    assert_eq!(wait_for("the rollout is paused", paused)["reason"], reason);
+    cli.ok("rollout list").prints(reason);
+
+    cli.fails("rollout resume n greet", 1, reason);
+    cli.fails("rollout promote n greet", 1, reason).says("use `--force`");
+    cli.fails("rollout advance n greet --force --wait", 3, "rejected by strict").says("at 10%");
+    cli.ok("rollout promote n greet --force");
+    assert_eq!(cli.value("greet"), r#""text""#);
+}
+
+#[test]
+fn advance_with_lost_response_takes_one_step() {
+    let lose_first = |number, _| if number == 1 { Fault::LoseResponse } else { Fault::None };
+    let (cli, requests) = proxy::start("AdvanceRollout", lose_first);
+    cli.ok("set n greet 1");
+    cli.ok("rollout start n greet 2");
+    cli.ok("rollout advance n greet").says("running at 10%");
+    assert_eq!(requests.load(Ordering::SeqCst), 2);
+    has(&cli.json("rollout get n greet"), json!({"percent": 10.0, "version": 2}));
+}
+
+#[test]
+fn only_abort_works_on_older_node() {
+    let (cli, _) = proxy::start("RolloutService", |_, _| Fault::Unimplemented);
+    cli.ok("set n greet 1");
+    let rollout = r#"{"value": {"value": 2, "from": 1, "share": 10}}"#;
+    put(cli.cluster.nodes[0].ports.http, "configs/n/rollout%2Fgreet", rollout);
+    for line in
+        ["start n greet 3", "list", "get n greet", "promote n greet", "abort n greet --id 1"]
+    {
+        cli.fails(&format!("rollout {line}"), 1, "finish upgrading the cluster");
+    }
+    cli.ok("rollout abort n greet --propose why").says("change show");
+    assert_eq!(cli.get("rollout/greet").status, 200);
+    cli.ok("rollout abort n greet --wait").says("aborted the rollout of greet");
+    assert_eq!(cli.get("rollout/greet").status, 404);
+    cli.fails("rollout abort n greet", 1, "check --env");
+}

@@ -1,0 +1,58 @@
+//! Tests for `--wait` with a selection of clients.
+
+use llm_config_tests::{Process, wait_until};
+use serde_json::json;
+
+use super::harness::{Cli, column};
+
+/// Starts a file sync that reports as `name`, and waits until the node lists it.
+fn start_client(cli: &Cli, name: &str, options: &str) -> Process {
+    let line = format!("export --resolve --follow {name}.json --name {name} {options}");
+    let process = cli.spawn(&mut cli.command(&line));
+    wait_until(&format!("{name} is listed"), || {
+        column(&cli.json("clients"), "name").as_array().unwrap().contains(&json!(name))
+    });
+    process
+}
+
+#[test]
+fn unselected_clients_neither_pass_nor_fail_wait() {
+    let cli = Cli::start();
+    cli.ok("set n k 1");
+    cli.ok("set n k 2");
+    // The failing command makes this client reject every revision.
+    let _laptop = start_client(&cli, "laptop", "--namespace n --run false");
+    cli.fails("clients n --wait", 3, "rejected by laptop");
+    cli.fails("clients n --wait=1s --client web-*", 3, "error: no clients match --client 'web-*'");
+    cli.ok("clients n --wait --client web-* --expect 0").says("no clients match");
+
+    let _web = start_client(&cli, "web-1", "--namespace n");
+    assert_eq!(column(&cli.json("clients --client web-*"), "name"), json!(["web-1"]));
+    let rollback = cli.ok("rollback n k 1 --wait --client web-* --client job");
+    rollback.says("ignored 1 unselected client\nclients: 1 current").says("job selects no clients");
+    assert_eq!(cli.read("web-1.json"), "{\n  \"k\": 1\n}\n");
+    cli.fails("rollback n k 2 --wait", 3, "was committed: rejected by laptop").prints("VERSION");
+    cli.fails("clients n --wait=1s --client web-* --expect 2", 3, "of the 2 expected clients");
+
+    let id = cli.ok("set n k 3 --propose why").stdout;
+    cli.ok(&format!("change approve n {id} --wait --client web-1"));
+}
+
+#[test]
+fn selection_ignores_redacted_clients_and_other_tokens() {
+    let cli = Cli::secured();
+    cli.ok("set n k 1");
+    let token =
+        |name: &str| cli.ok(&format!("token create {name} --role viewer --namespace n")).stdout;
+    let (pipeline, production) = (token("pipeline"), token("production"));
+    let _laptop = start_client(&cli, "laptop", "--namespace ada,n --run false");
+    let _web = start_client(&cli, "web", &format!("--namespace n --token {production}"));
+
+    let wait = format!("clients n --wait --token {pipeline}");
+    cli.fails(&wait, 3, "rejected by a client that uses a layer you cannot read");
+    for selection in ["--client *", "--client-token prod*"] {
+        cli.ok(&format!("{wait} {selection}")).says("including 1 with a layer").says("1 current");
+    }
+    cli.ok("clients n --wait --client-token production").says("ignored 1 unselected client\n");
+    cli.ok("clients --client laptop --client-token production").says("no clients match");
+}
