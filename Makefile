@@ -92,6 +92,10 @@ doc-test: deps
 compat-test: test-build ## check that the public interfaces are compatible with the last release
 	@tests/compat/run $(COMPAT_ARGS)
 
+.PHONY: upgrade-test
+upgrade-test: build ## check that rollouts and released clients survive a rolling upgrade (builds the last release)
+	@tests/upgrade/run
+
 # Debug assertions in dependencies can mask how a release build handles corrupt data.
 .PHONY: test-release
 test-release: PROFILE := release

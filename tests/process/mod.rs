@@ -24,6 +24,7 @@ mod members_crash;
 mod proposals;
 mod replay;
 mod rolling_restart;
+mod rollout_safety;
 mod rollouts;
 mod sdk;
 mod secrets;

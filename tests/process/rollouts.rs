@@ -2,7 +2,15 @@
 
 use serde_json::{Value, json};
 
-use llm_config_tests::{Cluster, wait_for};
+use llm_config_tests::{Cluster, Node, wait_for};
+
+fn wait_for_step(node: &Node) {
+    // Accept 404 as well, since the rollout entry is deleted after the last step.
+    let path = "/api/v1/configs/test/rollout%2Fgreet?consistency=linearizable";
+    let state = || node.get(path).filter(|reply| reply.status < 500);
+    let before = wait_for("the rollout is readable", state).body;
+    wait_for("the rollout advances", || state().filter(|reply| reply.body != before));
+}
 
 #[test]
 fn each_step_runs_once_across_failovers() {
@@ -11,15 +19,13 @@ fn each_step_runs_once_across_failovers() {
     let steps: Vec<u64> = (1..=10).map(|step| step * 10).collect();
     let rollout = json!({"value": 2, "from": 1, "share": 10, "steps": steps, "every": 1});
     cluster.nodes[0].put_with_retry("rollout%2Fgreet", &rollout.to_string());
-    for _ in 0..3 {
+    wait_for_step(&cluster.nodes[0]);
+    // After each restart, the next step waits for one client report interval.
+    for _ in 0..2 {
         let leader = cluster.leader();
-        // Accept 404 as well, since the rollout entry is deleted after the last step.
-        let path = "/api/v1/configs/test/rollout%2Fgreet?consistency=linearizable";
-        let state = || cluster.nodes[leader].get(path).filter(|reply| reply.status < 500);
-        let before = wait_for("the rollout is readable", state).body;
-        wait_for("the rollout advances", || state().filter(|reply| reply.body != before));
         cluster.nodes[leader].kill();
         cluster.nodes[leader].serve();
+        wait_for_step(&cluster.nodes[leader]);
     }
     let node = &cluster.nodes[0];
     node.wait_for_value("greet", json!(2));

@@ -9,10 +9,10 @@ use std::fs;
 use std::path::Path;
 use std::sync::Once;
 
-use super::data_dirs::{Database, records};
+use super::data_dirs::{Database, FIXTURES, ROLLOUT_STATES, records};
 use llm_config_proto::internal as pb;
 use llm_config_proto::internal::replication_client::ReplicationClient;
-use llm_config_tests::{Cluster, Node, http, wait_for};
+use llm_config_tests::{Cluster, Node, assert_contains, has, http, wait_for};
 use prost::Message as _;
 use serde_json::{Value, json};
 
@@ -25,11 +25,10 @@ fn fixtures() -> Vec<std::path::PathBuf> {
     UPDATED.call_once(|| {
         if std::env::var_os("UPDATE").is_some() {
             let name = format!("format-{}", llm_config_domain::RECORD_FORMAT);
-            super::data_dirs::generate_fixture(&Path::new(super::data_dirs::FIXTURES).join(name));
+            super::data_dirs::generate_fixture(&Path::new(FIXTURES).join(name));
         }
     });
-    let paths: Vec<_> =
-        fs::read_dir(super::data_dirs::FIXTURES).unwrap().map(|e| e.unwrap().path()).collect();
+    let paths: Vec<_> = fs::read_dir(FIXTURES).unwrap().map(|e| e.unwrap().path()).collect();
     assert!(!paths.is_empty());
     paths
 }
@@ -52,7 +51,7 @@ impl Fixture {
     /// Copies the 0.2.0 fixture. Its log is stored in RocksDB, which makes individual records easy
     /// to modify.
     fn v0_2() -> Self {
-        Self::load(&Path::new(super::data_dirs::FIXTURES).join("0.2.0"))
+        Self::load(&Path::new(FIXTURES).join("0.2.0"))
     }
 
     fn log(&self) -> Database {
@@ -108,6 +107,20 @@ fn opens_data_directories_from_all_releases() {
         assert_eq!(node.get("/api/v1/configs/test/gone").unwrap().json()["value"], json!("back"));
         node.stop();
     }
+}
+
+#[test]
+fn rollouts_keep_their_lifecycle() {
+    let path = fixtures().into_iter().find(|path| path.ends_with("format-5")).unwrap();
+    let Fixture { mut node, _dir, .. } = Fixture::load(&path);
+    node.serve();
+    for state in ROLLOUT_STATES {
+        let rollout = node.get(&format!("/api/v1/rollouts/test/{state}")).unwrap().json();
+        has(&rollout, json!({"id": 1, "state": state, "percent": 50.0}));
+    }
+    let aborted = node.get("/api/v1/configs/test/rollout%2Faborted?version=1").unwrap().json();
+    let reply = node.put("rollout%2Faborted", &aborted["value"].to_string()).unwrap();
+    assert_contains(&reply.body, "rollout 1 has ended");
 }
 
 fn assert_rejected(fixture: Fixture, subject: &str) {

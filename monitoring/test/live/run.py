@@ -164,13 +164,19 @@ class Run:
                 )
 
     def _check_rollout_abort(self) -> None:
-        """Checks that an Alertmanager webhook aborts a rollout."""
-        rollout = {"value": 2, "from": 1, "share": 1, "abort_on": [{"alertname": "Abort"}]}
-        for key, value in {"greet": 1, "rollout/greet": rollout}.items():
-            self._cluster.call("PUT", entry("rollouts", key), {"value": value})
+        """Checks that an Alertmanager webhook aborts a rollout with only the `abort` permission."""
+        call, path = self._cluster.call, "/api/v1/rollouts/rollouts/greet"
+        call("PUT", "/api/v1/auth/roles/alerts", {"grants": [{"actions": ["abort"], "namespaces": ["rollouts"]}]})
+        token = call("POST", "/api/v1/auth/tokens", {"name": "alertmanager", "roles": ["alerts"]})
+        self._stack.webhook_token.write_text(token["token"])
+        call("PUT", entry("rollouts", "greet"), {"value": 1})
+        call("POST", f"{path}/start", {"value": 2, "abort_on": [{"alertname": "Abort"}]})
         self._stack.raise_alert("Abort")
-        path = "/api/v1/configs/rollouts?prefix=rollout/"
-        wait_for("the rollout to be aborted", 30, lambda: not self._cluster.call("GET", path)["items"])
+        wait_for(
+            "the rollout to be aborted",
+            30,
+            lambda: call("GET", f"{path}?consistency=linearizable")["state"] == "aborted",
+        )
         report("rollout aborted by alert")
 
     def _check_no_alerts(self) -> None:

@@ -57,6 +57,8 @@ def _run(*command: str) -> str:
 class Stack:
     def __init__(self, directory: Path, receiver_url: str, nodes: list[Node]) -> None:
         self._nodes = nodes
+        self.webhook_token = directory / "webhook-token"
+        self.webhook_token.touch(mode=0o600)
         self._routes = SHIPPED / "alertmanager" / "alertmanager.yml"
         addresses = [f"{ADDRESS}:{port}" for port in free_ports(2, ADDRESS)]
         self.url, self.alertmanager_url = (f"http://{address}" for address in addresses)
@@ -76,7 +78,7 @@ class Stack:
         webhook = {
             "url": f"{nodes[0].url}/api/v1/rollouts/rollouts/alerts",
             "send_resolved": False,
-            "http_config": {"authorization": {"credentials_file": str(directory / "root")}},
+            "http_config": {"authorization": {"credentials_file": str(self.webhook_token)}},
         }
         config["receivers"].append({"name": "rollouts", "webhook_configs": [webhook]})
         routes.write_text(yaml.safe_dump(config))

@@ -205,7 +205,14 @@ class Cluster:
     If `auth` is set, the nodes use a master key, and the bootstrap token is in `token` and `directory/root`.
     """
 
-    def __init__(self, directory: Path, *options: str, count: int = 3, auth: bool = False) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        *options: str,
+        count: int = 3,
+        auth: bool = False,
+        variables: Mapping[str, str] | None = None,
+    ) -> None:
         self.directory, host = directory, own_ip()
         self.token = f"lcm_{secrets.token_hex(24)}" if auth else ""
         ports = free_ports(4 * count, host)
@@ -213,7 +220,7 @@ class Cluster:
         shared = [*options, *(auth_options(directory, self.token) if auth else ["--auth=off"])]
         shared.append("--initial-cluster=" + ",".join(f"{number}={host}:{own.raft}" for number, own in members.items()))
         self.nodes = [
-            Node(number, host, own, directory / f"node-{number}", directory / f"node-{number}.log", shared)
+            Node(number, host, own, directory / f"node-{number}", directory / f"node-{number}.log", shared, variables)
             for number, own in members.items()
         ]
         self.endpoints = [node.address for node in self.nodes]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use llm_config_domain::{
     Action, Address, BanOrder, COMMAND_FORMAT, Change, Command, Credential, DataKey, Delete,
     Environment, Grant, JsonValue, Namespace, Operation, Origin, Reader, Role, Rollback, Scope,
-    Sealed, Set, Step, Token, Txn, TxnOp, Value, query,
+    Sealed, Set, Step, Token, Transition, Txn, TxnOp, Value, query,
 };
 use llm_config_replica::{Advertise, Config, Observer, Replica, Tuning};
 use serde_json::json;
@@ -19,6 +19,8 @@ use serde_json::json;
 use llm_config_tests::{Cluster, wait_for};
 
 pub const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
+/// Since format 5, fixtures have a rollout in each of these states, under a key of the same name.
+pub const ROLLOUT_STATES: [&str; 4] = ["running", "paused", "promoted", "aborted"];
 /// RocksDB's info logs and lock files, which are excluded from fixtures.
 const EXCLUDED: [&str; 2] = ["LOG", "LOCK"];
 
@@ -142,6 +144,37 @@ fn approvals() -> Vec<Operation> {
     ]
 }
 
+/// Returns operations that create one of each record type introduced in command format 5. Each
+/// rollout's key is the name of its final state.
+fn rollouts() -> Vec<Operation> {
+    let grants = vec![Grant { actions: vec![Action::Abort], scope: Scope::default() }];
+    let role = Role { name: "alerts".into(), description: String::new(), grants };
+    let write = |key: &str, value: &str| {
+        TxnOp::Set(Set::new(address(key), JsonValue::parse(value.as_bytes()).unwrap()))
+    };
+    let step = |key: &str, percent: u8| {
+        let rollout = json!({"value": "new", "from": 1, "share": percent, "steps": [10, 50, 100]});
+        write(&format!("rollout/{key}"), &rollout.to_string())
+    };
+    let end = |key: &str| {
+        let address = address(&format!("rollout/{key}"));
+        TxnOp::Delete(Delete { address, expected_version: None, comment: "decided".into() })
+    };
+    let txn = |transition, success| Operation::Txn(Txn { success, transition, ..Txn::default() });
+    let mut operations = vec![Operation::PutRole(role)];
+    for key in ROLLOUT_STATES {
+        operations.push(set(key, "\"old\""));
+        operations.push(txn(Some(Transition::Start), vec![step(key, 10)]));
+        operations.push(txn(None, vec![step(key, 50)]));
+    }
+    operations.extend([
+        txn(Some(Transition::Pause("on request".into())), vec![step("paused", 50)]),
+        txn(None, vec![write("promoted", "\"new\""), end("promoted")]),
+        txn(Some(Transition::Abort), vec![end("aborted")]),
+    ]);
+    operations
+}
+
 /// Generates a data directory with a snapshot, log and history, and records this release's API
 /// responses next to it.
 pub fn generate_fixture(fixture: &Path) {
@@ -164,7 +197,11 @@ pub fn generate_fixture(fixture: &Path) {
         "/api/v1/namespaces",
         "/api/v1/changes/test",
         "/api/v1/auth/roles/owner",
+        "/api/v1/auth/roles/alerts",
         "/api/v1/resolve/test?env=production",
+        "/api/v1/rollouts",
+        "/api/v1/rollouts?ended=true",
+        "/api/v1/configs/test/promoted/history",
     ] {
         let reply = node.get(path).unwrap();
         assert_eq!(reply.status, 200, "{}", reply.body);
@@ -210,7 +247,7 @@ async fn write_directory(data_dir: &Path) {
         outcome.result.unwrap();
     };
     propose(Operation::Upgrade(COMMAND_FORMAT)).await;
-    for operation in security().into_iter().chain(approvals()) {
+    for operation in security().into_iter().chain(approvals()).chain(rollouts()) {
         propose(operation).await;
     }
     for version in 1..=4 {

@@ -1,0 +1,9 @@
+// For each line of user names on stdin, prints the values that the Node SDK serves to those users.
+
+import { createInterface } from "node:readline";
+import { Client, LiveConfig } from "llm-config-client";
+
+const live = await LiveConfig.start(new Client(process.argv[2]), "shop", { env: "production" });
+for await (const line of createInterface({ input: process.stdin })) {
+  console.log(JSON.stringify(line.split(" ").map((user) => live.valuesFor(user))));
+}

@@ -1,0 +1,66 @@
+"""Builds and runs applications that use the last release's SDKs."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from launcher import Cluster, clean_environment
+from sdk_surface import node_package, rust_libraries
+from server_surface import run
+
+TREE = Path(os.environ["RELEASE_DIR"]) / "tree"
+SERVER = Path(os.environ["RELEASE_DIR"]) / "target/debug/llm-config-manager"
+CLI = SERVER.with_name("llm-config")
+SOURCES = Path(__file__).with_name("applications")
+
+
+class Application:
+    """A running program from `applications`."""
+
+    def __init__(self, sdk: str, process: "subprocess.Popen[str]") -> None:
+        self.sdk, self._process = sdk, process
+
+    def values_for(self, users: Sequence[str]) -> dict[str, dict[str, Any]]:
+        assert self._process.stdin
+        assert self._process.stdout
+        print(*users, file=self._process.stdin, flush=True)
+        line = self._process.stdout.readline()
+        assert line, f"the {self.sdk} application exited"
+        return dict(zip(users, json.loads(line), strict=True))
+
+
+def build_applications(directory: Path) -> None:
+    node_package(TREE, directory)
+    shutil.copy(SOURCES / "users.mjs", directory)
+    # The released CLI depends on the released Rust SDK, so link against the same libraries.
+    with patch.dict(os.environ, LLM_CONFIG_SERVER=str(SERVER)):
+        libraries = rust_libraries(CLI.name)
+    run("rustc", SOURCES / "users.rs", "-o", directory / "users", *libraries, cwd=TREE)
+
+
+@contextmanager
+def applications(directory: Path, cluster: Cluster) -> Iterator[list[Application]]:
+    """Runs one application for each SDK. `directory` must have been passed to `build_applications`."""
+    http = ",".join(node.url for node in cluster.nodes)
+    grpc = ",".join(f"{node.host}:{node.ports.grpc}" for node in cluster.nodes)
+    commands: dict[str, list[str | Path]] = {
+        "Python": [sys.executable, SOURCES / "users.py", http],
+        "Node": ["node", directory / "users.mjs", http],
+        "Rust": [directory / "users", grpc],
+    }
+    env = clean_environment() | {"PYTHONPATH": str(TREE / "src/client-python")}
+    with ExitStack() as stack:
+        started = []
+        for sdk, command in commands.items():
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=env)
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            started.append(Application(sdk, process))
+        yield started
