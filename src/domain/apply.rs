@@ -259,8 +259,11 @@ fn execute_operation<R: Reader + ?Sized>(
     writer: &mut Writer<'_, '_, R>,
     operation: &Operation,
 ) -> QueryResult<Outcome> {
-    let allowed_before_bootstrap =
-        matches!(operation, Operation::BootstrapCluster(_) | Operation::RegisterNode(_));
+    // Earlier releases reject an upgrade at this point, but they can't decode one to format 5.
+    let allowed_before_bootstrap = matches!(
+        operation,
+        Operation::BootstrapCluster(_) | Operation::RegisterNode(_) | Operation::Upgrade(5..)
+    );
     if !allowed_before_bootstrap && writer.meta.cluster_id.is_none() {
         return Err(Rejection::ClusterNotBootstrapped.into());
     }

@@ -57,7 +57,13 @@ impl BackgroundTasks {
                 ticks.tick().await;
                 identity_written = identity_written || self.write_identity();
                 self.check_own_removal();
-                self.propose_cluster_id().await;
+                if self.node.leads() && self.node.local.state.cluster_id().is_none() {
+                    // The ping activates the latest format if every member supports it. Do that
+                    // first, because the cluster accepts writes as soon as it has an ID.
+                    last_ping = Some(Instant::now());
+                    self.ping(&mut unreachable_rounds).await;
+                    self.propose_cluster_id().await;
+                }
                 self.register().await;
                 if last_ping.is_none_or(|at| at.elapsed() >= PING_INTERVAL) {
                     last_ping = Some(Instant::now());
@@ -318,10 +324,7 @@ impl BackgroundTasks {
     /// running older releases can no longer join.
     async fn upgrade(&self) {
         let registry = self.node.local.state.registry();
-        if registry.cluster_id.is_none()
-            || registry.active_format >= COMMAND_FORMAT
-            || !self.node.leads()
-        {
+        if registry.active_format >= COMMAND_FORMAT || !self.node.leads() {
             return;
         }
         if let Some(Applied { result: Ok(_), .. }) =
