@@ -10,7 +10,7 @@ fn start_client(cli: &Cli, name: &str, options: &str) -> Process {
     let line = format!("export --resolve --follow {name}.json --name {name} {options}");
     let process = cli.spawn(&mut cli.command(&line));
     wait_until(&format!("{name} is listed"), || {
-        column(&cli.json("clients"), "name").as_array().unwrap().contains(&json!(name))
+        column(&cli.json("clients")["items"], "name").as_array().unwrap().contains(&json!(name))
     });
     process
 }
@@ -27,7 +27,7 @@ fn unselected_clients_neither_pass_nor_fail_wait() {
     cli.ok("clients n --wait --client web-* --expect 0").says("no clients match");
 
     let _web = start_client(&cli, "web-1", "--namespace n");
-    assert_eq!(column(&cli.json("clients --client web-*"), "name"), json!(["web-1"]));
+    assert_eq!(column(&cli.json("clients --client web-*")["items"], "name"), json!(["web-1"]));
     let rollback = cli.ok("rollback n k 1 --wait --client web-* --client job");
     rollback.says("ignored 1 unselected client\nclients: 1 current").says("job selects no clients");
     assert_eq!(cli.read("web-1.json"), "{\n  \"k\": 1\n}\n");

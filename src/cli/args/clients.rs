@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::{NonEmptyStringValueParser, Resettable};
+use clap::builder::Resettable;
 
 use super::shared::Read;
 use super::units::age;
@@ -54,13 +54,18 @@ pub(crate) struct Selection {
     /// Other clients don't count toward --expect and cannot fail --wait. Clients that use a layer
     /// you cannot read are never selected, because their names are hidden.
     #[arg(id = "client", long = "client", value_name = "PATTERN", requires = "wait")]
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    pub(crate) names: Vec<String>,
+    #[arg(value_parser = pattern)]
+    pub(crate) names: Vec<Box<str>>,
     /// Only consider clients whose token has this name. `*` matches any characters. Can be
     /// repeated.
     ///
     /// If --client is also set, a client must match both options.
     #[arg(id = "client_token", long = "client-token", value_name = "PATTERN", requires = "wait")]
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    pub(crate) tokens: Vec<String>,
+    #[arg(value_parser = pattern)]
+    pub(crate) tokens: Vec<Box<str>>,
+}
+
+/// Doesn't return a `String`, because `dashes` replaces the parser of every string argument.
+fn pattern(text: &str) -> Result<Box<str>, &'static str> {
+    if text.is_empty() { Err("must not be empty") } else { Ok(text.into()) }
 }

@@ -34,7 +34,7 @@ impl Filter {
     }
 
     fn selects(&self, client: &ClientView) -> bool {
-        let allows = |patterns: &[String], name| {
+        let allows = |patterns: &[Box<str>], name| {
             patterns.is_empty() || patterns.iter().any(|pattern| is_match(pattern, name))
         };
         !is_redacted(client)
@@ -53,7 +53,7 @@ impl Filter {
     /// clients, since they may be misspelled.
     pub(super) fn notes(&self, selected: &ClientList) -> Vec<String> {
         let mut notes = Vec::new();
-        let mut check = |name, patterns: &[String], field: fn(&ClientView) -> &str| {
+        let mut check = |name, patterns: &[Box<str>], field: fn(&ClientView) -> &str| {
             for pattern in patterns {
                 if !selected.items.iter().any(|client| is_match(pattern, field(client))) {
                     notes.push(format!("warning: {} selects no clients", option(name, pattern)));
@@ -136,7 +136,7 @@ mod tests {
             v1::ListClientsResponse { items: clients.map(client).into(), ..Default::default() };
         let select = |names: &str, tokens: &str| {
             let [names, tokens] =
-                [names, tokens].map(|list| list.split_whitespace().map(str::to_owned).collect());
+                [names, tokens].map(|list| list.split_whitespace().map(Box::from).collect());
             let mut filter = Filter::new(Selection { names, tokens });
             let selected = filter.apply(list.clone().into());
             let names: Vec<_> = selected.items.iter().map(|client| &*client.name).collect();
