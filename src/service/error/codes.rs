@@ -77,7 +77,7 @@ codes! {
         "Use a new key for each write.";
     ROLLOUT_CONFLICT CONFLICT FailedPrecondition false "w" "Rollout conflict"
         "The rollout is paused or has ended, a client rejects its candidate, or the entry already has a rollout."
-        "Read `detail`, and check the [rollout](../guides/rollouts.md#paused-rollouts) with `llm-config rollout get`.";
+        "Read `detail`, and check the [rollout](../guides/rollouts.md#pause-and-resume) with `llm-config rollout get`.";
     MEMBERSHIP_CONFLICT CONFLICT FailedPrecondition false "m" "Membership conflict"
         "Another membership change is in progress, or a member's state prevents the change."
         "Read `detail`, and check the members with `llm-config cluster list`.";
