@@ -86,6 +86,12 @@ impl<'a> Rollout<'a> {
     }
 }
 
+/// Returns true if the entry with this key and JSON value is a rollout.
+#[must_use]
+pub fn is_rollout(key: &str, json: &[u8]) -> bool {
+    key.starts_with(PREFIX) && Rollout::read(json).is_some()
+}
+
 /// Parses labels such as `alertname=LlmErrorRateHigh,app=assistant`.
 pub fn labels(text: &str) -> Result<Labels, String> {
     let pair = |pair: &str| {

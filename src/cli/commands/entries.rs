@@ -5,6 +5,7 @@ use llm_config_api_types::{Json, NamespaceItem, Resolved, replace_value, set_req
 use llm_config_client::v1;
 use llm_config_client::v1::txn_op::Op;
 use llm_config_values::json::Tree;
+use llm_config_values::rollout::is_rollout;
 use serde::Serialize;
 
 use crate::args::{self, Format, names};
@@ -141,7 +142,7 @@ pub(crate) async fn list(session: &Session, args: args::ListEntries) -> anyhow::
     .await?;
     if !all && !workflow::selects_rollouts(&args.prefix) {
         hide_rows(session.output, &mut entries, "rollout", |entry| {
-            workflow::is_rollout(&entry.key, &entry.value)
+            is_rollout(&entry.key, &entry.value)
         });
     }
     session.output.print(&EntryView::all(entries)?, |entries| entries_table(entries))
@@ -348,7 +349,7 @@ pub(crate) async fn resolve(session: &Session, args: args::Resolve) -> anyhow::R
     let mut response = layers::resolve(&session.client, request, args.change).await?;
     if !shows_rollouts {
         hide_rows(session.output, &mut response.values, "rollout", |resolved| {
-            workflow::is_rollout(&resolved.key, &resolved.value)
+            is_rollout(&resolved.key, &resolved.value)
         });
     }
     session.output.print(&Resolved::from(response), |config| {

@@ -1,7 +1,7 @@
 //! Recognizes rollouts and proposals. They are stored as entries, but they are not configuration,
 //! so `export`, `import` and tables leave them out by default.
 
-use llm_config_values::rollout::{PREFIX, Rollout};
+use llm_config_values::rollout::{PREFIX, is_rollout};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -22,10 +22,6 @@ impl Workflow {
         }
         (is_proposal_namespace(namespace) && is_proposal(value)).then_some(Self::Proposal)
     }
-}
-
-pub(crate) fn is_rollout(key: &str, value: &[u8]) -> bool {
-    key.starts_with(PREFIX) && Rollout::read(value).is_some()
 }
 
 pub(crate) fn is_proposal_namespace(namespace: &str) -> bool {

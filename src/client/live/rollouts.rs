@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use llm_config_values::rollout::{PREFIX, Rollout, in_share};
+use llm_config_values::rollout::{PREFIX, Rollout, in_share, is_rollout};
 use serde::de::DeserializeOwned;
 use serde_json::Number;
 
@@ -72,7 +72,7 @@ impl Candidate {
 /// Returns a namespace's rollouts and its stable values.
 fn split(resolved: &Values) -> (Vec<Arc<ResolvedValue>>, Vec<Arc<ResolvedValue>>) {
     let values = resolved.values.iter().cloned();
-    values.partition(|value| value.key.starts_with(PREFIX) && Rollout::read(&value.value).is_some())
+    values.partition(|value| is_rollout(&value.key, &value.value))
 }
 
 /// Attributes a deserialization error to the rollout whose candidate caused it.

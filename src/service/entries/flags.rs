@@ -7,7 +7,7 @@ use bytes::Bytes;
 use llm_config_domain::{
     Address, Entry, Environment, JsonValue, Key, Layers, Namespace, ResolvedValue,
 };
-use llm_config_values::rollout::{PREFIX, Rollout, in_share};
+use llm_config_values::rollout::{PREFIX, Rollout, in_share, is_rollout};
 
 use super::requests::{GetRequest, ResolveRequest};
 use crate::error::Result;
@@ -174,7 +174,7 @@ impl<'a> FlagValue<'a> {
     }
 
     fn is_rollout(&self) -> bool {
-        self.key.as_str().starts_with(PREFIX) && self.rollout().is_some()
+        self.json.is_some_and(|json| is_rollout(self.key.as_str(), json.as_bytes()))
     }
 }
 
