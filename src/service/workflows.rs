@@ -210,6 +210,11 @@ impl Service {
         }
     }
 
+    /// Loads the index, so that the first request doesn't have to.
+    pub(crate) async fn load_workflows(&self) -> Result<()> {
+        self.indexed(Workflow::Rollout, |_| ()).await
+    }
+
     /// Returns the address and revision of every rollout that hasn't ended.
     pub(crate) async fn active_rollouts(&self) -> Result<Vec<(Address, u64)>> {
         self.indexed(Workflow::Rollout, |table| {

@@ -72,9 +72,12 @@ impl RolloutScheduler {
             self.removed_at = Some(now);
         }
         self.members = members;
-        // Followers ask too, so that their index is loaded before a request needs it.
-        let mut active = service.active_rollouts().await?;
-        active.retain(|_| status.role == Role::Leader);
+        if status.role != Role::Leader {
+            self.checks.clear();
+            self.missing.clear();
+            return service.load_workflows().await;
+        }
+        let active = service.active_rollouts().await?;
         let check_of = |(address, revision): (Address, u64)| {
             let known = self.checks.get(&address).filter(|check| check.revision == revision);
             (address, known.copied().unwrap_or(Check { revision, at_ms: 0, is_running: true }))
