@@ -6,8 +6,9 @@ use llm_config_domain::{
 };
 use llm_config_replica::wall_clock_ms;
 
+use super::people::Approval;
 use super::policy::APPROVALS_MAX;
-use super::stored::{self, APPROVED, Approval, Change, Proposal};
+use super::stored::{self, APPROVED, Change, Proposal};
 use super::{ProposalScope, check_comment, rewrite_violation_paths};
 use crate::error::{Result, ServiceError};
 use crate::request::{Target, named};

@@ -5,6 +5,7 @@
 //! or leaders cannot apply a proposal twice.
 
 mod decide;
+mod people;
 mod policy;
 mod propose;
 mod stored;

@@ -8,7 +8,8 @@ use llm_config_domain::{
 };
 use serde::Deserialize;
 
-use super::stored::{Approval, Proposal};
+use super::people::Approval;
+use super::stored::Proposal;
 use crate::error::{Result, Violation};
 
 pub const APPROVALS_MAX: usize = 16;

@@ -10,7 +10,8 @@ use llm_config_domain::{
 use llm_config_replica::View;
 use sha2::{Digest, Sha256};
 
-use super::stored::{Change, Condition, Edit, Person, Proposal};
+use super::people::Person;
+use super::stored::{Change, Condition, Edit, Proposal};
 use super::{ProposalScope, check_comment, rewrite_violation_paths};
 use crate::error::{Result, ServiceError};
 use crate::request::paging::each_entry;
