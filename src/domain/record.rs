@@ -30,7 +30,9 @@ use crate::{keys, limits, rollouts};
 ///   metadata record uses it once command format 4 is active.
 /// - Format 5 adds rollout lifecycles, ended rollouts and roles with the `abort` action. The
 ///   metadata record uses it once command format 5 is active, and after a restore.
-pub const RECORD_FORMAT: u8 = 5;
+/// - Format 6 adds the records and audit events of command format 6. The metadata record uses it once
+///   that format is active.
+pub const RECORD_FORMAT: u8 = 6;
 /// The oldest record format supported by this release.
 const RECORD_FORMAT_OLDEST: u8 = 1;
 

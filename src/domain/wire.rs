@@ -41,7 +41,9 @@ pub(crate) use security::*;
 /// - Format 4 adds proposal steps, proposal actions in roles, and tokens bound to a JWT subject.
 /// - Format 5 adds rollout transitions and the `abort` action in roles. Once it is active, writes to
 ///   rollouts maintain their lifecycle.
-pub const COMMAND_FORMAT: u8 = 5;
+/// - Format 6 adds enforced approval policies, bypass reasons, role bindings, blocked users, sessions
+///   and token owners.
+pub const COMMAND_FORMAT: u8 = 6;
 /// The oldest format supported by this release. Still used for commands that need no newer
 /// features.
 pub(crate) const COMMAND_FORMAT_OLDEST: u8 = 1;
