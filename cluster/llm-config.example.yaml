@@ -133,6 +133,10 @@ initial-cluster: 1=127.0.0.1:50061
 #sign-in-secret-file: null
 #console-url: null
 
+# Additional issuers to accept tokens from, by name. For example:
+#   {github: {issuer: https://token.actions.githubusercontent.com, audience: https://config.example}}
+#extra-issuers: null
+
 # Maximum requests per second for each principal and each client address, with bursts of up to twice
 # the rate. 0 disables the limit.
 #rate-limit: 20000

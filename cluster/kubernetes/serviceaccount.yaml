@@ -9,5 +9,5 @@ metadata:
     app.kubernetes.io/instance: llm-config-manager
     app.kubernetes.io/version: "0.2.0"
     app.kubernetes.io/managed-by: kubectl
-# The pods don't use the Kubernetes API.
+# Only auth.serviceAccounts needs the Kubernetes API, and the StatefulSet then overrides this.
 automountServiceAccountToken: false

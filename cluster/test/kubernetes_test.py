@@ -45,7 +45,9 @@ FULL = {
     "replicas": 5,
     "disks": {"1": 1, "4": 2},
     "config": {"cache-bytes": "256MiB", "log-format": "json"},
-    "auth": {"jobTokenSecret": "jobs", "joinTokenSecret": "join"},
+    "auth": {"jobTokenSecret": "jobs", "joinTokenSecret": "join", "serviceAccounts": True,
+             "extraIssuers": {"ci": {"issuer": "https://ci.example", "audience": "a"}, "kubernetes": {"audience": "b"}}},
+    "extraEnv": [{"name": "HTTPS_PROXY", "value": "proxy.example:3128"}],
     "tls": {"secret": "certificate", "clientCertificates": True},
     "raftTls": {"secret": "node-certificates"},
     "secretName": "keys",
@@ -65,7 +67,9 @@ S3 = {"backup": {"s3": {"url": "s3://bucket/prefix", "endpoint": "https://s3.exa
 LATEST = {"restore": {"from": "latest"}}
 # `helm upgrade --reuse-values` doesn't add defaults for values introduced after 0.2.
 VALUES_0_2 = {"enabled": None, "bootstrap": None, "podSecurityContext": None, "containerSecurityContext": None,
-              "auth": {"joinTokenSecret": None}, "shutdown": {"quorumWaitSeconds": None}, "backup": {"s3": None},
+              "auth": {"joinTokenSecret": None, "serviceAccounts": None, "extraIssuers": None},
+              "extraEnv": None, "networkPolicy": {"automaticEgress": None},
+              "shutdown": {"quorumWaitSeconds": None}, "backup": {"s3": None},
               "restore": {"from": None}, "monitoring": {"dashboards": None}}
 
 
@@ -367,6 +371,14 @@ class Guarantees(unittest.TestCase):
         policies = [d for d in render({"networkPolicy": {"egress": [rule]}}) if d["kind"] == "NetworkPolicy"]
         self.assertEqual([schema_errors(policy) for policy in policies if rule in policy["spec"]["egress"]], [[]])
 
+    def test_api_server_access_is_opt_in(self):
+        enabled = {"auth": {"serviceAccounts": True}}
+        manual = {**enabled, "networkPolicy": {"automaticEgress": False}}
+        for values, mounted, is_open in ({}, [], False), (enabled, ["node"], True), (manual, ["node"], False):
+            documents = render(values)
+            self.assertEqual([name for name, pod in pod_specs(documents).items() if pod["automountServiceAccountToken"]], mounted)
+            self.assertEqual("6443" in str(find_one(documents, "NetworkPolicy", "llm-config-manager")), is_open)
+
     def test_only_config_changes_restart_pods(self):
         template = lambda values: find_one(render(values), "StatefulSet")["spec"]["template"]
         for values in {"replicas": 1}, {"replicas": 9}, {"disks": {"7": 1}}, S3, LATEST, VALUES_0_2:
@@ -561,6 +573,15 @@ class Scripts(unittest.TestCase):
                     self.assertTrue(printed.get(option), option)
                 self.assertEqual((printed["auth"] in ("on", True), bool(printed["master-key-file"])), (values != OPEN,) * 2)
                 self.assertEqual(bool(printed["tls-cert"]) and bool(printed["tls-client-ca"]), "tls" in values)
+
+    def test_server_accepts_extra_issuers(self):
+        self.stub("llm-config-manager", f'exec "{os.environ["LLM_CONFIG_SERVER"]}" "$@" --print-config')
+        result = self.run_pod("node", {"auth": FULL["auth"]})
+        self.assertEqual(result.returncode, 0, result.stderr)
+        issuers = yaml.safe_load(result.stdout)["extra-issuers"]
+        self.assertEqual({name: (fields["audience"], bool(fields["token-file"])) for name, fields in issuers.items()},
+                         {"ci": ("a", False), "kubernetes": ("b", True)})
+        self.assertIn("requires issuer and audience", helm({"auth": {"extraIssuers": {"ci": {"issuer": "a"}}}}).stderr)
 
     def test_rollback_does_not_bootstrap(self):
         hooks = {d["metadata"]["annotations"]["helm.sh/hook"]: d["data"]["allowed"]

@@ -9,9 +9,9 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use llm_config_domain::limits;
+use llm_config_net::outbound::{self, Http, causes, system_tls_config};
 use llm_config_net::tls::outgoing;
 use llm_config_replica::StartError;
-use llm_config_service::util::outbound::{self, Http, causes, system_tls_config};
 use serde::Deserialize;
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -64,7 +64,7 @@ impl NodeClient {
                 )
             }),
         };
-        Ok(Self(outbound::client(config.map_err(StartError::Usage)?, false)))
+        Ok(Self(outbound::direct(config.map_err(StartError::Usage)?)))
     }
 
     /// Returns the ID of the cluster that the node at `url` belongs to.

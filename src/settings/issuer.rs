@@ -11,11 +11,17 @@ use super::options::{Input, RawOptions};
 use super::security::file;
 use super::{SettingsError, interpret, optional};
 
+/// The short name of the `--jwt-issuer`.
+pub(super) const DEFAULT_NAME: &str = "sso";
+const ISSUER_BYTES_MAX: usize = 512;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JwtSettings {
+    /// The short name by which commands refer to the issuer.
+    pub name: String,
     /// The location of the issuer's key set. If `None`, it is found through discovery.
     pub keys: Option<JwtKeys>,
-    /// The required value of the `iss` claim.
+    /// The required value of the `iss` claim. If empty, it is read from the token in `token_file`.
     pub issuer: String,
     /// The expected `aud` claim. The sign-in client ID is also accepted.
     pub audience: Option<String>,
@@ -24,10 +30,13 @@ pub struct JwtSettings {
     pub name_claim: String,
     /// The CA bundle for verifying the issuer. If `None`, the system roots are used.
     pub ca: Option<PathBuf>,
+    /// A file with the bearer token for discovery and key set requests.
+    pub token_file: Option<PathBuf>,
     pub sign_in: Option<SignInSettings>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+#[serde(untagged)]
 pub enum JwtKeys {
     /// A file that is reloaded when it changes.
     File(PathBuf),
@@ -47,13 +56,28 @@ impl JwtSettings {
     /// Returns the default settings for an issuer. No token is accepted until an audience is set.
     pub fn of_issuer(issuer: String) -> Self {
         Self {
+            name: DEFAULT_NAME.to_owned(),
             keys: None,
             issuer,
             audience: None,
             roles_claim: "roles".to_owned(),
             name_claim: "sub".to_owned(),
             ca: None,
+            token_file: None,
             sign_in: None,
+        }
+    }
+
+    /// Returns whether this is the `--jwt-issuer`, as opposed to an extra issuer.
+    pub fn is_default(&self) -> bool {
+        self.name == DEFAULT_NAME
+    }
+
+    /// Returns the option that sets `field`, such as `ca`, for use in error messages.
+    pub fn option(&self, field: &str) -> String {
+        match self.is_default() {
+            true => format!("--jwt-{field}"),
+            false => format!("extra-issuers.{}.{field}", self.name),
         }
     }
 
@@ -71,14 +95,7 @@ impl JwtSettings {
             return reject_without("--jwt-issuer", others).map(|()| None);
         };
         let uses_discovery = keys.is_none() || sign_in.is_some();
-        let defaults = Self::of_issuer(interpret(issuer, |text| {
-            if uses_discovery && (!is_safe_url(text) || text.contains(['?', '#'])) {
-                return Err(format!(
-                    "invalid issuer URL {text:?}: discovery requires a URL such as https://id.example (http is only allowed for localhost)"
-                ));
-            }
-            non_empty(text)
-        })?);
+        let defaults = Self::of_issuer(interpret(issuer, |text| issuer_url(text, uses_discovery))?);
         let audience = optional(&raw.jwt_audience, non_empty)?;
         if audience.is_none() && sign_in.is_none() {
             return Err(SettingsError(format!(
@@ -100,13 +117,8 @@ impl JwtSettings {
     /// Returns the settings as configuration file fields.
     pub(super) fn fields(jwt: Option<&Self>) -> [(&'static str, Value); 9] {
         let sign_in = jwt.and_then(|jwt| jwt.sign_in.as_ref());
-        let keys = match jwt.and_then(|jwt| jwt.keys.as_ref()) {
-            Some(JwtKeys::File(path)) => json!(path),
-            Some(JwtKeys::Url(url)) => json!(url),
-            None => Value::Null,
-        };
         [
-            ("jwt-keys", keys),
+            ("jwt-keys", json!(jwt.map(|jwt| &jwt.keys))),
             ("jwt-issuer", json!(jwt.map(|jwt| &jwt.issuer))),
             ("jwt-audience", json!(jwt.map(|jwt| &jwt.audience))),
             ("jwt-roles-claim", json!(jwt.map(|jwt| &jwt.roles_claim))),
@@ -145,14 +157,26 @@ fn reject_without<const N: usize>(
     Err(SettingsError(format!("{origin} requires {flag}")))
 }
 
-fn non_empty(text: &str) -> Result<String, String> {
+pub(super) fn issuer_url(text: &str, uses_discovery: bool) -> Result<String, String> {
+    if text.len() > ISSUER_BYTES_MAX {
+        return Err(format!("the issuer is longer than {ISSUER_BYTES_MAX} bytes"));
+    }
+    if uses_discovery && (!is_safe_url(text) || text.contains(['?', '#'])) {
+        return Err(format!(
+            "invalid issuer URL {text:?}: discovery requires a URL such as https://id.example (http is only allowed for localhost)"
+        ));
+    }
+    non_empty(text)
+}
+
+pub(super) fn non_empty(text: &str) -> Result<String, String> {
     match text {
         "" => Err("must not be empty; use the value configured at the issuer".to_owned()),
         text => Ok(text.to_owned()),
     }
 }
 
-fn keys(text: &str) -> Result<JwtKeys, String> {
+pub(super) fn keys(text: &str) -> Result<JwtKeys, String> {
     if !text.starts_with("http://") && !text.starts_with("https://") {
         return file(text).map(JwtKeys::File);
     }

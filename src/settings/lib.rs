@@ -2,6 +2,7 @@
 //! configuration file and the defaults. All settings are validated before the node starts.
 
 pub mod address;
+mod extra_issuers;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod issuer;

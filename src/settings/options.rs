@@ -39,6 +39,16 @@ pub(super) struct Input {
     pub(super) origin: Origin,
 }
 
+/// The type of an option in the configuration file.
+macro_rules! file_type {
+    (extra_issuers) => {
+        crate::extra_issuers::ExtraIssuers
+    };
+    ($other:ident) => {
+        String
+    };
+}
+
 macro_rules! options {
     // Flatten the groups by attaching each heading to its options.
     ($( $heading:literal { $( $field:ident $flag:tt $env:tt $value_name:tt $help:tt [$($extra:tt)*] )* } )*) => {
@@ -60,7 +70,7 @@ macro_rules! options {
         pub(super) struct File {
             $(
                 #[serde(rename = $flag, default)]
-                $field: Option<Spanned<String>>,
+                $field: Option<Spanned<file_type!($field)>>,
             )*
         }
 
@@ -90,7 +100,7 @@ macro_rules! options {
                         $field: from_command_line(flags.$field, matches, stringify!($field), $flag, $env)
                             .or_else(|| file.$field.map(|spanned| Input {
                                 origin: Origin::File { path: path.to_owned(), line: spanned.referenced.line(), field: $flag },
-                                text: spanned.value,
+                                text: spanned.value.into(),
                             })),
                     )*
                 }
@@ -188,6 +198,8 @@ options! {
             "Claim that identifies the user in the history, the audit log and `token create --subject`, e.g. email [default: sub]" []
         jwt_ca "jwt-ca" "LLM_CONFIG_JWT_CA" "FILE"
             "CA bundle (PEM) for verifying the issuer [default: system CA certificates]" []
+        extra_issuers "extra-issuers" "LLM_CONFIG_EXTRA_ISSUERS" "YAML"
+            "Additional issuers to accept tokens from, such as GitHub Actions or Kubernetes: `{NAME: {issuer: URL, audience: TEXT}}`. Optional fields: keys, ca, token-file, name-claim, groups-claim" []
         sign_in_client "sign-in-client" "LLM_CONFIG_SIGN_IN_CLIENT" "ID"
             "OpenID Connect client ID for the console. Lets users sign in with their --jwt-issuer accounts" []
         sign_in_secret_file "sign-in-secret-file" "LLM_CONFIG_SIGN_IN_SECRET_FILE" "FILE"
@@ -294,7 +306,7 @@ fn field_of(text: &str, line: u64) -> String {
 }
 
 /// Formats a parser error as a single line, without the location or developer-oriented hints.
-fn reason(error: &serde_saphyr::Error) -> String {
+pub(super) fn reason(error: &serde_saphyr::Error) -> String {
     if let serde_saphyr::Error::DuplicateMappingKey { .. } = error.without_snippet() {
         return "the field is set twice; remove one occurrence".to_owned();
     }

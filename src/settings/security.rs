@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::issuer::JwtSettings;
 use super::options::{Input, RawOptions};
-use super::{SettingsError, joined, optional, parse};
+use super::{SettingsError, extra_issuers, joined, optional, parse};
 
 /// The default rate limit, well above what a single application needs.
 const RATE_LIMIT_DEFAULT: u32 = 20_000;
@@ -29,6 +29,7 @@ pub struct SecuritySettings {
     pub bootstrap_token_file: Option<PathBuf>,
     pub master_key_file: Option<PathBuf>,
     pub jwt: Option<JwtSettings>,
+    pub extra_issuers: Vec<JwtSettings>,
     pub limits: LimitSettings,
     pub bans: BanSettings,
     pub limit_exempt: Vec<IpNet>,
@@ -90,6 +91,7 @@ impl SecuritySettings {
             bootstrap_token_file: None,
             master_key_file: None,
             jwt: None,
+            extra_issuers: Vec::new(),
             limits: LimitSettings { principal: 0, address: 0 },
             bans: BanSettings { failures: BAN_FAILURES_DEFAULT, duration: BAN_DURATION_DEFAULT },
             limit_exempt: Vec::new(),
@@ -115,6 +117,7 @@ impl SecuritySettings {
             bootstrap_token_file: optional(&raw.bootstrap_token_file, file)?,
             master_key_file: optional(&raw.master_key_file, file)?,
             jwt: JwtSettings::interpret(raw)?,
+            extra_issuers: optional(&raw.extra_issuers, extra_issuers::parse)?.unwrap_or_default(),
             limits: LimitSettings {
                 principal: limit(&raw.rate_limit)?,
                 address: limit(&raw.rate_limit_address)?,
@@ -146,6 +149,7 @@ impl SecuritySettings {
             ("master-key-file", json!(self.master_key_file)),
         ];
         let others = [
+            ("extra-issuers", extra_issuers::to_value(&self.extra_issuers)),
             ("rate-limit", json!(self.limits.principal)),
             ("rate-limit-address", json!(self.limits.address)),
             ("ban-failures", json!(self.bans.failures)),

@@ -84,6 +84,15 @@ auth:
   ## The token must have at least 32 characters. If empty, the chart generates one.
   ##
   joinTokenSecret: ""
+  ## @param auth.serviceAccounts Accept this Kubernetes cluster's service account tokens for the audience `llm-config`
+  ## This adds an issuer named `kubernetes`. A pod has no access until you bind its service account to a role.
+  ##
+  serviceAccounts: false
+  ## @param auth.extraIssuers Additional token issuers, by name. See docs/operations/sign-in.md for the fields
+  ## Fields under `kubernetes` override the defaults of auth.serviceAccounts. For example:
+  ## extraIssuers: {github: {issuer: "https://token.actions.githubusercontent.com", audience: "https://config.example"}}
+  ##
+  extraIssuers: {}
 
 secrets:
   ## @param secrets.masterKeySecret Name of an existing Secret with the master encryption key (key: `master-key`)
@@ -214,6 +223,10 @@ placement:
   ##
   priorityClassName: ""
 
+## @param extraEnv Additional environment variables for the server, such as HTTPS_PROXY and NO_PROXY
+## Allow the proxy's port in networkPolicy.egress.
+##
+extraEnv: []
 ## @param podAnnotations Additional annotations for the pods
 ##
 podAnnotations: {}
@@ -248,6 +261,10 @@ networkPolicy:
     - namespaceSelector:
         matchLabels:
           kubernetes.io/metadata.name: monitoring
+  ## @param networkPolicy.automaticEgress Allow egress to the HTTPS ports that other values need
+  ## Extra issuers need port 443. auth.serviceAccounts also needs 6443 and 8443, for the API server.
+  ##
+  automaticEgress: true
   ## @param networkPolicy.egress Additional egress rules
   ## For example, to allow access to an OpenID Connect issuer:
   ## egress: [{ports: [{port: 443}]}]

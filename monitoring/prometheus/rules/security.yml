@@ -63,16 +63,19 @@ groups:
           summary: "{{ $labels.instance }} failed to write audit records."
           description: "{{ $value | humanize }} records of denied requests were dropped from the audit log. Impact: these denials cannot be traced. Changes are unaffected, because their audit records are committed with them. Causes: no leader, full storage, or a flood of denied requests. Check: auth_failures_total, rbac_permission_denials_total, and the node's logs. Fix: see QuorumLost, StorageFailure or AuthenticationFailures. Save the values of both metrics, as they are the only remaining evidence of the dropped records. Escalate: always notify the security team about the gap in the audit log."
           runbook_url: docs/operations/runbooks/alerts.md#auditrecordsdropped
+      # A failing issuer is retried at least 60 times in 15 minutes. The last condition detects it
+      # while other issuers succeed.
       - alert: IssuerKeysNotRefreshed
         expr: |
           increase(jwt_keys_refresh_total{job="llm-config-manager", result="failed"}[15m]) > 0
           unless on (job, cluster, instance)
           increase(jwt_keys_refresh_total{job="llm-config-manager", result="ok"}[15m]) > 0
+          or increase(jwt_keys_refresh_total{job="llm-config-manager", result="failed"}[15m]) > 45
         for: 15m
         labels: {severity: warning, component: security, product: llm-config-manager}
         annotations:
           summary: "{{ $labels.instance }} cannot refresh the token issuer's keys."
-          description: "All key refreshes have failed for at least 15 minutes. Impact: the issuer's tokens will be rejected once it rotates its keys. Causes: the issuer is down or unreachable, or --jwt-keys is incorrect. Check: the node's logs, and whether the key URL is reachable from the node. Fix: restore access to the issuer or correct --jwt-keys. As a workaround, point the flag at a local copy of the key set. Escalate: to the issuer's owners, immediately if tokens are being rejected."
+          description: "All key refreshes for an issuer have failed for at least 15 minutes. Impact: the issuer's tokens will be rejected once it rotates its keys. Causes: the issuer is down or unreachable, or --jwt-keys is incorrect. Check: the node's logs, and whether the key URL is reachable from the node. Fix: restore access to the issuer or correct --jwt-keys. As a workaround, point the flag at a local copy of the key set. Escalate: to the issuer's owners, immediately if tokens are being rejected."
           runbook_url: docs/operations/runbooks/alerts.md#issuerkeysnotrefreshed
 
   - name: llm_config_certificates

@@ -95,6 +95,16 @@ tests:
         eval_time: 21m
         exp_samples: [{labels: '{job="llm-config-manager", cluster="loud", instance="1"}', value: 1}]
 
+  - name: IssuerKeysNotRefreshed while another issuer is healthy
+    interval: 30s
+    input_series:
+      - {series: 'jwt_keys_refresh_total{job="llm-config-manager", cluster="loud", instance="1", result="failed"}', values: '0+2x80'}
+      - {series: 'jwt_keys_refresh_total{job="llm-config-manager", cluster="loud", instance="1", result="ok"}', values: '0+0.1x80'}
+    promql_expr_test:
+      - expr: group by (job, cluster, instance) (ALERTS{alertname="IssuerKeysNotRefreshed", severity="warning", alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{job="llm-config-manager", cluster="loud", instance="1"}', value: 1}]
+
   - name: CertificateExpiring
     interval: 30s
     input_series:

@@ -26,8 +26,8 @@ pub(super) fn guards(
     if let Some(masters) = &masters {
         running.spawn(|closing| Arc::clone(masters).watch(closing));
     }
-    let jwt = security.jwt.as_ref().map(|issuer| JwtVerifier::new(issuer, Arc::clone(metrics)));
-    let jwt = jwt.transpose().map_err(usage)?.map(Arc::new);
+    let jwt = JwtVerifier::from_settings(security, Arc::clone(metrics));
+    let jwt = jwt.map_err(usage)?.map(Arc::new);
     if let Some(jwt) = &jwt {
         running.spawn(|closing| Arc::clone(jwt).run(closing));
     }

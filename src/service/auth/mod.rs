@@ -3,7 +3,7 @@
 pub mod access;
 pub(crate) mod audit;
 pub(crate) mod authenticate;
-pub mod jwt;
+pub use llm_config_oidc as jwt;
 pub mod limits;
 pub(crate) mod manage;
 pub mod peer;

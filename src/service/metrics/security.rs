@@ -125,6 +125,12 @@ impl SecurityMetrics {
     }
 }
 
+impl llm_config_oidc::RefreshObserver for super::Metrics {
+    fn keys_refreshed(&self, succeeded: bool) {
+        self.jwt_keys_refresh(succeeded);
+    }
+}
+
 impl super::Metrics {
     pub fn rate_limited(&self, scope: &str) {
         debug_assert!(LIMIT_SCOPES.contains(&scope), "{scope}");

@@ -167,9 +167,28 @@ tls-ca: /var/run/secrets/llm-config-tls/ca.crt
 tls-client-ca: /var/run/secrets/llm-config-tls/ca.crt
 {{- end }}
 {{- end }}
+{{- if or .Values.auth.serviceAccounts .Values.auth.extraIssuers }}
+extra-issuers: {{ include "lcm.extraIssuers" . }}
+{{- end }}
 {{- range $option, $value := .Values.config }}
 {{ $option }}: {{ $value | toString | quote }}
 {{- end }}
+{{- end -}}
+
+{{- /* The Kubernetes issuer URL differs between clusters, so the server reads it from its own token. */ -}}
+{{- define "lcm.extraIssuers" -}}
+{{- $issuers := deepCopy (.Values.auth.extraIssuers | default dict) -}}
+{{- if .Values.auth.serviceAccounts -}}
+{{- $issuers = merge $issuers (dict "kubernetes" (dict "audience" "llm-config" "groups-claim" "kubernetes.io.namespace"
+      "keys" "https://kubernetes.default.svc/openid/v1/jwks" "ca" "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"
+      "token-file" "/var/run/secrets/kubernetes.io/serviceaccount/token")) -}}
+{{- end -}}
+{{- range $name, $fields := $issuers -}}
+{{- if not (and $fields.audience (or $fields.issuer (get $fields "token-file"))) -}}
+{{- fail (printf "auth.extraIssuers.%s requires issuer and audience" $name) -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $issuers -}}
 {{- end -}}
 
 {{- define "lcm.scheme" -}}

@@ -69,6 +69,14 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
+    {{- if dig "automaticEgress" true .Values.networkPolicy }}
+    {{- if .Values.auth.serviceAccounts }}
+    # Policies apply to the API server's own port, not to the port of its Service.
+    - ports: [{port: 443}, {port: 6443}, {port: 8443}]
+    {{- else if .Values.auth.extraIssuers }}
+    - ports: [{port: 443}]
+    {{- end }}
+    {{- end }}
     {{- with .Values.networkPolicy.egress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -9,5 +9,5 @@ metadata:
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-# The pods don't use the Kubernetes API.
+# Only auth.serviceAccounts needs the Kubernetes API, and the StatefulSet then overrides this.
 automountServiceAccountToken: false

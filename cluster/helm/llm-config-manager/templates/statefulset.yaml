@@ -61,7 +61,7 @@ spec:
         {{- end }}
     spec:
       serviceAccountName: {{ include "lcm.fullname" . }}
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ .Values.auth.serviceAccounts | default false }}
       # Service link variables could collide with the LLM_CONFIG_* options.
       enableServiceLinks: false
       {{- with .Values.imagePullSecrets }}
@@ -178,6 +178,9 @@ spec:
               value: {{ include "lcm.scheme" . }}://localhost:50051
             {{- with include "lcm.clientEnv" . }}
             {{- . | trim | nindent 12 }}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
             - name: http

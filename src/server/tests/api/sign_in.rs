@@ -369,7 +369,9 @@ async fn bearer_tokens_work_while_issuer_is_down() {
     );
     browser.send(&node, Method::POST, "/console/sign-in", &format!("token={ROOT}")).await;
     assert_eq!(browser.open(&node, "/console/").await.status, StatusCode::OK);
-    let token = Issuer::start(ClientAuth::Basic).await.token(&json!({}));
+    let other = Issuer::start(ClientAuth::Basic).await;
+    node.get_as(&other.token(&json!({})), WHOAMI).await.problem(401, "UNAUTHENTICATED");
+    let token = other.token(&json!({"iss": format!("http://{}", socket.local_addr().unwrap())}));
     node.get_as(&token, WHOAMI).await.problem(503, "NOT_READY");
 }
 

@@ -5,32 +5,24 @@ use std::time::Duration;
 
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector as TcpConnector;
-use hyper_util::rt::TokioExecutor;
+use llm_config_net::outbound::External;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
     HttpResponse, HttpResponseBody, HttpService,
 };
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the response to a request that has no body.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for uploading one part, and for receiving each chunk of a response.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone)]
-pub(super) struct Transport(Client<HttpsConnector<TcpConnector>, HttpRequestBody>);
+pub(super) struct Transport(External<HttpRequestBody>);
 
 impl Transport {
     pub(super) fn new(tls: rustls::ClientConfig) -> Self {
-        let mut tcp = TcpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
-        Self(Client::builder(TokioExecutor::new()).build(https.enable_http1().wrap_connector(tcp)))
+        Self(External::new(tls, false))
     }
 }
 

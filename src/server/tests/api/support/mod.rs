@@ -78,8 +78,8 @@ impl Options {
             generate_file(&file).unwrap();
             Arc::new(MasterKeys::load(&file).unwrap())
         });
-        let verifier = |jwt| Arc::new(JwtVerifier::new(jwt, Arc::clone(metrics)).unwrap());
-        let jwt = self.security.jwt.as_ref().map(verifier);
+        let jwt = JwtVerifier::from_settings(&self.security, Arc::clone(metrics));
+        let jwt = jwt.unwrap().map(Arc::new);
         Arc::new(Guards {
             access: Access::new(self.auth, jwt, Arc::clone(metrics)),
             limits: Limits::new(&self.security, Arc::clone(metrics)),

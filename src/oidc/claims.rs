@@ -3,15 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use llm_config_settings::JwtSettings;
 use serde_json::{Map, Value};
 
 use super::{JwtError, JwtIdentity};
-use crate::settings::JwtSettings;
 
 const SUBJECT_BYTES_MAX: usize = 200;
-
-/// The label for the roles claim in error messages. The actual claim name is configurable.
-const ROLES: &str = "roles";
 
 pub(super) fn identity(
     claims: &Map<String, Value>,
@@ -22,16 +19,60 @@ pub(super) fn identity(
     if claims.get("iss").and_then(Value::as_str) != Some(settings.issuer.as_str()) {
         return Err(JwtError::IssuerWrong);
     }
-    let is_scope = matches!(settings.roles_claim.as_str(), "scope" | "scp");
-    let is_string = find(claims, &settings.roles_claim).is_some_and(Value::is_string);
-    Ok(JwtIdentity {
+    let mut identity = JwtIdentity {
+        issuer: settings.issuer.clone(),
         subject: string_claim(claims.get("sub"))
             .map_err(|reason| JwtError::Claim { claim: "sub", reason })?,
         name: name(claims, &settings.name_claim),
-        roles: roles(claims, &settings.roles_claim)?,
-        roles_may_be_one_name: is_string && !is_scope,
+        groups_overage: has_overage(claims, &settings.roles_claim),
         expires_at_ms: expires_at_ms(claims, leeway),
-    })
+        ..JwtIdentity::default()
+    };
+    read_groups(&mut identity, claims, settings);
+    Ok(identity)
+}
+
+/// The parts of an identity that an ID token omits.
+pub(super) struct Missing {
+    pub(super) name: bool,
+    pub(super) groups: bool,
+}
+
+impl Missing {
+    pub(super) fn of(
+        identity: &JwtIdentity,
+        claims: &Map<String, Value>,
+        settings: &JwtSettings,
+    ) -> Self {
+        let is_unverified = settings.name_claim == "email" && is_verified(claims) == Some(false);
+        Self {
+            name: identity.name.is_none() && !is_unverified,
+            groups: find(claims, &settings.roles_claim).is_none_or(Value::is_null),
+        }
+    }
+
+    /// Completes `identity` from a UserInfo response. The two sets of claims are never merged, so
+    /// that one set cannot mark the other's email address as verified.
+    pub(super) fn fill(
+        &self,
+        identity: &mut JwtIdentity,
+        user_info: &Map<String, Value>,
+        settings: &JwtSettings,
+    ) -> Result<(), JwtError> {
+        if user_info.get("sub").is_none_or(|subject| *subject != identity.subject) {
+            return Err(JwtError::Claim {
+                claim: "sub",
+                reason: "does not match the UserInfo response",
+            });
+        }
+        if self.name {
+            identity.name = name(user_info, &settings.name_claim);
+        }
+        if self.groups {
+            read_groups(identity, user_info, settings);
+        }
+        Ok(())
+    }
 }
 
 fn string_claim(claim: Option<&Value>) -> Result<String, &'static str> {
@@ -45,16 +86,22 @@ fn string_claim(claim: Option<&Value>) -> Result<String, &'static str> {
 }
 
 /// Returns the user's name. An email address is only used if it is verified, since many issuers let
-/// users enter any address. Some issuers send the flag as the string `"true"`, and Entra ID uses
-/// `xms_edov` instead.
+/// users enter any address.
 fn name(claims: &Map<String, Value>, claim: &str) -> Option<String> {
-    let verified = claims.get("email_verified").or_else(|| claims.get("xms_edov"));
-    let is_verified = verified.is_some_and(|value| value == true || value == "true");
-    string_claim(find(claims, claim)).ok().filter(|_| claim != "email" || is_verified)
+    let is_trusted = claim != "email" || is_verified(claims) == Some(true);
+    string_claim(find(claims, claim)).ok().filter(|_| is_trusted)
+}
+
+/// Returns whether the email address is verified, or `None` if the claims don't say. Cognito sends
+/// the string `"true"`, and Entra ID sends `xms_edov`, sometimes as `"1"`.
+fn is_verified(claims: &Map<String, Value>) -> Option<bool> {
+    let present = |name| claims.get(name).filter(|value| !value.is_null());
+    let flag = present("email_verified").or_else(|| present("xms_edov"))?;
+    Some(flag == true || flag == "true" || flag == "1" || flag == 1)
 }
 
 /// Returns the expiration time including leeway. Some issuers send fractional seconds.
-pub(super) fn expires_at_ms(claims: &Map<String, Value>, leeway: Duration) -> u64 {
+fn expires_at_ms(claims: &Map<String, Value>, leeway: Duration) -> u64 {
     let expiry = claims.get("exp");
     let whole = expiry.and_then(Value::as_u64);
     // The conversion saturates.
@@ -62,22 +109,44 @@ pub(super) fn expires_at_ms(claims: &Map<String, Value>, leeway: Duration) -> u6
     seconds.unwrap_or(0).saturating_add(leeway.as_secs()).saturating_mul(1_000)
 }
 
-/// Parses the roles claim, which is either an array of strings or a space-separated string. The
-/// count is not limited here because issuers can include hundreds of unrelated groups.
-fn roles(claims: &Map<String, Value>, name: &str) -> Result<Vec<String>, JwtError> {
-    let invalid = |reason| JwtError::Claim { claim: ROLES, reason };
-    let names: Vec<&str> = match find(claims, name) {
-        None | Some(Value::Null) => Vec::new(),
-        Some(Value::String(text)) => text.split_whitespace().collect(),
-        Some(Value::Array(items)) => items
-            .iter()
-            .map(|item| item.as_str().ok_or(invalid("contains a non-string element")))
-            .collect::<Result<_, _>>()?,
-        Some(_) => return Err(invalid("must be a string or an array of strings")),
+/// Reads the roles or groups claim. Values of other types are ignored, because the user may not
+/// need any group. The count is not limited, because issuers can include hundreds of groups.
+fn read_groups(identity: &mut JwtIdentity, claims: &Map<String, Value>, settings: &JwtSettings) {
+    let is_scope = matches!(settings.roles_claim.as_str(), "scope" | "scp");
+    let Some(claim) = find(claims, &settings.roles_claim) else { return };
+    identity.groups = match claim {
+        Value::String(text) if is_scope => distinct(text.split_whitespace()),
+        Value::String(text) => distinct([text.as_str()]),
+        Value::Array(items) => distinct(items.iter().filter_map(Value::as_str)),
+        // ZITADEL maps each role to an object.
+        Value::Object(fields) => {
+            let granted = fields.iter().filter(|(_, value)| value.is_object() || **value == true);
+            distinct(granted.map(|(name, _)| name.as_str()))
+        }
+        _ => Vec::new(),
     };
+    // Only what earlier releases matched to role names is still matched.
+    if settings.is_default() {
+        identity.roles_may_be_one_name = claim.is_string() && !is_scope;
+        identity.roles = match claim {
+            Value::String(text) => distinct(text.split_whitespace()),
+            Value::Array(_) => identity.groups.clone(),
+            _ => Vec::new(),
+        };
+    }
+}
+
+fn distinct<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    let roles = names.into_iter().filter(|text| !text.is_empty() && seen.insert(*text));
-    Ok(roles.map(str::to_owned).collect())
+    let names = names.into_iter().filter(|name| !name.is_empty() && seen.insert(*name));
+    names.map(str::to_owned).collect()
+}
+
+/// Returns whether the claim was replaced with a reference, as Entra ID does above 200 groups.
+fn has_overage(claims: &Map<String, Value>, claim: &str) -> bool {
+    claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
+        || claim == "groups"
+            && claims.get("hasgroups").is_some_and(|flag| flag == true || flag == "true")
 }
 
 /// Looks up a claim by name or dotted path. Claim names can themselves contain dots (e.g.
@@ -150,6 +219,8 @@ mod tests {
             (json!({"email_verified": true}), true),
             (json!({"email_verified": "true"}), true),
             (json!({"xms_edov": true}), true),
+            (json!({"xms_edov": "1"}), true),
+            (json!({"xms_edov": "0"}), false),
             (json!({"email_verified": false, "xms_edov": true}), false),
             (json!({"email_verified": "false"}), false),
             (json!({}), false),
@@ -164,10 +235,23 @@ mod tests {
     }
 
     #[test]
-    fn rejects_invalid_roles() {
-        for roles in [json!(7), json!({"a": 1}), json!(["a", 7]), json!([["a"]]), json!(true)] {
-            let error = read(json!({"roles": roles}), "roles").unwrap_err();
-            assert!(matches!(error, JwtError::Claim { claim: ROLES, .. }), "{roles}: {error}");
+    fn reads_exact_group_names_from_any_claim_type() {
+        for (claim, groups) in [
+            (json!("Helpdesk admin"), vec!["Helpdesk admin"]),
+            (json!(["/platform", 7, ["a"], "a b", "a b"]), vec!["/platform", "a b"]),
+            (json!({"admin": false, "editor": {"1": "acme.example"}}), vec!["editor"]),
+            (json!(7), vec![]),
+        ] {
+            assert_eq!(read(json!({"roles": claim}), "roles").unwrap().groups, groups);
+        }
+        assert!(roles_of(json!({"roles": {"admin": {}}}), "roles").is_empty());
+    }
+
+    #[test]
+    fn detects_groups_overage() {
+        for claims in [json!({"_claim_names": {"groups": "src1"}}), json!({"hasgroups": true})] {
+            assert!(read(claims.clone(), "groups").unwrap().groups_overage);
+            assert!(!read(claims, "roles").unwrap().groups_overage);
         }
     }
 

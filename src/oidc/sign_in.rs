@@ -1,13 +1,10 @@
 //! Obtains a user's ID token using the authorization code flow with PKCE. Nodes keep no state
 //! between the steps of the flow.
 
-use std::io::Read as _;
-use std::path::Path;
-use std::sync::Arc;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::{Request, StatusCode, header};
+use llm_config_settings::{JwtSettings, SignInSettings, is_safe_url};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
@@ -15,14 +12,14 @@ use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 use super::discovery::{Discovery, ProviderMetadata};
-use super::{JwtError, JwtVerifier};
-use crate::settings::{JwtSettings, SignInSettings};
+use super::remote::read_credential;
+use super::unverified::Unverified;
+use super::{JwtError, JwtIdentity, JwtVerifier, LEEWAY, claims};
 
 /// The redirect path to register with the issuer, relative to `--console-url`.
 pub const BACK: &str = "/console/sign-in/back";
 /// Limits concurrent token exchanges, since unauthenticated users can trigger them.
 const EXCHANGES_MAX: usize = 32;
-const SECRET_BYTES_MAX: usize = 4_096;
 /// Percent-encodes as few characters as RFC 6749, section 2.3.1 allows, because some issuers don't
 /// decode credentials.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -65,26 +62,32 @@ fn digest(text: &str) -> String {
     URL_SAFE_NO_PAD.encode(Sha256::digest(text))
 }
 
+/// The result of a successful sign-in.
+pub struct SignedIn {
+    /// The user, including any claims from the UserInfo endpoint.
+    pub identity: JwtIdentity,
+    pub id_token: String,
+}
+
 /// The console's OpenID Connect client.
 pub struct SignIn {
     settings: SignInSettings,
     secret: Option<Zeroizing<String>>,
-    discovery: Arc<Discovery>,
+    discovery: Discovery,
     name_claim: String,
     roles_claim: String,
     exchanges: Semaphore,
 }
 
 impl SignIn {
-    pub(super) fn new(
-        settings: &SignInSettings,
-        jwt: &JwtSettings,
-        discovery: Arc<Discovery>,
-    ) -> Result<Self, String> {
+    pub(super) fn new(settings: &SignInSettings, jwt: &JwtSettings) -> Result<Self, String> {
+        let secret = settings.secret_file.as_deref().map(read_credential).transpose();
         Ok(Self {
             settings: settings.clone(),
-            secret: settings.secret_file.as_deref().map(read_secret).transpose()?,
-            discovery,
+            secret: secret.map_err(|reason| {
+                format!("--sign-in-secret-file {reason}; the file must contain the client secret")
+            })?,
+            discovery: Discovery::new(jwt)?,
             name_claim: jwt.name_claim.clone(),
             roles_claim: jwt.roles_claim.clone(),
             exchanges: Semaphore::new(EXCHANGES_MAX),
@@ -125,14 +128,41 @@ impl SignIn {
         Ok(format!("{endpoint}{separator}{}", encoded(&query)))
     }
 
-    /// Exchanges an authorization code for an ID token and verifies that the token belongs to this
-    /// attempt.
+    /// Checks the `iss` parameter of the issuer's redirect (RFC 9207).
+    pub async fn check_response_issuer(&self, iss: Option<&str>) -> Result<(), SignInError> {
+        let is_valid = match iss {
+            Some(iss) => iss == self.discovery.issuer,
+            None => {
+                let issuer = self.discovery.metadata().await.map_err(SignInError::Unavailable)?;
+                issuer.authorization_response_iss_parameter_supported != Some(true)
+            }
+        };
+        let reason = "the redirect's iss parameter is missing or does not match --jwt-issuer";
+        is_valid
+            .then_some(())
+            .ok_or_else(|| SignInError::Refused { reason: reason.into(), is_guess: false })
+    }
+
+    /// Like [`Self::complete`], but returns only the ID token.
     pub async fn redeem(
         &self,
         verifier: &JwtVerifier,
         attempt: &Attempt<'_>,
         code: &str,
     ) -> Result<String, SignInError> {
+        Ok(self.complete(verifier, attempt, code).await?.id_token)
+    }
+
+    /// Exchanges an authorization code for an ID token and verifies that the token belongs to this
+    /// attempt. A name or groups that the token omits are read from the UserInfo endpoint.
+    pub async fn complete(
+        &self,
+        verifier: &JwtVerifier,
+        attempt: &Attempt<'_>,
+        code: &str,
+    ) -> Result<SignedIn, SignInError> {
+        let busy = |_| SignInError::Unavailable("too many concurrent sign-ins; try again".into());
+        let _permit = self.exchanges.try_acquire().map_err(busy)?;
         let (status, response) =
             self.exchange(attempt, code).await.map_err(SignInError::Unavailable)?;
         let token =
@@ -152,9 +182,47 @@ impl SignIn {
                     )));
                 }
             };
-        let claims = verifier.claims(token).await?;
+        let issuer = verifier.find(&self.discovery.issuer).ok_or(JwtError::IssuerWrong)?;
+        let claims = issuer.verify(&Unverified::read(token)?).await?;
         check(&claims, &self.settings.client, &attempt.derived("nonce"))?;
-        Ok(token.to_owned())
+        let mut identity = claims::identity(&claims, &issuer.settings, LEEWAY)?;
+        let missing = claims::Missing::of(&identity, &claims, &issuer.settings);
+        if let Some(access_token) = response["access_token"].as_str()
+            && (missing.name || missing.groups)
+        {
+            match self.user_info(access_token).await {
+                Ok(Some(user_info)) => missing.fill(&mut identity, &user_info, &issuer.settings)?,
+                Ok(None) => {}
+                Err(reason) if missing.name && missing.groups => {
+                    return Err(SignInError::Unavailable(format!(
+                        "UserInfo request failed: {reason}"
+                    )));
+                }
+                // Some issuers never send groups, so their users must not depend on this endpoint.
+                Err(reason) => tracing::warn!(
+                    "UserInfo request failed: {reason}; using only the ID token's claims"
+                ),
+            }
+        }
+        Ok(SignedIn { identity, id_token: token.to_owned() })
+    }
+
+    /// Fetches the user's claims. Returns `None` if the issuer has no UserInfo endpoint.
+    async fn user_info(&self, access_token: &str) -> Result<Option<Map<String, Value>>, String> {
+        let issuer = self.discovery.metadata().await?;
+        let Some(endpoint) = &issuer.userinfo_endpoint else { return Ok(None) };
+        if !is_safe_url(endpoint) {
+            return Err("the endpoint does not use HTTPS".to_owned());
+        }
+        let request = Request::get(endpoint)
+            .header(header::AUTHORIZATION, format!("Bearer {access_token}"))
+            .header(header::ACCEPT, "application/json");
+        match self.discovery.remote.send(request, String::new()).await? {
+            (StatusCode::OK, body) => serde_json::from_slice(&body).map(Some).map_err(|_| {
+                "the response is not a JSON object; disable signed UserInfo responses".to_owned()
+            }),
+            (status, _) => Err(format!("unexpected status {status}")),
+        }
     }
 
     async fn exchange(
@@ -162,8 +230,6 @@ impl SignIn {
         attempt: &Attempt<'_>,
         code: &str,
     ) -> Result<(StatusCode, Value), String> {
-        let _permit =
-            self.exchanges.try_acquire().map_err(|_| "too many concurrent sign-ins; try again")?;
         let issuer = self.discovery.metadata().await?;
         let endpoint = issuer.token_endpoint.as_ref().ok_or(SIGN_IN_UNSUPPORTED)?;
         let post = |basic: Option<String>| async move {
@@ -223,7 +289,7 @@ pub fn error_code(text: &str) -> &str {
     if is_word && (1..=64).contains(&text.len()) { text } else { "unknown_error" }
 }
 
-/// Returns the minimal set of scopes needed, because the ID token has to fit in a cookie.
+/// Returns the scopes that the name claim and the roles claim need.
 fn scope(name_claim: &str, roles_claim: &str, issuer: &ProviderMetadata) -> String {
     let mut scopes = vec!["openid"];
     match name_claim {
@@ -259,23 +325,4 @@ fn check(claims: &Map<String, Value>, client: &str, nonce: &str) -> Result<(), J
         });
     }
     Ok(())
-}
-
-fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
-    let explain = |reason: &dyn std::fmt::Display| {
-        format!(
-            "--sign-in-secret-file {}: {reason}; the file must contain the client secret",
-            path.display()
-        )
-    };
-    let mut text = Zeroizing::new(String::new());
-    std::fs::File::open(path)
-        .and_then(|file| file.take(SECRET_BYTES_MAX as u64 + 1).read_to_string(&mut text))
-        .map_err(|error| explain(&error))?;
-    if text.trim().is_empty() || text.len() > SECRET_BYTES_MAX {
-        return Err(explain(&format_args!(
-            "file is empty or larger than {SECRET_BYTES_MAX} bytes"
-        )));
-    }
-    Ok(Zeroizing::new(text.trim().to_owned()))
 }

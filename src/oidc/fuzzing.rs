@@ -1,11 +1,11 @@
 //! Fuzz target for tokens and key sets.
 
+use llm_config_settings::JwtSettings;
 use serde_json::{Map, Value};
 
 use super::discovery::ProviderMetadata;
 use super::keys::KeySet;
-use super::{Head, JwtError, LEEWAY, TOKEN_BYTES_MAX, claims};
-use crate::settings::JwtSettings;
+use super::{LEEWAY, Unverified, claims};
 
 /// Parses a token header, claims, key set or discovery document, without verifying signatures. The
 /// first byte selects the parser.
@@ -18,7 +18,9 @@ pub fn jwt(data: &[u8]) {
             assert!(keys.len() > 0, "parsed an empty key set");
         }
         b'd' => {
-            let Ok(issuer) = ProviderMetadata::parse(data, "https://id.example") else { return };
+            let Ok(issuer) = ProviderMetadata::parse(data, "https://id.example", "") else {
+                return;
+            };
             assert!(issuer.jwks_uri.starts_with("http"));
         }
         _ => {
@@ -30,9 +32,7 @@ pub fn jwt(data: &[u8]) {
 
 fn head(data: &[u8]) {
     let Ok(token) = std::str::from_utf8(data) else { return };
-    let head = Head::read(token);
-    assert!(token.len() <= TOKEN_BYTES_MAX || head.as_ref().err() == Some(&JwtError::TooLong));
-    if head.is_ok() {
+    if Unverified::read(token).is_ok() {
         assert_eq!(token.matches('.').count(), 2);
     }
 }
@@ -48,5 +48,13 @@ fn identity(claims: &Map<String, Value>) {
     assert!((1..=200).contains(&identity.subject.len()));
     assert!(identity.name.is_none_or(|name| (1..=200).contains(&name.len())));
     assert!(!identity.subject.contains(char::is_control));
-    assert!(identity.roles.len() <= 64 && !identity.roles.contains(&String::new()));
+    assert!(!identity.groups.contains(&String::new()) && !identity.roles.contains(&String::new()));
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn replays_fuzz_corpus() {
+        llm_config_fuzz_replay::run("jwt", super::jwt);
+    }
 }

@@ -1,13 +1,12 @@
 //! Fetches the issuer's metadata using OpenID Connect Discovery.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use llm_config_settings::{JwtSettings, is_safe_url};
 use serde::Deserialize;
 
 use super::remote::Remote;
-use crate::settings::is_safe_url;
 
 /// How long to cache the result. Failures are cached too, because unauthenticated users can start a
 /// sign-in. The TTL is short so that an issuer outage is noticed quickly.
@@ -20,6 +19,8 @@ pub(super) struct ProviderMetadata {
     /// Workload identity issuers such as Kubernetes omit this field and `token_endpoint`.
     pub(super) authorization_endpoint: Option<String>,
     pub(super) token_endpoint: Option<String>,
+    pub(super) userinfo_endpoint: Option<String>,
+    pub(super) authorization_response_iss_parameter_supported: Option<bool>,
     pub(super) scopes_supported: Option<Vec<String>>,
     pub(super) token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
@@ -28,13 +29,16 @@ type Outcome = Result<Arc<ProviderMetadata>, String>;
 
 pub(super) struct Discovery {
     pub(super) issuer: String,
+    /// The option that sets `issuer`.
+    option: String,
     pub(super) remote: Remote,
     last: tokio::sync::Mutex<Option<(Instant, Outcome)>>,
 }
 
 impl Discovery {
-    pub(super) fn new(issuer: &str, ca: Option<&Path>) -> Result<Self, String> {
-        Ok(Self { issuer: issuer.to_owned(), remote: Remote::new(issuer, ca)?, last: None.into() })
+    pub(super) fn new(settings: &JwtSettings) -> Result<Self, String> {
+        let (issuer, option) = (settings.issuer.clone(), settings.option("issuer"));
+        Ok(Self { remote: Remote::new(&issuer, settings)?, issuer, option, last: None.into() })
     }
 
     pub(super) async fn metadata(&self) -> Outcome {
@@ -45,7 +49,8 @@ impl Discovery {
         // Auth0 and authentik issuer URLs have a trailing slash.
         let url = format!("{}/.well-known/openid-configuration", self.issuer.trim_end_matches('/'));
         let text = self.remote.get(&url).await;
-        let outcome = text.and_then(|text| ProviderMetadata::parse(&text, &self.issuer));
+        let outcome =
+            text.and_then(|text| ProviderMetadata::parse(&text, &self.issuer, &self.option));
         let outcome = outcome.map(Arc::new).map_err(|reason| format!("{url}: {reason}"));
         *last = Some((Instant::now(), outcome.clone()));
         outcome
@@ -53,13 +58,13 @@ impl Discovery {
 }
 
 impl ProviderMetadata {
-    pub(super) fn parse(text: &[u8], issuer: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &[u8], issuer: &str, option: &str) -> Result<Self, String> {
         let metadata: Self = serde_json::from_slice(text)
-            .map_err(|_| "invalid OpenID Connect discovery document; check --jwt-issuer")?;
+            .map_err(|_| format!("invalid OpenID Connect discovery document; check {option}"))?;
         if metadata.issuer != issuer {
             let name: String = metadata.issuer.chars().take(200).collect();
             return Err(format!(
-                "the issuer identifies itself as {name:?}; --jwt-issuer must be an exact match"
+                "the issuer identifies itself as {name:?}; {option} must be an exact match"
             ));
         }
         let urls = metadata.authorization_endpoint.iter().chain(&metadata.token_endpoint);
@@ -83,7 +88,11 @@ mod tests {
     fn requires_matching_issuer_and_https_urls() {
         let parse = |issuer: &str, token_endpoint: &str| {
             let text = json!({"issuer": issuer, "jwks_uri": "https://id.example/keys", "token_endpoint": token_endpoint});
-            ProviderMetadata::parse(text.to_string().as_bytes(), "https://id.example")
+            ProviderMetadata::parse(
+                text.to_string().as_bytes(),
+                "https://id.example",
+                "--jwt-issuer",
+            )
         };
         assert!(parse("https://id.example", "https://other.example/token").is_ok());
         let slash = parse("https://id.example/", "https://id.example/token").unwrap_err();
@@ -92,7 +101,7 @@ mod tests {
             assert!(parse("https://id.example", address).unwrap_err().contains("non-HTTPS URL"));
         }
         assert!(
-            ProviderMetadata::parse(b"<html>", "")
+            ProviderMetadata::parse(b"<html>", "", "")
                 .unwrap_err()
                 .contains("invalid OpenID Connect discovery document")
         );

@@ -3,28 +3,30 @@
 use std::fmt;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::SystemTime;
 
 use http::Uri;
+use llm_config_settings::{JwtKeys, JwtSettings};
 
 use super::discovery::Discovery;
 use super::remote::{RESPONSE_BYTES_MAX as SET_BYTES_MAX, Remote};
-use crate::settings::JwtKeys;
 
 pub(super) enum Source {
     File(PathBuf),
     Url(String, Box<Remote>),
-    Issuer(Arc<Discovery>),
+    Issuer(Box<Discovery>),
 }
 
 pub(super) type Stamp = (SystemTime, u64);
 
 impl Source {
-    pub(super) fn new(keys: &JwtKeys, ca: Option<&Path>) -> Result<Self, String> {
-        Ok(match keys {
-            JwtKeys::File(path) => Self::File(path.clone()),
-            JwtKeys::Url(url) => Self::Url(url.clone(), Box::new(Remote::new(url, ca)?)),
+    pub(super) fn new(settings: &JwtSettings) -> Result<Self, String> {
+        Ok(match &settings.keys {
+            Some(JwtKeys::File(path)) => Self::File(path.clone()),
+            Some(JwtKeys::Url(url)) => {
+                Self::Url(url.clone(), Box::new(Remote::new(url, settings)?))
+            }
+            None => Self::Issuer(Box::new(Discovery::new(settings)?)),
         })
     }
 
