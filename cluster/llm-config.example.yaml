@@ -137,6 +137,12 @@ initial-cluster: 1=127.0.0.1:50061
 #   {github: {issuer: https://token.actions.githubusercontent.com, audience: https://config.example}}
 #extra-issuers: null
 
+# Proposal notifications: files containing the webhook URL, the signing secret, and the CA bundle
+# for verifying the receiver.
+#webhook-url-file: null
+#webhook-secret-file: null
+#webhook-ca: null
+
 # Maximum requests per second for each principal and each client address, with bursts of up to twice
 # the rate. 0 disables the limit.
 #rate-limit: 20000

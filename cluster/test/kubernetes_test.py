@@ -51,6 +51,7 @@ FULL = {
     "tls": {"secret": "certificate", "clientCertificates": True},
     "raftTls": {"secret": "node-certificates"},
     "secretName": "keys",
+    "webhookSecret": "chat",
     "listenAddress": "[::]",
     "service": {"type": "LoadBalancer", "annotations": {"a": "b"}},
     "storage": {"size": "1Ti", "className": "fast", "annotations": {"a": "b"}},
@@ -68,7 +69,7 @@ LATEST = {"restore": {"from": "latest"}}
 # `helm upgrade --reuse-values` doesn't add defaults for values introduced after 0.2.
 VALUES_0_2 = {"enabled": None, "bootstrap": None, "podSecurityContext": None, "containerSecurityContext": None,
               "auth": {"joinTokenSecret": None, "serviceAccounts": None, "extraIssuers": None},
-              "extraEnv": None, "networkPolicy": {"automaticEgress": None},
+              "extraEnv": None, "webhookSecret": None, "networkPolicy": {"automaticEgress": None},
               "shutdown": {"quorumWaitSeconds": None}, "backup": {"s3": None},
               "restore": {"from": None}, "monitoring": {"dashboards": None}}
 
@@ -351,7 +352,7 @@ class Guarantees(unittest.TestCase):
         join = {"llm-config-manager-join-token": ["token"]}
         self.assertEqual(both({}), ({**token, **key, **join}, token))
         self.assertEqual(both(OPEN), (join, {}))
-        others = {"certificate": [], "node-certificates": [], "keys": [], "join": ["token"]}
+        others = {"certificate": [], "node-certificates": [], "keys": [], "chat": [], "join": ["token"]}
         self.assertEqual(both(FULL), ({**token, **key, **others}, {"jobs": ["token"], "certificate": ["ca.crt"]}))
         self.assertEqual(secrets(pod_specs(render(FULL))["bootstrap"]), {**token, "certificate": ["ca.crt"]})
 
@@ -574,9 +575,9 @@ class Scripts(unittest.TestCase):
                 self.assertEqual((printed["auth"] in ("on", True), bool(printed["master-key-file"])), (values != OPEN,) * 2)
                 self.assertEqual(bool(printed["tls-cert"]) and bool(printed["tls-client-ca"]), "tls" in values)
 
-    def test_server_accepts_extra_issuers(self):
+    def test_server_accepts_extra_issuers_and_webhook(self):
         self.stub("llm-config-manager", f'exec "{os.environ["LLM_CONFIG_SERVER"]}" "$@" --print-config')
-        result = self.run_pod("node", {"auth": FULL["auth"]})
+        result = self.run_pod("node", {"auth": FULL["auth"], "webhookSecret": "chat"})
         self.assertEqual(result.returncode, 0, result.stderr)
         issuers = yaml.safe_load(result.stdout)["extra-issuers"]
         self.assertEqual({name: (fields["audience"], bool(fields["token-file"])) for name, fields in issuers.items()},

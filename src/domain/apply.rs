@@ -283,6 +283,11 @@ fn execute_operation<R: Reader + ?Sized>(
         }
         Operation::Txn(txn) => transact(writer, txn),
         Operation::Compact(compact) => Ok(compact_history(&mut writer.meta, *compact)?),
+        Operation::AdvanceNotifications(revision) => {
+            let meta = &mut writer.meta;
+            meta.notify_from = meta.notify_from.max((*revision).min(meta.revision + 1));
+            Ok(Outcome::Done)
+        }
         Operation::AddNode(add) => {
             store_node(writer, &add.node)?;
             Ok(Outcome::NodeAdded)
@@ -368,6 +373,7 @@ fn audit_event(
             let deletes = changes.len() - sets;
             (AuditKind::ConfigTxn, format!("{sets} set, {deletes} deleted"))
         }
+        Operation::AdvanceNotifications(_) => return None,
         Operation::Compact(compact) => {
             (AuditKind::AdminCompact, format!("changes before revision {}", compact.revision))
         }

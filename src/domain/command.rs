@@ -122,6 +122,8 @@ pub enum Operation {
     Txn(Txn),
     /// Compacts the change log.
     Compact(Compact),
+    /// Records that the notifications for all earlier revisions have been handled.
+    AdvanceNotifications(u64),
     /// Bootstraps the cluster by assigning its ID. Succeeds only once.
     BootstrapCluster(BootstrapCluster),
     /// Registers a node and its addresses.
@@ -512,6 +514,7 @@ impl Operation {
             Self::Delete(_)
             | Self::Rollback(_)
             | Self::Compact(_)
+            | Self::AdvanceNotifications(_)
             | Self::BootstrapCluster(_)
             | Self::RegisterNode(_)
             | Self::AddNode(_)
@@ -563,6 +566,7 @@ impl Operation {
                 Environment::ALL.into_iter().map(at).collect()
             }
             Self::Compact(_) => vec![Need::Everywhere(Action::Cluster)],
+            Self::AdvanceNotifications(_) => Vec::new(),
             Self::CreateToken(_)
             | Self::RevokeToken(_)
             | Self::PutRole(_)

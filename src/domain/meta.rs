@@ -13,6 +13,8 @@ pub struct Meta {
     pub history_limit: u64,
     /// The oldest revision from which a watch can resume.
     pub oldest_revision: u64,
+    /// The first revision with undelivered webhook notifications, or 0 if they were never enabled.
+    pub notify_from: u64,
     /// The current log time. Only moves backward after a large forward jump; see
     /// [`limits::TIME_STEP_BACK_MS`].
     pub last_time_ms: u64,

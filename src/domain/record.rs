@@ -391,6 +391,8 @@ pub(crate) struct MetaRecord {
     history_limit: u64,
     #[prost(uint64, tag = "4")]
     oldest_revision: u64,
+    #[prost(uint64, tag = "61")]
+    notify_from: u64,
     #[prost(uint64, tag = "5")]
     last_time_ms: u64,
     #[prost(uint64, repeated, tag = "6")]
@@ -461,6 +463,7 @@ impl Meta {
             cluster_id: record.cluster_id,
             history_limit: record.history_limit,
             oldest_revision: record.oldest_revision,
+            notify_from: record.notify_from,
             last_time_ms: record.last_time_ms,
             active: active
                 .map_err(|_| corrupt::<MetaRecord>("wrong number of environment counts"))?,
@@ -491,6 +494,7 @@ impl Meta {
             cluster_id: self.cluster_id.clone(),
             history_limit: self.history_limit,
             oldest_revision: self.oldest_revision,
+            notify_from: self.notify_from,
             last_time_ms: self.last_time_ms,
             active: self.active.to_vec(),
             change_log_start: self.change_log_start,

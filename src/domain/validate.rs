@@ -32,7 +32,7 @@ impl Command {
                     + ops
                     + txn.transition.as_ref().map_or(0, |_| limits::PAUSE_REASON_BYTES_MAX)
             }
-            Operation::Compact(_) => 0,
+            Operation::Compact(_) | Operation::AdvanceNotifications(_) => 0,
             Operation::BootstrapCluster(cluster) => cluster.cluster_id.len(),
             Operation::RegisterNode(node) | Operation::AddNode(AddNode { node }) => {
                 node.strings().iter().map(|(_, text)| text.len()).sum()
@@ -92,7 +92,7 @@ impl Command {
             }
             Operation::Rollback(rollback) => validate_rollback(rollback),
             Operation::Txn(txn) => validate_txn(txn),
-            Operation::Compact(_) => Ok(()),
+            Operation::Compact(_) | Operation::AdvanceNotifications(_) => Ok(()),
             Operation::BootstrapCluster(cluster) => validate_cluster(cluster),
             Operation::RegisterNode(node) | Operation::AddNode(AddNode { node }) => {
                 validate_node(node)

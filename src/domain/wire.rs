@@ -89,6 +89,7 @@ impl command::Command {
                 });
                 formats.max().unwrap_or(COMMAND_FORMAT_OLDEST)
             }
+            Operation::AdvanceNotifications(_) => 6,
             Operation::Delete(_)
             | Operation::Compact(_)
             | Operation::BootstrapCluster(_)
@@ -403,7 +404,7 @@ pub(crate) struct Command {
     schemas: Vec<CheckedSchema>,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 50"
     )]
     kind: Option<CommandKind>,
 }
@@ -420,6 +421,8 @@ pub(crate) enum CommandKind {
     Txn(Txn),
     #[prost(message, tag = "14")]
     Compact(Compact),
+    #[prost(uint64, tag = "50")]
+    AdvanceNotifications(u64),
     #[prost(message, tag = "15")]
     BootstrapCluster(BootstrapCluster),
     #[prost(message, tag = "16")]
@@ -492,6 +495,7 @@ impl From<&Operation> for CommandKind {
             }),
             Operation::Txn(txn) => Self::Txn(txn.into()),
             Operation::Compact(compact) => Self::Compact(*compact),
+            Operation::AdvanceNotifications(revision) => Self::AdvanceNotifications(*revision),
             Operation::BootstrapCluster(found) => Self::BootstrapCluster(found.clone()),
             Operation::RegisterNode(node) => Self::RegisterNode(node.clone()),
             Operation::AddNode(add) => Self::AddNode(add.node.clone()),
@@ -560,6 +564,7 @@ impl TryFrom<CommandKind> for Operation {
             }),
             CommandKind::Txn(txn) => Self::Txn(txn.try_into()?),
             CommandKind::Compact(compact) => Self::Compact(compact),
+            CommandKind::AdvanceNotifications(revision) => Self::AdvanceNotifications(revision),
             CommandKind::BootstrapCluster(found) => Self::BootstrapCluster(found),
             CommandKind::RegisterNode(node) => Self::RegisterNode(node),
             CommandKind::AddNode(node) => Self::AddNode(command::AddNode { node }),

@@ -20,6 +20,7 @@ pub mod error;
 pub mod fuzzing;
 mod history;
 pub mod metrics;
+mod notifications;
 mod proposals;
 mod request;
 mod rollouts;
@@ -66,6 +67,7 @@ pub use entries::flags::{Choice, Flag, FlagAnswer, FlagsAnswer};
 pub use entries::requests::*;
 pub use entries::search::searched;
 pub use llm_config_settings as settings;
+pub use notifications::{Notifier, Webhook};
 pub use proposals::{Change, ChangeState, DecideRequest, Edit, ProposeRequest};
 pub use request::{
     Consistency, ListRequest, Listed, PageOptions, ReadOptions, Target, environment,

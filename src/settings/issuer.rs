@@ -115,7 +115,7 @@ impl JwtSettings {
     }
 
     /// Returns the settings as configuration file fields.
-    pub(super) fn fields(jwt: Option<&Self>) -> [(&'static str, Value); 9] {
+    pub(super) fn fields(jwt: Option<&Self>) -> [(&'static str, Value); 8] {
         let sign_in = jwt.and_then(|jwt| jwt.sign_in.as_ref());
         [
             ("jwt-keys", json!(jwt.map(|jwt| &jwt.keys))),
@@ -126,15 +126,13 @@ impl JwtSettings {
             ("jwt-ca", json!(jwt.map(|jwt| &jwt.ca))),
             ("sign-in-client", json!(sign_in.map(|sign_in| &sign_in.client))),
             ("sign-in-secret-file", json!(sign_in.map(|sign_in| &sign_in.secret_file))),
-            ("console-url", json!(sign_in.map(|sign_in| &sign_in.console_url))),
         ]
     }
 }
 
 fn sign_in(raw: &RawOptions) -> Result<Option<SignInSettings>, SettingsError> {
     let Some(client) = &raw.sign_in_client else {
-        let others = [&raw.sign_in_secret_file, &raw.console_url];
-        return reject_without("--sign-in-client", others).map(|()| None);
+        return reject_without("--sign-in-client", [&raw.sign_in_secret_file]).map(|()| None);
     };
     let Some(console_url) = optional(&raw.console_url, console_url)? else {
         return Err(SettingsError(format!(
@@ -149,7 +147,7 @@ fn sign_in(raw: &RawOptions) -> Result<Option<SignInSettings>, SettingsError> {
     }))
 }
 
-fn reject_without<const N: usize>(
+pub(super) fn reject_without<const N: usize>(
     flag: &str,
     inputs: [&Option<Input>; N],
 ) -> Result<(), SettingsError> {
@@ -187,7 +185,7 @@ pub(super) fn keys(text: &str) -> Result<JwtKeys, String> {
 }
 
 /// Parses the console URL. Browsers only keep the session cookie over HTTPS or on localhost.
-fn console_url(text: &str) -> Result<String, String> {
+pub(super) fn console_url(text: &str) -> Result<String, String> {
     let url = text.trim_end_matches('/');
     let host = url.split_once("://").map_or(url, |(_, host)| host);
     if !is_safe_url(url) || host.contains(['/', '?', '#', '@']) {

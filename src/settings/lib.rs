@@ -11,6 +11,7 @@ mod membership;
 mod options;
 mod parse;
 mod security;
+mod webhook;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -36,6 +37,7 @@ pub use security::{
     BAN_DURATION_MAX, BanSettings, CertificateFiles, ClientTls, LimitSettings, RaftTls,
     SecuritySettings,
 };
+pub use webhook::WebhookSettings;
 
 const DATA_DIR_DEFAULT: &str = "/var/lib/llm-config";
 const HTTP_ADDR_DEFAULT: &str = "127.0.0.1:8080";

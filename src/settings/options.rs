@@ -205,7 +205,15 @@ options! {
         sign_in_secret_file "sign-in-secret-file" "LLM_CONFIG_SIGN_IN_SECRET_FILE" "FILE"
             "File containing the client secret for --sign-in-client. Omit for a public client" []
         console_url "console-url" "LLM_CONFIG_CONSOLE_URL" "URL"
-            "External URL of the console. Register URL/console/sign-in/back as a redirect URI with the issuer" []
+            "External URL of the console, for sign-in and for links in notifications. Register URL/console/sign-in/back as a redirect URI with the issuer" []
+    }
+    "Notifications" {
+        webhook_url_file "webhook-url-file" "LLM_CONFIG_WEBHOOK_URL_FILE" "FILE"
+            "File containing the URL to send proposal notifications to, such as a Slack incoming webhook. Set it on every node" []
+        webhook_secret_file "webhook-secret-file" "LLM_CONFIG_WEBHOOK_SECRET_FILE" "FILE"
+            "File containing the base64-encoded secret for signing notifications. Required with --webhook-url-file" []
+        webhook_ca "webhook-ca" "LLM_CONFIG_WEBHOOK_CA" "FILE"
+            "CA bundle (PEM) for verifying the webhook receiver [default: system CA certificates]" []
     }
     "Secrets" {
         master_key_file "master-key-file" "LLM_CONFIG_MASTER_KEY_FILE" "FILE"

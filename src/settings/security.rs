@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::issuer::JwtSettings;
 use super::options::{Input, RawOptions};
+use super::webhook::WebhookSettings;
 use super::{SettingsError, extra_issuers, joined, optional, parse};
 
 /// The default rate limit, well above what a single application needs.
@@ -30,6 +31,7 @@ pub struct SecuritySettings {
     pub master_key_file: Option<PathBuf>,
     pub jwt: Option<JwtSettings>,
     pub extra_issuers: Vec<JwtSettings>,
+    pub webhook: Option<WebhookSettings>,
     pub limits: LimitSettings,
     pub bans: BanSettings,
     pub limit_exempt: Vec<IpNet>,
@@ -92,6 +94,7 @@ impl SecuritySettings {
             master_key_file: None,
             jwt: None,
             extra_issuers: Vec::new(),
+            webhook: None,
             limits: LimitSettings { principal: 0, address: 0 },
             bans: BanSettings { failures: BAN_FAILURES_DEFAULT, duration: BAN_DURATION_DEFAULT },
             limit_exempt: Vec::new(),
@@ -118,6 +121,7 @@ impl SecuritySettings {
             master_key_file: optional(&raw.master_key_file, file)?,
             jwt: JwtSettings::interpret(raw)?,
             extra_issuers: optional(&raw.extra_issuers, extra_issuers::parse)?.unwrap_or_default(),
+            webhook: WebhookSettings::interpret(raw)?,
             limits: LimitSettings {
                 principal: limit(&raw.rate_limit)?,
                 address: limit(&raw.rate_limit_address)?,
@@ -148,7 +152,12 @@ impl SecuritySettings {
             ("bootstrap-token-file", json!(self.bootstrap_token_file)),
             ("master-key-file", json!(self.master_key_file)),
         ];
+        let console_url = match &self.webhook {
+            Some(webhook) => webhook.console_url.as_ref(),
+            None => self.jwt.as_ref().and_then(|jwt| Some(&jwt.sign_in.as_ref()?.console_url)),
+        };
         let others = [
+            ("console-url", json!(console_url)),
             ("extra-issuers", extra_issuers::to_value(&self.extra_issuers)),
             ("rate-limit", json!(self.limits.principal)),
             ("rate-limit-address", json!(self.limits.address)),
@@ -166,7 +175,11 @@ impl SecuritySettings {
             ("raft-tls-key", json!(raft.map(|tls| &tls.files.key))),
             ("raft-tls-ca", json!(raft.map(|tls| &tls.ca))),
         ];
-        files.into_iter().chain(JwtSettings::fields(self.jwt.as_ref())).chain(others)
+        files
+            .into_iter()
+            .chain(JwtSettings::fields(self.jwt.as_ref()))
+            .chain(others)
+            .chain(WebhookSettings::fields(self.webhook.as_ref()))
     }
 }
 

@@ -21,6 +21,7 @@ mod import;
 mod live;
 mod members;
 mod members_crash;
+mod outbound;
 mod proposals;
 mod replay;
 mod rolling_restart;

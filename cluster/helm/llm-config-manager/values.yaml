@@ -122,6 +122,11 @@ raftTls:
   ##
   secret: ""
 
+## @param webhookSecret Name of an existing Secret that enables proposal notifications (keys: `url` and `secret`)
+## Set config.console-url to include links. See docs/guides/notifications.md.
+##
+webhookSecret: ""
+
 ## @param secretName Name of an existing Secret to mount at /var/run/secrets/llm-config
 ## Use this for `config` options that take a file path.
 ##
@@ -262,7 +267,7 @@ networkPolicy:
         matchLabels:
           kubernetes.io/metadata.name: monitoring
   ## @param networkPolicy.automaticEgress Allow egress to the HTTPS ports that other values need
-  ## Extra issuers need port 443. auth.serviceAccounts also needs 6443 and 8443, for the API server.
+  ## Extra issuers and the webhook need port 443. auth.serviceAccounts also needs 6443 and 8443, for the API server.
   ##
   automaticEgress: true
   ## @param networkPolicy.egress Additional egress rules

@@ -28,7 +28,7 @@ use llm_config_service::metrics::{HealthSample, Metrics, NodeSample};
 use llm_config_service::settings::Settings;
 use llm_config_service::util::ticks::next_round;
 use llm_config_service::watch::WatchLimits;
-use llm_config_service::{Service, ServiceLimits, Shared};
+use llm_config_service::{Notifier, Service, ServiceLimits, Shared, Webhook};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -126,6 +126,8 @@ impl Node {
         let cancel_on_error = running.closing.clone().drop_guard();
         guards::warn_if_plaintext(settings);
         let guards = guards::guards(settings, &metrics, &running)?;
+        let webhook = settings.security.webhook.as_ref().map(Webhook::new);
+        let notifier = webhook.transpose().map_err(StartError::Usage)?.map(Notifier::new);
         let bootstrap = if settings.auth {
             let token_file = settings.security.bootstrap_token_file.clone();
             Some(Bootstrap::new(token_file, &settings.data_dir)?)
@@ -206,6 +208,9 @@ impl Node {
         running.spawn(|closing| service.clone().run_rotation(closing));
         running.spawn(|closing| service.clone().run_rollouts(closing));
         running.spawn(|closing| service.clone().run_clients(closing));
+        if let Some(notifier) = notifier {
+            running.spawn(|closing| notifier.run(service.clone(), closing));
+        }
         let backups = service.backups().clone();
         running.spawn(|closing| backups.run(settings.backup_interval, closing));
         tracing::info!(node_id = settings.node_id, http = %addresses.http, metrics = %addresses.metrics,

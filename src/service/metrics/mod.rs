@@ -14,6 +14,7 @@ mod node;
 mod process;
 mod security;
 mod tls;
+mod webhook;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -37,6 +38,7 @@ use http::HttpRequests;
 use process::Process;
 use security::SecurityMetrics;
 use tls::TlsMetrics;
+use webhook::WebhookMetrics;
 
 pub use node::{HealthSample, NodeSample};
 pub use tls::CertificateSample;
@@ -164,6 +166,7 @@ pub struct Metrics {
     cache: Arc<cache::Counters>,
     backup: BackupMetrics,
     security: SecurityMetrics,
+    pub(crate) webhook: WebhookMetrics,
     tls: TlsMetrics,
 }
 
@@ -245,6 +248,7 @@ impl Metrics {
             cache: Arc::default(),
             backup: BackupMetrics::default(),
             security: SecurityMetrics::new(&registry),
+            webhook: WebhookMetrics::new(&registry),
             tls: TlsMetrics::default(),
             registry,
         };

@@ -170,6 +170,10 @@ tls-client-ca: /var/run/secrets/llm-config-tls/ca.crt
 {{- if or .Values.auth.serviceAccounts .Values.auth.extraIssuers }}
 extra-issuers: {{ include "lcm.extraIssuers" . }}
 {{- end }}
+{{- if .Values.webhookSecret }}
+webhook-url-file: /var/run/secrets/llm-config-webhook/url
+webhook-secret-file: /var/run/secrets/llm-config-webhook/secret
+{{- end }}
 {{- range $option, $value := .Values.config }}
 {{ $option }}: {{ $value | toString | quote }}
 {{- end }}

@@ -73,7 +73,7 @@ spec:
     {{- if .Values.auth.serviceAccounts }}
     # Policies apply to the API server's own port, not to the port of its Service.
     - ports: [{port: 443}, {port: 6443}, {port: 8443}]
-    {{- else if .Values.auth.extraIssuers }}
+    {{- else if or .Values.auth.extraIssuers .Values.webhookSecret }}
     - ports: [{port: 443}]
     {{- end }}
     {{- end }}

@@ -252,6 +252,11 @@ spec:
               mountPath: /var/run/secrets/llm-config-raft-tls
               readOnly: true
             {{- end }}
+            {{- if .Values.webhookSecret }}
+            - name: webhook
+              mountPath: /var/run/secrets/llm-config-webhook
+              readOnly: true
+            {{- end }}
             {{- if .Values.secretName }}
             - name: secret
               mountPath: /var/run/secrets/llm-config
@@ -286,7 +291,7 @@ spec:
             defaultMode: 0440
             items: [{key: master-key, path: master-key}]
         {{- end }}
-        {{- range $name, $secret := dict "tls" .Values.tls.secret "raft-tls" .Values.raftTls.secret }}
+        {{- range $name, $secret := dict "tls" .Values.tls.secret "raft-tls" .Values.raftTls.secret "webhook" .Values.webhookSecret }}
         {{- if $secret }}
         - name: {{ $name }}
           secret:

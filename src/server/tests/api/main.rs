@@ -30,6 +30,7 @@ mod http_rollouts;
 mod http_schemas;
 mod http_watch;
 mod metrics;
+mod notifications;
 mod reference;
 mod rollout_gate;
 mod rollout_property;

@@ -1,0 +1,152 @@
+//! Tests proposal notifications. The tests run the notifier's rounds themselves.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use aws_lc_rs::hmac;
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use llm_config_replica::{Role, wall_clock_ms};
+use llm_config_server::service::{Notifier, Webhook};
+use llm_config_server::settings::WebhookSettings;
+use parking_lot::Mutex;
+
+use crate::support::*;
+
+const SECRET: [u8; 32] = [7; 32];
+const CONSOLE: &str = "https://config.example";
+const PROPOSALS: &str = "/api/v1/changes/shop%2Fbot";
+
+struct Receiver {
+    dir: tempfile::TempDir,
+    status: AtomicU16,
+    /// The correctly signed messages, each with its `webhook-id` as `id`.
+    messages: Mutex<Vec<Value>>,
+}
+
+impl Receiver {
+    async fn start() -> Arc<Self> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let url = format!("http://{}\n", listener.local_addr().unwrap());
+        std::fs::write(dir.path().join("url"), url).unwrap();
+        std::fs::write(dir.path().join("secret"), STANDARD.encode(SECRET)).unwrap();
+        let receiver = Arc::new(Self { dir, status: 200.into(), messages: Mutex::default() });
+        let state = Arc::clone(&receiver);
+        let handler = async move |headers: HeaderMap, body: String| {
+            let [id, time, signature] = ["id", "timestamp", "signature"]
+                .map(|name| headers[format!("webhook-{name}")].to_str().unwrap());
+            let key = hmac::Key::new(hmac::HMAC_SHA256, &SECRET);
+            let tag = hmac::sign(&key, format!("{id}.{time}.{body}").as_bytes());
+            assert_eq!(signature, format!("v1,{}", STANDARD.encode(tag)));
+            state.messages.lock().push(merged(body.parse().unwrap(), &json!({"id": id})));
+            (
+                StatusCode::from_u16(state.status.load(Ordering::SeqCst)).unwrap(),
+                [("retry-after", "20")],
+            )
+        };
+        tokio::spawn(axum::serve(listener, Router::new().fallback(handler)).into_future());
+        receiver
+    }
+
+    fn notifier(&self) -> Notifier {
+        let [url_file, secret_file] = ["url", "secret"].map(|name| self.dir.path().join(name));
+        let settings =
+            WebhookSettings { url_file, secret_file, ca: None, console_url: Some(CONSOLE.into()) };
+        Notifier::new(Webhook::new(&settings).unwrap())
+    }
+
+    /// Runs ten rounds while responding with `status`, and returns the messages.
+    async fn collect(&self, notifier: &mut Notifier, node: &Api, status: u16) -> Value {
+        self.status.store(status, Ordering::SeqCst);
+        for _ in 0..10 {
+            notifier.run_round(&node.service, wall_clock_ms()).await.unwrap();
+        }
+        self.messages.lock().drain(..).collect()
+    }
+}
+
+/// Creates a proposal and returns its path.
+async fn propose(node: &Api, reason: &str) -> String {
+    node.wait_until_upgraded().await;
+    let body = json!({"comment": reason, "operations": [{"op": "set", "key": "model", "value": "private"}]});
+    let created = node.post(PROPOSALS, body).await.expect(201);
+    format!("{PROPOSALS}/{}", created["id"].as_str().unwrap())
+}
+
+fn reasons(messages: &Value) -> Vec<Value> {
+    column(&column(messages, "proposal").into(), "reason")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sends_each_step_in_order_without_values() {
+    let (node, receiver) = (single_node().await, Receiver::start().await);
+    let mut notifier = receiver.notifier();
+    node.create("shop%2F.changes/rule", "base", json!({"approvals": 2})).await;
+    let (first, second) = (propose(&node, "<!channel> cheaper").await, propose(&node, "b").await);
+    for (path, decision) in [(&first, "approve"), (&first, "approve"), (&second, "decline")] {
+        node.post(path, json!({"decision": decision})).await.expect(200);
+    }
+    let messages = receiver.collect(&mut notifier, &node, 200).await;
+    let actions = ["created", "created", "approved", "applied", "declined"];
+    assert_eq!(column(&messages, "event"), actions.map(|action| format!("proposal.{action}")));
+    assert!(!messages.to_string().contains("private"), "{messages}");
+    let [text, url] = ["text", "url"].map(|field| messages[0][field].as_str().unwrap());
+    contains_all(
+        text,
+        &["for `shop/bot` in base\nReason: `‹!channel› cheaper`\nKeys: `model`", url],
+    );
+    assert_contains(&node.get(url.strip_prefix(CONSOLE).unwrap()).await.text(), "cheaper");
+    assert_contains(&node.metrics(), "webhook_notifications_total{result=\"delivered\"} 5");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sends_no_old_events_when_enabled_or_restarted() {
+    let (node, receiver) = (single_node().await, Receiver::start().await);
+    propose(&node, "old").await;
+    // Fill more than one page of the change log.
+    let fill = async |index| node.create(&format!("app/{index}"), "base", json!(1)).await;
+    futures::future::join_all((0..300).map(fill)).await;
+    assert_eq!(receiver.collect(&mut receiver.notifier(), &node, 200).await, json!([]));
+    propose(&node, "new").await;
+    assert_eq!(reasons(&receiver.collect(&mut receiver.notifier(), &node, 200).await), ["new"]);
+    assert_eq!(receiver.collect(&mut receiver.notifier(), &node, 200).await, json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drops_rejected_and_expired_events() {
+    let (node, receiver) = (single_node().await, Receiver::start().await);
+    let mut notifier = receiver.notifier();
+    propose(&node, "rejected").await;
+    assert_eq!(reasons(&receiver.collect(&mut notifier, &node, 400).await), ["rejected"]);
+
+    propose(&node, "expires").await;
+    receiver.status.store(429, Ordering::SeqCst);
+    for (minutes, delay_s) in [(0, 20), (1, 40), (50, 60), (61, 1)] {
+        let round = notifier.run_round(&node.service, wall_clock_ms() + minutes * 60_000);
+        assert_eq!(round.await.unwrap().as_secs(), delay_s);
+    }
+    assert_eq!(reasons(&receiver.collect(&mut notifier, &node, 200).await), ["expires"; 3]);
+    assert_contains(&node.metrics(), "webhook_notifications_total{result=\"failed\"} 4");
+    assert_contains(&node.metrics(), "webhook_notifications_total{result=\"dropped\"} 2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn next_leader_sends_only_undelivered_events() {
+    let (cluster, receiver) = (Cluster::start(3, |_| ()).await, Receiver::start().await);
+    let (leader, mut notifier) = (cluster.leader().await, receiver.notifier());
+    propose(leader, "delivered").await;
+    assert_eq!(reasons(&receiver.collect(&mut notifier, leader, 200).await), ["delivered"]);
+    propose(leader, "pending").await;
+    let attempts = receiver.collect(&mut notifier, leader, 503).await;
+    let others = cluster.others(leader);
+    assert_eq!(receiver.collect(&mut receiver.notifier(), others[0], 200).await, json!([]));
+
+    leader.stop().await;
+    let is_leader = |node: &&&Api| node.service.replica().status().role == Role::Leader;
+    let next = wait_for("a new leader", async || others.iter().find(is_leader)).await;
+    next.wait_until_ready().await;
+    assert_eq!(receiver.collect(&mut receiver.notifier(), next, 200).await, json!([attempts[0]]));
+}

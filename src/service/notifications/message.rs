@@ -1,0 +1,91 @@
+//! Formats an event as a Slack-compatible message, with additional fields for other receivers.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::json;
+
+use super::event::{Event, Summary};
+
+const KEYS_SHOWN_MAX: usize = 5;
+const CHARACTERS_SHOWN_MAX: usize = 500;
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
+const ZERO_WIDTH_SPACE: char = '\u{200b}';
+
+pub(super) fn body(event: &Event, console_url: Option<&str>) -> String {
+    let Event { action, actor, proposal, .. } = event;
+    let Summary { id, namespace, environment, reason, keys, .. } = proposal;
+    let url = console_url.map(|console| {
+        let [namespace, id] = [namespace, id].map(|text| utf8_percent_encode(text, ENCODED));
+        format!("{console}/console/change/{namespace}/{id}?env={environment}")
+    });
+    let mut shown: Vec<_> = keys.iter().take(KEYS_SHOWN_MAX).map(|key| literal(key)).collect();
+    if keys.len() > KEYS_SHOWN_MAX {
+        shown.push(format!("and {} more", keys.len() - KEYS_SHOWN_MAX));
+    }
+    let [actor, id, namespace, reason] = [actor, id, namespace, reason].map(|text| literal(text));
+    let mut lines = vec![
+        format!("{actor} {action} proposal {id} for {namespace} in {environment}"),
+        format!("Reason: {reason}"),
+        format!("Keys: {}", shown.join(", ")),
+    ];
+    lines.extend(url.iter().map(|url| format!("<{url}|Open in the console>")));
+    let time =
+        i64::try_from(event.time_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    let body = json!({
+        "text": lines.join("\n"),
+        // Standard Webhooks suggests `type`, but Mattermost reads that field as the type of the post.
+        "event": format!("proposal.{action}"),
+        "timestamp": time.map(|time| time.to_string()),
+        "actor": event.actor,
+        "proposal": proposal,
+        "url": url,
+    });
+    body.to_string()
+}
+
+/// Makes user input inert in both Slack and Mattermost, which have no escape syntax in common.
+///
+/// A code span disables formatting. Both services still expand `<…>` inside one, and Slack links
+/// URLs there, so brackets are replaced and zero-width spaces break up links and mentions.
+fn literal(text: &str) -> String {
+    let mut inert = String::new();
+    let mut characters = text.chars().peekable();
+    for _ in 0..CHARACTERS_SHOWN_MAX {
+        let Some(character) = characters.next() else { break };
+        inert.push(match character {
+            '`' => '\'',
+            '<' => '‹',
+            '>' => '›',
+            // Line separators and bidirectional controls.
+            '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => ' ',
+            other if other.is_control() => ' ',
+            other => other,
+        });
+        if "@.:&\\".contains(character) && characters.peek() != Some(&' ') {
+            inert.push(ZERO_WIDTH_SPACE);
+        }
+    }
+    inert.extend(characters.next().map(|_| '…'));
+    match inert.trim() {
+        "" => "(empty)".to_owned(),
+        inert => format!("`{inert}`"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_input_cannot_mention_link_or_format() {
+        for (input, expected) in [
+            ("Lower the cost: R & D", "`Lower the cost: R & D`"),
+            ("<!channel> <@U1> @here", "`‹!channel› ‹@^U1› @^here`"),
+            ("[a](https://b.example) &lt;", "`[a](https:^//b.^example) &^lt;`"),
+            ("` *bold*\n\n# title\u{202e}\\", "`' *bold*  # title \\^`"),
+            ("\n", "(empty)"),
+        ] {
+            assert_eq!(literal(input).replace(ZERO_WIDTH_SPACE, "^"), expected);
+        }
+        assert_eq!(literal(&"é".repeat(501)), format!("`{}…`", "é".repeat(500)));
+    }
+}

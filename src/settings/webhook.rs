@@ -1,0 +1,51 @@
+//! Settings for proposal notifications. Chat services treat the webhook URL as a credential, so it
+//! is read from a file.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use super::issuer::{console_url, reject_without};
+use super::options::RawOptions;
+use super::security::file;
+use super::{SettingsError, optional};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WebhookSettings {
+    pub url_file: PathBuf,
+    pub secret_file: PathBuf,
+    /// The CA bundle for verifying the receiver. If `None`, the system roots are used.
+    pub ca: Option<PathBuf>,
+    /// If `None`, notifications have no link.
+    pub console_url: Option<String>,
+}
+
+impl WebhookSettings {
+    pub(super) fn interpret(raw: &RawOptions) -> Result<Option<Self>, SettingsError> {
+        let Some(url_file) = optional(&raw.webhook_url_file, file)? else {
+            if raw.sign_in_client.is_none() {
+                reject_without("--sign-in-client or --webhook-url-file", [&raw.console_url])?;
+            }
+            let others = [&raw.webhook_secret_file, &raw.webhook_ca];
+            return reject_without("--webhook-url-file", others).map(|()| None);
+        };
+        let Some(secret_file) = optional(&raw.webhook_secret_file, file)? else {
+            return reject_without("--webhook-secret-file", [&raw.webhook_url_file]).map(|()| None);
+        };
+        Ok(Some(Self {
+            url_file,
+            secret_file,
+            ca: optional(&raw.webhook_ca, file)?,
+            console_url: optional(&raw.console_url, console_url)?,
+        }))
+    }
+
+    /// Returns the settings as configuration file fields.
+    pub(super) fn fields(webhook: Option<&Self>) -> [(&'static str, Value); 3] {
+        [
+            ("webhook-url-file", json!(webhook.map(|webhook| &webhook.url_file))),
+            ("webhook-secret-file", json!(webhook.map(|webhook| &webhook.secret_file))),
+            ("webhook-ca", json!(webhook.map(|webhook| &webhook.ca))),
+        ]
+    }
+}
