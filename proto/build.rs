@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "llmconfig/v1/config.proto",
     "llmconfig/v1/change.proto",
     "llmconfig/v1/client.proto",
@@ -10,6 +10,7 @@ const FILES: [&str; 9] = [
     "llmconfig/v1/backup.proto",
     "llmconfig/v1/rollout.proto",
     "llmconfig/v1/security.proto",
+    "llmconfig/v1/identity.proto",
     "llmconfig/v1/schema.proto",
     "llmconfig/internal/v1/raft.proto",
 ];

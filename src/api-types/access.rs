@@ -21,6 +21,12 @@ pub struct TokenView {
     /// The OpenID Connect user the token is bound to. Omitted for other tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
+    /// The `sub` claim of the user who owns the token. Omitted for other tokens.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// True for a service token, which never counts as a person. Omitted for other tokens.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub service: bool,
     pub roles: Vec<String>,
     /// Restricts the token to these namespaces. If empty, all namespaces are allowed.
     pub namespaces: Vec<String>,
@@ -49,6 +55,8 @@ impl From<v1::Token> for TokenView {
             prefix: token.prefix,
             certificate: non_empty(token.certificate),
             subject: non_empty(token.subject),
+            owner: non_empty(token.owner),
+            service: token.service,
             roles: token.roles,
             namespaces: token.namespaces,
             environments: token.environments,

@@ -9,6 +9,7 @@ mod change;
 mod client;
 mod cluster;
 mod entry;
+mod identity;
 mod json;
 mod rollout;
 mod schema;
@@ -26,6 +27,7 @@ pub use cluster::{Addresses, BackupView, ClusterView, MemberView};
 pub use entry::{
     Diff, Entry, NamespaceItem, OpBody, OpName, Resolved, SetBody, replace_value, set_request,
 };
+pub use identity::{BindingView, UserBlockView, UserView};
 pub use json::{Json, JsonObject, present};
 pub use rollout::{RolloutResult, RolloutView};
 pub use schema::Schema;

@@ -7,10 +7,11 @@ use llm_config_client::Error;
 
 use crate::args::{Cli, Command, names};
 use crate::commands::{
-    audit, backup, bans, changes, check, clients, cluster, contexts, edit, entries, export, follow,
-    import, keys, man, roles, rollouts, schema, status, tokens, txn, watch,
+    audit, backup, bans, bindings, changes, check, clients, cluster, contexts, edit, entries,
+    export, follow, import, keys, login, man, roles, rollouts, schema, status, tokens, txn, users,
+    watch,
 };
-use crate::error::{Usage, WaitFailed, at_path, is_write_denied, violations};
+use crate::error::{Usage, WaitFailed, at_path, is_write_denied, needs_upgrade, violations};
 use crate::mcp;
 use crate::ops::{self, baseline};
 use crate::output::Output;
@@ -87,6 +88,14 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
         Command::Status(args) => status::run(session, args).await,
         Command::Whoami => tokens::who_am_i(session).await,
         Command::Token(command) => tokens::run(session, command).await,
+        Command::Login { no_browser } => login::login(session, no_browser).await,
+        Command::Logout => login::logout(session).await,
+        Command::Binding(command) => {
+            bindings::run(session, command).await.map_err(|error| needs_upgrade(error, "`binding`"))
+        }
+        Command::User(command) => {
+            users::run(session, command).await.map_err(|error| needs_upgrade(error, "`user`"))
+        }
         Command::Role(command) => roles::run(session, command).await,
         Command::Ban(command) => bans::run(session, command).await,
         Command::Audit(command) => audit::run(session, command).await,

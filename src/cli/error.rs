@@ -33,6 +33,16 @@ pub(crate) fn rejection(error: &anyhow::Error) -> Option<&Rejection> {
     error.chain().find_map(|cause| cause.downcast_ref::<Error>()?.rejection())
 }
 
+/// Explains the error if the server is too old for `feature`.
+pub(crate) fn needs_upgrade(error: anyhow::Error, feature: &str) -> anyhow::Error {
+    match rejection(&error) {
+        Some(rejection) if rejection.code == "UNIMPLEMENTED" => error.context(format!(
+            "this server version does not support {feature}; upgrade the cluster"
+        )),
+        _ => error,
+    }
+}
+
 pub(crate) fn violations(error: &anyhow::Error) -> &[Violation] {
     rejection(error).map_or(&[], |rejection| &rejection.violations)
 }

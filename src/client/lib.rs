@@ -50,6 +50,7 @@ mod error;
 mod export;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod identity;
 mod link;
 mod live;
 mod members;

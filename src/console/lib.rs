@@ -20,13 +20,13 @@ use llm_config_api::http::Browser;
 use llm_config_service::Service;
 use llm_config_service::auth::jwt::BACK;
 
-use links::{ROOT, SAMPLE_DATA, SIGN_IN, SIGN_OUT, SSO_START, STYLE};
+use links::{CLI_LOGIN, ROOT, SAMPLE_DATA, SIGN_IN, SIGN_OUT, SSO_START, STYLE};
 use pages::{
     access, audit, browse, changes, clients, cluster, compare, entry, environments, overview,
     rollout_actions, rollouts, sample_data, search,
 };
 use session::error_page::RequestSnapshot;
-use session::issuer;
+use session::{cli_login, issuer};
 
 /// Builds the node's HTTP router, which serves the API and optionally the console. Metrics are
 /// routed separately.
@@ -47,6 +47,8 @@ fn routes() -> Router<Service> {
         .route(SIGN_IN, get(session::form).post(session::sign_in))
         .route(SSO_START, get(issuer::start))
         .route(BACK, get(issuer::callback))
+        .route(CLI_LOGIN, get(cli_login::start))
+        .route("/console/authorize", get(cli_login::confirm).post(cli_login::authorize))
         .route(SIGN_OUT, post(session::sign_out))
         .route("/console/namespaces", get(browse::namespaces))
         .route("/console/revision", get(overview::revision))

@@ -16,6 +16,8 @@ pub(crate) const SIGN_IN: &str = "/console/sign-in";
 
 pub(crate) const SSO_START: &str = "/console/sign-in/go";
 
+pub(crate) const CLI_LOGIN: &str = "/console/login";
+
 pub(crate) const SIGN_OUT: &str = "/console/sign-out";
 
 pub(crate) const SAMPLE_DATA: &str = "/console/sample-data";
@@ -29,7 +31,8 @@ pub(crate) fn is_console_path(path: &str) -> bool {
 
 /// Returns true if the route requires the user to be signed in.
 pub(crate) fn requires_sign_in(route: &str) -> bool {
-    is_console_path(route) && ![SIGN_IN, SSO_START, BACK, SIGN_OUT, STYLE].contains(&route)
+    is_console_path(route)
+        && ![SIGN_IN, SSO_START, BACK, CLI_LOGIN, SIGN_OUT, STYLE].contains(&route)
 }
 
 /// Builds a console URL, omitting empty query parameters.

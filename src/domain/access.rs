@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use crate::identity::{self, Owner, UserId};
 use crate::limits;
 use crate::names::{Address, Environment, InvalidArgument, Namespace, check_line};
 
@@ -82,7 +83,7 @@ impl Action {
     }
 
     /// Returns the broader action that includes this one, if any.
-    fn implied_by(self) -> Option<Self> {
+    pub(crate) fn implied_by(self) -> Option<Self> {
         match self {
             Self::Propose | Self::Approve => Some(Self::Write),
             Self::Abort => Some(Self::Delete),
@@ -144,7 +145,7 @@ impl Scope {
         self.contains_namespace(namespace) && self.contains_environment(environment)
     }
 
-    fn validate(&self) -> Result<(), InvalidArgument> {
+    pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
         if self.namespaces.len() > limits::SCOPE_NAMESPACES_MAX {
             let (count, max) = (self.namespaces.len(), limits::SCOPE_NAMESPACES_MAX);
             let reason = format!("must have at most {max} items, got {count}");
@@ -294,9 +295,27 @@ pub struct Token {
     pub created_by: String,
     /// The expiration time, or 0 if the token never expires.
     pub expires_at_ms: u64,
+    /// Who the token belongs to.
+    pub owner: Owner,
+    /// Whether the token can read the environments that its scope inherits from.
+    pub inherits: bool,
 }
 
 impl Token {
+    /// Returns the owner if this is a personal token, which is limited to its owner's access.
+    pub fn personal_owner(&self) -> Option<&UserId> {
+        match (&self.owner, &self.credential) {
+            (Owner::User(user), Credential::Hash(_) | Credential::Certificate(_)) => Some(user),
+            _ => None,
+        }
+    }
+
+    /// Applies the token's scope to the grants of its roles.
+    pub fn permissions(&self, grants: Vec<Grant>) -> Permissions {
+        let permissions = Permissions { grants, within: self.scope.clone() };
+        if self.inherits { permissions.with_inherited_reads() } else { permissions }
+    }
+
     /// Returns whether the token is expired at `time_ms`.
     pub fn is_expired(&self, time_ms: u64) -> bool {
         self.expires_at_ms != 0 && self.expires_at_ms <= time_ms
@@ -314,6 +333,9 @@ impl Token {
 
     /// Returns the oldest command and record format that can represent this token.
     pub(crate) fn format(&self) -> u8 {
+        if self.inherits || self.owner != Owner::Unowned {
+            return identity::FORMAT;
+        }
         if matches!(self.credential, Credential::Subject(_)) { 4 } else { 2 }
     }
 
@@ -328,6 +350,9 @@ impl Token {
             Credential::Hash(_) => {}
             Credential::Certificate(name) => check_line("certificate", name, max)?,
             Credential::Subject(name) => check_line("subject", name, max)?,
+        }
+        if let Owner::User(user) = &self.owner {
+            user.validate()?;
         }
         check_roles(&self.roles)?;
         self.scope.validate()
@@ -449,7 +474,7 @@ impl Permissions {
 
 /// Intersects two namespace lists. Returns `None` if both are unrestricted, and an empty list if
 /// they do not overlap.
-fn intersection(left: &[Namespace], right: &[Namespace]) -> Option<Vec<Namespace>> {
+pub(crate) fn intersection(left: &[Namespace], right: &[Namespace]) -> Option<Vec<Namespace>> {
     match (left, right) {
         ([], []) => None,
         ([], only) | (only, []) => Some(only.to_vec()),

@@ -22,6 +22,7 @@ use crate::command::{
 };
 use crate::entry::Change;
 use crate::event::{AuditEvent, AuditKind, AuditTarget, REVOKED_TOKEN};
+use crate::identity::{self, IdentityOperation};
 use crate::keys;
 use crate::limits;
 use crate::meta::Meta;
@@ -298,6 +299,7 @@ fn execute_operation<R: Reader + ?Sized>(
         Operation::RevokeToken(id) => policy::revoke_token(writer, id),
         Operation::PutRole(role) => policy::put_role(writer, role),
         Operation::DeleteRole(name) => policy::delete_role(writer, name),
+        Operation::Identity(operation) => identity::write::apply(writer, operation),
         Operation::Ban(order) => bans::ban(writer.store, &mut writer.meta, order),
         Operation::LiftBan(address) => bans::lift(writer.store, &mut writer.meta, address),
         Operation::AddDataKey(key) => rotation::add(writer, key),
@@ -389,6 +391,7 @@ fn audit_event(
         Operation::RevokeToken(id) => (AuditKind::AuthTokenRevoke, format!("{REVOKED_TOKEN}{id}")),
         Operation::PutRole(role) => (AuditKind::AuthRolePut, format!("role {}", role.name)),
         Operation::DeleteRole(name) => (AuditKind::AuthRoleDelete, format!("role {name}")),
+        Operation::Identity(operation) => operation.audit()?,
         Operation::Ban(order) => {
             let strikes = match outcome {
                 Outcome::Banned { strikes, .. } => *strikes,
@@ -426,6 +429,7 @@ fn audit_event(
             let mut comments = changes.iter().map(|change| change.entry.comment.as_str());
             comments.find(|comment| !comment.is_empty()).unwrap_or_default()
         }
+        Operation::Identity(IdentityOperation::Block(block)) => &block.reason,
         Operation::PutSchema(put) => &put.comment,
         Operation::DeleteSchema(delete) => &delete.comment,
         _ => "",

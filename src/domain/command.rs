@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 use crate::access::{Action, Need, Role, Token};
 use crate::details::Details;
 use crate::event::AuditEvent;
+use crate::identity::{IdentityOperation, Profile};
 use crate::limits;
 use crate::names::{Address, Environment, InvalidArgument, Key, Namespace, check_line};
 use crate::rollouts::Transition;
@@ -97,6 +98,12 @@ pub struct Authorization {
     /// The time at which the authorization expires, or 0 if it never expires.
     #[prost(uint64, tag = "4")]
     pub expires_at_ms: u64,
+    /// The user, or the owner of a personal token. Replaces `roles` once format 6 is active.
+    #[prost(message, optional, boxed, tag = "5")]
+    pub user: Option<Box<Profile>>,
+    /// The hash of the user's session token.
+    #[prost(bytes = "vec", optional, tag = "6")]
+    pub session: Option<Vec<u8>>,
 }
 
 /// Identifies a request so that a retry returns the original result instead of being applied again.
@@ -142,6 +149,8 @@ pub enum Operation {
     PutRole(Role),
     /// Deletes a role by name.
     DeleteRole(String),
+    /// Modifies users, role bindings or sessions.
+    Identity(IdentityOperation),
     /// Bans a network address.
     Ban(BanOrder),
     /// Lifts the ban on a network address.
@@ -524,6 +533,7 @@ impl Operation {
             | Self::RevokeToken(_)
             | Self::PutRole(_)
             | Self::DeleteRole(_)
+            | Self::Identity(_)
             | Self::Ban(_)
             | Self::LiftBan(_)
             | Self::AddDataKey(_)
@@ -567,6 +577,9 @@ impl Operation {
             }
             Self::Compact(_) => vec![Need::Everywhere(Action::Cluster)],
             Self::AdvanceNotifications(_) => Vec::new(),
+            Self::Identity(operation) => operation.needs(),
+            // A personal token never exceeds its owner's permissions.
+            Self::CreateToken(token) if token.personal_owner().is_some() => Vec::new(),
             Self::CreateToken(_)
             | Self::RevokeToken(_)
             | Self::PutRole(_)
@@ -588,13 +601,17 @@ impl Operation {
         }
     }
 
-    /// Returns whether the operation modifies tokens, roles, bans, data keys or schemas, in which
+    /// Returns whether the operation modifies the access policy, data keys or schemas, in which
     /// case nodes must reload their cached copies.
     pub fn invalidates_caches(&self) -> bool {
+        if let Self::Identity(operation) = self {
+            return operation.changes_policy();
+        }
         matches!(
             self,
             Self::PutSchema(_)
                 | Self::DeleteSchema(_)
+                | Self::Upgrade(_)
                 | Self::Bootstrap(_)
                 | Self::CreateToken(_)
                 | Self::RevokeToken(_)

@@ -63,11 +63,23 @@ pub enum AuditKind {
     ChangeApprove,
     /// A proposal was rejected or withdrawn.
     ChangeDecline,
+    /// A role binding was created.
+    AuthBindingCreate,
+    /// A role binding was deleted.
+    AuthBindingDelete,
+    /// A user was blocked.
+    AuthUserBlock,
+    /// A user was unblocked.
+    AuthUserUnblock,
+    /// A user signed in to the console or the CLI.
+    AuthSignIn,
+    /// A user signed out.
+    AuthSignOut,
 }
 
 impl AuditKind {
     /// All kinds, ordered by code.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 34] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -96,6 +108,12 @@ impl AuditKind {
         Self::ChangePropose,
         Self::ChangeApprove,
         Self::ChangeDecline,
+        Self::AuthBindingCreate,
+        Self::AuthBindingDelete,
+        Self::AuthUserBlock,
+        Self::AuthUserUnblock,
+        Self::AuthSignIn,
+        Self::AuthSignOut,
     ];
 
     /// Returns the name used in the API.
@@ -129,6 +147,12 @@ impl AuditKind {
             Self::ChangePropose => "change.propose",
             Self::ChangeApprove => "change.approve",
             Self::ChangeDecline => "change.decline",
+            Self::AuthBindingCreate => "auth.binding_create",
+            Self::AuthBindingDelete => "auth.binding_delete",
+            Self::AuthUserBlock => "auth.user_block",
+            Self::AuthUserUnblock => "auth.user_unblock",
+            Self::AuthSignIn => "auth.sign_in",
+            Self::AuthSignOut => "auth.sign_out",
         }
     }
 

@@ -20,6 +20,11 @@
 //! | requesters     | `1f` actor                                            | Requester      |
 //! | forgotten      | `20` namespace `00` environment                       | Forgotten      |
 //! | ended rollouts | `21` namespace `00` environment key                   | Ended          |
+//! | bindings       | `23` name                                             | Binding        |
+//! | grant index    | `24` term hash, key of a binding or token             | Reference      |
+//! | blocks         | `25` user hash                                        | Block          |
+//! | users          | `26` user hash                                        | User           |
+//! | user index     | `27` term hash, key of a user                         | Reference      |
 //!
 //! Integers are big-endian so that keys sort numerically. Names cannot contain control characters,
 //! so `00` is a safe terminator.
@@ -45,6 +50,11 @@ pub(crate) const SCHEMAS: u8 = 0x1e;
 const REQUESTERS: u8 = 0x1f;
 const FORGOTTEN: u8 = 0x20;
 const ENDED_ROLLOUTS: u8 = 0x21;
+pub(crate) const BINDINGS: u8 = 0x23;
+pub(crate) const GRANT_INDEX: u8 = 0x24;
+pub(crate) const BLOCKS: u8 = 0x25;
+const USERS: u8 = 0x26;
+pub(crate) const USER_INDEX: u8 = 0x27;
 
 const END: u8 = 0;
 
@@ -69,6 +79,11 @@ pub(crate) fn table(key: &[u8]) -> Option<&'static str> {
         REQUESTERS => "requesters",
         FORGOTTEN => "forgotten",
         ENDED_ROLLOUTS => "ended rollouts",
+        BINDINGS => "bindings",
+        GRANT_INDEX => "grant index",
+        BLOCKS => "blocks",
+        USERS => "users",
+        USER_INDEX => "user index",
         other if other < DOMAIN_FIRST => return None,
         _ => "unknown",
     })
@@ -289,6 +304,33 @@ pub(crate) fn role(name: &str) -> Vec<u8> {
     join(ROLES, &[name.as_bytes()])
 }
 
+pub(crate) fn binding(name: &str) -> Vec<u8> {
+    join(BINDINGS, &[name.as_bytes()])
+}
+
+pub(crate) fn block(user: &[u8; 16]) -> Vec<u8> {
+    join(BLOCKS, &[user])
+}
+
+pub(crate) fn user(user: &[u8; 16]) -> Vec<u8> {
+    join(USERS, &[user])
+}
+
+/// Returns the range of users that sort after `after`.
+pub(crate) fn user_range(after: Option<&[u8; 16]>) -> (Vec<u8>, Vec<u8>) {
+    page(vec![USERS], after.map(user))
+}
+
+/// Returns the key of the index row that files the record at `target` under `term`.
+pub(crate) fn index(table: u8, term: &[u8; 16], target: &[u8]) -> Vec<u8> {
+    join(table, &[term, target])
+}
+
+/// Returns the range of index rows for a term.
+pub(crate) fn index_range(table: u8, term: &[u8; 16]) -> (Vec<u8>, Vec<u8>) {
+    page(join(table, &[term]), None)
+}
+
 pub(crate) fn ban(address: &str) -> Vec<u8> {
     join(BANS, &[address.as_bytes()])
 }
@@ -393,6 +435,7 @@ pub(crate) fn owner(key: &[u8]) -> Result<Owner, StoreError> {
             | BANS | DATA_KEYS | SEALED | AUDIT | SCHEMAS | REQUESTERS | FORGOTTEN
             | ENDED_ROLLOUTS),
         ) => Ok(Owner::Store),
+        Some(&(BINDINGS | GRANT_INDEX | BLOCKS | USERS | USER_INDEX)) => Ok(Owner::Store),
         Some(&NODES) => Ok(Owner::Nodes),
         Some(&META) => Ok(Owner::Meta),
         table => Err(StoreError::Corrupt(format!(

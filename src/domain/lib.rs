@@ -23,6 +23,7 @@ pub mod entry;
 pub mod event;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+pub mod identity;
 pub mod key_ring;
 mod keys;
 mod layers;

@@ -117,6 +117,19 @@ pub const ROLE_GRANTS_MAX: usize = 32;
 /// The maximum number of namespaces in a scope.
 pub const SCOPE_NAMESPACES_MAX: usize = 64;
 
+/// The maximum number of role bindings.
+pub const BINDINGS_MAX: u64 = 10_000;
+/// The maximum number of users who have signed in.
+pub const USERS_MAX: u64 = 100_000;
+/// The maximum number of sessions per user. The oldest session is closed when the limit is reached.
+pub const USER_SESSIONS_MAX: usize = 32;
+/// The maximum number of groups that are stored for a user.
+pub const USER_GROUPS_MAX: usize = 1_000;
+/// The maximum length of an issuer URL, a subject or a group name.
+pub const CLAIM_BYTES_MAX: usize = 1024;
+/// The maximum length of the reason that a user is blocked.
+pub const BLOCK_REASON_BYTES_MAX: usize = 256;
+
 /// The maximum number of bans, including expired bans that are kept to detect repeat offenders.
 pub const BANS_MAX: u64 = 10_000;
 /// How long an expired ban still counts toward the duration of the next ban.

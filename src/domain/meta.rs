@@ -33,7 +33,7 @@ pub struct Meta {
     pub requests_since_ms: u64,
     /// The audit log metadata.
     pub audit: AuditMeta,
-    /// A counter incremented whenever a token or role changes.
+    /// A counter incremented whenever a token, role, binding, block or user profile changes.
     pub policy_revision: u64,
     /// Whether the bootstrap token has been created.
     pub bootstrapped: bool,
@@ -41,6 +41,10 @@ pub struct Meta {
     pub tokens: u64,
     /// The number of custom roles.
     pub roles: u64,
+    /// The number of role bindings.
+    pub bindings: u64,
+    /// The number of stored users.
+    pub users: u64,
     /// The number of stored bans, including expired bans.
     pub bans: u64,
     /// A counter incremented whenever a ban changes.

@@ -6,8 +6,12 @@
 //! same on every node. As a result, revoking a permission also blocks commands that have not
 //! committed yet.
 
-use crate::access::{Grant, Permissions, Role, Scope, Token, built_in_role_error, check_role_name};
+use crate::access::{
+    Credential, Grant, Permissions, Role, Scope, Token, built_in_role_error, check_role_name,
+};
 use crate::command::{Authorization, Command};
+use crate::identity;
+use crate::identity::write::{remove_token, store_token};
 use crate::keys;
 use crate::limits;
 use crate::meta::Meta;
@@ -35,10 +39,16 @@ pub(crate) fn reauthorize<R: Reader + ?Sized>(
     if authority.expires_at_ms != 0 && authority.expires_at_ms <= now_ms {
         return Err(Rejection::Unauthenticated.into());
     }
-    if authority.policy_revision == meta.policy_revision {
+    if let (Some(profile), Some(hash)) = (&authority.user, &authority.session) {
+        let user = identity::user(reader, &profile.id.key())?.unwrap_or_default();
+        user.session(hash).ok_or(Rejection::Unauthenticated)?;
+    }
+    // Bindings expire without changing the policy revision, so users are always checked.
+    if authority.policy_revision == meta.policy_revision && authority.user.is_none() {
         return Ok(());
     }
-    let permissions = current_permissions(reader, authority)?.ok_or(Rejection::Unauthenticated)?;
+    let permissions =
+        current_permissions(reader, authority, now_ms)?.ok_or(Rejection::Unauthenticated)?;
     match command.operation.needs().iter().find(|need| !permissions.satisfies(need)) {
         Some(need) => Err(Rejection::PermissionDenied { need: need.to_string() }.into()),
         None => Ok(()),
@@ -46,21 +56,38 @@ pub(crate) fn reauthorize<R: Reader + ?Sized>(
 }
 
 /// Returns the current permissions of a previously authorized caller, or `None` if the token was
-/// revoked.
+/// revoked or the user has lost all access.
 pub fn current_permissions<R: Reader + ?Sized>(
     reader: &R,
     authority: &Authorization,
+    now_ms: u64,
 ) -> Result<Option<Permissions>, StoreError> {
-    let Some(id) = &authority.token_id else {
-        let grants = grants(reader, &authority.roles)?;
-        return Ok(Some(Permissions { grants, within: Scope::default() }));
+    let token = match &authority.token_id {
+        Some(id) => match token(reader, id)? {
+            None => return Ok(None),
+            token => token,
+        },
+        None => None,
     };
-    let Some(token) = token(reader, id)? else { return Ok(None) };
-    Ok(Some(Permissions { grants: grants(reader, &token.roles)?, within: token.scope }))
+    let access = match (&token, &authority.user) {
+        (Some(token), _) if let Some(owner) = token.personal_owner() => {
+            identity::evaluate_personal_token(reader, token, owner, now_ms)?
+        }
+        (_, Some(profile)) => identity::evaluate(reader, profile, token.as_ref(), now_ms)?,
+        (Some(token), None) => return Ok(Some(token.permissions(grants(reader, &token.roles)?))),
+        (None, None) => {
+            let grants = grants(reader, &authority.roles)?;
+            return Ok(Some(Permissions { grants, within: Scope::default() }));
+        }
+    };
+    Ok(access.ok().map(|access| access.permissions))
 }
 
 /// Collects the grants of the given roles, ignoring roles that do not exist.
-fn grants<R: Reader + ?Sized>(reader: &R, roles: &[String]) -> Result<Vec<Grant>, StoreError> {
+pub(crate) fn grants<R: Reader + ?Sized>(
+    reader: &R,
+    roles: &[String],
+) -> Result<Vec<Grant>, StoreError> {
     let built_in = Role::built_in();
     let mut grants = Vec::new();
     for name in roles {
@@ -102,23 +129,26 @@ pub(crate) fn create_token<R: Reader + ?Sized>(
         created_by: writer.actor().to_owned(),
         ..token.clone()
     };
-    writer.store.put(keys::token(&new_token.id), wire::Token::from(&new_token).to_bytes());
+    store_token(writer.store, &new_token);
     writer.meta.tokens += 1;
     writer.meta.policy_revision += 1;
     Ok(Outcome::Done)
 }
 
-/// Evicts expired tokens to make room. This would also evict the tokens that are used to block
+/// Evicts expired tokens to make room. Before format 6, this also evicts the tokens that block
 /// users, so the server prevents the table from filling up while any of those exist.
 fn evict_expired<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &mut Meta,
 ) -> Result<(), StoreError> {
     let now_ms = meta.last_time_ms;
-    let candidates = tokens(store)?.into_iter().filter(|token| token.is_expired(now_ms));
+    let candidates = tokens(store)?.into_iter().filter(|token| {
+        let is_bearer = matches!(token.credential, Credential::Hash(_));
+        token.is_expired(now_ms) && (is_bearer || meta.active_format < identity::FORMAT)
+    });
     let evictions: Vec<Token> = candidates.take(limits::EVICTIONS_PER_COMMAND_MAX).collect();
     for token in evictions {
-        store.delete(keys::token(&token.id));
+        remove_token(store, &token);
         meta.tokens = meta.tokens.saturating_sub(1);
     }
     Ok(())
@@ -128,10 +158,8 @@ pub(crate) fn revoke_token<R: Reader + ?Sized>(
     writer: &mut Writer<'_, '_, R>,
     id: &str,
 ) -> QueryResult<Outcome> {
-    if token(&*writer.store, id)?.is_none() {
-        return Err(Rejection::NotFound.into());
-    }
-    writer.store.delete(keys::token(id));
+    let token = token(&*writer.store, id)?.ok_or(Rejection::NotFound)?;
+    remove_token(writer.store, &token);
     writer.meta.tokens = writer.meta.tokens.saturating_sub(1);
     writer.meta.policy_revision += 1;
     Ok(Outcome::Done)

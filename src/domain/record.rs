@@ -435,6 +435,10 @@ pub(crate) struct MetaRecord {
     active_format: u32,
     #[prost(uint64, tag = "24")]
     restored_revision: u64,
+    #[prost(uint64, tag = "25")]
+    bindings: u64,
+    #[prost(uint64, tag = "26")]
+    users: u64,
 }
 
 impl Record for MetaRecord {
@@ -477,6 +481,8 @@ impl Meta {
             bootstrapped: record.bootstrapped,
             tokens: record.tokens,
             roles: record.roles,
+            bindings: record.bindings,
+            users: record.users,
             bans: record.bans,
             bans_revision: record.bans_revision,
             data_keys: record.data_keys,
@@ -507,6 +513,8 @@ impl Meta {
             bootstrapped: self.bootstrapped,
             tokens: self.tokens,
             roles: self.roles,
+            bindings: self.bindings,
+            users: self.users,
             bans: self.bans,
             bans_revision: self.bans_revision,
             data_keys: self.data_keys,

@@ -322,6 +322,7 @@ pub(crate) fn replay<R: Reader + ?Sized>(
         | Operation::RevokeToken(_)
         | Operation::PutRole(_)
         | Operation::DeleteRole(_)
+        | Operation::Identity(_)
         | Operation::LiftBan(_)
         | Operation::AddDataKey(_)
         | Operation::RewrapDataKeys(_)

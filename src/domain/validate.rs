@@ -1,16 +1,19 @@
 //! Validates the command limits that are not enforced by the type system. Every error identifies
 //! the invalid field.
 
+use prost::Message as _;
+
 use crate::access::{Role, Token, check_role_name};
 use crate::command::{
     AddNode, AuditRetention, BootstrapCluster, CheckedSchema, Command, Node, Operation, Origin,
     PutSchema, Reseal, Rollback, Set, Txn, TxnOp,
 };
 use crate::event::AuditEvent;
+use crate::identity::Owner;
 use crate::limits;
 use crate::names::{Address, InvalidArgument, Key, Namespace, check_line, check_text};
 use crate::sealed::{DataKey, Value, validate_data_key, validate_sealed};
-use crate::wire::COMMAND_FORMAT;
+use crate::wire::{self, COMMAND_FORMAT};
 
 impl Command {
     /// Returns an upper bound on the size of [`Command::encode`]'s output. Commands larger than
@@ -44,6 +47,7 @@ impl Command {
             Operation::RevokeToken(text)
             | Operation::DeleteRole(text)
             | Operation::LiftBan(text) => text.len(),
+            Operation::Identity(operation) => wire::Identity::from(operation).encoded_len(),
             Operation::Ban(order) => order.address.len() + order.reason.len(),
             Operation::AddDataKey(key) => data_key_size(key),
             Operation::RewrapDataKeys(keys) => keys.iter().map(data_key_size).sum(),
@@ -102,6 +106,7 @@ impl Command {
             Operation::RevokeToken(id) => check_line("id", id, limits::TOKEN_ID_BYTES_MAX),
             Operation::PutRole(role) => role.validate(),
             Operation::DeleteRole(name) => check_role_name("name", name),
+            Operation::Identity(operation) => operation.validate(),
             Operation::Ban(order) => order.validate(),
             Operation::LiftBan(address) => check_line("address", address, limits::SOURCE_BYTES_MAX),
             Operation::AddDataKey(key) => validate_data_key(key),
@@ -152,7 +157,9 @@ fn origin_size(origin: &Origin) -> usize {
         .authority
         .as_ref()
         .map_or(0, |authority| authority.roles.iter().map(|role| 8 + role.len()).sum());
+    let user = origin.authority.as_ref().and_then(|authority| authority.user.as_ref());
     2 * MESSAGE_OVERHEAD
+        + user.map_or(0, |profile| MESSAGE_OVERHEAD + profile.encoded_len())
         + origin.principal.len()
         + origin.source.len()
         + origin.request_id.len()
@@ -163,8 +170,14 @@ fn token_size(token: &Token) -> usize {
     let roles = token.roles.iter().map(|role| 8 + role.len()).sum::<usize>();
     let namespaces =
         token.scope.namespaces.iter().map(|name| 8 + name.as_str().len()).sum::<usize>();
+    let owner = if let Owner::User(user) = &token.owner { user.encoded_len() } else { 0 };
     // The ID, prefix and credential have bounded sizes.
-    4 * MESSAGE_OVERHEAD + limits::CREDENTIAL_NAME_BYTES_MAX + token.name.len() + roles + namespaces
+    4 * MESSAGE_OVERHEAD
+        + limits::CREDENTIAL_NAME_BYTES_MAX
+        + token.name.len()
+        + roles
+        + namespaces
+        + owner
 }
 
 fn role_size(role: &Role) -> usize {
@@ -206,6 +219,7 @@ fn validate_origin(origin: &Origin) -> Result<(), InvalidArgument> {
         }
     }
     match &origin.authority {
+        Some(authority) if let Some(profile) = &authority.user => profile.validate(),
         Some(authority) if authority.token_id.is_none() => {
             crate::access::check_roles(&authority.roles)
         }

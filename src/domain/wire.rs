@@ -13,6 +13,7 @@ use crate::command::{
     self, AuditRetention, BanOrder, BootstrapCluster, Compact, DecodeError, DropDataKey, Node,
     Operation, Origin, TxnOp,
 };
+use crate::event::AuditKind;
 use crate::limits;
 use crate::names::{self, Environment, InvalidArgument, Key, Namespace};
 use crate::rollouts::{self, Transition};
@@ -21,11 +22,13 @@ use crate::step::Step;
 use crate::value::{JsonValue, ValueError};
 
 mod entry;
+mod identity;
 mod result;
 mod schema;
 mod security;
 
 pub(crate) use entry::{Set, Version};
+pub(crate) use identity::{Binding, Identity};
 pub(crate) use result::Applied;
 pub(crate) use schema::*;
 pub(crate) use security::*;
@@ -77,7 +80,16 @@ impl command::Command {
     /// Returns the oldest format that can represent this command, so that older nodes can decode
     /// it.
     pub fn format(&self) -> u8 {
+        let authority = self.origin.as_ref().and_then(|origin| origin.authority.as_ref());
+        let has_user = authority.is_some_and(|authority| authority.user.is_some());
         let operation = match &self.operation {
+            _ if has_user => crate::identity::FORMAT,
+            Operation::Identity(_) => crate::identity::FORMAT,
+            Operation::Record(events)
+                if events.iter().any(|event| event.kind == AuditKind::AuthSignIn) =>
+            {
+                crate::identity::FORMAT
+            }
             Operation::Set(set) => set.format(),
             Operation::Rollback(rollback) if rollback.resealed.is_none() => COMMAND_FORMAT_OLDEST,
             Operation::Txn(command::Txn { transition: Some(_), .. }) => rollouts::FORMAT,
@@ -404,7 +416,7 @@ pub(crate) struct Command {
     schemas: Vec<CheckedSchema>,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 50"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 37, 50"
     )]
     kind: Option<CommandKind>,
 }
@@ -463,6 +475,8 @@ pub(crate) enum CommandKind {
     DeleteSchema(DeleteSchema),
     #[prost(uint32, tag = "34")]
     Upgrade(u32),
+    #[prost(message, tag = "37")]
+    Identity(Identity),
 }
 
 impl From<&command::Command> for Command {
@@ -505,6 +519,7 @@ impl From<&Operation> for CommandKind {
             Operation::RevokeToken(id) => Self::RevokeToken(id.clone()),
             Operation::PutRole(role) => Self::PutRole(role.into()),
             Operation::DeleteRole(name) => Self::DeleteRole(name.clone()),
+            Operation::Identity(operation) => Self::Identity(operation.into()),
             Operation::Ban(order) => Self::Ban(order.clone()),
             Operation::LiftBan(address) => Self::LiftBan(address.clone()),
             Operation::AddDataKey(key) => Self::AddDataKey(key.clone()),
@@ -574,6 +589,7 @@ impl TryFrom<CommandKind> for Operation {
             CommandKind::RevokeToken(id) => Self::RevokeToken(id),
             CommandKind::PutRole(role) => Self::PutRole(role.try_into()?),
             CommandKind::DeleteRole(name) => Self::DeleteRole(name),
+            CommandKind::Identity(operation) => Self::Identity(operation.try_into()?),
             CommandKind::Ban(order) => Self::Ban(order),
             CommandKind::LiftBan(address) => Self::LiftBan(address),
             CommandKind::AddDataKey(key) => Self::AddDataKey(key),

@@ -9,6 +9,7 @@ mod errors;
 mod file_sync;
 mod files;
 mod harness;
+mod identity;
 mod inspect;
 mod mcp;
 mod ops;

@@ -1,10 +1,12 @@
-//! Protobuf conversions for tokens, roles, bans, encryption keys and the audit log.
+//! Protobuf conversions for tokens, bindings, users, roles, bans, encryption keys and the audit log.
 
 use llm_config_domain as domain;
+use llm_config_domain::identity::{Binding, Owner};
 use llm_config_domain::{Action, Credential, Environment, Namespace, Scope};
 use llm_config_proto::v1;
 use llm_config_proto::v1::verify_audit_response::Verdict;
 use llm_config_service::auth::access::Caller;
+use llm_config_service::auth::users::UserStatus;
 use llm_config_service::{AuditVerdict, KeyRing, KeyState};
 
 use super::{optional_time, timestamp};
@@ -21,12 +23,44 @@ pub(crate) fn token(token: domain::Token) -> v1::Token {
         prefix: token.prefix,
         certificate,
         subject,
+        service: token.owner == Owner::Service,
+        owner: if let Owner::User(user) = token.owner { user.subject } else { String::new() },
         roles: token.roles,
         namespaces: namespaces(&token.scope),
         environments: environments(&token.scope),
         created_at: Some(timestamp(token.created_at_ms)),
         created_by: token.created_by,
         expires_at: optional_time(token.expires_at_ms),
+    }
+}
+
+pub(crate) fn binding(binding: Binding) -> v1::Binding {
+    v1::Binding {
+        name: binding.name,
+        issuer: binding.issuer,
+        kind: binding.kind.as_str().to_owned(),
+        subject: binding.subject,
+        user_name: binding.user_name,
+        roles: binding.roles,
+        namespaces: namespaces(&binding.scope),
+        environments: environments(&binding.scope),
+        created_at: Some(timestamp(binding.created_at_ms)),
+        created_by: binding.created_by,
+        expires_at: optional_time(binding.expires_at_ms),
+    }
+}
+
+pub(crate) fn user(UserStatus { profile, block }: UserStatus) -> v1::User {
+    v1::User {
+        issuer: profile.id.issuer,
+        subject: profile.id.subject,
+        name: profile.name,
+        groups: profile.groups,
+        block: block.map(|block| v1::UserBlock {
+            reason: block.reason,
+            created_at: Some(timestamp(block.created_at_ms)),
+            created_by: block.created_by,
+        }),
     }
 }
 
@@ -155,6 +189,8 @@ mod tests {
             name: "ann".into(),
             prefix: "lcm_id".into(),
             credential: Credential::Hash([7; 32]),
+            owner: Default::default(),
+            inherits: false,
             roles: vec!["viewer".into()],
             scope: Scope::default(),
             created_at_ms: 1_000,

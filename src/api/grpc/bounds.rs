@@ -30,6 +30,9 @@ pub(super) const PREFIX_BYTES: usize = 5;
 const BOUNDED: &str = "/llmconfig.v1.";
 /// Watches stream indefinitely, so they are limited separately.
 const WATCH: &str = "/llmconfig.v1.ConfigService/Watch";
+/// These calls need no valid credentials. Their messages are empty.
+const ANONYMOUS: [&str; 2] =
+    ["/llmconfig.v1.IdentityService/GetLoginUrl", "/llmconfig.v1.IdentityService/Logout"];
 
 pub(super) struct AdmittedCall {
     pub(super) caller: Caller,
@@ -60,6 +63,10 @@ where
     let mut permit = service.admission().enter(0).map_err(denied(None))?;
     // Authenticate before reading the message, so unauthenticated callers can't consume memory.
     let Admitted { caller, rate_limit } = authenticate(service, parts, id).await?;
+    if ANONYMOUS.contains(&parts.uri.path()) {
+        let message = Bytes::from_static(&[0; PREFIX_BYTES]);
+        return Ok(AdmittedCall { caller, message, permit, rate_limit });
+    }
     let deadline = service.deadline(None);
     let read = match timeout_at(deadline.into(), read(&mut permit, body)).await {
         Ok(read) => read,
@@ -84,6 +91,9 @@ async fn authenticate(
         verb: "",
         path: parts.uri.path(),
     };
+    if ANONYMOUS.contains(&auth_request.path) {
+        return service.admit_anonymous(&auth_request).await;
+    }
     service.authenticate(auth_request).await
 }
 

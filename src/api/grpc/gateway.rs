@@ -19,6 +19,9 @@ use llm_config_proto::v1::change_service_server::{self as change_server, ChangeS
 use llm_config_proto::v1::client_service_server::{self as client_server, ClientServiceServer};
 use llm_config_proto::v1::cluster_service_server::{self as cluster_server, ClusterServiceServer};
 use llm_config_proto::v1::config_service_server::{self as config_server, ConfigServiceServer};
+use llm_config_proto::v1::identity_service_server::{
+    self as identity_server, IdentityServiceServer,
+};
 use llm_config_proto::v1::rollout_service_server::{self as rollout_server, RolloutServiceServer};
 use llm_config_proto::v1::schema_service_server::{self as schema_server, SchemaServiceServer};
 use llm_config_proto::v1::security_service_server::{
@@ -39,12 +42,13 @@ use crate::guarded_body::{GuardedBody, guard_body};
 use crate::request_id::RequestId;
 
 /// The services that report a health status. The empty name refers to the node as a whole.
-pub(super) const HEALTH_NAMES: [&str; 9] = [
+pub(super) const HEALTH_NAMES: [&str; 10] = [
     "",
     config_server::SERVICE_NAME,
     cluster_server::SERVICE_NAME,
     backup_server::SERVICE_NAME,
     security_server::SERVICE_NAME,
+    identity_server::SERVICE_NAME,
     schema_server::SERVICE_NAME,
     change_server::SERVICE_NAME,
     client_server::SERVICE_NAME,
@@ -66,6 +70,7 @@ struct Inner {
     cluster: ClusterServiceServer<Handlers>,
     backup: BackupServiceServer<Handlers>,
     security: SecurityServiceServer<Handlers>,
+    identity: IdentityServiceServer<Handlers>,
     schema: SchemaServiceServer<Handlers>,
     change: ChangeServiceServer<Handlers>,
     client: ClientServiceServer<Handlers>,
@@ -91,6 +96,8 @@ pub fn gateway(service: &Service) -> (Gateway, HealthReporter) {
         cluster: ClusterServiceServer::new(handlers.clone()),
         backup: BackupServiceServer::new(handlers.clone()),
         security: SecurityServiceServer::new(handlers.clone())
+            .max_encoding_message_size(RESPONSE_BYTES_MAX),
+        identity: IdentityServiceServer::new(handlers.clone())
             .max_encoding_message_size(RESPONSE_BYTES_MAX),
         schema: SchemaServiceServer::new(handlers.clone())
             .max_encoding_message_size(RESPONSE_BYTES_MAX),
@@ -174,6 +181,7 @@ impl Inner {
             Some(cluster_server::SERVICE_NAME) => self.cluster.clone().call(request).await,
             Some(backup_server::SERVICE_NAME) => self.backup.clone().call(request).await,
             Some(security_server::SERVICE_NAME) => self.security.clone().call(request).await,
+            Some(identity_server::SERVICE_NAME) => self.identity.clone().call(request).await,
             Some(schema_server::SERVICE_NAME) => self.schema.clone().call(request).await,
             Some(change_server::SERVICE_NAME) => self.change.clone().call(request).await,
             Some(client_server::SERVICE_NAME) => self.client.clone().call(request).await,

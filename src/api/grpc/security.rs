@@ -187,7 +187,10 @@ fn required<T>(field: &'static str, message: Option<T>) -> Result<T> {
     message.ok_or_else(|| ServiceError::invalid(field, "is required"))
 }
 
-fn token_request(message: v1::CreateTokenRequest, subject: Option<String>) -> CreateTokenRequest {
+pub(super) fn token_request(
+    message: v1::CreateTokenRequest,
+    subject: Option<String>,
+) -> CreateTokenRequest {
     CreateTokenRequest {
         name: message.name,
         roles: message.roles,
@@ -196,10 +199,11 @@ fn token_request(message: v1::CreateTokenRequest, subject: Option<String>) -> Cr
         expires_in_seconds: message.expires_in_seconds,
         certificate: message.certificate,
         subject,
+        service: false,
     }
 }
 
-fn created(new_token: CreatedToken) -> Response<v1::CreateTokenResponse> {
+pub(super) fn created(new_token: CreatedToken) -> Response<v1::CreateTokenResponse> {
     Response::new(v1::CreateTokenResponse {
         info: Some(convert::token(new_token.token)),
         token: new_token.text.unwrap_or_default(),

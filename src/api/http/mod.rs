@@ -17,6 +17,7 @@ mod frontend;
 pub mod fuzzing;
 mod headers;
 mod history;
+mod identity;
 mod join;
 mod listings;
 mod members;

@@ -15,8 +15,8 @@ use utoipa_axum::routes;
 
 use super::problem::Problem;
 use super::{
-    alerts, audit, backup, changes, clients, cluster, configs, history, listings, members,
-    openfeature, resolve, rollouts, schemas, security, txn, watch,
+    alerts, audit, backup, changes, clients, cluster, configs, history, identity, listings,
+    members, openfeature, resolve, rollouts, schemas, security, txn, watch,
 };
 
 #[derive(OpenApi)]
@@ -89,6 +89,11 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(backup::list, backup::keep))
         .routes(routes!(security::create_token, security::tokens))
         .routes(routes!(security::revoke_token))
+        .routes(routes!(identity::create_binding, identity::bindings))
+        .routes(routes!(identity::delete_binding))
+        .routes(routes!(identity::users))
+        .routes(routes!(identity::block_user))
+        .routes(routes!(identity::unblock_user))
         .routes(routes!(security::roles))
         .routes(routes!(security::role, security::put_role, security::delete_role))
         .routes(routes!(security::who_am_i))

@@ -96,6 +96,7 @@ pub(super) const UNTIL: Param =
     param("to", Kind::Text, "The end of the time range (exclusive), in RFC 3339 format.");
 pub(super) const ORDER: Param =
     param("order", Kind::OneOf(&["newest", "oldest"]), "The sort order. Defaults to newest first.");
+pub(super) const USER_NAME: Param = param("name", Kind::Text, "Filter by user name or subject.");
 pub(super) const PREFIX: Param = param("prefix", Kind::Text, "Filter by name prefix.");
 pub(super) const LIMIT: Param = param(
     "limit",

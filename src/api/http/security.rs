@@ -43,7 +43,7 @@ pub(super) struct RotateBody {
     namespace: Option<String>,
 }
 
-fn context(call: &Call<Forceable>) -> Result<Context> {
+pub(super) fn context(call: &Call<Forceable>) -> Result<Context> {
     Ok(Context { force: call.query.flag(FORCE)?, ..call.context() })
 }
 

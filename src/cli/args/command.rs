@@ -14,6 +14,7 @@ use super::entries::{
     Watch,
 };
 use super::global::Global;
+use super::identity::{Bindings, Users};
 use super::operations::{Baseline, Ops};
 use super::rollouts::Rollouts;
 use super::security::{Audit, Bans, Keys, Roles, Tokens};
@@ -168,11 +169,28 @@ pub(crate) enum Command {
     /// Membership changes are safe to retry. A retry completes any earlier attempt.
     #[command(subcommand)]
     Cluster(Cluster),
+    /// Sign in with SSO through your browser.
+    ///
+    /// The login lasts 8 hours. Later commands use it for the same endpoints, unless a token is set.
+    /// To choose a browser, set BROWSER.
+    Login {
+        /// Print a URL to open on any device, and read the login code from stdin.
+        #[arg(long)]
+        no_browser: bool,
+    },
+    /// Revoke and delete the saved login.
+    Logout,
     /// Show your identity and permissions.
     Whoami,
     /// Create, list and revoke tokens.
     #[command(subcommand)]
     Token(Tokens),
+    /// Grant roles to SSO users, groups and workloads.
+    #[command(subcommand)]
+    Binding(Bindings),
+    /// List, block and unblock SSO users.
+    #[command(subcommand)]
+    User(Users),
     /// Manage roles and their permissions.
     #[command(subcommand)]
     Role(Roles),

@@ -25,7 +25,10 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Import and export", &["import", "export"]),
     ("Validation", &["schema", "check"]),
     ("Approvals and rollouts", &["change", "rollout", "clients"]),
-    ("Access control and security", &["whoami", "token", "role", "ban", "audit", "keys"]),
+    (
+        "Access control and security",
+        &["login", "logout", "whoami", "token", "binding", "user", "role", "ban", "audit", "keys"],
+    ),
     ("Cluster operations", &["status", "cluster", "backup", "baseline", "ops"]),
 ];
 const OTHER: &str = "Other commands";

@@ -13,7 +13,9 @@ use super::units::{age, bytes};
 pub(crate) enum Tokens {
     /// Create a token and print it. The token is shown only once.
     ///
-    /// A token cannot have more permissions than its creator.
+    /// A token cannot have more permissions than its creator. If you signed in with SSO, the token is
+    /// personal: it acts for you and stops working when you lose access. For an application, pass
+    /// --service.
     Create(CreateToken),
     /// List tokens. Token values are not shown.
     List,
@@ -38,19 +40,25 @@ pub(crate) struct CreateToken {
     /// Restrict the token to this namespace and its children. Can be repeated [default: all].
     #[arg(long = "namespace", value_name = "NS")]
     pub(crate) namespaces: Vec<String>,
-    /// Restrict the token to these environments [default: --env if set, otherwise all].
+    /// Restrict the token to these environments. Inherited values remain readable
+    /// [default: --env if set, otherwise all].
     #[arg(long, value_name = "ENV[,ENV…]", value_delimiter = ',')]
     pub(crate) environments: Vec<String>,
-    /// Token lifetime, such as 90d, 12h or 30m [default: never expires].
+    /// Token lifetime, such as 90d, 12h or 30m [default: never expires, or 30d if you don't have the
+    /// `auth` permission].
     #[arg(long, value_name = "TIME", value_parser = age)]
     pub(crate) expires_in: Option<Duration>,
     /// Authenticate with a client certificate issued to this name instead of a bearer token.
     #[arg(long, value_name = "NAME")]
     pub(crate) certificate: Option<String>,
     /// Grant the roles to this OpenID Connect user, such as ada@example.com, instead of issuing a
-    /// bearer token.
+    /// bearer token. Prefer `binding create --user`.
     #[arg(long, value_name = "NAME", conflicts_with = "certificate")]
     pub(crate) subject: Option<String>,
+    /// Create a token for an application or an automated check. It doesn't depend on your access,
+    /// and its approvals never count as a person's.
+    #[arg(long, conflicts_with = "subject")]
+    pub(crate) service: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -77,7 +85,7 @@ pub(crate) enum Roles {
 
 #[derive(Debug, Args)]
 pub(crate) struct ForceAccess {
-    /// Proceed even if no one would be able to manage tokens afterward.
+    /// Proceed even if this locks out an administrator or their tokens, or raises a user's access.
     #[arg(long)]
     pub(crate) force: bool,
 }

@@ -7,7 +7,7 @@ use llm_config_client::v1;
 
 use crate::args::{CreateToken, Format, Tokens};
 use crate::commands::roles;
-use crate::error::Usage;
+use crate::error::{Usage, needs_upgrade};
 use crate::output::view::views;
 use crate::output::{self, cell, or_all, or_dash, table};
 use crate::session::Session;
@@ -31,15 +31,17 @@ pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()
     }
 }
 
+/// Returns the environments from `--environments` or `--env`.
+pub(super) fn environments(session: &Session, listed: Vec<String>) -> Result<Vec<String>, Usage> {
+    match &session.global.env {
+        None => Ok(listed),
+        Some(environment) if listed.is_empty() => Ok(vec![environment.clone()]),
+        Some(_) => Err(Usage("specify either --env or --environments, not both".to_owned())),
+    }
+}
+
 async fn create(session: &Session, args: CreateToken) -> anyhow::Result<()> {
-    let environments = match &session.global.env {
-        None => args.environments,
-        Some(environment) if args.environments.is_empty() => vec![environment.clone()],
-        Some(_) => {
-            let reason = "specify either --env or --environments, not both";
-            return Err(Usage(reason.to_owned()).into());
-        }
-    };
+    let environments = environments(session, args.environments)?;
     let request = v1::CreateTokenRequest {
         name: args.name,
         roles: args.roles,
@@ -49,21 +51,15 @@ async fn create(session: &Session, args: CreateToken) -> anyhow::Result<()> {
         certificate: args.certificate,
     };
     let response = match args.subject {
+        None if args.service => {
+            let response = session.client.create_service_token(request).await;
+            response.map_err(|error| needs_upgrade(error.into(), "--service"))?
+        }
         None => session.client.create_token(request).await?,
         Some(subject) => {
             let request = v1::CreateSubjectTokenRequest { token: Some(request), subject };
-            match session.client.create_subject_token(request).await {
-                Err(error)
-                    if error
-                        .rejection()
-                        .is_some_and(|rejection| rejection.code == "UNIMPLEMENTED") =>
-                {
-                    return Err(error).context(
-                        "this server version does not support --subject; upgrade the cluster",
-                    );
-                }
-                response => response?,
-            }
+            let response = session.client.create_subject_token(request).await;
+            response.map_err(|error| needs_upgrade(error.into(), "--subject"))?
         }
     };
     let info = response.info.context("the response is missing the token")?;
@@ -92,12 +88,26 @@ async fn create(session: &Session, args: CreateToken) -> anyhow::Result<()> {
             );
         }
     }
+    if view.owner.is_some() && subject.is_none() {
+        say!(
+            "note: this personal token acts for you and stops working when you lose access; for an application, use --service"
+        );
+    }
     Ok(())
 }
 
 fn tokens_table(tokens: &[TokenView]) -> Table {
-    let header =
-        ["ID", "NAME", "CREDENTIAL", "ROLES", "NAMESPACES", "ENVIRONMENTS", "EXPIRES", "BY"];
+    let header = [
+        "ID",
+        "NAME",
+        "CREDENTIAL",
+        "ROLES",
+        "NAMESPACES",
+        "ENVIRONMENTS",
+        "EXPIRES",
+        "BY",
+        "TYPE",
+    ];
     table(header, tokens, |token| {
         let credential = match (&token.certificate, &token.subject) {
             (Some(certificate), _) => format!("certificate {}", cell(certificate)),
@@ -113,12 +123,17 @@ fn tokens_table(tokens: &[TokenView]) -> Table {
             or_all(&token.environments),
             expiry(&token.expires_at),
             or_dash(&token.created_by),
+            or_dash(match (&token.owner, &token.subject) {
+                (Some(_), None) => "personal",
+                _ if token.service => "service",
+                _ => "",
+            }),
         ]
     })
 }
 
 /// Formats an expiry time, with a note if it has passed or is within a week.
-fn expiry(time: &Option<String>) -> String {
+pub(super) fn expiry(time: &Option<String>) -> String {
     let text = or_never(time);
     let Ok(at) = text.parse::<jiff::Timestamp>() else { return text };
     let remaining = at.duration_since(jiff::Timestamp::now());

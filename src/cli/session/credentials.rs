@@ -4,8 +4,7 @@ use llm_config_client::Error;
 
 use crate::args::Global;
 
-const NO_TOKEN: &str =
-    "no token is set; pass --token-file or save one with `llm-config context set`";
+const NO_TOKEN: &str = "no token is set; pass --token-file or save one with `llm-config context set`, or run `llm-config login` to use SSO";
 
 /// Rewrites the error for a request that was rejected because it had no credentials. The server's
 /// message describes the HTTP header, which does not help a CLI user.

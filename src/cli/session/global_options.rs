@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use crate::args::{Credentials, Format, Global, TokenText};
 use crate::error::Usage;
 use crate::session::context_file::{self, Context, File};
+use crate::session::logins::Logins;
 
 const ENDPOINTS: &str = "LLM_CONFIG_ENDPOINTS";
 const CONTEXT: &str = "LLM_CONFIG_CONTEXT";
@@ -62,6 +63,10 @@ pub(crate) fn complete(
                 Credentials { token: token.map(TokenText), token_file }
             }
         };
+    }
+    if credentials.token.is_none() && credentials.token_file.is_none() {
+        credentials.token_file =
+            Logins::new(&global.endpoints, set).and_then(|logins| logins.token_file());
     }
     global.context_environment = context.environment;
     global.output = Some(global.output.or(context.output).unwrap_or(Format::Table));

@@ -8,6 +8,7 @@ pub(crate) mod global_options;
 pub(crate) mod http;
 pub(crate) mod inheritance;
 pub(crate) mod layers;
+pub(crate) mod logins;
 pub(crate) mod pagination;
 pub(crate) mod plaintext_history;
 pub(crate) mod signals;

@@ -1,39 +1,68 @@
 //! Console cookies. All are `HttpOnly` and `SameSite=Lax`, so scripts can't read them and
 //! cross-site requests only include them when following a link.
 
+use std::borrow::Cow;
+
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, header};
 use llm_config_service::settings::is_loopback;
 
 const ATTRIBUTES: &str = "Path=/; HttpOnly; SameSite=Lax";
+/// The total size of earlier sign-in attempts to keep. Proxies often limit a header to 8 KiB.
+const ATTEMPTS_BYTES_MAX: usize = 4_000;
 
 pub(crate) struct Cookie {
     /// The cookie name. The `__Host-` prefix guarantees that no other host could have set it.
-    name: &'static str,
+    name: Cow<'static, str>,
     /// A fallback name, accepted only on loopback. Safari drops `Secure` cookies on
     /// `http://localhost`.
-    local_name: &'static str,
+    local_name: Cow<'static, str>,
 }
 
-/// The session cookie, which contains the caller's token.
-pub(crate) const SESSION: Cookie =
-    Cookie { name: "__Host-llm-config", local_name: "llm-config-local" };
-/// The state of an in-progress OIDC sign-in.
-pub(crate) const SSO_FLOW: Cookie =
-    Cookie { name: "__Host-llm-config-go", local_name: "llm-config-local-go" };
+/// The session cookie, which contains a session token or the token that the user entered.
+pub(crate) const SESSION: Cookie = Cookie::new("__Host-llm-config", "llm-config-local");
+/// The state of the latest OIDC sign-in. Nodes of older releases read only this cookie.
+pub(crate) const SSO_FLOW: Cookie = Cookie::new("__Host-llm-config-go", "llm-config-local-go");
+
+fn pairs(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
+    let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
+    cookies.flat_map(|value| value.split(';')).filter_map(|pair| pair.trim_start().split_once('='))
+}
 
 impl Cookie {
+    const fn new(name: &'static str, local_name: &'static str) -> Self {
+        Self { name: Cow::Borrowed(name), local_name: Cow::Borrowed(local_name) }
+    }
+
+    /// Returns the cookie for one sign-in attempt, so that several tabs can sign in concurrently.
+    pub(crate) fn for_attempt(state: &str) -> Self {
+        let id: String = state.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
+        let [name, local_name] =
+            [SSO_FLOW.name, SSO_FLOW.local_name].map(|name| format!("{name}-{id}").into());
+        Self { name, local_name }
+    }
+
+    /// Returns the oldest attempt cookies that exceed [`ATTEMPTS_BYTES_MAX`]. Browsers send cookies in
+    /// the order of their creation.
+    pub(crate) fn excess_attempts(headers: &HeaderMap) -> Vec<Self> {
+        let (mut bytes, mut excess) = (0, Vec::new());
+        for (name, value) in pairs(headers).collect::<Vec<_>>().into_iter().rev() {
+            let id =
+                name.strip_prefix(&*SSO_FLOW.name).or(name.strip_prefix(&*SSO_FLOW.local_name));
+            if let Some(id) = id.and_then(|id| id.strip_prefix('-')) {
+                bytes += name.len() + value.len();
+                excess.extend((bytes > ATTEMPTS_BYTES_MAX).then(|| Self::for_attempt(id)));
+            }
+        }
+        excess
+    }
+
     pub(crate) fn read<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
-        let cookie = |cookie_name| {
-            let cookies =
-                headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
-            let mut pairs =
-                cookies.flat_map(|value| value.split(';')).filter_map(|pair| pair.split_once('='));
-            pairs.find(|(name, _)| name.trim() == cookie_name).map(|(_, value)| value)
-        };
+        let cookie =
+            |wanted: &str| pairs(headers).find(|(name, _)| *name == wanted).map(|(_, value)| value);
         let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        cookie(self.name)
-            .or_else(|| cookie(self.local_name).filter(|_| host.is_some_and(is_loopback)))
+        cookie(&self.name)
+            .or_else(|| cookie(&self.local_name).filter(|_| host.is_some_and(is_loopback)))
     }
 
     /// Sets the cookie. If `seconds` is `None`, it expires when the browser closes.

@@ -29,6 +29,8 @@ pub(crate) struct RequestSnapshot {
     form: Bytes,
     /// Whether the session can be renewed through the identity provider.
     is_renewable: bool,
+    /// Whether the cookie contains an ID token that was not accepted.
+    has_rejected_id_token: bool,
 }
 
 impl Frontend for RequestSnapshot {
@@ -49,6 +51,8 @@ impl Frontend for RequestSnapshot {
     async fn capture(&mut self, service: &Service, request: &mut Request) -> Result<()> {
         self.caller = request.extensions().get::<Caller>().cloned();
         self.is_renewable = issuer::renewable(service, request.headers()).is_some();
+        self.has_rejected_id_token =
+            self.caller.is_none() && session::has_id_token(request.headers());
         if request.method() == Method::POST {
             let body = std::mem::take(request.body_mut());
             let form = read(body, TXN_BODY_BYTES_MAX, service.deadline(None)).await?;
@@ -75,7 +79,10 @@ impl Frontend for RequestSnapshot {
             return (error.status(), session::failure_page(service, &form, &error.to_string()))
                 .into_response();
         }
-        if error.status() == StatusCode::UNAUTHORIZED {
+        // The issuer may have retired the token's key, in which case signing in again helps.
+        let is_unverifiable =
+            self.has_rejected_id_token && matches!(error, ServiceError::NotReady { .. });
+        if error.status() == StatusCode::UNAUTHORIZED || is_unverifiable {
             return session::expired(service, address, &form, self.is_renewable);
         }
         let main = html! {

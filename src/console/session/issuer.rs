@@ -11,10 +11,11 @@ use llm_config_api::request_id::RequestId;
 use llm_config_service::Service;
 use llm_config_service::auth::access::new_token;
 use llm_config_service::auth::jwt::{self, Attempt, SignIn, error_code};
+use llm_config_service::auth::sessions::is_session_token;
 use llm_config_service::error::{Result, ServiceError};
 use maud::html;
 
-use super::cookies::{SESSION, SSO_FLOW};
+use super::cookies::{Cookie, SESSION, SSO_FLOW};
 use super::{failure_page, next};
 use crate::links::{link, redirect};
 use crate::request::Fields;
@@ -41,7 +42,7 @@ fn is_local(sign_in: &SignIn) -> bool {
     sign_in.console_url().starts_with("http://")
 }
 
-/// Returns the expired session token if it can be renewed through the identity provider.
+/// Returns the expired ID token in the session cookie if it can be renewed through the identity provider.
 pub(crate) fn renewable<'h>(service: &Service, headers: &'h HeaderMap) -> Option<&'h str> {
     service.sign_in()?;
     SESSION
@@ -83,12 +84,14 @@ pub(crate) async fn start(State(service): State<Service>, request: Request) -> H
             let mut cookie = form_urlencoded::Serializer::new(String::new());
             cookie.extend_pairs([("secret", secret.as_str()), ("next", next)]);
             cookie.extend_pairs(expired.map(|_| ("renew", "1")));
-            Ok(SSO_FLOW.set(
-                redirect(&address)?,
-                &cookie.finish(),
-                Some(ATTEMPT_SECONDS),
-                is_local(sign_in),
-            ))
+            let value = cookie.finish();
+            let mut cookies = vec![Cookie::for_attempt(&Attempt(&secret).state())];
+            cookies.extend((!service.supports_sessions()).then_some(SSO_FLOW));
+            let response = cookies.iter().fold(redirect(&address)?, |response, cookie| {
+                cookie.set(response, &value, Some(ATTEMPT_SECONDS), is_local(sign_in))
+            });
+            let excess = Cookie::excess_attempts(&parts.headers);
+            Ok(excess.iter().fold(response, |response, cookie| cookie.remove(response)))
         }
         Err(reason) => {
             let reason = format!("The identity provider is unavailable: {reason}.");
@@ -116,36 +119,53 @@ pub(crate) async fn callback(State(service): State<Service>, request: Request) -
     let (parts, _) = request.into_parts();
     let sign_in = configured(&service)?;
     let query = Fields::parse(parts.uri.query().unwrap_or_default().as_bytes());
-    let flow = Fields::parse(SSO_FLOW.read(&parts.headers).unwrap_or_default().as_bytes());
+    let cookie = Some(Cookie::for_attempt(query.text("state")));
+    let cookie = cookie.filter(|cookie| cookie.read(&parts.headers).is_some()).unwrap_or(SSO_FLOW);
+    let flow = Fields::parse(cookie.read(&parts.headers).unwrap_or_default().as_bytes());
     let attempt = Attempt(flow.text("secret"));
     let is_ours = flow.has("secret") && attempt.state() == query.text("state");
     let page = |status: StatusCode, reason: &str| {
         let page = (status, failure_page(&service, &flow, reason)).into_response();
         // Only clear cookies for our own flow, so that a link from another site can't sign the user
-        // out.
-        Ok(if is_ours { SSO_FLOW.remove(SESSION.remove(page)) } else { page })
+        // out. Keep a session that another tab has opened.
+        Ok(match is_ours {
+            true if session::has_id_token(&parts.headers) => cookie.remove(SESSION.remove(page)),
+            true => cookie.remove(page),
+            false => page,
+        })
     };
     if is_ours && query.has("error") && flow.has("renew") {
         return page(StatusCode::UNAUTHORIZED, "Your session has expired. Sign in again.");
     }
     // Some identity providers omit `state` from error responses.
-    let code = if query.has("error") && (is_ours || flow.has("secret") && !query.has("state")) {
+    let code = if query.has("error") && (is_ours || !query.has("state")) {
         Err(format!("the identity provider returned {}", error_code(query.text("error"))))
     } else if is_ours {
         Ok(query.text("code"))
     } else {
-        Err("invalid state parameter (sign-in was started in another tab, took more than 10 minutes, or cookies are disabled); try again".to_owned())
+        Err("invalid state parameter (sign-in took more than 10 minutes, or cookies are disabled); try again".to_owned())
     };
     let signed_in = async {
         let id = RequestId::of(&parts.headers);
         let request = session::auth_request(&parts, &parts.headers, &id);
-        let token = service.redeem(request, &attempt, code).await?;
-        session::accept(&service, &parts, &token).await?;
+        let issuer = query.non_empty("iss");
+        let token = service.complete_sign_in(request, &attempt, code, issuer.as_deref()).await?;
+        if token.len() > session::TOKEN_BYTES_MAX {
+            let reason = "the cluster can't store a session right now, and your ID token is too large for a cookie; try again later, or sign in with a token";
+            return Err(ServiceError::NotReady { reason: reason.into() });
+        }
+        if !is_session_token(&token) {
+            session::accept(&service, &parts, &token).await?;
+        }
         Ok::<_, ServiceError>(token)
     };
     match signed_in.await {
         Ok(token) => {
             let response = SESSION.set(redirect(next(&flow))?, &token, None, is_local(sign_in));
+            let response = cookie.remove(response);
+            if is_session_token(&token) {
+                return Ok(response);
+            }
             Ok(SSO_FLOW.set(response, DONE, Some(DONE_SECONDS), is_local(sign_in)))
         }
         Err(error) => {

@@ -1,6 +1,8 @@
-//! Sign-in and sessions. The session cookie contains the token itself, so a session works on every
-//! node and ends when the token is revoked. The cookie is deleted when the browser closes.
+//! Sign-in and sessions. The session cookie contains a bearer token, so it works on every node. After
+//! single sign-on, that is a session token, or the ID token if the cluster can't store a session.
+//! The cookie is deleted when the browser closes.
 
+pub(crate) mod cli_login;
 pub(crate) mod cookies;
 pub(crate) mod error_page;
 pub(crate) mod issuer;
@@ -14,6 +16,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use llm_config_api::http::HandlerResult;
 use llm_config_api::request_id::RequestId;
 use llm_config_service::auth::peer::{ClientCertificate, PeerAddress};
+use llm_config_service::auth::sessions::is_session_token;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::settings::is_loopback;
 use llm_config_service::{AuthRequest, Service};
@@ -39,6 +42,11 @@ pub(crate) fn with_credentials(headers: &HeaderMap) -> Cow<'_, HeaderMap> {
         headers.insert(header::AUTHORIZATION, bearer);
     }
     Cow::Owned(headers)
+}
+
+/// Returns true if the session cookie contains a JWT.
+fn has_id_token(headers: &HeaderMap) -> bool {
+    SESSION.read(headers).is_some_and(|token| token.split('.').count() == 3)
 }
 
 fn bearer(token: &str) -> Option<HeaderValue> {
@@ -172,7 +180,7 @@ pub(crate) async fn sign_in(State(service): State<Service>, request: Request) ->
     Ok(SESSION.set(response, token, None, plain_origin(&parts.headers).is_some()))
 }
 
-/// Validates a session token. This uses the normal authentication path, so failed attempts count
+/// Validates a token and audits the sign-in. This uses the normal authentication path, so failed attempts count
 /// toward a ban.
 pub(crate) async fn accept(service: &Service, request: &Parts, token: &str) -> Result<()> {
     let reject = |reason: String| Err(ServiceError::Unauthenticated { reason });
@@ -189,7 +197,9 @@ pub(crate) async fn accept(service: &Service, request: &Parts, token: &str) -> R
     headers.insert(header::AUTHORIZATION, bearer);
     let id = RequestId::of(&request.headers);
     let admitted = service.authenticate(auth_request(request, &headers, &id)).await;
-    admitted.map(drop).map_err(|denied| denied.error)
+    let caller = admitted.map_err(|denied| denied.error)?.caller;
+    service.record_sign_in(&service.context(caller, None)).await;
+    Ok(())
 }
 
 pub(crate) fn auth_request<'r>(
@@ -234,8 +244,27 @@ fn plain_origin(headers: &HeaderMap) -> Option<&str> {
 
 /// Signs the user out. This doesn't require a valid session, because an expired session must also
 /// be cleared to prevent its renewal.
-pub(crate) async fn sign_out() -> HandlerResult {
-    let mut response = SESSION.remove(redirect(SIGN_IN)?);
+pub(crate) async fn sign_out(State(service): State<Service>, request: Request) -> HandlerResult {
+    let (parts, _) = request.into_parts();
+    let revoke = async {
+        let Some(token) = SESSION.read(&parts.headers).filter(|token| is_session_token(token))
+        else {
+            return Ok(());
+        };
+        let id = RequestId::of(&parts.headers);
+        let admitted = service.admit_anonymous(&auth_request(&parts, &parts.headers, &id)).await;
+        let caller = admitted.map_err(|denied| denied.error)?.caller;
+        service.sign_out(&service.context(caller, None), token).await
+    };
+    let mut response = SESSION.remove(match revoke.await {
+        Ok(()) => redirect(SIGN_IN)?,
+        Err(error) => {
+            let notice = format!(
+                "This browser is signed out, but the session could not be revoked: {error}."
+            );
+            failure_page(&service, &Fields::default(), &notice)
+        }
+    });
     // Clear drafts and cached forms so that the next user of this browser can't see them.
     response
         .headers_mut()

@@ -161,7 +161,7 @@ fn navigation(call: &ConsoleCall) -> Markup {
         ("Cluster", "cluster"),
     ];
     pages.extend(call.can_cluster_wide(Action::Audit).then_some(("Audit log", "audit")));
-    let has_access = call.can_cluster_wide(Action::Auth) || call.caller.method() == "issuer";
+    let has_access = call.can_cluster_wide(Action::Auth) || call.caller.signed_in_user().is_some();
     pages.extend(has_access.then_some(("Access", "access")));
     let current = match call.uri.path().split('/').nth(2).unwrap_or_default() {
         "rollout" => "rollouts",

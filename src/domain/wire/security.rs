@@ -7,6 +7,7 @@ use super::{Address, Versioned, address};
 use crate::access::{self, Action, Credential};
 use crate::command::{self, DecodeError};
 use crate::event::{self, AuditKind, AuditTarget};
+use crate::identity::{Owner, UserId};
 use crate::names::{Environment, InvalidArgument, Namespace};
 use crate::record::Record;
 use crate::sealed::{DataKey, ResealedVersion};
@@ -116,6 +117,12 @@ pub(crate) struct Token {
     expires_at_ms: u64,
     #[prost(string, tag = "11")]
     subject: String,
+    #[prost(message, optional, tag = "12")]
+    owner: Option<UserId>,
+    #[prost(bool, tag = "13")]
+    service: bool,
+    #[prost(bool, tag = "14")]
+    inherits: bool,
 }
 
 impl Record for Token {
@@ -140,6 +147,12 @@ impl From<&access::Token> for Token {
             hash,
             certificate,
             subject,
+            owner: match &token.owner {
+                Owner::User(user) => Some(user.clone()),
+                Owner::Unowned | Owner::Service => None,
+            },
+            service: token.owner == Owner::Service,
+            inherits: token.inherits,
             roles: token.roles.clone(),
             scope: Some((&token.scope).into()),
             created_at_ms: token.created_at_ms,
@@ -167,6 +180,12 @@ impl TryFrom<Token> for access::Token {
             name: token.name,
             prefix: token.prefix,
             credential,
+            owner: match token.owner {
+                Some(user) => Owner::User(user),
+                None if token.service => Owner::Service,
+                None => Owner::Unowned,
+            },
+            inherits: token.inherits,
             roles: token.roles,
             scope: token.scope.unwrap_or_default().try_into()?,
             created_at_ms: token.created_at_ms,

@@ -14,14 +14,18 @@ use llm_config_domain::{
 };
 use llm_config_replica::wall_clock_ms;
 
-use super::access::{Caller, Credentials, Refusal, presents_token, read_token_file};
-use super::jwt::{Attempt, JwtVerifier, SignIn, SignInError};
+use super::access::{
+    Caller, Credentials, Refusal, Verified, bearer, presents_token, read_token_file,
+};
+use super::jwt::{JwtVerifier, SignIn};
 use super::limits::{BanOrder, ClientAddress, Decision};
 use super::peer::ClientCertificate;
+use super::sessions::is_session_token;
 use crate::error::{Result, ServiceError};
 use crate::settings::BAN_DURATION_MAX;
 use crate::{Context, Service};
 
+const WHO_AM_I: [&str; 2] = ["/api/v1/auth/whoami", "/llmconfig.v1.SecurityService/WhoAmI"];
 const BAN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum length of the request description in an audit record.
 const DETAIL_CHARS_MAX: usize = 256;
@@ -58,7 +62,7 @@ impl Service {
             authorization: request.headers.get(http::header::AUTHORIZATION).map(|v| v.as_bytes()),
             certificate: request.certificate,
         };
-        let caller = match guards.access.identify(&credentials, now_ms).await {
+        let caller = match self.identify(&credentials, now_ms).await {
             Ok(caller) => caller.on(source, request.request_id),
             Err(Refusal { error: error @ ServiceError::Unauthenticated { .. }, is_guess }) => {
                 let has_credentials =
@@ -86,6 +90,41 @@ impl Service {
             (Some(one), Some(other)) => Some(one.tighter(other)),
             (one, other) => one.or(other),
         };
+        // A token whose roles were deleted can only find out that it has no permissions.
+        if caller.rights.grants.is_empty() && !WHO_AM_I.contains(&request.path) {
+            let error = self.deny(&caller, None, "use the cluster without a role".into()).await;
+            return Err(Denied { error, rate_limit });
+        }
+        Ok(Admitted { caller, rate_limit })
+    }
+
+    async fn identify(
+        &self,
+        credentials: &Credentials<'_>,
+        now_ms: u64,
+    ) -> Result<Caller, Refusal> {
+        let access = &self.inner.guards.access;
+        // The futures are boxed to keep the common case, a built-in token, small.
+        let claims = match credentials.authorization.and_then(bearer) {
+            Some(text) if is_session_token(text) && access.is_required() => {
+                Box::pin(self.session_claims(text, now_ms)).await?
+            }
+            _ => match access.verify(credentials, now_ms).await? {
+                Verified::Caller(caller) => return Ok(caller),
+                Verified::User(claims) => claims,
+            },
+        };
+        Box::pin(self.remember_user(&claims)).await;
+        access.admit_user(claims, now_ms)
+    }
+
+    /// Admits a request that needs no credentials. The caller has no permissions.
+    pub async fn admit_anonymous(&self, request: &AuthRequest<'_>) -> Result<Admitted, Denied> {
+        let client = self.inner.guards.limits.client(request.peer, request.headers);
+        let rate_limit =
+            self.admit_address(request, client, Instant::now(), wall_clock_ms()).await?;
+        let mut caller = Caller::anyone().on(Some(client.ip()), request.request_id);
+        caller.rights = Arc::default();
         Ok(Admitted { caller, rate_limit })
     }
 
@@ -144,7 +183,7 @@ impl Service {
     }
 
     /// Records an authentication failure. It only counts toward a ban if `guess` is set.
-    async fn record_auth_failure(
+    pub(super) async fn record_auth_failure(
         &self,
         request: &AuthRequest<'_>,
         client: ClientAddress,
@@ -165,38 +204,6 @@ impl Service {
 
     pub fn sign_in(&self) -> Option<&SignIn> {
         self.issuer()?.sign_in()
-    }
-
-    /// Exchanges an authorization code for an ID token. If the issuer did not return a code, `code`
-    /// contains the reason.
-    pub async fn redeem(
-        &self,
-        request: AuthRequest<'_>,
-        attempt: &Attempt<'_>,
-        code: Result<&str, String>,
-    ) -> Result<String> {
-        let Some((issuer, sign_in)) = self.issuer().zip(self.sign_in()) else {
-            return Err(ServiceError::internal("single sign-on is not configured on this node"));
-        };
-        let client = self.inner.guards.limits.client(request.peer, request.headers);
-        let admitted = self.admit_address(&request, client, Instant::now(), wall_clock_ms()).await;
-        admitted.map_err(|denied| denied.error)?;
-        let token = match code.clone() {
-            Ok(code) => sign_in.redeem(issuer, attempt, code).await,
-            // Don't count this toward a ban, or a malicious site could get its visitors banned with
-            // a crafted link.
-            Err(reason) => Err(SignInError::Refused { reason, is_guess: false }),
-        };
-        match token {
-            Ok(token) => Ok(token),
-            Err(SignInError::Unavailable(reason)) => Err(ServiceError::NotReady { reason }),
-            Err(SignInError::Refused { reason, is_guess }) => {
-                self.inner.metrics.auth_failure("jwt");
-                let error = ServiceError::Unauthenticated { reason };
-                self.record_auth_failure(&request, client, is_guess.then_some(code), &error).await;
-                Err(error)
-            }
-        }
     }
 
     /// Checks that the caller has all required permissions under the current policy.

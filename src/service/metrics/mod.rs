@@ -49,7 +49,7 @@ pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Values of the `operation` label.
-pub const OPERATIONS: [&str; 45] = [
+pub const OPERATIONS: [&str; 51] = [
     "set",
     "get",
     "delete",
@@ -75,6 +75,12 @@ pub const OPERATIONS: [&str; 45] = [
     "token_create",
     "tokens",
     "token_revoke",
+    "binding_create",
+    "bindings",
+    "binding_delete",
+    "users",
+    "user_block",
+    "user_unblock",
     "role_put",
     "roles",
     "role_delete",

@@ -21,17 +21,23 @@ const LIMIT_SCOPES: [&str; 2] = ["principal", "address"];
 const SECRET_ACCESS: [&str; 2] = ["reveal", "write"];
 
 /// Known audit record types. Any other type is counted as [`OTHER`] to limit cardinality.
-const AUDIT_TYPES: [&str; 27] = [
+const AUDIT_TYPES: [&str; 33] = [
     "access.denied",
     "admin.audit_retention",
     "admin.backup",
     "admin.compact",
     "admin.keys_rotate",
+    "auth.binding_create",
+    "auth.binding_delete",
     "auth.bootstrap",
     "auth.role_delete",
     "auth.role_put",
+    "auth.sign_in",
+    "auth.sign_out",
     "auth.token_create",
     "auth.token_revoke",
+    "auth.user_block",
+    "auth.user_unblock",
     "change.approve",
     "change.decline",
     "change.propose",
@@ -240,6 +246,8 @@ mod tests {
             name: String::new(),
             prefix: String::new(),
             credential: llm_config_domain::Credential::Hash([0; 32]),
+            owner: Default::default(),
+            inherits: false,
             roles: Vec::new(),
             scope: llm_config_domain::Scope::default(),
             created_at_ms: now_ms - age_days * DAY_MS,

@@ -1,18 +1,22 @@
 //! The authors and approvers of proposals.
 
+use llm_config_domain::identity::{self, Profile, UserId, normalize_name};
 use llm_config_domain::{
     Action, Authorization, Credential, Environment, Namespace, Reader, policy,
 };
 use llm_config_replica::wall_clock_ms;
 use serde::{Deserialize, Serialize};
 
-use crate::auth::access::{Caller, subject};
+use crate::auth::access::{Caller, CallerKind};
 use crate::error::Result;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Person {
     pub name: String,
     principal: String,
+    /// The issuer and subject of the user, or of the token's owner. Older releases don't record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    user: Option<(String, String)>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -21,11 +25,18 @@ pub struct Approval {
     pub by: Person,
     pub comment: String,
     pub time_ms: u64,
-    /// The token, or the identity provider roles, that authorized the approval.
+    /// The token, or the identity provider's roles and groups, that authorized the approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     token: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     roles: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    groups: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    automated: bool,
+    /// Whether the approver could have chosen their own name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    self_named: bool,
     /// Whether the approver has since lost the permission, in which case the approval no longer
     /// counts.
     #[serde(skip)]
@@ -34,30 +45,65 @@ pub struct Approval {
 
 impl Person {
     pub(super) fn of(caller: &Caller) -> Self {
-        Self { name: caller.name.to_string(), principal: caller.principal.to_string() }
+        Self {
+            name: caller.name.to_string(),
+            principal: caller.principal.to_string(),
+            user: caller.user.as_ref().map(|user| (user.issuer.clone(), user.subject.clone())),
+        }
     }
 
-    /// Returns whether `caller` is this person. Names are compared as well as principals (`ada`
-    /// matches `ada@example.com`), so a second token doesn't count as a second person. Always
-    /// returns false if authentication is disabled.
+    /// Returns whether `caller` is this person or uses one of their personal tokens. A token without
+    /// an owner is identified by its name. Always returns false if authentication is disabled.
     pub fn is(&self, caller: &Caller) -> bool {
-        let names = |name: &str, other: &str| {
-            let mailbox = other.split('@').next().unwrap_or(other);
-            name.eq_ignore_ascii_case(other) || name.eq_ignore_ascii_case(mailbox)
-        };
-        !caller.principal.is_empty()
-            && (*self.principal == *caller.principal
-                || names(&self.name, &caller.name)
-                || names(&caller.name, &self.name))
+        match (&self.user, &caller.user) {
+            _ if caller.principal.is_empty() => false,
+            (Some((issuer, subject)), Some(user)) => {
+                *issuer == user.issuer && *subject == user.subject
+            }
+            (None, Some(user)) if self.legacy_subject() == Some(&user.subject) => true,
+            _ => {
+                *self.principal == *caller.principal || self.name.eq_ignore_ascii_case(&caller.name)
+            }
+        }
+    }
+
+    fn legacy_subject(&self) -> Option<&str> {
+        self.principal.strip_prefix("jwt:")
     }
 }
 
 impl Approval {
     pub(super) fn new(caller: &Caller, comment: &str, time_ms: u64) -> Self {
-        let Authorization { token_id: token, roles, .. } =
+        let Authorization { token_id: token, roles, user, .. } =
             caller.authority().cloned().unwrap_or_default();
-        let (by, comment) = (Person::of(caller), comment.to_owned());
-        Self { by, comment, time_ms, token, roles, lapsed: false }
+        let (roles, groups) = user.map_or((roles, Vec::new()), |user| (user.roles, user.groups));
+        Self {
+            by: Person::of(caller),
+            comment: comment.to_owned(),
+            time_ms,
+            token,
+            roles,
+            groups,
+            automated: caller.kind != CallerKind::Person,
+            self_named: !caller.has_assigned_name,
+            lapsed: false,
+        }
+    }
+
+    /// Returns whether a workload, a service token or a personal token made the approval.
+    pub fn is_automated(&self) -> bool {
+        self.automated
+    }
+
+    /// Returns the name under which the approval can satisfy a required check.
+    pub fn check_name(&self) -> Option<&str> {
+        (!self.self_named).then_some(&self.by.name)
+    }
+
+    /// Returns whether another approval by `caller` would be a duplicate. An agent's approval doesn't
+    /// count as its owner's.
+    pub fn is_by(&self, caller: &Caller) -> bool {
+        self.by.is(caller) && self.automated == (caller.kind != CallerKind::Person)
     }
 
     pub(super) fn has_lapsed<R: Reader + ?Sized>(
@@ -69,21 +115,42 @@ impl Approval {
         if self.by.principal.is_empty() {
             return Ok(false);
         }
-        let (mut token_id, roles) = (self.token.clone(), self.roles.clone());
+        let (mut token_id, now_ms) = (self.token.clone(), wall_clock_ms());
         // A token created for this user since the approval overrides the identity provider's roles.
         // An expired token locks the user out.
-        if token_id.is_none() {
-            let subject = Credential::Subject(subject(&self.by.name));
+        if token_id.is_none() && self.by.legacy_subject().is_some() {
+            let subject = Credential::Subject(normalize_name(&self.by.name));
             match policy::tokens(state)?.into_iter().find(|token| token.credential == subject) {
-                Some(token) if token.is_expired(wall_clock_ms()) => return Ok(true),
+                Some(token) if token.is_expired(now_ms) => return Ok(true),
                 token => token_id = token.map(|token| token.id),
             }
         }
-        let permissions = policy::current_permissions(
-            state,
-            &Authorization { token_id, roles, ..Default::default() },
-        )?;
+        let (roles, user) = (self.roles.clone(), self.latest_profile(state)?.map(Box::new));
+        let authority = Authorization { token_id, roles, user, ..Authorization::default() };
+        let permissions = policy::current_permissions(state, &authority, now_ms)?;
         Ok(!permissions
             .is_some_and(|permissions| permissions.allow(Action::Approve, namespace, environment)))
+    }
+
+    /// Returns the claims that the approver had, or those of a later sign-in.
+    fn latest_profile<R: Reader + ?Sized>(&self, state: &R) -> Result<Option<Profile>> {
+        let id = match (self.by.user.clone(), self.by.legacy_subject()) {
+            (Some((issuer, subject)), _) => UserId { issuer, subject },
+            (None, Some(subject))
+                if let Some(user) = identity::users_with_subject(state, subject)?.pop() =>
+            {
+                user.profile.id
+            }
+            (None, _) => return Ok(None),
+        };
+        Ok(Some(match identity::user(state, &id.key())? {
+            Some(user) if user.updated_at_ms > self.time_ms => user.profile,
+            _ => Profile {
+                id,
+                groups: self.groups.clone(),
+                roles: self.roles.clone(),
+                name: String::new(),
+            },
+        }))
     }
 }

@@ -57,7 +57,8 @@ impl Service {
                 context.caller.clone(),
                 filter.layers.clone(),
                 filter.environment,
-            );
+            )
+            .with_session_check(self.replica());
             if let Some(need) = scope.denied() {
                 return Err(self.deny(&context.caller, Some(Action::Read), need).await);
             }

@@ -74,6 +74,8 @@ fn token(id: &str) -> Token {
         name: "somebody".into(),
         prefix: format!("lcm_{id}"),
         credential: Credential::Hash([7; 32]),
+        owner: Default::default(),
+        inherits: false,
         roles: vec!["admin".into()],
         scope: Scope::default(),
         created_at_ms: 0,

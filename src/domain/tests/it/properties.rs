@@ -220,6 +220,8 @@ fn token() -> impl Strategy<Value = Token> {
             id,
             prefix: String::new(),
             credential: Credential::Hash([7; 32]),
+            owner: Default::default(),
+            inherits: false,
             roles: vec![role.into()],
             scope: Scope::default(),
             created_at_ms: 0,
@@ -296,7 +298,7 @@ fn origin() -> impl Strategy<Value = Origin> {
             policy_revision,
             token_id,
             roles: vec![role.into()],
-            expires_at_ms: 0,
+            ..Authorization::default()
         });
     ("[pq]?", option::weighted(0.3, authority)).prop_map(|(principal, authority)| Origin {
         principal,

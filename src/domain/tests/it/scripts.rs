@@ -183,6 +183,7 @@ impl Arguments {
             token_id: role.is_none().then(|| holder.into()),
             roles: role.into_iter().map(Into::into).collect(),
             expires_at_ms: self.number("until").unwrap_or(0),
+            ..Authorization::default()
         };
         Some(Origin { authority: Some(authority), ..Origin::default() })
     }
@@ -274,6 +275,8 @@ fn token(arguments: &Arguments) -> Option<Token> {
         name: format!("holder of {id}"),
         prefix: String::new(),
         credential: Credential::Hash([7; 32]),
+        owner: Default::default(),
+        inherits: false,
         roles: vec![arguments.word(1)?.into()],
         scope: Scope::default(),
         created_at_ms: 0,

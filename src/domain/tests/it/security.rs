@@ -12,14 +12,18 @@ use llm_config_domain::{
 const AUDIT_TABLE: u8 = 0x1d;
 const HOUR_MS: u64 = 3_600_000;
 
-fn bootstrapped_store() -> MemoryStore {
+pub(crate) fn bootstrapped_store() -> MemoryStore {
     let mut store = MemoryStore::default();
     let cluster = BootstrapCluster { cluster_id: "c".into(), history_limit: 3 };
     run(&mut store, 0, &Command::new("system", Operation::BootstrapCluster(cluster))).unwrap();
     store
 }
 
-fn run(store: &mut MemoryStore, time_ms: u64, command: &Command) -> Result<Outcome, Rejection> {
+pub(crate) fn run(
+    store: &mut MemoryStore,
+    time_ms: u64,
+    command: &Command,
+) -> Result<Outcome, Rejection> {
     // Round-trip the command as the Raft log would.
     let command = Command::decode(command.encode()).unwrap();
     store.apply(time_ms, &command).unwrap().0.result
@@ -35,7 +39,7 @@ fn address(key: &str) -> Address {
     Address::parse("team/app", key, "production").unwrap()
 }
 
-fn set(key: &str, value: &str) -> Operation {
+pub(crate) fn set(key: &str, value: &str) -> Operation {
     let value = JsonValue::parse(value.as_bytes()).unwrap();
     Operation::Set(Set { comment: "routine update".into(), ..Set::new(address(key), value) })
 }

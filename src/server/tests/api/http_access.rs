@@ -695,6 +695,8 @@ async fn store_tokens(node: &Api, tokens: &[(String, Credential, u64)]) {
             id,
             prefix: String::new(),
             credential,
+            owner: Default::default(),
+            inherits: false,
             roles: vec!["viewer".into()],
             scope: Scope::default(),
             created_at_ms: 0,

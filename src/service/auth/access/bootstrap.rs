@@ -101,6 +101,8 @@ impl Bootstrap {
             name: NAME.into(),
             prefix,
             credential: Credential::Hash(hash),
+            owner: Default::default(),
+            inherits: false,
             roles: Role::built_in().into_iter().take(1).map(|role| role.name).collect(),
             scope: Scope::default(),
             created_at_ms: 0,

@@ -3,12 +3,11 @@
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
-use llm_config_domain::{
-    Action, Authorization, Grant, Need, Origin, Permissions, Role, Scope, Token,
-};
+use llm_config_domain::identity::{Owner, UserId};
+use llm_config_domain::{Action, Authorization, Grant, Need, Origin, Permissions, Role, Scope};
 
 use super::policy::Principal;
-use crate::auth::jwt::JwtIdentity;
+use super::users::Claims;
 use crate::error::ServiceError;
 
 /// The actor name recorded when authentication is disabled.
@@ -21,9 +20,18 @@ pub(super) enum Proof {
     Token {
         id: Arc<str>,
     },
-    /// A JWT from an external issuer. Permissions come from the built-in token bound to the user,
-    /// if there is one, and otherwise from the JWT's roles.
-    Issuer(Arc<JwtIdentity>),
+    /// A JWT from an external issuer, or a session.
+    Issuer(Arc<Claims>),
+}
+
+/// Who is behind a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CallerKind {
+    Person,
+    /// A tool that uses a person's personal token.
+    Agent,
+    /// A workload or a service token.
+    Service,
 }
 
 #[derive(Clone, Debug)]
@@ -35,21 +43,15 @@ pub struct Caller {
     pub rights: Arc<Permissions>,
     pub(super) proof: Proof,
     pub(super) authority: Option<Arc<Authorization>>,
+    pub(crate) kind: CallerKind,
+    /// The user or workload, or the owner of a personal token.
+    pub(crate) user: Option<Arc<UserId>>,
+    /// Whether the caller could not have chosen `name`.
+    pub(crate) has_assigned_name: bool,
+    /// The time at which `rights` must be recomputed because a binding expires.
+    pub(super) valid_until_ms: u64,
     pub source: Option<IpAddr>,
     pub request_id: Arc<str>,
-}
-
-fn authority(
-    token: &Token,
-    policy_revision: u64,
-    expires_at_ms: u64,
-) -> Option<Arc<Authorization>> {
-    let token_id = Some(token.id.clone());
-    Some(Arc::new(Authorization { policy_revision, token_id, roles: Vec::new(), expires_at_ms }))
-}
-
-fn principal(identity: &JwtIdentity) -> Arc<str> {
-    format!("jwt:{}", identity.subject).into()
 }
 
 impl Caller {
@@ -65,6 +67,10 @@ impl Caller {
                 rights: Arc::new(Permissions { grants, within: Scope::default() }),
                 proof: Proof::Anonymous,
                 authority: None,
+                kind: CallerKind::Person,
+                user: None,
+                has_assigned_name: true,
+                valid_until_ms: u64::MAX,
                 source: None,
                 request_id: "".into(),
             }
@@ -79,55 +85,36 @@ impl Caller {
             principal: token.id.as_str().into(),
             rights: Arc::clone(&owner.rights),
             proof: Proof::Token { id: token.id.as_str().into() },
-            authority: authority(token, policy_revision, token.expires_at_ms),
-            source: None,
-            request_id: "".into(),
-        }
-    }
-
-    /// Creates a caller for an SSO user who is bound to a built-in token. Access expires as soon as
-    /// either the JWT or the built-in token does.
-    pub(super) fn from_subject(
-        identity: Arc<JwtIdentity>,
-        owner: &Principal,
-        policy_revision: u64,
-    ) -> Self {
-        let token = &owner.token;
-        let token_expiry_ms = if token.expires_at_ms == 0 { u64::MAX } else { token.expires_at_ms };
-        Caller {
-            principal: principal(&identity),
-            authority: authority(
-                token,
-                policy_revision,
-                identity.expires_at_ms.min(token_expiry_ms),
-            ),
-            proof: Proof::Issuer(identity),
-            ..Self::from_token(owner, policy_revision)
-        }
-    }
-
-    pub(super) fn from_jwt(
-        identity: Arc<JwtIdentity>,
-        roles: Vec<String>,
-        rights: Permissions,
-        policy_revision: u64,
-    ) -> Self {
-        // Commands require at least one role, so use a placeholder that grants nothing.
-        let role_names = if roles.is_empty() { vec!["none".to_owned()] } else { roles };
-        Caller {
-            principal: principal(&identity),
-            name: identity.name.as_ref().unwrap_or(&identity.subject).as_str().into(),
-            rights: Arc::new(rights),
             authority: Some(Arc::new(Authorization {
                 policy_revision,
-                token_id: None,
-                roles: role_names,
-                expires_at_ms: identity.expires_at_ms,
+                token_id: Some(token.id.clone()),
+                expires_at_ms: token.expires_at_ms,
+                ..Authorization::default()
             })),
-            proof: Proof::Issuer(identity),
+            kind: if token.owner == Owner::Service {
+                CallerKind::Service
+            } else {
+                CallerKind::Person
+            },
+            user: None,
+            has_assigned_name: true,
+            valid_until_ms: u64::MAX,
             source: None,
             request_id: "".into(),
         }
+    }
+
+    pub(crate) fn claims(&self) -> Option<&Claims> {
+        match &self.proof {
+            Proof::Issuer(claims) => Some(claims),
+            Proof::Anonymous | Proof::Token { .. } => None,
+        }
+    }
+
+    /// Returns the user if the caller is a person with a console session or a CLI login.
+    pub fn signed_in_user(&self) -> Option<&UserId> {
+        self.claims()?.session.as_ref()?;
+        self.user.as_deref().filter(|_| self.kind == CallerKind::Person)
     }
 
     pub fn on(self, source: Option<IpAddr>, request_id: &Arc<str>) -> Self {
@@ -199,12 +186,6 @@ impl Caller {
             authority: self.authority.as_deref().cloned(),
         }
     }
-}
-
-/// Normalizes a user name for storage and lookup. Email addresses are lowercased because issuers
-/// preserve whatever case the user typed.
-pub(crate) fn subject(name: &str) -> String {
-    if name.contains('@') { name.to_ascii_lowercase() } else { name.to_owned() }
 }
 
 #[cfg(test)]

@@ -9,28 +9,32 @@ mod caller;
 mod policy;
 mod token;
 mod token_file;
+mod users;
 mod watch_scope;
 
 use std::borrow::Cow;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
-use llm_config_domain::{Reader, Scope, Token, limits};
+use llm_config_domain::identity::{self, Owner};
+use llm_config_domain::{Credential, Need, Reader, Token};
+use llm_config_replica::wall_clock_ms;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use super::jwt::{JwtIdentity, JwtVerifier};
+use super::jwt::JwtVerifier;
 use super::peer::ClientCertificate;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 use caller::Proof;
-use policy::{BanTable, Policy};
+use policy::{BanTable, Policy, Principal};
 
 pub use bootstrap::Bootstrap;
 pub use caller::Caller;
-pub(crate) use caller::subject;
-pub use token::{NewToken, TOKEN_TEXT_BYTES_MAX, fingerprint, new_token};
+pub(crate) use caller::CallerKind;
+pub use token::{NewToken, TOKEN_TEXT_BYTES_MAX, bearer, fingerprint, new_token};
 pub use token_file::{presents_token, read_token_file};
+pub(crate) use users::Claims;
 pub use watch_scope::WatchScope;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,6 +52,12 @@ pub struct Refusal {
     pub is_guess: bool,
 }
 
+/// Credentials that are authentic, but might not grant any access.
+pub(crate) enum Verified {
+    Caller(Caller),
+    User(Claims),
+}
+
 /// This node's view of the access policy. Clones share the same state.
 #[derive(Clone)]
 pub struct Access {
@@ -61,6 +71,7 @@ struct Inner {
     bans: RwLock<Arc<BanTable>>,
     /// Serializes reloads so that an older policy cannot overwrite a newer one.
     reload_lock: Mutex<()>,
+    first_load: Once,
     revision: watch::Sender<u64>,
     jwt: Option<Arc<JwtVerifier>>,
     metrics: Arc<Metrics>,
@@ -75,6 +86,7 @@ impl Access {
                 policy: RwLock::default(),
                 bans: RwLock::default(),
                 reload_lock: Mutex::new(()),
+                first_load: Once::new(),
                 revision: watch::Sender::new(0),
                 jwt,
                 metrics,
@@ -96,12 +108,47 @@ impl Access {
         if policy.revision < previous.revision {
             return;
         }
+        self.inner.first_load.call_once(|| self.warn_about_name_matching(&policy));
         self.inner.metrics.bans(bans.all());
         self.inner.metrics.tokens(policy.tokens());
         let revision = policy.revision;
         *self.inner.bans.write() = Arc::new(bans);
         *self.inner.policy.write() = Arc::new(policy);
         self.inner.revision.send_replace(revision);
+    }
+
+    fn warn_about_name_matching(&self, policy: &Policy) {
+        let Some(issuer) = self.issuer().and_then(JwtVerifier::default_issuer) else { return };
+        if !policy.has_had_bindings(issuer) {
+            tracing::warn!(
+                issuer,
+                "the issuer has no role bindings, so any group that is named after a role, such as \
+                 `admin`, grants that role; run `llm-config binding create` to turn this off"
+            );
+        }
+        let is_name_block = |token: &&Token| {
+            token.is_expired(wall_clock_ms())
+                && token.owner == Owner::Unowned
+                && matches!(token.credential, Credential::Subject(_))
+        };
+        let count = policy.tokens().filter(is_name_block).count();
+        if count > 0 {
+            tracing::warn!(
+                count,
+                "expired subject tokens block some users only by name; run `llm-config user block \
+                 --subject` to also reject JWTs that have no name claim"
+            );
+        }
+    }
+
+    /// Lists the unexpired tokens and bindings that have a permission, such as `token ci` and
+    /// `group Platform Team`.
+    pub fn holders(&self, need: &Need) -> Vec<String> {
+        self.policy().holders(need, wall_clock_ms())
+    }
+
+    pub(crate) fn is_required(&self) -> bool {
+        self.inner.required
     }
 
     pub fn knows_somebody(&self) -> bool {
@@ -129,19 +176,41 @@ impl Access {
         self.inner.bans.read().active(address, now_ms)
     }
 
+    /// Authenticates a token, a client certificate or a JWT without reading or writing storage.
     pub async fn identify(
         &self,
         credentials: &Credentials<'_>,
         now_ms: u64,
     ) -> Result<Caller, Refusal> {
+        match self.verify(credentials, now_ms).await? {
+            Verified::Caller(caller) => Ok(caller),
+            Verified::User(claims) => self.admit_user(claims, now_ms),
+        }
+    }
+
+    pub(crate) fn admit_user(&self, claims: Claims, now_ms: u64) -> Result<Caller, Refusal> {
+        self.user_caller(Arc::new(claims), now_ms).map_err(|reason| self.reject("jwt", &reason))
+    }
+
+    /// Counts an authentication failure under the metric label `reason`.
+    pub(crate) fn reject(&self, reason: &str, message: &str) -> Refusal {
+        self.inner.metrics.auth_failure(reason);
+        Refusal { error: ServiceError::Unauthenticated { reason: message.into() }, is_guess: false }
+    }
+
+    pub(crate) async fn verify(
+        &self,
+        credentials: &Credentials<'_>,
+        now_ms: u64,
+    ) -> Result<Verified, Refusal> {
         if !self.inner.required {
-            return Ok(Caller::anyone());
+            return Ok(Verified::Caller(Caller::anyone()));
         }
         let policy = self.policy();
-        let reject = |reason: &str, message: &str| {
-            self.inner.metrics.auth_failure(reason);
-            let error = ServiceError::Unauthenticated { reason: message.into() };
-            Err(Refusal { error, is_guess: false })
+        let reject = |reason: &str, message: &str| Err(self.reject(reason, message));
+        let accept = |principal: &Principal| match policy.token_caller(principal, now_ms) {
+            Ok(caller) => Ok(Verified::Caller(caller)),
+            Err(message) => reject("revoked", &message),
         };
         let reject_guess = |reason: &str, message: &str| {
             reject(reason, message).map_err(|failure| Refusal { is_guess: true, ..failure })
@@ -155,9 +224,7 @@ impl Access {
                 );
             };
             return match policy.by_certificate(certificate) {
-                Some(owner) if !owner.token.is_expired(now_ms) => {
-                    Ok(Caller::from_token(&owner, policy.revision))
-                }
+                Some(owner) if !owner.token.is_expired(now_ms) => accept(&owner),
                 Some(_) => {
                     reject("expired", "the token bound to this client certificate has expired")
                 }
@@ -172,13 +239,7 @@ impl Access {
         };
         if let Some(verifier) = self.inner.jwt.as_ref().filter(|_| token::looks_like_jwt(text)) {
             return match verifier.verify(text).await {
-                Ok(identity) => {
-                    // Re-read the policy, which may have changed while the issuer's keys were being
-                    // fetched.
-                    let caller =
-                        self.resolve_jwt_caller(Arc::new(identity), &self.policy(), now_ms);
-                    caller.or_else(|message| reject("jwt", &message))
-                }
+                Ok(identity) => Ok(Verified::User(self.claims(identity))),
                 // Fail only this request. An unreachable issuer must not affect built-in tokens.
                 Err(error) if error.is_of_node() => {
                     let error = ServiceError::NotReady { reason: error.to_string() };
@@ -189,9 +250,7 @@ impl Access {
             };
         }
         match policy.by_bearer_token(text) {
-            Some(owner) if !owner.token.is_expired(now_ms) => {
-                Ok(Caller::from_token(&owner, policy.revision))
-            }
+            Some(owner) if !owner.token.is_expired(now_ms) => accept(&owner),
             Some(_) => reject("expired", "the token has expired"),
             None if token::id_of(text).is_some_and(|id| policy.was_revoked(id)) => {
                 reject("revoked", "the token was revoked")
@@ -200,84 +259,39 @@ impl Access {
         }
     }
 
-    /// Resolves a JWT identity to a caller. A built-in token bound to the user takes precedence
-    /// even if it has expired, so that JWT roles cannot bypass its restrictions.
-    fn resolve_jwt_caller(
-        &self,
-        identity: Arc<JwtIdentity>,
-        policy: &Policy,
-        now_ms: u64,
-    ) -> Result<Caller, String> {
-        if let Some(owner) = identity.name.as_ref().and_then(|name| policy.by_subject(name)) {
-            if owner.token.is_expired(now_ms) {
-                let Token { id, name, .. } = &owner.token;
-                return Err(format!(
-                    "access for {name} has expired (token {id}); contact an administrator"
-                ));
-            }
-            return Ok(Caller::from_subject(identity, owner, policy.revision));
-        }
-        // Unknown roles grant nothing, so ignore them.
-        let mut roles: Vec<String> =
-            identity.roles.iter().filter(|role| policy.has_role(role)).cloned().collect();
-        // Treat a string claim as a list only if every word is a known role. Otherwise it is a
-        // single group name, which cannot match because role names have no spaces.
-        if identity.roles_may_be_one_name && roles.len() < identity.roles.len() {
-            roles.clear();
-        }
-        // With single sign-on, anyone might have an account at the issuer, so require at least one
-        // role.
-        if let Some(issuer) = self.issuer().filter(|issuer| issuer.sign_in().is_some())
-            && roles.is_empty()
-        {
-            return Err(match &identity.name {
-                Some(name) => format!(
-                    "{name} has no role assigned; an administrator can assign one on the Access page or with `llm-config token create --subject`"
-                ),
-                None => format!(
-                    "the token contains no known roles and its `{}` claim is missing or unverified; see --jwt-name-claim",
-                    issuer.name_claim()
-                ),
-            });
-        }
-        if roles.len() > limits::PRINCIPAL_ROLES_MAX {
-            return Err(format!(
-                "the token has too many roles: {} (maximum {})",
-                roles.len(),
-                limits::PRINCIPAL_ROLES_MAX
-            ));
-        }
-        let rights = policy.rights(&roles, Scope::default());
-        Ok(Caller::from_jwt(identity, roles, rights, policy.revision))
-    }
-
     pub fn again<'c>(&self, caller: &'c Caller, now_ms: u64) -> Result<Cow<'c, Caller>> {
         if caller.is_expired(now_ms) {
             return Err(revoked_or_expired());
         }
         let Some(authority) = caller.authority() else { return Ok(Cow::Borrowed(caller)) };
         let policy = self.policy();
-        if authority.policy_revision == policy.revision {
+        if authority.policy_revision == policy.revision && now_ms < caller.valid_until_ms {
             return Ok(Cow::Borrowed(caller));
         }
-        match &caller.proof {
-            Proof::Anonymous => Ok(Cow::Borrowed(caller)),
-            Proof::Token { id } => match policy.by_id(id) {
-                Some(owner) => {
-                    Ok(Cow::Owned(caller.renewed(Caller::from_token(&owner, policy.revision))))
-                }
-                None => Err(revoked_or_expired()),
-            },
+        let current = match &caller.proof {
+            Proof::Anonymous => return Ok(Cow::Borrowed(caller)),
+            Proof::Token { id } => {
+                policy.token_caller(&*policy.by_id(id).ok_or_else(revoked_or_expired)?, now_ms)
+            }
             Proof::Issuer(_) if caller.token_id().is_some_and(|id| policy.by_id(id).is_none()) => {
-                Err(revoked_or_expired())
+                return Err(revoked_or_expired());
             }
-            Proof::Issuer(identity) => {
-                match self.resolve_jwt_caller(Arc::clone(identity), &policy, now_ms) {
-                    Ok(current) => Ok(Cow::Owned(caller.renewed(current))),
-                    Err(reason) => Err(ServiceError::Unauthenticated { reason }),
-                }
-            }
-        }
+            Proof::Issuer(claims) => self.user_caller(Arc::clone(claims), now_ms),
+        };
+        let current = current.map_err(|reason| ServiceError::Unauthenticated { reason })?;
+        Ok(Cow::Owned(caller.renewed(current)))
+    }
+
+    /// Rereads the caller's session and groups from `state`.
+    fn refresh_session(&self, caller: &Caller, state: &dyn Reader, now_ms: u64) -> Result<Caller> {
+        let Some(claims @ Claims { session: Some(session), .. }) = caller.claims() else {
+            return Ok(caller.clone());
+        };
+        let user = identity::user(state, &claims.profile.id.key())?.unwrap_or_default();
+        user.session(&session.hash).ok_or_else(revoked_or_expired)?;
+        let claims = Arc::new(Claims { profile: user.profile, ..claims.clone() });
+        let current = self.user_caller(claims, now_ms);
+        Ok(caller.renewed(current.map_err(|reason| ServiceError::Unauthenticated { reason })?))
     }
 }
 

@@ -1,15 +1,17 @@
-//! In-memory indexes of the replicated tokens, roles and bans.
+//! In-memory indexes of the replicated tokens, roles, bindings and bans.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use llm_config_domain::identity::{self, Binding, BindingKind, Owner, UserId};
 use llm_config_domain::{
-    Action, AuditKind, AuditQuery, Ban, Credential, Operation, Permissions, QueryError, Reader,
-    Role, Scope, StoreError, Token, audit, bans, limits, policy, query,
+    Action, AuditKind, AuditQuery, Ban, Credential, MemoryStore, Need, Operation, Permissions,
+    QueryError, Reader, Role, Scope, StoreError, Token, audit, bans, limits, policy, query,
 };
 
+use super::Caller;
 use super::token::fingerprint;
 use crate::auth::peer::ClientCertificate;
 
@@ -20,11 +22,18 @@ const REVOKED_MAX: usize = 10_000;
 pub struct Principal {
     pub token: Token,
     pub rights: Arc<Permissions>,
+    /// The caller for a personal token, computed on first use.
+    pub(super) agent: OnceLock<Result<Caller, String>>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Policy {
     pub(crate) revision: u64,
+    /// Whether the active format has bindings, sessions and token owners.
+    pub(crate) supports_users: bool,
+    /// A copy of the records that determine the permissions of users.
+    pub(crate) identities: MemoryStore,
+    pub(crate) bindings: Vec<Binding>,
     by_hash: HashMap<[u8; 32], Arc<Principal>>,
     by_certificate: HashMap<String, Arc<Principal>>,
     by_subject: HashMap<String, Arc<Principal>>,
@@ -44,16 +53,25 @@ impl Policy {
     /// Loads the policy from `state`. `previous` is the policy being replaced, and is used to
     /// detect revoked tokens.
     pub(super) fn read(state: &dyn Reader, previous: &Self) -> Result<Self, StoreError> {
-        let mut read = Policy { revision: policy_revision(state)?, ..Policy::default() };
+        let (meta, tokens) = (query::meta(state).map_err(store_error)?, policy::tokens(state)?);
+        let identities = identity::snapshot(state, &tokens)?;
+        let mut read = Policy {
+            revision: meta.policy_revision,
+            supports_users: meta.active_format >= identity::FORMAT,
+            bindings: identity::bindings(&identities)?,
+            identities,
+            ..Policy::default()
+        };
         let custom_roles = policy::roles(state)?.into_iter();
         read.roles = Role::built_in()
             .into_iter()
             .chain(custom_roles)
             .map(|role| (role.name.clone(), role))
             .collect();
-        for token in policy::tokens(state)? {
-            let rights = read.rights(&token.roles, token.scope.clone());
-            let principal = Arc::new(Principal { token, rights: Arc::new(rights) });
+        for token in tokens {
+            let rights = token.permissions(read.rights(&token.roles, Scope::default()).grants);
+            let principal =
+                Arc::new(Principal { token, rights: Arc::new(rights), agent: OnceLock::new() });
             match &principal.token.credential {
                 Credential::Hash(hash) => read.by_hash.insert(*hash, Arc::clone(&principal)),
                 Credential::Certificate(name) => {
@@ -103,11 +121,38 @@ impl Policy {
         self.by_id.get(id).cloned()
     }
 
-    pub(super) fn by_subject(&self, name: &str) -> Option<&Principal> {
-        self.by_subject.get(&super::subject(name)).map(|owner| &**owner)
+    pub(super) fn by_subject(&self, name: &str) -> Option<&Token> {
+        self.by_subject.get(&identity::normalize_name(name)).map(|principal| &principal.token)
     }
 
-    pub(super) fn tokens(&self) -> impl Iterator<Item = &Token> {
+    pub(crate) fn has_had_bindings(&self, issuer: &str) -> bool {
+        identity::has_had_bindings(&self.identities, issuer) != Ok(false)
+    }
+
+    pub(crate) fn binding_rights(&self, binding: &Binding) -> Permissions {
+        self.rights(&binding.roles, binding.scope.clone()).with_inherited_reads()
+    }
+
+    pub(super) fn holders(&self, need: &Need, now_ms: u64) -> Vec<String> {
+        let is_blocked = |user: &UserId| identity::block(&self.identities, &user.key()) != Ok(None);
+        let tokens = self.by_id.values().filter_map(|principal| {
+            let token = &principal.token;
+            let is_disabled = token.is_expired(now_ms)
+                || matches!(&token.owner, Owner::User(user) if is_blocked(user));
+            let caller = self.token_caller(principal, now_ms).ok().filter(|_| !is_disabled)?;
+            caller.rights.satisfies(need).then(|| format!("token {}", caller.name))
+        });
+        let bindings = self.bindings.iter().filter(|binding| {
+            let user = UserId { issuer: binding.issuer.clone(), subject: binding.subject.clone() };
+            !binding.is_expired(now_ms)
+                && (binding.kind == BindingKind::Group || !is_blocked(&user))
+                && self.binding_rights(binding).satisfies(need)
+        });
+        let names: BTreeSet<_> = tokens.chain(bindings.map(Binding::grantee)).collect();
+        names.into_iter().collect()
+    }
+
+    pub(crate) fn tokens(&self) -> impl Iterator<Item = &Token> {
         self.by_id.values().map(|owner| &owner.token)
     }
 
@@ -132,7 +177,9 @@ impl Policy {
         let mut administrators = self
             .by_id
             .values()
-            .filter(|owner| !owner.token.is_expired(now_ms))
+            .filter(|owner| {
+                !owner.token.is_expired(now_ms) && owner.token.personal_owner().is_none()
+            })
             .filter(|owner| owner.rights.allow_everywhere(Action::Auth))
             .peekable();
         administrators.peek().is_some()
@@ -161,10 +208,6 @@ impl Policy {
         let all = names.common_name.iter().chain(&names.dns).chain(&names.uris);
         all.into_iter().find_map(|name| self.by_certificate.get(name)).cloned()
     }
-}
-
-fn policy_revision(state: &dyn Reader) -> Result<u64, StoreError> {
-    query::meta(state).map(|meta| meta.policy_revision).map_err(store_error)
 }
 
 fn store_error(error: QueryError) -> StoreError {

@@ -49,7 +49,7 @@ pub(super) fn id_of(text: &str) -> Option<&str> {
 }
 
 /// Extracts the bearer token from an `Authorization` header (RFC 6750, section 2.1).
-pub(super) fn bearer(header: &[u8]) -> Option<&str> {
+pub fn bearer(header: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(header).ok()?.trim();
     let (scheme, token) = text.split_once(' ')?;
     let token = token.trim_start();

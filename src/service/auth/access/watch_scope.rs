@@ -2,6 +2,7 @@
 //! revoked.
 
 use llm_config_domain::{Action, Address, Environment, Layers, Namespace};
+use llm_config_replica::Replica;
 use tokio::sync::watch;
 
 use super::{Access, Caller};
@@ -13,6 +14,8 @@ pub struct WatchScope {
     layers: Option<Layers>,
     environment: Option<Environment>,
     changes: watch::Receiver<u64>,
+    /// Set if the caller has a session.
+    replica: Option<Replica>,
 }
 
 impl WatchScope {
@@ -23,7 +26,13 @@ impl WatchScope {
         environment: Option<Environment>,
     ) -> Self {
         let changes = access.changes();
-        WatchScope { access, caller, layers, environment, changes }
+        WatchScope { access, caller, layers, environment, changes, replica: None }
+    }
+
+    /// Also closes the watch when the caller signs out, which doesn't change the policy.
+    pub(crate) fn with_session_check(self, replica: &Replica) -> Self {
+        let session = self.caller.claims().and_then(|claims| claims.session.as_ref());
+        Self { replica: session.map(|_| replica.clone()), ..self }
     }
 
     pub fn denied(&self) -> Option<String> {
@@ -49,7 +58,12 @@ impl WatchScope {
 
     pub fn check(&mut self, now_ms: u64) -> Result<()> {
         let has_changed = self.changes.has_changed().unwrap_or(false);
-        if !has_changed && !self.caller.is_expired(now_ms) {
+        if let Some(replica) = &self.replica {
+            self.caller = self.access.refresh_session(&self.caller, &replica.view(), now_ms)?;
+        } else if !has_changed
+            && !self.caller.is_expired(now_ms)
+            && now_ms < self.caller.valid_until_ms
+        {
             return Ok(());
         }
         self.changes.mark_unchanged();

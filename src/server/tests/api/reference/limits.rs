@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use llm_config_domain::limits::*;
 use llm_config_server::backups::BackupLimits;
+use llm_config_server::service::auth::{sessions, tokens};
 use llm_config_server::service::{ServiceLimits, clients, documented_limits as service};
 use llm_config_server::watch::WatchLimits;
 use llm_config_server::{jwt, node, schemas, secrets};
@@ -170,6 +171,17 @@ fn page_is_up_to_date() {
             "Role name length" bytes(ROLE_NAME_BYTES_MAX),
             "Grants per role" count(ROLE_GRANTS_MAX),
             "Namespaces per grant or token" count(SCOPE_NAMESPACES_MAX),
+        }
+        "Users and role bindings" "" {
+            "Role bindings per cluster" count(BINDINGS_MAX),
+            "Users who have signed in" count(USERS_MAX),
+            "Groups stored per user" count(USER_GROUPS_MAX),
+            "Length of a group name or an issuer URL" bytes(CLAIM_BYTES_MAX),
+            "Length of the reason for a block" bytes(BLOCK_REASON_BYTES_MAX),
+            "Lifetime of a console session or CLI login" milliseconds(sessions::SESSION_LIFETIME_MS),
+            "Sessions per user, after which the oldest is closed" count(USER_SESSIONS_MAX),
+            "Personal tokens per user without the `auth` permission" count(tokens::PERSONAL_TOKENS_MAX),
+            "Lifetime of those tokens" milliseconds(tokens::PERSONAL_TOKEN_DAYS * 86_400_000),
         }
         "Bans and encryption keys" "" {
             "Stored bans, including recently expired bans" count(BANS_MAX),

@@ -1,64 +1,56 @@
-//! Pages for tokens, roles and bans.
+//! Pages for tokens, role bindings, blocked users, roles and bans.
 
-use http::HeaderMap;
+mod fields;
+mod users;
+
 use llm_config_api::http::HandlerResult;
-use llm_config_domain::{Action, Credential, Environment, Role, Scope, Token};
+use llm_config_domain::identity::Owner;
+use llm_config_domain::{Action, Credential, Role, Token};
 use llm_config_replica::wall_clock_ms;
+use llm_config_service::CreateTokenRequest;
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{CreateTokenRequest, CreatedToken};
 use maud::{Markup, html};
 
 use crate::links::{link, redirect};
 use crate::request::{ConsoleCall, Fields};
-use crate::session::cookies::SESSION;
 use crate::ui::page::Page;
-use crate::ui::widgets::{badge, button, input, listing, relative_time, table, text};
-
-/// Expiration options for new tokens, in days.
-const DAYS: [(&str, &str); 4] =
-    [("1", "1 day"), ("30", "30 days"), ("365", "1 year"), ("", "Never")];
+use crate::ui::widgets::{badge, button, checkbox, relative_time, table, text};
+use fields::{format_scope, grant_fields};
 
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
-    if is_sso_user(&call) && !call.can_cluster_wide(Action::Auth) {
-        return Ok(Page::new("Access").render(&call, &cli_token_card(&call, None)));
-    }
-    render_page(&call, None, None).await
+    render_page(&call, Notice::None).await
 }
 
-/// Returns true if the user signed in through the identity provider. Only these users can view
-/// their session token. Other users entered a token themselves, and it may be valid for years.
-fn is_sso_user(call: &ConsoleCall) -> bool {
-    call.caller.method() == "issuer"
+/// The result of the submitted form.
+enum Notice {
+    None,
+    NewToken(String),
+    Done(String, Vec<String>),
+    Failed(String),
 }
 
-fn cli_token_card(call: &ConsoleCall, revealed: Option<&str>) -> Markup {
-    html! {
-        div.card {
-            h2 { "CLI token" }
-            p {
-                "This token has the same permissions as your account. Save it to a file and pass it to " code { "llm-config --token-file" } "."
-                @if let Some(at_ms) = call.caller.expires_at_ms() { " It expires " (relative_time(at_ms)) "." }
-            }
-            @match revealed {
-                Some(token) => (listing("Your token", token)),
-                None => (button(&link(&["access"], &[]), &[("do", "own")], "Show", "your token")),
-            }
-        }
-    }
-}
-
-async fn render_page(
-    call: &ConsoleCall,
-    new_token_text: Option<&str>,
-    error: Option<&str>,
-) -> HandlerResult {
+async fn render_page(call: &ConsoleCall, notice: Notice) -> HandlerResult {
+    let is_admin = call.can_cluster_wide(Action::Auth);
     let context = call.context();
     let mut tokens = call.service.tokens(&context).await?;
     tokens.sort_by(|a, b| (&a.name, a.created_at_ms).cmp(&(&b.name, b.created_at_ms)));
-    let roles = call.service.roles(&context).await?;
-    let bans = call.service.bans(&context).await?;
+    let (roles, bans) = match is_admin {
+        true => (call.service.roles(&context).await?, call.service.bans(&context).await?),
+        false => Default::default(),
+    };
+    let role_names = call.service.grantable_roles(&context);
     let page_url = link(&["access"], &[]);
-    let defaults = Fields::parse(b"days=365");
+    let defaults = Fields::parse(if is_admin { b"days=365" } else { b"days=30" });
+    let failed_form = |action| {
+        Some(&call.form)
+            .filter(|form| matches!(notice, Notice::Failed(_)) && form.text("do") == action)
+    };
+    let users = match is_admin && call.service.issuer().is_some() {
+        true => {
+            users::sections(call, &role_names, failed_form("bind"), failed_form("block")).await?
+        }
+        false => Markup::default(),
+    };
     let bans: Vec<_> = bans
         .iter()
         .map(|ban| {
@@ -72,24 +64,32 @@ async fn render_page(
         })
         .collect();
     let main = html! {
-        @if let Some(error) = error { p.notice.bad role="alert" { "Failed to create token. " (text(error)) } }
-        @if let Some(new_token_text) = new_token_text {
+        @if let Notice::Failed(error) = &notice { p.notice.bad role="alert" { (text(error)) } }
+        @if let Notice::Done(summary, notes) = &notice {
+            div.notice.good role="status" { p { (text(summary)) } @for note in notes { p { "Note: " (text(note)) "." } } }
+        }
+        @if let Notice::NewToken(new_token_text) = &notice {
             div.notice.good role="status" {
                 p { "Token created. Copy it now, because you won't be able to see it again." }
                 pre tabindex="0" { (new_token_text) }
             }
         }
-        @if is_sso_user(call) { (cli_token_card(call, None)) }
+        @if call.caller.signed_in_user().is_some() { p { "To use the CLI with your account, run " code { "llm-config login" } "." } }
         (table("Tokens", ["Name", "Roles", "Scope", "Expires", "Created", "Action"], tokens.iter().map(|existing| token(call, existing, &page_url))))
-        (new_token(call, if error.is_some() { &call.form } else { &defaults }, &roles, &page_url, tokens.iter().map(|token| token.created_at_ms).max().unwrap_or(0)))
-        (table("Roles", ["Name", "Grants", "Description"], roles.iter().map(role)))
-        @if bans.is_empty() {
-            p { "No banned addresses." }
-        } @else {
-            (table("Banned addresses", ["Address", "Reason", "Expires", "Action"], bans))
+        (new_token(call, failed_form("create").unwrap_or(&defaults), &role_names, &page_url, tokens.iter().map(|token| token.created_at_ms).max().unwrap_or(0)))
+        (users)
+        @if is_admin {
+            (table("Roles", ["Name", "Grants", "Description"], roles.iter().map(role)))
+            @if bans.is_empty() {
+                p { "No banned addresses." }
+            } @else {
+                (table("Banned addresses", ["Address", "Reason", "Expires", "Action"], bans))
+            }
         }
     };
-    Ok(Page::new("Access").preserve_input(new_token_text.is_none()).render(call, &main))
+    Ok(Page::new("Access")
+        .preserve_input(!matches!(notice, Notice::NewToken(_)))
+        .render(call, &main))
 }
 
 fn token(call: &ConsoleCall, token: &Token, page_url: &str) -> [Markup; 6] {
@@ -105,6 +105,8 @@ fn token(call: &ConsoleCall, token: &Token, page_url: &str) -> [Markup; 6] {
         html! {
             (text(&token.name))
             @if call.caller.token_id() == Some(&token.id) { " " (badge("good", "current")) }
+            @if token.owner == Owner::Service { " " (badge("", "service")) }
+            @if token.personal_owner().is_some() { " " (badge("", "personal")) }
             small { (text(label)) }
         },
         text(token.roles.join(", ")),
@@ -123,18 +125,6 @@ fn token(call: &ConsoleCall, token: &Token, page_url: &str) -> [Markup; 6] {
     ]
 }
 
-fn format_scope(scope: &Scope) -> String {
-    let namespaces: Vec<_> = scope.namespaces.iter().map(|namespace| namespace.as_str()).collect();
-    let environments: Vec<_> =
-        scope.environments.iter().map(|environment| environment.as_str()).collect();
-    match (namespaces.join(", "), environments.join(", ")) {
-        (all, environments) if all.is_empty() && environments.is_empty() => "global".to_owned(),
-        (all, environments) if all.is_empty() => environments,
-        (names, all) if all.is_empty() => names,
-        (names, environments) => format!("{names} in {environments}"),
-    }
-}
-
 fn role(role: &Role) -> [Markup; 3] {
     let grants = html! {
         @for grant in &role.grants {
@@ -148,7 +138,7 @@ fn role(role: &Role) -> [Markup; 3] {
 fn new_token(
     call: &ConsoleCall,
     form: &Fields,
-    roles: &[Role],
+    roles: &[String],
     page_url: &str,
     newest_ms: u64,
 ) -> Markup {
@@ -160,64 +150,61 @@ fn new_token(
                 label for="name" { "Name" }
                 input id="name" name="name" value=(form.text("name")) required maxlength="128";
             }
-            @if let Some(issuer) = call.service.issuer() {
-                (input(&format!("SSO user (the “{}” claim; leave blank to generate a bearer token)", issuer.name_claim()), "subject", form.text("subject")))
+            @if call.caller.signed_in_user().is_some() {
+                p.hint { "A personal token acts for you, for example in an agent. It stops working when you lose access." }
             }
-            fieldset {
-                legend { "Roles" }
-                @for role in roles {
-                    label { input type="checkbox" name="role" value=(role.name) checked[form.all("role").contains(&role.name)]; " " (role.name) }
-                }
+            @if call.can_cluster_wide(Action::Auth) {
+                p { (checkbox("Service token: for an application, independent of you, and never counted as a person", "service", form.has("service"))) }
             }
-            fieldset {
-                legend { "Environments (defaults to all)" }
-                @for environment in Environment::ALL {
-                    label { input type="checkbox" name="environment" value=(environment) checked[form.all("environment").contains(&environment.to_string())]; " " (environment) }
-                }
-                p.hint { "Select base to allow reading inherited values. Promoting requires access to both the source and target environments." }
-            }
-            div.field {
-                label for="namespaces" { "Namespaces (one per line, defaults to all)" }
-                textarea id="namespaces" name="namespaces" rows="2" { (form.text("namespaces")) }
-            }
-            div.field {
-                label for="days" { "Expiration" }
-                select id="days" name="days" {
-                    @for (days, label) in DAYS { option value=(days) selected[days == form.text("days")] { (label) } }
-                }
-            }
+            (grant_fields(call, "", form, roles))
             button.main name="do" value="create" { "Create token" }
         }
     }
 }
 
-pub(crate) async fn act(headers: HeaderMap, call: ConsoleCall) -> HandlerResult {
+/// Shows the result of a form. If the user can correct an error, the form keeps its input.
+async fn report(call: &ConsoleCall, action: &str, result: Result<Notice>) -> HandlerResult {
+    let notice = match result {
+        Err(
+            error @ (ServiceError::InvalidArgument { .. }
+            | ServiceError::NotFound { .. }
+            | ServiceError::PermissionDenied { action: None, .. }),
+        ) => Notice::Failed(format!("Failed to {action}. {error}")),
+        result => result?,
+    };
+    render_page(call, notice).await
+}
+
+pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
     let context = call.context();
     match call.form.text("do") {
         "create" => {
             let create = async {
                 reject_resubmission(&call).await?;
-                call.service.create_token(&context, parse_token_form(&call)?).await
+                let token = call.service.create_token(&context, parse_token_form(&call)?).await?;
+                Ok(token.text.map_or(Notice::None, Notice::NewToken))
             };
-            return match create.await {
-                Err(error @ ServiceError::InvalidArgument { .. }) => {
-                    render_page(&call, None, Some(&error.to_string())).await
-                }
-                Ok(CreatedToken { text: None, .. }) => redirect(&link(&["access"], &[])),
-                token => render_page(&call, token?.text.as_deref(), None).await,
-            };
+            return report(&call, "create token", create.await).await;
         }
-        "own" if is_sso_user(&call) => {
-            let main = cli_token_card(&call, SESSION.read(&headers));
-            return Ok(Page::new("Your token")
-                .breadcrumb("Access", link(&["access"], &[]))
-                .render(&call, &main));
+        "bind" => {
+            let bind = async { users::bind(&call, parse_token_form(&call)?).await };
+            return report(&call, "create binding", bind.await).await;
         }
+        "block" => return report(&call, "block user", users::block(&call).await).await,
+        "unblock" => {
+            drop(call.service.unblock_user(&context, users::block_request(&call.form)).await?)
+        }
+        "unbind" if !call.form.has("sure") => return users::confirm_unbind(&call),
+        "unbind" => call.service.delete_binding(&context, call.form.text("name")).await?,
         "revoke" if call.form.text("sure").is_empty() => return confirm_revoke(&call).await,
         "revoke" => call.service.revoke_token(&context, call.form.text("id")).await?,
         "lift" => call.service.lift_ban(&context, call.form.text("address")).await?,
         _ => {
-            return Err(ServiceError::invalid("do", "expected one of: create, revoke, lift").into());
+            return Err(ServiceError::invalid(
+                "do",
+                "expected one of: create, revoke, bind, unbind, block, unblock, lift",
+            )
+            .into());
         }
     }
     redirect(&link(&["access"], &[]))
@@ -266,6 +253,8 @@ fn parse_token_form(call: &ConsoleCall) -> Result<CreateTokenRequest> {
         environments: call.form.all("environment"),
         expires_in_seconds: call.form.number("days")?.map(|days| days.saturating_mul(86_400)),
         certificate: None,
+        service: call.form.has("service"),
+        // Pages from nodes of older releases have this field.
         subject: call.form.non_empty("subject").map(|name| name.trim().to_owned()),
     })
 }

@@ -1,0 +1,51 @@
+//! Role bindings and users.
+
+use crate::{document, non_empty, optional_time, some, time};
+
+document! {
+    /// Grants roles to a user, a group or a workload.
+    BindingView of Binding {
+        name: String,
+        /// The issuer URL.
+        issuer: String,
+        /// `user`, `group` or `workload`.
+        kind: String,
+        /// The `sub` claim or the group name. Null until a user named `user_name` signs in.
+        subject: Option<String> => non_empty,
+        /// The user's name when the binding was created, if it was known.
+        user_name: Option<String> => non_empty,
+        roles: Vec<String>,
+        /// If empty, all namespaces are allowed.
+        namespaces: Vec<String>,
+        /// If empty, all environments are allowed.
+        environments: Vec<String>,
+        created_at: String => time,
+        created_by: String,
+        /// Null if the binding never expires.
+        expires_at: Option<String> => optional_time,
+    }
+}
+
+document! {
+    /// A user who has signed in or has been blocked.
+    UserView of User {
+        /// The issuer URL.
+        issuer: String,
+        /// The `sub` claim.
+        subject: String,
+        /// The name claim from the latest sign-in. Null if it was missing or unverified.
+        name: Option<String> => non_empty,
+        /// The groups from the latest sign-in.
+        groups: Vec<String>,
+        /// Null unless the user is blocked.
+        block: Option<UserBlockView> => some,
+    }
+}
+
+document! {
+    UserBlockView of UserBlock {
+        reason: String,
+        created_at: String => time,
+        created_by: String,
+    }
+}

@@ -1,0 +1,119 @@
+//! `llmconfig.v1.IdentityService`.
+
+use llm_config_proto::v1;
+use llm_config_proto::v1::identity_service_server::IdentityService;
+use llm_config_service::CreateTokenRequest;
+use llm_config_service::auth::access::bearer;
+use llm_config_service::auth::bindings::CreateBindingRequest;
+use llm_config_service::auth::users::BlockRequest;
+use tonic::{Request, Response};
+
+use super::call::{Handlers, Reply};
+use super::security::{created, token_request};
+use crate::convert::security as convert;
+
+#[tonic::async_trait]
+impl IdentityService for Handlers {
+    async fn create_binding(
+        &self,
+        request: Request<v1::CreateBindingRequest>,
+    ) -> Reply<v1::CreateBindingResponse> {
+        let (context, message) = self.open(request)?;
+        let request = CreateBindingRequest {
+            name: message.name,
+            user: message.user,
+            group: message.group,
+            workload: message.workload,
+            issuer: message.issuer,
+            roles: message.roles,
+            namespaces: message.namespaces,
+            environments: message.environments,
+            expires_in_seconds: message.expires_in_seconds,
+        };
+        let (binding, notes) = self.ok(self.0.create_binding(&context, request).await)?;
+        Ok(Response::new(v1::CreateBindingResponse {
+            binding: Some(convert::binding(binding)),
+            notes,
+        }))
+    }
+
+    async fn list_bindings(
+        &self,
+        request: Request<v1::ListBindingsRequest>,
+    ) -> Reply<v1::ListBindingsResponse> {
+        let (context, _) = self.open(request)?;
+        let bindings = self.ok(self.0.bindings(&context).await)?;
+        let items = bindings.into_iter().map(convert::binding).collect();
+        Ok(Response::new(v1::ListBindingsResponse { items }))
+    }
+
+    async fn delete_binding(
+        &self,
+        request: Request<v1::DeleteBindingRequest>,
+    ) -> Reply<v1::DeleteBindingResponse> {
+        let (context, message) = self.open(request)?;
+        self.ok(self.0.delete_binding(&context, &message.name).await)?;
+        Ok(Response::new(v1::DeleteBindingResponse {}))
+    }
+
+    async fn list_users(
+        &self,
+        request: Request<v1::ListUsersRequest>,
+    ) -> Reply<v1::ListUsersResponse> {
+        let (context, message) = self.open(request)?;
+        let page = self.ok(self.0.users(&context, message.name, &message.cursor).await)?;
+        Ok(Response::new(v1::ListUsersResponse {
+            items: page.items.into_iter().map(convert::user).collect(),
+            next_cursor: page.next_cursor.unwrap_or_default(),
+        }))
+    }
+
+    async fn block_user(
+        &self,
+        request: Request<v1::BlockUserRequest>,
+    ) -> Reply<v1::BlockUserResponse> {
+        let (context, v1::BlockUserRequest { user, subject, issuer, reason }) =
+            self.open(request)?;
+        let request = BlockRequest { user, subject, issuer, reason };
+        let (user, disabled_tokens) = self.ok(self.0.block_user(&context, request).await)?;
+        Ok(Response::new(v1::BlockUserResponse {
+            user: Some(convert::user(user)),
+            disabled_tokens,
+        }))
+    }
+
+    async fn unblock_user(
+        &self,
+        request: Request<v1::UnblockUserRequest>,
+    ) -> Reply<v1::UnblockUserResponse> {
+        let (context, v1::UnblockUserRequest { user, issuer }) = self.open(request)?;
+        let request = BlockRequest { user, issuer, ..BlockRequest::default() };
+        let user = self.ok(self.0.unblock_user(&context, request).await)?;
+        Ok(Response::new(v1::UnblockUserResponse { user: Some(convert::user(user)) }))
+    }
+
+    async fn create_service_token(
+        &self,
+        request: Request<v1::CreateTokenRequest>,
+    ) -> Reply<v1::CreateTokenResponse> {
+        let (context, message) = self.open(request)?;
+        let request = CreateTokenRequest { service: true, ..token_request(message, None) };
+        Ok(created(self.ok(self.0.create_token(&context, request).await)?))
+    }
+
+    async fn get_login_url(
+        &self,
+        _request: Request<v1::GetLoginUrlRequest>,
+    ) -> Reply<v1::GetLoginUrlResponse> {
+        Ok(Response::new(v1::GetLoginUrlResponse { url: self.ok(self.0.login_url())? }))
+    }
+
+    async fn logout(&self, request: Request<v1::LogoutRequest>) -> Reply<v1::LogoutResponse> {
+        let header = request.metadata().get("authorization").cloned();
+        let (context, _) = self.open(request)?;
+        if let Some(token) = header.as_ref().and_then(|header| bearer(header.as_bytes())) {
+            self.ok(self.0.sign_out(&context, token).await)?;
+        }
+        Ok(Response::new(v1::LogoutResponse {}))
+    }
+}

@@ -1,0 +1,43 @@
+//! Role bindings, users and logins. Nodes that predate these calls reject them with `UNIMPLEMENTED`.
+
+use crate::client::{Client, Effect, RESPONSE_BYTES_MAX, calls};
+use crate::error::Error;
+use crate::link::Link;
+use crate::v1;
+use crate::v1::identity_service_client::IdentityServiceClient;
+
+impl Client {
+    calls! {
+        call(Effect::Change) identity;
+        /// Grants roles to a user, a group or a workload.
+        create_binding(CreateBindingRequest) -> CreateBindingResponse;
+        /// Deletes a role binding.
+        delete_binding(DeleteBindingRequest) -> DeleteBindingResponse;
+        /// Rejects a user's JWTs and personal tokens, and closes the user's sessions.
+        block_user(BlockUserRequest) -> BlockUserResponse;
+        /// Unblocks a user.
+        unblock_user(UnblockUserRequest) -> UnblockUserResponse;
+        /// Creates a token that doesn't depend on its creator and never counts as a person.
+        create_service_token(CreateTokenRequest) -> CreateTokenResponse;
+        /// Revokes this client's token if it came from `llm-config login`.
+        logout(LogoutRequest) -> LogoutResponse;
+    }
+
+    calls! {
+        call(Effect::LeaderRead) identity;
+        /// Lists all role bindings.
+        list_bindings(ListBindingsRequest) -> ListBindingsResponse;
+        /// Fetches a page of the users who have signed in or have been blocked.
+        list_users(ListUsersRequest) -> ListUsersResponse;
+    }
+
+    calls! {
+        call(Effect::Read) identity;
+        /// Returns the console page that authorizes `llm-config login`. Needs no token.
+        get_login_url(GetLoginUrlRequest) -> GetLoginUrlResponse;
+    }
+}
+
+fn identity(channel: Link) -> IdentityServiceClient<Link> {
+    IdentityServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
+}

@@ -1,0 +1,265 @@
+//! Tests single sign-on, bindings and token owners against a mock OIDC issuer.
+
+mod bindings;
+mod flow;
+mod owners;
+mod sessions;
+mod subject_tokens;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
+use axum::Router;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode};
+use axum::routing::{get, post};
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use llm_config_server::peer::PeerAddress;
+use llm_config_server::settings::{JwtSettings, SignInSettings};
+use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
+
+use crate::support::*;
+
+const CONSOLE: &str = "https://config.example";
+const SECRET: &str = "a+b:c~";
+const CODE: &str = "test-authorization-code";
+const SESSION: &str = "__Host-llm-config";
+const WHOAMI: &str = "/api/v1/auth/whoami";
+const TOKENS: &str = "/api/v1/auth/tokens";
+const BINDINGS: &str = "/api/v1/auth/bindings";
+const BLOCK: &str = "/api/v1/auth/users/block";
+const UNBLOCK: &str = "/api/v1/auth/users/unblock";
+const ENTRY: &str = "/api/v1/configs/app/key";
+
+type Fields = HashMap<String, String>;
+
+fn fields(text: &str) -> Fields {
+    form_urlencoded::parse(text.as_bytes()).into_owned().collect()
+}
+
+/// The client authentication method that the issuer accepts.
+#[derive(Clone, Copy, PartialEq)]
+enum ClientAuth {
+    Basic,
+    Post,
+    Public,
+}
+
+struct Issuer {
+    /// The issuer URL. It has a trailing slash, as Auth0 URLs do.
+    url: String,
+    key: Ed25519KeyPair,
+    client_auth: ClientAuth,
+    /// The PKCE challenge and ID token associated with `CODE`.
+    granted: Mutex<Option<(String, String)>>,
+}
+
+impl Issuer {
+    async fn start(client_auth: ClientAuth) -> Arc<Self> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let key = Ed25519KeyPair::generate().unwrap();
+        let keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(key.public_key())}]});
+        let discovery = json!({
+            "issuer": url, "jwks_uri": format!("{url}keys"), "token_endpoint": format!("{url}token"),
+            "authorization_endpoint": format!("{url}auth?tenant=1"), "scopes_supported": ["openid", "groups"],
+        });
+        let issuer = Arc::new(Self { url, key, client_auth, granted: Mutex::default() });
+        let router = Router::new()
+            .route("/.well-known/openid-configuration", get(discovery.to_string()))
+            .route("/keys", get(keys.to_string()))
+            .route("/token", post(Self::exchange))
+            .with_state(Arc::clone(&issuer));
+        tokio::spawn(axum::serve(listener, router).into_future());
+        issuer
+    }
+
+    async fn exchange(
+        State(issuer): State<Arc<Self>>,
+        headers: HeaderMap,
+        body: String,
+    ) -> (StatusCode, String) {
+        let form = fields(&body);
+        let basic = format!("Basic {}", STANDARD.encode("console:a%2Bb%3Ac~"));
+        let is_client = match (issuer.client_auth, headers.get("authorization")) {
+            (client_auth, Some(header)) => client_auth == ClientAuth::Basic && header == &basic,
+            (ClientAuth::Basic, None) => false,
+            (client_auth, None) => {
+                let secret = form.get("client_secret").map(String::as_str);
+                form["client_id"] == "console"
+                    && secret == (client_auth == ClientAuth::Post).then_some(SECRET)
+            }
+        };
+        if !is_client {
+            return (StatusCode::UNAUTHORIZED, json!({"error": "invalid_client"}).to_string());
+        }
+        assert_eq!(form["redirect_uri"], format!("{CONSOLE}/console/sign-in/back"));
+        let challenge = URL_SAFE_NO_PAD.encode(Sha256::digest(&form["code_verifier"]));
+        let granted = issuer.granted.lock().take();
+        match granted.filter(|(expected_challenge, _)| {
+            *expected_challenge == challenge && form["code"] == CODE
+        }) {
+            Some((_, token)) => (StatusCode::OK, json!({"id_token": token}).to_string()),
+            None => {
+                let response = json!({"error": "invalid_grant", "error_description": form["code"]});
+                (StatusCode::BAD_REQUEST, response.to_string())
+            }
+        }
+    }
+
+    /// Returns a signed ID token for Ada, with `overrides` applied to the default claims.
+    fn token(&self, overrides: &Value) -> String {
+        let claims = json!({
+            "iss": self.url, "aud": "console", "sub": "u-1", "exp": jiff::Timestamp::now().as_second() + 600,
+            "email": "ada@example.com", "email_verified": true, "groups": ["editor"],
+        });
+        let claims = merged(claims, overrides);
+        let [head, claims] =
+            [json!({"alg": "EdDSA"}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+        let message = format!("{head}.{claims}");
+        format!("{message}.{}", URL_SAFE_NO_PAD.encode(self.key.sign(message.as_bytes())))
+    }
+
+    /// Approves the authorization request in `redirect` and returns the callback path.
+    fn grant(&self, redirect: &TestResponse, token: impl FnOnce(&str) -> String) -> String {
+        let params = auth_params(redirect);
+        *self.granted.lock() = Some((params["code_challenge"].clone(), token(&params["nonce"])));
+        format!("/console/sign-in/back?code={CODE}&state={}", params["state"])
+    }
+}
+
+fn auth_params(redirect: &TestResponse) -> Fields {
+    fields(redirect.header("location").split_once("/auth?tenant=1&").unwrap().1)
+}
+
+fn settings(issuer: &str, secret_file: Option<std::path::PathBuf>) -> JwtSettings {
+    JwtSettings {
+        audience: Some("api".to_owned()),
+        name_claim: "email".to_owned(),
+        roles_claim: "groups".to_owned(),
+        sign_in: Some(SignInSettings {
+            client: "console".to_owned(),
+            secret_file,
+            console_url: CONSOLE.to_owned(),
+        }),
+        ..JwtSettings::of_issuer(issuer.to_owned())
+    }
+}
+
+async fn node_with(issuer: &str, secret: &str, ban_failures: u32) -> SingleNode {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("{secret}\n")).unwrap();
+    let jwt = Some(settings(issuer, (!secret.is_empty()).then(|| file.path().to_owned())));
+    let node = secured_with(|options| {
+        options.security.jwt = jwt;
+        options.security.bans.failures = ban_failures;
+    });
+    let node = node.await;
+    node.wait_until_token_accepted(ROOT).await;
+    node.wait_until_upgraded().await;
+    node
+}
+
+async fn start() -> (Arc<Issuer>, SingleNode) {
+    let issuer = Issuer::start(ClientAuth::Basic).await;
+    let node = node_with(&issuer.url, SECRET, 0).await;
+    (issuer, node)
+}
+
+#[derive(Default)]
+struct Browser {
+    cookies: Fields,
+}
+
+impl Browser {
+    fn with_session(token: &str) -> Self {
+        Self { cookies: [(SESSION.to_owned(), token.to_owned())].into() }
+    }
+
+    async fn send(&mut self, node: &Api, method: Method, path: &str, body: &str) -> TestResponse {
+        let cookies: Vec<_> =
+            self.cookies.iter().map(|(name, text)| format!("{name}={text}")).collect();
+        let headers = [("host", "config.example"), ("cookie", &cookies.join("; "))];
+        let mut request = request(method, path, &headers, body);
+        request.extensions_mut().insert(PeerAddress(([192, 0, 2, 1], 1).into()));
+        let response = node.call(request).await;
+        for cookie in response.headers.get_all("set-cookie") {
+            let pair = cookie.to_str().unwrap().split(';').next().unwrap();
+            match pair.split_once('=').unwrap() {
+                (name, "") => self.cookies.remove(name),
+                (name, text) => self.cookies.insert(name.to_owned(), text.to_owned()),
+            };
+        }
+        response
+    }
+
+    async fn open(&mut self, node: &Api, path: &str) -> TestResponse {
+        self.send(node, Method::GET, path, "").await
+    }
+
+    async fn sign_in(&mut self, node: &Api, issuer: &Issuer, mut overrides: Value) -> TestResponse {
+        let redirect = self.open(node, "/console/sign-in/go?next=/console/cluster").await;
+        let callback = issuer.grant(&redirect, |nonce| {
+            overrides.as_object_mut().unwrap().entry("nonce").or_insert(json!(nonce));
+            issuer.token(&overrides)
+        });
+        self.open(node, &callback).await
+    }
+}
+
+#[track_caller]
+fn assert_sign_in_page(response: &TestResponse, status: u16, reason: &str) {
+    let page = response.text();
+    assert_eq!(response.status.as_u16(), status, "{page}");
+    contains_all(&page, &[reason, "/console/sign-in/go", "name=\"token\""]);
+    assert!(!response.headers.contains_key("refresh"));
+}
+
+/// Signs in and returns the session token.
+async fn session(node: &Api, issuer: &Issuer, claims: Value) -> String {
+    let mut browser = Browser::default();
+    let response = browser.sign_in(node, issuer, claims).await;
+    assert_eq!(response.status, 303, "{}", response.text());
+    browser.cookies[SESSION].clone()
+}
+
+async fn bind(node: &Api, name: &str, role: &str, fields: Value) -> Value {
+    let body = merged(json!({"name": name, "roles": [role]}), &fields);
+    node.post_as(ROOT, BINDINGS, &body).await.expect(201)
+}
+
+/// Returns the built-in role that the caller has for [`ENTRY`], or `none`.
+async fn role_of(node: &Api, token: &str) -> &'static str {
+    match node.get_as(token, BINDINGS).await.status.as_u16() {
+        401 => "none",
+        200 => "admin",
+        _ if node.put_as(token, ENTRY, &json!({"value": 1})).await.status.is_success() => "editor",
+        _ => "viewer",
+    }
+}
+
+/// Creates a proposal that needs two approvals and the check `evals`, and returns its path.
+async fn propose(node: &Api, token: &str) -> String {
+    let policy = json!({"value": {"approvals": 2, "checks": ["evals"]}});
+    assert!(
+        node.put_as(ROOT, "/api/v1/configs/shop%2F.changes/rule", &policy)
+            .await
+            .status
+            .is_success()
+    );
+    let proposal = json!({"comment": "why", "operations": [{"op": "set", "key": "k", "value": 1}]});
+    let created = node.post_as(token, "/api/v1/changes/shop", &proposal).await.expect(201);
+    format!("/api/v1/changes/shop/{}", created["id"].as_str().unwrap())
+}
+
+async fn approve(node: &Api, token: &str, proposal: &str) -> TestResponse {
+    node.post_as(token, proposal, &json!({"decision": "approve"})).await
+}
+
+async fn assert_watch_closes(watch: axum::body::Body) {
+    let events = with_timeout(watch.collect()).await.unwrap().to_bytes();
+    assert_contains(&String::from_utf8_lossy(&events), "UNAUTHENTICATED");
+}

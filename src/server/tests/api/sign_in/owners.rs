@@ -1,0 +1,126 @@
+//! Tests personal and service tokens, and who counts as a proposal's author.
+
+use super::*;
+
+async fn request_token(node: &Api, creator: &str, fields: Value) -> TestResponse {
+    node.post_as(creator, TOKENS, &merged(json!({"name": "agent", "roles": ["editor"]}), &fields))
+        .await
+}
+
+async fn create_token(node: &Api, creator: &str, fields: Value) -> String {
+    request_token(node, creator, fields).await.expect(201)["token"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn users_manage_only_their_own_tokens() {
+    let (issuer, node) = start().await;
+    let ada = session(&node, &issuer, json!({})).await;
+    let ben = session(&node, &issuer, json!({"sub": "u-2"})).await;
+    let agent = create_token(&node, &ada, json!({})).await;
+    assert_eq!(node.get_as(&agent, WHOAMI).await.json()["name"], "ada@example.com via agent");
+    for (creator, fields, status) in [
+        (&ada, json!({"roles": ["admin"]}), 403),
+        (&ada, json!({"service": true}), 403),
+        (&ada, json!({"subject": "ben"}), 403),
+        (&ada, json!({"certificate": "ben"}), 403),
+        (&ada, json!({"expires_in_seconds": 31 * 86_400}), 400),
+        (&agent, json!({}), 403),
+        (&issuer.token(&json!({})), json!({}), 403),
+    ] {
+        request_token(&node, creator, fields).await.expect(status);
+    }
+    let page = Browser::with_session(&ada).open(&node, "/console/access").await.text();
+    assert!(page.contains("New token") && !page.contains("bootstrap"), "{page}");
+    assert_eq!(node.get_as(&ben, TOKENS).await.json()["items"], json!([]));
+    let listed = &node.get_as(&ada, TOKENS).await.json()["items"][0];
+    assert!(listed["expires_at"].is_string());
+    let path = format!("{TOKENS}/{}", listed["id"].as_str().unwrap());
+    node.delete_as(&ben, &path).await.problem(404, "NOT_FOUND");
+    node.delete_as(&ada, &path).await.expect(204);
+    assert_eq!(role_of(&node, &agent).await, "none");
+
+    for _ in 0..20 {
+        create_token(&node, &ada, json!({})).await;
+    }
+    request_token(&node, &ada, json!({})).await.problem(400, "INVALID_ARGUMENT");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn personal_token_follows_its_owner() {
+    let (issuer, node) = start().await;
+    let ada = session(&node, &issuer, json!({})).await;
+    let agent = create_token(&node, &ada, json!({})).await;
+    for (group, role) in
+        [("viewer", "viewer"), ("other", "none"), ("admin", "editor"), ("editor", "editor")]
+    {
+        Browser::default().sign_in(&node, &issuer, json!({"groups": [group]})).await;
+        assert_eq!(role_of(&node, &agent).await, role, "{group}");
+    }
+    let user = json!({"user": "ada@example.com"});
+    assert_eq!(
+        node.post_as(ROOT, BLOCK, &user).await.expect(200)["disabled_tokens"],
+        json!(["agent"])
+    );
+    for token in [&ada, &agent, &issuer.token(&json!({"email": null}))] {
+        assert_eq!(role_of(&node, token).await, "none");
+    }
+    assert_sign_in_page(
+        &Browser::default().sign_in(&node, &issuer, json!({})).await,
+        401,
+        "is blocked",
+    );
+    node.post_as(ROOT, UNBLOCK, &user).await.expect(200);
+    assert_eq!([role_of(&node, &ada).await, role_of(&node, &agent).await], ["none", "editor"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offboarding_an_administrator_does_not_silently_stop_applications() {
+    let (issuer, node) = start().await;
+    bind(&node, "ada", "admin", json!({"user": "u-1"})).await;
+    let ada = session(&node, &issuer, json!({})).await;
+    let personal = create_token(&node, &ada, json!({"name": "checkout"})).await;
+    let service = create_token(&node, &ada, json!({"service": true})).await;
+    let user = json!({"user": "u-1"});
+    for response in [
+        node.post_as(ROOT, BLOCK, &user).await,
+        node.delete_as(ROOT, &format!("{BINDINGS}/ada")).await,
+    ] {
+        assert_contains(
+            &response.problem(409, "ACCESS_AT_RISK").to_string(),
+            "including: checkout;",
+        );
+    }
+    node.post_as(ROOT, &format!("{BLOCK}?force=true"), &user).await.expect(200);
+    assert_eq!(
+        [role_of(&node, &personal).await, role_of(&node, &service).await],
+        ["none", "editor"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn authors_cannot_approve_with_another_credential() {
+    let (issuer, node) = start().await;
+    let ada = session(&node, &issuer, json!({"groups": ["admin"]})).await;
+    let agent = create_token(&node, &ada, json!({"name": "carol", "roles": ["admin"]})).await;
+    let nested = create_token(&node, &agent, json!({})).await;
+    let credentials = [ada, agent, nested, issuer.token(&json!({"email": null}))];
+    for author in &credentials {
+        let proposal = propose(&node, author).await;
+        for approver in &credentials {
+            assert_contains(
+                &approve(&node, approver, &proposal).await.text(),
+                "their own proposal",
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_equal_token_names_are_one_person() {
+    let (issuer, node) = start().await;
+    let alex = || create_token(&node, ROOT, json!({"name": "alex"}));
+    let proposal = propose(&node, &alex().await).await;
+    approve(&node, &alex().await, &proposal).await.problem(403, "PERMISSION_DENIED");
+    let partner = issuer.token(&json!({"email": "alex@partner.example"}));
+    approve(&node, &partner, &proposal).await.expect(200);
+}

@@ -1,0 +1,208 @@
+//! Builds the callers whose permissions depend on a user: JWTs, sessions and personal tokens.
+
+use std::sync::Arc;
+
+use llm_config_domain::identity::{self, Denial, Profile, Session, UserAccess, UserId};
+use llm_config_domain::{Authorization, StoreError, Token, limits};
+
+use super::Access;
+use super::caller::{Caller, CallerKind, Proof};
+use super::policy::{Policy, Principal};
+use crate::auth::jwt::{GROUPS_OVERAGE_HINT, JwtIdentity, JwtVerifier};
+
+/// The verified claims of a JWT or a session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Claims {
+    pub(crate) profile: Profile,
+    pub(crate) expires_at_ms: u64,
+    pub(crate) session: Option<Session>,
+    /// Whether the issuer omitted the groups because there are too many.
+    pub(crate) groups_overage: bool,
+}
+
+impl Access {
+    pub(crate) fn is_default_issuer(&self, issuer: &str) -> bool {
+        self.issuer().and_then(JwtVerifier::default_issuer) == Some(issuer)
+    }
+
+    pub(crate) fn claims(&self, jwt: JwtIdentity) -> Claims {
+        let JwtIdentity { issuer, subject, mut roles, mut groups, .. } = jwt;
+        let policy = self.policy();
+        let claimed = roles.len();
+        roles.retain(|role| policy.has_role(role));
+        // Treat a string claim as a list only if every word is a known role. Otherwise it is a
+        // single group name, which cannot match because role names have no spaces.
+        let is_one_name = jwt.roles_may_be_one_name && roles.len() < claimed;
+        if is_one_name || !self.is_default_issuer(&issuer) || policy.has_had_bindings(&issuer) {
+            roles.clear();
+        }
+        groups.retain(|group| group.len() <= limits::CLAIM_BYTES_MAX);
+        if groups.len() > limits::USER_GROUPS_MAX {
+            groups.retain(|group| {
+                identity::is_bound_group(&policy.identities, &issuer, group) == Ok(true)
+            });
+            groups.truncate(limits::USER_GROUPS_MAX);
+        }
+        let (id, name) = (UserId { issuer, subject }, jwt.name.unwrap_or_default());
+        Claims {
+            profile: Profile { id, name, groups, roles },
+            expires_at_ms: jwt.expires_at_ms,
+            session: None,
+            groups_overage: jwt.groups_overage,
+        }
+    }
+
+    /// Returns the subject token that was created for the user's name.
+    pub(crate) fn named_token<'p>(
+        &self,
+        policy: &'p Policy,
+        profile: &Profile,
+    ) -> Option<&'p Token> {
+        policy.by_subject(&profile.name).filter(|_| self.is_default_issuer(&profile.id.issuer))
+    }
+
+    /// Returns the caller for a JWT or a session, or the reason that it has no access.
+    pub(crate) fn user_caller(&self, claims: Arc<Claims>, now_ms: u64) -> Result<Caller, String> {
+        let (policy, profile) = (self.policy(), &claims.profile);
+        let UserId { issuer, subject } = &profile.id;
+        let issuer_name =
+            self.issuer().and_then(|jwt| jwt.issuers().find(|(_, url)| url == issuer));
+        let (issuer_name, _) =
+            issuer_name.ok_or("this node does not trust the session's issuer")?;
+        if profile.roles.len() > limits::PRINCIPAL_ROLES_MAX {
+            let (count, max) = (profile.roles.len(), limits::PRINCIPAL_ROLES_MAX);
+            return Err(format!("the token has too many roles: {count} (maximum {max})"));
+        }
+        let named_token = self.named_token(&policy, profile);
+        let access = identity::evaluate(&policy.identities, profile, named_token, now_ms)
+            .map_err(unreadable)?
+            .map_err(|denial| self.explain(&denial, &claims, issuer_name))?;
+
+        let is_default = self.is_default_issuer(issuer);
+        // Groups also contain workloads, so a group binding alone doesn't show that this is a person.
+        let is_sso_user = is_default
+            && self.issuer().is_some_and(|jwt| jwt.sign_in().is_some())
+            && (claims.session.is_some() || !profile.name.is_empty());
+        let has_legacy_access = access.subject_token.is_some() || !access.profile.roles.is_empty();
+        let is_person = access.workload.is_none()
+            && (access.has_user_binding || is_sso_user || has_legacy_access);
+        let token = access.subject_token.as_ref();
+        let assigned_name = access.workload.as_deref().or(token.map(|token| token.name.as_str()));
+        let token_expiry_ms = token.map(|token| token.expires_at_ms).filter(|at_ms| *at_ms != 0);
+        let mut authority = Authorization {
+            policy_revision: policy.revision,
+            token_id: token.map(|token| token.id.clone()),
+            expires_at_ms: claims.expires_at_ms.min(token_expiry_ms.unwrap_or(u64::MAX)),
+            ..Authorization::default()
+        };
+        // Without bindings, the subject is the only name that a job can have as a required check.
+        let is_named_by_issuer =
+            !access.profile.roles.is_empty() && profile.display_name() == subject;
+        if policy.supports_users {
+            authority.user = Some(Box::new(access.profile));
+            authority.session = claims.session.as_ref().map(|session| session.hash.clone());
+        } else {
+            authority.roles = access.profile.roles;
+        }
+        Ok(Caller {
+            name: assigned_name.unwrap_or(profile.display_name()).into(),
+            principal: match is_default {
+                true => format!("jwt:{subject}").into(),
+                false => format!("jwt@{issuer_name}:{subject}").into(),
+            },
+            rights: Arc::new(access.permissions),
+            authority: Some(Arc::new(authority)),
+            kind: if is_person { CallerKind::Person } else { CallerKind::Service },
+            user: Some(Arc::new(profile.id.clone())),
+            has_assigned_name: assigned_name.is_some() || is_named_by_issuer,
+            valid_until_ms: access.valid_until_ms,
+            proof: Proof::Issuer(claims),
+            source: None,
+            request_id: "".into(),
+        })
+    }
+
+    fn explain(&self, denial: &Denial, claims: &Claims, issuer_name: &str) -> String {
+        let (name, id) = (claims.profile.display_name(), &claims.profile.id);
+        match denial {
+            Denial::Blocked => format!("{name} is blocked; contact an administrator"),
+            Denial::Expired(token) => {
+                format!("access for {name} has expired (token {token}); contact an administrator")
+            }
+            Denial::NoRole => {
+                let mut message = format!(
+                    "{name} has no role assigned (issuer {issuer_name}, subject {}); an administrator can assign one with `llm-config binding create`",
+                    id.subject
+                );
+                if claims.groups_overage {
+                    message += &format!("; {GROUPS_OVERAGE_HINT}");
+                }
+                if let Some(jwt) = self.issuer()
+                    && claims.profile.name.is_empty()
+                    && self.is_default_issuer(&id.issuer)
+                {
+                    message +=
+                        &format!("; the `{}` claim is missing or unverified", jwt.name_claim());
+                }
+                message
+            }
+        }
+    }
+}
+
+impl Policy {
+    /// Returns the caller for a built-in token, or the reason that its owner has no access.
+    pub(super) fn token_caller(
+        &self,
+        principal: &Principal,
+        now_ms: u64,
+    ) -> Result<Caller, String> {
+        let Some(owner) = principal.token.personal_owner() else {
+            return Ok(Caller::from_token(principal, self.revision));
+        };
+        match principal.agent.get_or_init(|| self.agent_caller(principal, owner, now_ms)) {
+            Ok(caller) if caller.valid_until_ms <= now_ms => {
+                self.agent_caller(principal, owner, now_ms)
+            }
+            cached => cached.clone(),
+        }
+    }
+
+    fn agent_caller(
+        &self,
+        principal: &Principal,
+        owner: &UserId,
+        now_ms: u64,
+    ) -> Result<Caller, String> {
+        let token = &principal.token;
+        let UserAccess { permissions, profile, valid_until_ms, .. } =
+            identity::evaluate_personal_token(&self.identities, token, owner, now_ms)
+                .map_err(unreadable)?
+                .map_err(|denial| match denial {
+                    Denial::Blocked | Denial::Expired(_) => "the token's owner is blocked",
+                    Denial::NoRole => "the token's owner has no role assigned",
+                })?;
+        // Start with the owner's name, so that a token can't pose as another user in the history.
+        let mut name = format!("{} via {}", profile.display_name(), token.name);
+        name.truncate(name.floor_char_boundary(limits::ACTOR_BYTES_MAX));
+        let caller = Caller::from_token(principal, self.revision);
+        let user = Some(Box::new(Profile { id: owner.clone(), ..Profile::default() }));
+        Ok(Caller {
+            name: name.into(),
+            rights: Arc::new(permissions),
+            authority: caller
+                .authority()
+                .cloned()
+                .map(|rest| Arc::new(Authorization { user, ..rest })),
+            kind: CallerKind::Agent,
+            user: Some(Arc::new(owner.clone())),
+            has_assigned_name: false,
+            valid_until_ms,
+            ..caller
+        })
+    }
+}
+
+fn unreadable(error: StoreError) -> String {
+    format!("failed to read the access policy: {error}")
+}

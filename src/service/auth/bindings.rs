@@ -1,0 +1,150 @@
+//! Manages role bindings.
+
+use llm_config_domain::identity::{Binding, BindingKind, IdentityOperation, normalize_name};
+use llm_config_domain::{AuditKind, Operation};
+use llm_config_replica::wall_clock_ms;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::manage::{AUTH, expiration, scope};
+use crate::error::{Result, ServiceError};
+use crate::{Context, Service};
+
+/// A request to create a role binding. Set exactly one of `user`, `group` and `workload`.
+#[derive(Debug, Clone, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = BindingBody)]
+pub struct CreateBindingRequest {
+    /// The binding's name, consisting of 1 to 64 letters, digits, `.`, `_` or `-`.
+    pub name: String,
+    /// A user's email address or `sub` claim, or the name of a user who has signed in.
+    pub user: Option<String>,
+    /// A value of the issuer's roles claim.
+    pub group: Option<String>,
+    /// The `sub` claim of an application or a CI job.
+    pub workload: Option<String>,
+    /// The issuer's name or URL. Defaults to the issuer that is used for sign-in.
+    #[serde(default)]
+    pub issuer: String,
+    /// The roles to grant.
+    pub roles: Vec<String>,
+    /// Restricts the roles to these namespaces and their descendants.
+    #[serde(default)]
+    pub namespaces: Vec<String>,
+    /// Restricts the roles to these environments. Inherited values remain readable.
+    #[serde(default)]
+    pub environments: Vec<String>,
+    /// The binding's lifetime in seconds. If omitted, the binding never expires.
+    pub expires_in_seconds: Option<u64>,
+}
+
+impl Service {
+    /// Creates a binding. Also returns notes about effects that the caller might not expect.
+    pub async fn create_binding(
+        &self,
+        context: &Context,
+        request: CreateBindingRequest,
+    ) -> Result<(Binding, Vec<String>)> {
+        let work = async {
+            self.authorize(context, &[AUTH]).await?;
+            let (kind, subject) = match (request.user, request.group, request.workload) {
+                (Some(user), None, None) => (BindingKind::User, user),
+                (None, Some(group), None) => (BindingKind::Group, group),
+                (None, None, Some(workload)) => (BindingKind::Workload, workload),
+                _ => {
+                    return Err(ServiceError::invalid(
+                        "user",
+                        "specify exactly one of user, group and workload",
+                    ));
+                }
+            };
+            let mut binding = Binding {
+                name: request.name,
+                issuer: self.issuer_url(&request.issuer)?,
+                kind,
+                subject,
+                user_name: String::new(),
+                roles: request.roles,
+                scope: scope(&request.namespaces, &request.environments)?,
+                expires_at_ms: expiration(request.expires_in_seconds)?,
+                created_at_ms: wall_clock_ms(),
+                created_by: context.caller.name.to_string(),
+            };
+            let create = |binding: &Binding| {
+                Operation::Identity(IdentityOperation::CreateBinding(binding.clone()))
+            };
+            self.valid_command(context, create(&binding), None)?;
+            self.catch_up(context.deadline).await?;
+            let (access, policy) = (&self.inner.guards.access, self.inner.guards.access.policy());
+            self.check_roles_exist(&binding.roles)?;
+            self.check_can_grant(context, &policy.binding_rights(&binding)).await?;
+
+            let mut notes = Vec::new();
+            if kind == BindingKind::User {
+                notes.extend(self.resolve_user(&mut binding)?);
+            }
+            if binding.subject.contains('*') {
+                notes.push("`*` is not a wildcard; the claim must match exactly".into());
+            }
+            if access.is_default_issuer(&binding.issuer)
+                && !policy.has_had_bindings(&binding.issuer)
+            {
+                notes.push("groups that are named after a role no longer grant that role; create a binding for each group that needs access".into());
+            }
+            self.prevent_lockout(context, &create(&binding)).await?;
+            self.administer(context, create(&binding), AuditKind::AuthBindingCreate, "").await?;
+            Ok((binding, notes))
+        };
+        self.counted(context, "binding_create", work).await
+    }
+
+    /// Replaces a user's name with their subject. Returns a note if the user is unknown.
+    fn resolve_user(&self, binding: &mut Binding) -> Result<Option<String>> {
+        let name = binding.subject.clone();
+        Ok(match self.find_user(&binding.issuer, &name)? {
+            Some(user) => {
+                (binding.subject, binding.user_name) =
+                    (user.id.subject, normalize_name(&user.name));
+                None
+            }
+            None if name.contains('@') => {
+                (binding.subject, binding.user_name) = (String::new(), normalize_name(&name));
+                Some(format!(
+                    "the binding will belong to the first user who signs in with the name {name} (see --jwt-name-claim)"
+                ))
+            }
+            None => Some(format!(
+                "no user named {name} has signed in, so the binding matches the `sub` claim {name}"
+            )),
+        })
+    }
+
+    pub async fn bindings(&self, context: &Context) -> Result<Vec<Binding>> {
+        let authorization = self.authorize(context, &[AUTH]).await;
+        let result = authorization.map(|()| self.inner.guards.access.policy().bindings.clone());
+        self.count(context, "bindings", result)
+    }
+
+    pub async fn delete_binding(&self, context: &Context, name: &str) -> Result<()> {
+        let work = async {
+            let operation = Operation::Identity(IdentityOperation::DeleteBinding(name.into()));
+            self.prevent_lockout(context, &operation).await?;
+            let what = format!("binding {name} not found");
+            self.administer(context, operation, AuditKind::AuthBindingDelete, &what).await
+        };
+        self.counted(context, "binding_delete", work).await
+    }
+
+    /// Returns the URL of a configured issuer. An empty name selects the default issuer.
+    pub(super) fn issuer_url(&self, name: &str) -> Result<String> {
+        let jwt = self.issuer().ok_or_else(|| ServiceError::NotFound {
+            what: "no issuer is configured; start the nodes with --jwt-issuer".into(),
+            revision: None,
+        })?;
+        let url = if name.is_empty() { jwt.default_issuer() } else { jwt.issuer_url(name) };
+        url.map(str::to_owned).ok_or_else(|| {
+            let names: Vec<_> = jwt.issuers().map(|(name, _)| name).collect();
+            ServiceError::invalid("issuer", format!("expected one of: {}", names.join(", ")))
+        })
+    }
+}

@@ -1,0 +1,139 @@
+//! Rejects access changes that have surprising side effects, unless `force` is set. To find the
+//! effects, the change is applied to a temporary overlay of the state.
+
+use std::collections::hash_map::{Entry, HashMap};
+
+use llm_config_domain::identity::{self, Denial, Owner, Profile, UserAccess};
+use llm_config_domain::{
+    Action, Command, Credential, Operation, Overlay, Permissions, Reader, Token, apply,
+};
+use llm_config_replica::wall_clock_ms;
+
+use super::manage::AUTH;
+use crate::error::{Result, ServiceError};
+use crate::{Context, Service};
+
+/// The maximum number of token names in an error message.
+const NAMES_MAX: usize = 10;
+
+impl Service {
+    pub(super) async fn prevent_lockout(
+        &self,
+        context: &Context,
+        operation: &Operation,
+    ) -> Result<()> {
+        self.authorize(context, &[AUTH]).await?;
+        if context.force {
+            return Ok(());
+        }
+        self.catch_up(context.deadline).await?;
+        let (policy, now_ms) = (self.inner.guards.access.policy(), wall_clock_ms());
+        if policy.leaves_no_administrator(operation, now_ms) {
+            return at_risk(
+                "this would leave no token that can manage tokens; create another admin token \
+                 first with `llm-config token create NAME --role admin` (add `--service` if you \
+                 signed in with SSO)",
+            );
+        }
+        let revoked = match operation {
+            Operation::Identity(_) => None,
+            Operation::RevokeToken(id)
+                if let Some(principal) = policy.by_id(id)
+                    && matches!(principal.token.credential, Credential::Subject(_))
+                    && self.issuer().is_some() =>
+            {
+                Some(principal)
+            }
+            _ => return Ok(()),
+        };
+        let caller = context.caller.claims().map(|claims| claims.profile.clone());
+        let command = Command::new("system", operation.clone());
+        self.on_view(context, move |view, _| {
+            let mut after = Overlay::new(view);
+            // A rejected command changes nothing, and reports its own error when it is submitted.
+            apply(&mut after, now_ms, &command)?;
+            let preview = Preview { states: [view, &after], now_ms };
+            revoked.map_or(Ok(()), |principal| preview.check_subject_token(&principal.token))?;
+            caller.map_or(Ok(()), |profile| preview.check_caller(&profile))?;
+            preview.check_personal_tokens(policy.tokens())
+        })
+        .await
+    }
+}
+
+fn at_risk(reason: impl Into<String>) -> Result<()> {
+    Err(ServiceError::AccessAtRisk { reason: reason.into() })
+}
+
+fn permissions(access: Result<UserAccess, Denial>) -> Permissions {
+    access.map(|access| access.permissions).unwrap_or_default()
+}
+
+struct Preview<'a> {
+    /// The state before and after the change.
+    states: [&'a dyn Reader; 2],
+    now_ms: u64,
+}
+
+impl Preview<'_> {
+    fn user_permissions(&self, profile: &Profile) -> Result<[Permissions; 2]> {
+        let [before, after] =
+            self.states.map(|state| identity::evaluate(state, profile, None, self.now_ms));
+        Ok([before?, after?].map(permissions))
+    }
+
+    /// Returns `None` if the token doesn't belong to a known user.
+    fn owner_permissions(&self, token: &Token) -> Result<Option<[Permissions; 2]>> {
+        let Owner::User(id) = &token.owner else { return Ok(None) };
+        let user = identity::user(self.states[0], &id.key())?;
+        user.map(|user| self.user_permissions(&user.profile)).transpose()
+    }
+
+    fn check_caller(&self, profile: &Profile) -> Result<()> {
+        match self.user_permissions(profile)?.map(|own| own.allow_everywhere(Action::Auth)) {
+            [true, false] => at_risk(format!(
+                "you would lose the `auth` permission; ask another administrator, or first run `llm-config binding create NAME --user '{}' --role admin`",
+                profile.id.subject
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// A subject token replaces the user's groups, so revoking the token can raise the user's access.
+    fn check_subject_token(&self, token: &Token) -> Result<()> {
+        match self.owner_permissions(token)? {
+            Some([before, after]) if before.first_missing(&after).is_none() => Ok(()),
+            _ => at_risk(format!(
+                "revoking this token lets the groups of {} apply again, which can grant more access; to remove all access, first run `llm-config user block`",
+                token.name
+            )),
+        }
+    }
+
+    /// Administrators create tokens for applications, and might have omitted `--service`.
+    fn check_personal_tokens<'t>(&self, tokens: impl Iterator<Item = &'t Token>) -> Result<()> {
+        let (mut names, mut is_demoted) = (Vec::new(), HashMap::new());
+        for token in tokens.filter(|token| !token.is_expired(self.now_ms)) {
+            let Some(owner) = token.personal_owner() else { continue };
+            if let Entry::Vacant(entry) = is_demoted.entry(owner.key()) {
+                let [before, after] = self.owner_permissions(token)?.unwrap_or_default();
+                entry.insert(before.allow_everywhere(Action::Auth) && before != after);
+            }
+            if is_demoted[&owner.key()] && names.len() < NAMES_MAX {
+                let [before, after] = self.states.map(|state| {
+                    identity::evaluate_personal_token(state, token, owner, self.now_ms)
+                });
+                let lost = permissions(after?).first_missing(&permissions(before?));
+                names.extend(lost.map(|_| token.name.as_str()));
+            }
+        }
+        if names.is_empty() {
+            return Ok(());
+        }
+        names.sort_unstable();
+        at_risk(format!(
+            "an administrator's personal tokens would lose access, including: {}; if applications use them, first replace them with `llm-config token create --service`",
+            names.join(", ")
+        ))
+    }
+}

@@ -1,0 +1,246 @@
+//! Creates, lists and revokes tokens. Signed-in users manage their personal tokens without the
+//! `auth` permission.
+
+use futures::future::join_all;
+use llm_config_domain::identity::{self, IdentityOperation, Owner, UserId, normalize_name};
+use llm_config_domain::{AuditKind, Credential, Operation, Scope, Token, limits};
+use llm_config_replica::wall_clock_ms;
+
+use super::access::{CallerKind, NewToken, new_token};
+use super::jwt::JwtVerifier;
+use super::manage::{AUTH, CreateTokenRequest, CreatedToken, expiration, scope};
+use crate::error::{Result, ServiceError};
+use crate::{Context, Service};
+
+/// The maximum number of unexpired personal tokens for a user without the `auth` permission.
+pub const PERSONAL_TOKENS_MAX: usize = 20;
+/// The default and maximum lifetime of those tokens. The owner's groups are only updated at sign-in,
+/// so this limits how long a token can outlive a group membership.
+pub const PERSONAL_TOKEN_DAYS: u64 = 30;
+/// How long an expired token remains listed, unless the token table is full (30 days).
+const EXPIRED_RETENTION_MS: u64 = 30 * 24 * 3_600_000;
+/// Slots reserved in the token table for tokens created concurrently on other nodes or by requests
+/// that timed out.
+const TOKEN_RESERVE: u64 = 64;
+/// The maximum number of expired tokens to revoke concurrently.
+const REVOCATIONS_MAX: usize = 32;
+
+impl Service {
+    pub async fn create_token(
+        &self,
+        context: &Context,
+        request: CreateTokenRequest,
+    ) -> Result<CreatedToken> {
+        let work = async {
+            let is_personal =
+                !request.service && request.certificate.is_none() && request.subject.is_none();
+            if !is_personal {
+                self.authorize(context, &[AUTH]).await?;
+            }
+            let restricted_to = self.authorize_tokens(context).await?;
+            let scope = scope(&request.namespaces, &request.environments)?;
+            // Create one token at a time per node so that concurrent requests can't exhaust the
+            // reserve.
+            let _creating = self.inner.token_creation.lock().await;
+            self.make_room_for_token(context).await?;
+            self.check_roles_exist(&request.roles)?;
+            let expires_at_ms = expiration(match restricted_to {
+                Some(user) => Some(self.check_personal_limits(user, request.expires_in_seconds)?),
+                None => request.expires_in_seconds,
+            })?;
+            let owner = self.new_token_owner(context, &request).await?;
+            let policy = self.inner.guards.access.policy();
+            let NewToken { id, prefix, text, hash } = new_token()?;
+            let bound = match (request.certificate, request.subject) {
+                (None, None) => None,
+                (Some(name), None) => Some(("certificate", Credential::Certificate(name))),
+                (None, Some(name)) => Some(("subject", Credential::Subject(normalize_name(&name)))),
+                (Some(_), Some(_)) => {
+                    let reason =
+                        "cannot be combined with certificate; create a separate token for each";
+                    return Err(ServiceError::invalid("subject", reason));
+                }
+            };
+            let (credential, prefix, text) = match bound {
+                None => (Credential::Hash(hash), prefix, Some(text)),
+                Some((field, credential)) => {
+                    let mut all = policy.principals().into_iter();
+                    if let Some(existing) =
+                        all.find(|principal| principal.token.credential == credential)
+                    {
+                        let reason = format!(
+                            "already bound to token {}; revoke that token first",
+                            existing.token.id
+                        );
+                        return Err(ServiceError::invalid(field, reason));
+                    }
+                    (credential, String::new(), None)
+                }
+            };
+            let mut token = Token {
+                id,
+                name: request.name,
+                prefix,
+                credential,
+                roles: request.roles,
+                inherits: policy.supports_users && !scope.inherited_environments().is_empty(),
+                scope,
+                created_at_ms: 0,
+                created_by: context.caller.name.to_string(),
+                expires_at_ms,
+                owner,
+            };
+            self.valid_command(context, Operation::CreateToken(token.clone()), None)?;
+            let grants = policy.rights(&token.roles, Scope::default()).grants;
+            self.check_can_grant(context, &token.permissions(grants)).await?;
+            let operation = Operation::CreateToken(token.clone());
+            self.administer(context, operation, AuditKind::AuthTokenCreate, "").await?;
+            match self.inner.guards.access.policy().by_id(&token.id) {
+                Some(principal) => token = principal.token.clone(),
+                // The token was created, but this node has not applied the command yet.
+                None => token.created_at_ms = wall_clock_ms(),
+            }
+            Ok(CreatedToken { token, text })
+        };
+        self.counted(context, "token_create", work).await
+    }
+
+    /// Returns the user if the caller is only allowed to manage their own tokens.
+    async fn authorize_tokens<'c>(&self, context: &'c Context) -> Result<Option<&'c UserId>> {
+        let caller = &context.caller;
+        let user = caller.signed_in_user().filter(|_| !caller.rights.satisfies(&AUTH));
+        self.authorize(context, if user.is_some() { &[] } else { &[AUTH] }).await?;
+        Ok(user)
+    }
+
+    /// Returns the lifetime of a new personal token, in seconds.
+    fn check_personal_limits(&self, user: &UserId, requested_seconds: Option<u64>) -> Result<u64> {
+        let (mut tokens, seconds_max) = (self.personal_tokens(user), PERSONAL_TOKEN_DAYS * 86_400);
+        tokens.retain(|token| !token.is_expired(wall_clock_ms()));
+        if tokens.len() >= PERSONAL_TOKENS_MAX {
+            let reason =
+                format!("you already have {PERSONAL_TOKENS_MAX} personal tokens; revoke one first");
+            return Err(ServiceError::invalid("name", reason));
+        }
+        if requested_seconds > Some(seconds_max) {
+            let reason = format!("a personal token must expire within {PERSONAL_TOKEN_DAYS} days");
+            return Err(ServiceError::invalid("expires_in_seconds", reason));
+        }
+        Ok(requested_seconds.unwrap_or(seconds_max))
+    }
+
+    async fn new_token_owner(
+        &self,
+        context: &Context,
+        request: &CreateTokenRequest,
+    ) -> Result<Owner> {
+        let caller = &context.caller;
+        Ok(match (&request.subject, &caller.user) {
+            (Some(_), _) if request.service => {
+                return Err(ServiceError::invalid(
+                    "service",
+                    "cannot be combined with subject; create a workload binding instead",
+                ));
+            }
+            _ if request.service => Owner::Service,
+            _ if !self.supports_sessions() => Owner::Unowned,
+            (Some(name), _) => {
+                let issuer =
+                    self.issuer().and_then(JwtVerifier::default_issuer).unwrap_or_default();
+                match &identity::users_named(&self.replica().view(), issuer, name)?[..] {
+                    [user] => Owner::User(user.profile.id.clone()),
+                    _ => Owner::Unowned,
+                }
+            }
+            // Otherwise, a service could create a token that counts as a person.
+            _ if caller.kind == CallerKind::Service => Owner::Service,
+            (None, Some(user)) => {
+                if let Some(claims) = caller.claims().filter(|claims| claims.session.is_none()) {
+                    self.update_user(claims).await?;
+                }
+                Owner::User(UserId::clone(user))
+            }
+            (None, None) => Owner::Unowned,
+        })
+    }
+
+    /// Revokes old expired tokens to keep the token table from filling up.
+    ///
+    /// Before format 6, a full table evicts any expired token. That is unsafe for a
+    /// token bound to a subject or certificate, because the caller would then fall back to the
+    /// issuer's roles or to another name in the certificate.
+    async fn make_room_for_token(&self, context: &Context) -> Result<()> {
+        let limit = limits::TOKENS_MAX - TOKEN_RESERVE;
+        let system = Context { deadline: context.deadline, ..self.as_system() };
+        loop {
+            self.catch_up(context.deadline).await?;
+            let principals = self.inner.guards.access.policy().principals();
+            let is_full = principals.len() as u64 >= limit;
+            let retention_ms = if is_full { 0 } else { EXPIRED_RETENTION_MS };
+            let cutoff_ms = wall_clock_ms().saturating_sub(retention_ms);
+            let (mut unbound, bound): (Vec<&Token>, Vec<&Token>) = principals
+                .iter()
+                .map(|principal| &principal.token)
+                .partition(|token| matches!(token.credential, Credential::Hash(_)));
+            unbound.retain(|token| token.is_expired(cutoff_ms));
+            unbound.sort_by_key(|token| token.expires_at_ms);
+            let revocations = unbound.iter().take(REVOCATIONS_MAX).map(|token| {
+                let operation = Operation::RevokeToken(token.id.clone());
+                self.administer(&system, operation, AuditKind::AuthTokenRevoke, "")
+            });
+            for result in join_all(revocations).await {
+                match result {
+                    // Another node may have revoked the token first.
+                    Ok(()) | Err(ServiceError::NotFound { .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            if is_full && !unbound.is_empty() {
+                continue;
+            }
+            if is_full && bound.iter().any(|token| token.expires_at_ms != 0) {
+                return Err(ServiceError::LimitReached {
+                    what: "the table of tokens".into(),
+                    limit,
+                });
+            }
+            return Ok(());
+        }
+    }
+
+    pub(super) fn personal_tokens(&self, user: &UserId) -> Vec<Token> {
+        let policy = self.inner.guards.access.policy();
+        policy.tokens().filter(|token| token.personal_owner() == Some(user)).cloned().collect()
+    }
+
+    pub async fn tokens(&self, context: &Context) -> Result<Vec<Token>> {
+        let result = self.authorize_tokens(context).await.map(|user| {
+            let mut tokens = match user {
+                Some(user) => self.personal_tokens(user),
+                None => self.inner.guards.access.policy().tokens().cloned().collect(),
+            };
+            tokens.sort_by(|a, b| a.id.cmp(&b.id));
+            tokens
+        });
+        self.count(context, "tokens", result)
+    }
+
+    pub async fn revoke_token(&self, context: &Context, id: &str) -> Result<()> {
+        let work = async {
+            let what = format!("token {id} not found");
+            let operation = if let Some(user) = self.authorize_tokens(context).await? {
+                self.catch_up(context.deadline).await?;
+                if !self.personal_tokens(user).iter().any(|token| token.id == id) {
+                    return Err(ServiceError::NotFound { what, revision: None });
+                }
+                Operation::Identity(IdentityOperation::RevokeOwnToken(id.to_owned()))
+            } else {
+                let operation = Operation::RevokeToken(id.to_owned());
+                self.prevent_lockout(context, &operation).await?;
+                operation
+            };
+            self.administer(context, operation, AuditKind::AuthTokenRevoke, &what).await
+        };
+        self.counted(context, "token_revoke", work).await
+    }
+}

@@ -1,0 +1,231 @@
+//! Records users when they sign in, finds them by name, and blocks them.
+
+use llm_config_domain::identity::{
+    self, Block, IdentityOperation, Owner, Profile, PutUser, User, UserId, UserKey,
+};
+use llm_config_domain::{AuditKind, Operation, limits, query};
+use llm_config_replica::wall_clock_ms;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::access::Claims;
+use super::manage::AUTH;
+use super::sessions::LEADER_TIMEOUT;
+use crate::error::{Result, ServiceError};
+use crate::request::Listed;
+use crate::{Context, Service};
+
+/// A request to block or unblock a user. Set either `user` or `subject`.
+#[derive(Debug, Clone, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schema(as = BlockBody)]
+pub struct BlockRequest {
+    /// The name or subject of a user who has signed in.
+    pub user: String,
+    /// The `sub` claim of any user or workload.
+    pub subject: String,
+    /// The issuer's name or URL. Defaults to the issuer that is used for sign-in.
+    pub issuer: String,
+    /// The reason for a block.
+    pub reason: String,
+}
+
+pub struct UserStatus {
+    pub profile: Profile,
+    pub block: Option<Block>,
+}
+
+impl Service {
+    /// Lists a page of users. If `name` isn't empty, returns only the users with that name or subject.
+    pub async fn users(
+        &self,
+        context: &Context,
+        name: String,
+        cursor: &str,
+    ) -> Result<Listed<UserStatus>> {
+        let work = async {
+            self.authorize(context, &[AUTH]).await?;
+            let after = hex::decode(cursor).ok().and_then(|key| UserKey::try_from(key).ok());
+            if after.is_none() && !cursor.is_empty() {
+                return Err(ServiceError::invalid("cursor", "must come from the previous page"));
+            }
+            let issuers = self.issuer().into_iter().flat_map(|jwt| jwt.issuers());
+            let issuers: Vec<_> = issuers.map(|(_, url)| url.to_owned()).collect();
+            self.on_view(context, move |view, revision| {
+                let (mut users, mut next_cursor) =
+                    (identity::users_with_subject(view, &name)?, None);
+                for issuer in &issuers {
+                    let named = identity::users_named(view, issuer, &name)?.into_iter();
+                    users.extend(named.filter(|user| user.profile.id.subject != name));
+                }
+                if name.is_empty() {
+                    users = identity::users(view, after.as_ref(), limits::PAGE_LIMIT_DEFAULT)?;
+                    let last = users.get(limits::PAGE_LIMIT_DEFAULT - 1);
+                    next_cursor = last.map(|user| hex::encode(user.profile.id.key()));
+                }
+                let status = |User { profile, .. }| {
+                    Ok(UserStatus { block: identity::block(view, &profile.id.key())?, profile })
+                };
+                let items = users.into_iter().map(status).collect::<Result<_>>()?;
+                Ok(Listed { items, next_cursor, revision })
+            })
+            .await
+        };
+        self.counted(context, "users", work).await
+    }
+
+    pub async fn blocked_users(&self, context: &Context) -> Result<Vec<UserStatus>> {
+        self.authorize(context, &[AUTH]).await?;
+        let work = self.on_view(context, |view, _| {
+            let status = |block: Block| {
+                let profile = identity::user(view, &block.user.key())?.unwrap_or_default().profile;
+                Ok(UserStatus { profile, block: Some(block) })
+            };
+            identity::blocks(view)?.into_iter().map(status).collect()
+        });
+        self.counted(context, "users", work).await
+    }
+
+    /// Blocks a user. Also returns the names of the personal tokens that stop working.
+    pub async fn block_user(
+        &self,
+        context: &Context,
+        request: BlockRequest,
+    ) -> Result<(UserStatus, Vec<String>)> {
+        let work = async {
+            let profile = self.block_target(context, &request).await?;
+            let block = Block {
+                user: profile.id.clone(),
+                reason: request.reason,
+                created_at_ms: wall_clock_ms(),
+                created_by: context.caller.name.to_string(),
+            };
+            let operation = Operation::Identity(IdentityOperation::Block(block.clone()));
+            self.prevent_lockout(context, &operation).await?;
+            self.administer(context, operation, AuditKind::AuthUserBlock, "").await?;
+            let tokens = self.personal_tokens(&profile.id).into_iter();
+            let tokens = tokens.filter(|token| !token.is_expired(block.created_at_ms));
+            let names = tokens.map(|token| token.name).collect();
+            Ok((UserStatus { profile, block: Some(block) }, names))
+        };
+        self.counted(context, "user_block", work).await
+    }
+
+    pub async fn unblock_user(
+        &self,
+        context: &Context,
+        request: BlockRequest,
+    ) -> Result<UserStatus> {
+        let work = async {
+            let profile = self.block_target(context, &request).await?;
+            if !request.reason.is_empty() {
+                return Err(ServiceError::invalid("reason", "only applies to a block"));
+            }
+            let what = format!(
+                "no block found for {}; if `llm-config token list` shows an expired subject token for this user, revoke that token",
+                profile.display_name()
+            );
+            let operation = Operation::Identity(IdentityOperation::Unblock(profile.id.clone()));
+            self.administer(context, operation, AuditKind::AuthUserUnblock, &what).await?;
+            Ok(UserStatus { profile, block: None })
+        };
+        self.counted(context, "user_unblock", work).await
+    }
+
+    async fn block_target(&self, context: &Context, request: &BlockRequest) -> Result<Profile> {
+        self.authorize(context, &[AUTH]).await?;
+        if request.user.is_empty() == request.subject.is_empty() {
+            return Err(ServiceError::invalid("user", "specify either user or subject"));
+        }
+        let issuer = self.issuer_url(&request.issuer)?;
+        self.catch_up(context.deadline).await?;
+        if request.user.is_empty() {
+            let id = UserId { issuer, subject: request.subject.clone() };
+            let user = identity::user(&self.replica().view(), &id.key())?.unwrap_or_default();
+            return Ok(Profile { id, ..user.profile });
+        }
+        self.find_user(&issuer, &request.user)?.ok_or_else(|| ServiceError::NotFound {
+            what: format!(
+                "user {:.200} has not signed in; look up their `sub` claim at the issuer and pass it with `--subject`",
+                request.user
+            ),
+            revision: None,
+        })
+    }
+
+    /// Finds a known user by subject or name.
+    pub(super) fn find_user(&self, issuer: &str, name: &str) -> Result<Option<Profile>> {
+        let (view, id) =
+            (self.replica().view(), UserId { issuer: issuer.into(), subject: name.into() });
+        if let Some(user) = identity::user(&view, &id.key())? {
+            return Ok(Some(user.profile));
+        }
+        let mut users = identity::users_named(&view, issuer, name)?;
+        if users.len() > 1 {
+            let reason = format!(
+                "{} users are named {name}; specify a subject from `llm-config user list`",
+                users.len()
+            );
+            return Err(ServiceError::invalid("user", reason));
+        }
+        Ok(users.pop().map(|user| user.profile))
+    }
+
+    /// Stores the claims of a sign-in, even if they remove the user's access.
+    pub(super) async fn update_user(&self, claims: &Claims) -> Result<UserId> {
+        if !self.supports_sessions() {
+            return Err(ServiceError::not_ready("some members run an older release"));
+        }
+        self.catch_up(self.deadline(Some(LEADER_TIMEOUT))).await?;
+        self.store_user(claims, true).await.map(|()| claims.profile.id.clone())
+    }
+
+    /// Records the user of a JWT on first use. Authentication doesn't depend on this write.
+    pub(super) async fn remember_user(&self, claims: &Claims) {
+        let is_connected =
+            || self.replica().leader_contact_age().is_some_and(|age| age < LEADER_TIMEOUT);
+        if !claims.profile.name.is_empty()
+            && self.supports_sessions()
+            && is_connected()
+            && let Err(error) = self.store_user(claims, false).await
+        {
+            tracing::debug!(%error, "failed to record a user");
+        }
+    }
+
+    /// Stores a user if anything has changed. Only a sign-in replaces the stored claims, because
+    /// access tokens often omit groups.
+    async fn store_user(&self, claims: &Claims, is_sign_in: bool) -> Result<()> {
+        let (access, profile) = (&self.inner.guards.access, &claims.profile);
+        let policy = access.policy();
+        let unpinned =
+            access.named_token(&policy, profile).filter(|token| token.owner == Owner::Unowned);
+        let must_pin =
+            unpinned.is_some() || identity::has_pending_bindings(&policy.identities, profile)?;
+        let has_name =
+            profile.name != profile.id.subject && access.is_default_issuer(&profile.id.issuer);
+        if !(is_sign_in || must_pin || has_name) {
+            return Ok(());
+        }
+        let stored = identity::user(&self.replica().view(), &profile.id.key())?;
+        let profile = match stored.map(|user| user.profile) {
+            Some(stored) if !must_pin && (!is_sign_in || stored == *profile) => return Ok(()),
+            Some(stored) if !is_sign_in => Profile { name: profile.name.clone(), ..stored },
+            Some(_) => profile.clone(),
+            None => {
+                // Anyone might have an account at the issuer, so strangers must not fill the table.
+                let is_stranger = !must_pin
+                    && access.user_caller(claims.clone().into(), wall_clock_ms()).is_err();
+                if is_stranger || query::meta(&self.replica().view())?.users >= limits::USERS_MAX {
+                    return Ok(());
+                }
+                profile.clone()
+            }
+        };
+        let put = PutUser { profile, subject_token: unpinned.map(|token| token.id.clone()) };
+        let context = Context { deadline: self.deadline(Some(LEADER_TIMEOUT)), ..self.as_system() };
+        let (operation, key) = (IdentityOperation::PutUser(put), uuid::Uuid::now_v7().to_string());
+        self.execute(&context, Operation::Identity(operation), Some(key), String::new()).await?;
+        self.catch_up(context.deadline).await
+    }
+}

@@ -1,0 +1,43 @@
+//! Tests `binding`, `user`, `login` and `logout`. `tests/browser` covers a successful login.
+
+use llm_config_tests::{assert_contains, has};
+use serde_json::json;
+
+use super::harness::Cli;
+
+#[test]
+fn manages_bindings_blocks_and_logins() {
+    let mut cli = Cli::secured();
+    cli.fails("login --no-browser", 1, "single sign-on is not configured");
+    cli.fails("binding create team --group team --role viewer", 1, "no issuer is configured");
+
+    // The issuer's port is reserved, but doesn't accept connections.
+    let issuer = tokio::net::TcpSocket::new_v4().unwrap();
+    issuer.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let node = &mut cli.cluster.nodes[0];
+    node.stop();
+    node.extra_args.extend([
+        format!("--jwt-issuer=http://{}", issuer.local_addr().unwrap()),
+        "--sign-in-client=console".to_owned(),
+        "--console-url=https://config.example".to_owned(),
+    ]);
+    node.serve();
+    node.wait_for_log("the issuer has no role bindings");
+
+    let create = "binding create team --group /platform --role editor --env production";
+    assert_contains(&cli.eventually(create).stdout, "group /platform");
+    cli.ok(create);
+    has(&cli.json("binding list")[0], json!({"name": "team", "environments": ["production"]}));
+    cli.ok("binding delete team");
+    cli.fails("binding delete team", 1, "binding team not found");
+
+    cli.fails("user block ada@example.com", 1, "has not signed in");
+    cli.ok("user block --subject u-1 --reason left");
+    assert_eq!(cli.json("user list")[0]["block"]["reason"], "left");
+    assert!(cli.json("user unblock u-1")["block"].is_null());
+    assert_eq!(cli.json("token create app --role viewer --service")["service"], true);
+
+    cli.fails("login --no-browser", 1, "https://config.example/console/login?challenge=");
+    cli.pipe("login --no-browser", &format!("lcs_{:072}", 0)).exits(1, "the login code is invalid");
+    assert_contains(&cli.ok("logout").stderr, "not logged in");
+}
