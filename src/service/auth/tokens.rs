@@ -154,6 +154,8 @@ impl Service {
             }
             // Otherwise, a service could create a token that counts as a person.
             _ if caller.kind == CallerKind::Service => Owner::Service,
+            // Existing provisioning jobs expect their tokens to be independent of them.
+            _ if caller.is_jwt_without_binding() => Owner::Unowned,
             (None, Some(user)) => {
                 if let Some(claims) = caller.claims().filter(|claims| claims.session.is_none()) {
                     self.update_user(claims).await?;

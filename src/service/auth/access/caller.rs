@@ -111,6 +111,13 @@ impl Caller {
         }
     }
 
+    /// Returns whether the caller sent a JWT that has access through a role name or a subject token.
+    pub(crate) fn is_jwt_without_binding(&self) -> bool {
+        let user = self.authority().and_then(|authority| authority.user.as_ref());
+        self.claims().is_some_and(|claims| claims.session.is_none())
+            && (self.token_id().is_some() || user.is_some_and(|user| !user.roles.is_empty()))
+    }
+
     /// Returns the user if the caller is a person with a console session or a CLI login.
     pub fn signed_in_user(&self) -> Option<&UserId> {
         self.claims()?.session.as_ref()?;

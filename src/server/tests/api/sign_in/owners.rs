@@ -124,3 +124,12 @@ async fn only_equal_token_names_are_one_person() {
     let partner = issuer.token(&json!({"email": "alex@partner.example"}));
     approve(&node, &partner, &proposal).await.expect(200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn provisioning_job_without_binding_creates_unowned_tokens() {
+    let (issuer, node) = start().await;
+    let job = issuer.token(&json!({"groups": ["admin"]}));
+    let app = create_token(&node, &job, json!({"name": "app"})).await;
+    bind(&node, "others", "viewer", json!({"group": "Others"})).await;
+    assert_eq!(node.get_as(&app, WHOAMI).await.expect(200)["name"], "app");
+}
