@@ -81,7 +81,7 @@ document! {
 document! {
     GrantView of Grant {
         /// The allowed actions: `read`, `write`, `delete`, `rollback`, `propose`, `approve`,
-        /// `abort`, `reveal`, `audit`, `auth`, `cluster` or `backup`.
+        /// `abort`, `bypass`, `reveal`, `audit`, `auth`, `cluster` or `backup`.
         actions: Vec<String>,
         /// The namespaces the grant applies to. If empty, it applies to all namespaces.
         namespaces: Vec<String>,

@@ -11,6 +11,7 @@ mod cluster;
 mod entry;
 mod identity;
 mod json;
+mod policy;
 mod rollout;
 mod schema;
 mod txn;
@@ -29,6 +30,7 @@ pub use entry::{
 };
 pub use identity::{BindingView, UserBlockView, UserView};
 pub use json::{Json, JsonObject, present};
+pub use policy::{EffectivePolicyView, OverrideView, PolicyBody, PolicyList, PolicyView};
 pub use rollout::{RolloutResult, RolloutView};
 pub use schema::Schema;
 pub use txn::{CompareBody, TxnAnswer, TxnBody, TxnResult};

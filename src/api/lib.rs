@@ -14,3 +14,5 @@ pub mod http;
 pub mod metrics;
 pub mod request_id;
 mod timeout;
+
+pub use convert::policy::effective_policy;

@@ -8,8 +8,8 @@ use llm_config_client::Error;
 use crate::args::{Cli, Command, names};
 use crate::commands::{
     audit, backup, bans, bindings, changes, check, clients, cluster, contexts, edit, entries,
-    export, follow, import, keys, login, man, roles, rollouts, schema, status, tokens, txn, users,
-    watch,
+    export, follow, import, keys, login, man, policies, roles, rollouts, schema, status, tokens,
+    txn, users, watch,
 };
 use crate::error::{Usage, WaitFailed, at_path, is_write_denied, needs_upgrade, violations};
 use crate::mcp;
@@ -79,6 +79,7 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
             }
         }
         Command::Change(command) => changes::run(session, command).await,
+        Command::Policy(command) => policies::run(session, command).await,
         Command::Rollout(command) => rollouts::run(session, command).await,
         Command::Clients(args) => clients::run(session, args).await,
         Command::Schema(command) => schema::run(session, command).await,

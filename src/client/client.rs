@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tonic::metadata::{AsciiMetadataValue, MetadataMap};
+use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue, MetadataMap};
 use tonic::{Request, Response, Status};
 use tracing::Instrument as _;
 
@@ -44,6 +44,7 @@ pub struct Client {
     /// Disables retries, for callers that implement their own.
     once: bool,
     force: bool,
+    bypass: Option<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -112,7 +113,7 @@ fields! {
     Read, options, read: Option<ReadOptions>,
     GetRequest ListRequest ListNamespacesRequest HistoryRequest DiffRequest ResolveRequest ExportRequest
     GetSchemaRequest ListSchemasRequest ListAuditRequest GetChangeRequest ListChangesRequest ListClientsRequest
-    GetRolloutRequest ListRolloutsRequest
+    GetRolloutRequest ListRolloutsRequest GetEffectivePolicyRequest ListPoliciesRequest
 }
 impl Read for v1::PreviewRequest {
     fn options(&mut self) -> &mut Option<ReadOptions> {
@@ -122,7 +123,7 @@ impl Read for v1::PreviewRequest {
 fields! {
     Write, key, idempotency_key: String,
     SetRequest DeleteRequest RollbackRequest TxnRequest PutSchemaRequest DeleteSchemaRequest
-    ProposeRequest DecideRequest StartRolloutRequest UpdateRolloutRequest
+    ProposeRequest DecideRequest StartRolloutRequest UpdateRolloutRequest SetPolicyRequest DeletePolicyRequest
 }
 
 /// Generates methods that return the raw response message.
@@ -186,6 +187,7 @@ impl Client {
             }),
             once: false,
             force: false,
+            bypass: None,
         })
     }
 
@@ -199,6 +201,13 @@ impl Client {
     #[must_use]
     pub fn force(&self) -> Self {
         Self { force: true, ..self.clone() }
+    }
+
+    /// Returns a clone of this client whose writes bypass approval policies. This requires the
+    /// `bypass` permission, and the reason is recorded in the audit log.
+    #[must_use]
+    pub fn bypass(&self, reason: &str) -> Self {
+        Self { bypass: Some(reason.into()), ..self.clone() }
     }
 
     /// Returns the highest revision this client has seen. Reads in this session never return older
@@ -475,6 +484,10 @@ impl Client {
         }
         if let Some(credential) = credential {
             request.metadata_mut().insert("authorization", credential.value.clone());
+        }
+        if let Some(reason) = &self.bypass {
+            let reason = BinaryMetadataValue::from_bytes(reason.as_bytes());
+            request.metadata_mut().insert_bin("x-config-bypass-bin", reason);
         }
         if self.force {
             request

@@ -60,6 +60,7 @@ mod nodes;
 mod object;
 mod options;
 mod pages;
+mod policies;
 mod reads;
 mod report;
 mod retry;

@@ -23,7 +23,7 @@ use llm_config_service::auth::jwt::BACK;
 use links::{CLI_LOGIN, ROOT, SAMPLE_DATA, SIGN_IN, SIGN_OUT, SSO_START, STYLE};
 use pages::{
     access, audit, browse, changes, clients, cluster, compare, entry, environments, overview,
-    rollout_actions, rollouts, sample_data, search,
+    policy, rollout_actions, rollouts, sample_data, search,
 };
 use session::error_page::RequestSnapshot;
 use session::{cli_login, issuer};
@@ -58,6 +58,7 @@ fn routes() -> Router<Service> {
         .route("/console/compare/{ns}", get(environments::show).post(environments::promote))
         .route("/console/changes", get(changes::all))
         .route("/console/change/{ns}/{id}", get(changes::show).post(changes::decide))
+        .route("/console/policy/{ns}", get(policy::show))
         .route("/console/rollouts", get(rollouts::all))
         .route("/console/rollout/{ns}/{key}", get(rollouts::show).post(rollout_actions::act))
         .route("/console/e/{ns}/{key}", get(entry::show).post(entry::reveal))

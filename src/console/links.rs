@@ -5,7 +5,7 @@ use http::{StatusCode, header};
 use llm_config_api::http::HandlerResult;
 use llm_config_api::http::path::ENCODED;
 use llm_config_domain::rollouts::subject;
-use llm_config_domain::{APPROVAL_POLICY_KEY, Address, Entry};
+use llm_config_domain::{APPROVAL_POLICY_KEY, Address, Entry, Environment, Namespace};
 use llm_config_service::Target;
 use llm_config_service::auth::jwt::BACK;
 use percent_encoding::utf8_percent_encode;
@@ -86,4 +86,8 @@ pub(crate) fn version_diff_link(entry: &Entry) -> String {
 
 pub(crate) fn revision_link(revision: u64) -> String {
     link(&["revision"], &[("revision", &revision.to_string())])
+}
+
+pub(crate) fn policy_link(namespace: &Namespace, environment: Environment) -> String {
+    link(&["policy", namespace.as_str()], &[("env", environment.as_str())])
 }

@@ -10,7 +10,7 @@ use llm_config_api::http::body::{TXN_BODY_BYTES_MAX, read};
 use llm_config_api::http::call::caller;
 use llm_config_api::http::path::decode;
 use llm_config_api::http::problem::Failure;
-use llm_config_domain::{Action, Entry, Environment, Namespace, Need};
+use llm_config_domain::{Action, Clearance, Entry, Environment, Namespace, Need};
 use llm_config_service::auth::access::Caller;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{Context, GetRequest, PageOptions, Service, Target, environment};
@@ -46,7 +46,9 @@ impl FromRequest<Service> for ConsoleCall {
 
 impl ConsoleCall {
     pub(crate) fn context(&self) -> Context {
-        self.service.context(self.caller.clone(), None)
+        let reason = self.form.text("bypass").trim();
+        let clearance = (!reason.is_empty()).then(|| Clearance::Bypass(reason.to_owned()));
+        Context { clearance, ..self.service.context(self.caller.clone(), None) }
     }
 
     /// Returns a decoded path segment, such as the namespace in `/console/e/{ns}/{key}`.

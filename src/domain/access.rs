@@ -7,7 +7,7 @@ use std::fmt;
 
 use crate::identity::{self, Owner, UserId};
 use crate::limits;
-use crate::names::{Address, Environment, InvalidArgument, Namespace, check_line};
+use crate::names::{Address, Environment, InvalidArgument, Key, Namespace, check_line};
 
 /// An action that requires a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,11 +36,13 @@ pub enum Action {
     Approve,
     /// Abort rollouts.
     Abort,
+    /// Skip approval in a protected environment.
+    Bypass,
 }
 
 impl Action {
     /// All actions, ordered by code.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Read,
         Self::Write,
         Self::Delete,
@@ -53,6 +55,7 @@ impl Action {
         Self::Propose,
         Self::Approve,
         Self::Abort,
+        Self::Bypass,
     ];
 
     /// Returns the name used in the API.
@@ -70,6 +73,7 @@ impl Action {
             Self::Propose => "propose",
             Self::Approve => "approve",
             Self::Abort => "abort",
+            Self::Bypass => "bypass",
         }
     }
 
@@ -94,6 +98,7 @@ impl Action {
     /// Returns the oldest command and record format that has this action.
     fn format(self) -> u8 {
         match self {
+            Self::Bypass => 6,
             Self::Abort => 5,
             Self::Propose | Self::Approve => 4,
             _ => 2,
@@ -413,7 +418,8 @@ impl Permissions {
     pub fn satisfies(&self, need: &Need) -> bool {
         match need {
             Need::Everywhere(action) => self.allow_everywhere(*action),
-            Need::At { action, namespace, environment } => {
+            Need::At { action, namespace, environment }
+            | Need::Entry(action, Address { namespace, environment, .. }) => {
                 self.allow(*action, namespace, *environment)
             }
         }
@@ -506,6 +512,8 @@ pub enum Need {
         /// The environment.
         environment: Environment,
     },
+    /// A permission in the namespace and environment of an entry. The key is only used for auditing.
+    Entry(Action, Address),
     /// A cluster-wide permission.
     Everywhere(Action),
 }
@@ -513,14 +521,28 @@ pub enum Need {
 impl Need {
     /// Returns the permission required to perform `action` on the entry at `address`.
     pub fn at(action: Action, address: &Address) -> Self {
-        let (namespace, environment) = (address.namespace.clone(), address.environment);
-        Self::At { action, namespace, environment }
+        Self::Entry(action, address.clone())
+    }
+
+    /// Adds the key that the request is for.
+    pub fn for_key(self, key: &Key) -> Self {
+        let Self::At { action, namespace, environment } = self else { return self };
+        Self::Entry(action, Address { namespace, key: key.clone(), environment })
+    }
+
+    /// Returns the address to record in the audit log. The key is `*` for a whole namespace.
+    pub fn address(&self) -> Option<Address> {
+        match self {
+            Self::At { namespace, environment, .. } => Some(namespace.any_key(*environment)),
+            Self::Entry(_, address) => Some(address.clone()),
+            Self::Everywhere(_) => None,
+        }
     }
 
     /// Returns the required action.
     pub fn action(&self) -> Action {
         match self {
-            Self::At { action, .. } | Self::Everywhere(action) => *action,
+            Self::At { action, .. } | Self::Entry(action, _) | Self::Everywhere(action) => *action,
         }
     }
 }
@@ -529,7 +551,8 @@ impl Need {
 impl fmt::Display for Need {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::At { action, namespace, environment } => {
+            Self::At { action, namespace, environment }
+            | Self::Entry(action, Address { namespace, environment, .. }) => {
                 write!(f, "{action} in namespace {namespace}, environment {environment}")
             }
             Self::Everywhere(action) => write!(f, "{action} without restriction"),

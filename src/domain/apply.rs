@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::access::Credential;
+use crate::access::{Action, Credential};
+use crate::approvals;
 use crate::audit;
 use crate::bans;
 use crate::change_log;
@@ -282,6 +283,7 @@ fn execute_operation<R: Reader + ?Sized>(
         Operation::Rollback(rollback) => {
             Ok(Outcome::RolledBack { entry: writer.rollback(rollback)? })
         }
+        Operation::SetPolicy(set) => approvals::table::set(writer, set),
         Operation::Txn(txn) => transact(writer, txn),
         Operation::Compact(compact) => Ok(compact_history(&mut writer.meta, *compact)?),
         Operation::AdvanceNotifications(revision) => {
@@ -346,7 +348,14 @@ fn append_audit<R: Reader + ?Sized>(
         }
         (_, Some(origin)) => {
             let event = audit_event(command, origin, outcome, writer.changes());
-            audit::append(writer.store, &mut writer.meta, revision, event)
+            let bypass =
+                event.as_ref().zip(writer.guard.bypassed).map(|(event, reason)| AuditEvent {
+                    kind: AuditKind::PolicyBypass,
+                    comment: reason.to_owned(),
+                    detail: event.kind.as_str().to_owned(),
+                    ..event.clone()
+                });
+            audit::append(writer.store, &mut writer.meta, revision, event.into_iter().chain(bypass))
         }
         (_, None) => return Ok(()),
     };
@@ -369,6 +378,10 @@ fn audit_event(
         Operation::Rollback(rollback) => {
             (AuditKind::ConfigRollback, format!("to version {}", rollback.version))
         }
+        Operation::SetPolicy(set) if set.required.is_some() => {
+            (AuditKind::PolicySet, set.audit_detail())
+        }
+        Operation::SetPolicy(set) => (AuditKind::PolicyDelete, set.audit_detail()),
         Operation::Txn(_) if changes.is_empty() => return None,
         Operation::Txn(_) => {
             let sets = changes.iter().filter(|change| !change.entry.deleted()).count();
@@ -430,6 +443,7 @@ fn audit_event(
             comments.find(|comment| !comment.is_empty()).unwrap_or_default()
         }
         Operation::Identity(IdentityOperation::Block(block)) => &block.reason,
+        Operation::SetPolicy(set) => &set.comment,
         Operation::PutSchema(put) => &put.comment,
         Operation::DeleteSchema(delete) => &delete.comment,
         _ => "",
@@ -438,6 +452,12 @@ fn audit_event(
         address: change.entry.address.clone(),
         version: change.entry.version,
     };
+    let targets = match &command.operation {
+        Operation::SetPolicy(set) => {
+            Vec::from_iter(set.scope.need(Action::Bypass).address().map(Into::into))
+        }
+        _ => changes.iter().take(limits::AUDIT_TARGETS_MAX).map(target).collect(),
+    };
     Some(AuditEvent {
         kind,
         actor: command.actor.clone(),
@@ -445,7 +465,7 @@ fn audit_event(
         source: origin.source.clone(),
         request_id: origin.request_id.clone(),
         node: origin.node,
-        targets: changes.iter().take(limits::AUDIT_TARGETS_MAX).map(target).collect(),
+        targets,
         comment: comment.to_owned(),
         detail: truncate(detail, limits::AUDIT_DETAIL_BYTES_MAX),
     })

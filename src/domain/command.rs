@@ -12,6 +12,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use crate::access::{Action, Need, Role, Token};
+use crate::approvals::{Clearance, SetPolicy};
 use crate::details::Details;
 use crate::event::AuditEvent;
 use crate::identity::{IdentityOperation, Profile};
@@ -81,6 +82,9 @@ pub struct Origin {
     /// The authorization details. `None` if authentication is disabled.
     #[prost(message, optional, tag = "5")]
     pub authority: Option<Authorization>,
+    /// The grounds on which the command can change protected values.
+    #[prost(oneof = "Clearance", tags = "20, 21, 22")]
+    pub clearance: Option<Clearance>,
 }
 
 /// A record of how a command was authorized.
@@ -127,6 +131,8 @@ pub enum Operation {
     Rollback(Rollback),
     /// Compares versions and atomically runs one of two lists of operations.
     Txn(Txn),
+    /// Creates, replaces or deletes an approval policy.
+    SetPolicy(SetPolicy),
     /// Compacts the change log.
     Compact(Compact),
     /// Records that the notifications for all earlier revisions have been handled.
@@ -522,6 +528,7 @@ impl Operation {
             Self::PutSchema(put) => vec![&put.schema],
             Self::Delete(_)
             | Self::Rollback(_)
+            | Self::SetPolicy(_)
             | Self::Compact(_)
             | Self::AdvanceNotifications(_)
             | Self::BootstrapCluster(_)
@@ -574,6 +581,9 @@ impl Operation {
                     Need::at(Action::Write, &Address { namespace, key, environment })
                 };
                 Environment::ALL.into_iter().map(at).collect()
+            }
+            Self::SetPolicy(set) => {
+                [Action::Bypass, Action::Write].map(|action| set.scope.need(action)).into()
             }
             Self::Compact(_) => vec![Need::Everywhere(Action::Cluster)],
             Self::AdvanceNotifications(_) => Vec::new(),
@@ -661,6 +671,11 @@ impl Command {
     /// ciphertext differs on every attempt.
     pub fn with_request(self, key: impl Into<String>, digest: [u8; 32]) -> Self {
         Self { request: Some(RequestId { key: key.into(), digest }), ..self }
+    }
+
+    /// Returns the grounds on which the command can change protected values.
+    pub fn clearance(&self) -> Option<&Clearance> {
+        self.origin.as_ref()?.clearance.as_ref()
     }
 
     /// Returns the identity that the idempotency key is scoped to.

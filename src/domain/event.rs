@@ -75,11 +75,17 @@ pub enum AuditKind {
     AuthSignIn,
     /// A user signed out.
     AuthSignOut,
+    /// An approval policy was created or updated.
+    PolicySet,
+    /// An approval policy was deleted.
+    PolicyDelete,
+    /// A command bypassed an approval policy. The comment is the reason.
+    PolicyBypass,
 }
 
 impl AuditKind {
     /// All kinds, ordered by code.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 37] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -114,6 +120,9 @@ impl AuditKind {
         Self::AuthUserUnblock,
         Self::AuthSignIn,
         Self::AuthSignOut,
+        Self::PolicySet,
+        Self::PolicyDelete,
+        Self::PolicyBypass,
     ];
 
     /// Returns the name used in the API.
@@ -153,6 +162,9 @@ impl AuditKind {
             Self::AuthUserUnblock => "auth.user_unblock",
             Self::AuthSignIn => "auth.sign_in",
             Self::AuthSignOut => "auth.sign_out",
+            Self::PolicySet => "policy.set",
+            Self::PolicyDelete => "policy.delete",
+            Self::PolicyBypass => "policy.bypass",
         }
     }
 
@@ -202,6 +214,12 @@ pub struct AuditTarget {
     pub address: Address,
     /// The entry's version at the time of the event, or 0 if not applicable.
     pub version: u64,
+}
+
+impl From<Address> for AuditTarget {
+    fn from(address: Address) -> Self {
+        Self { address, version: 0 }
+    }
 }
 
 /// An audit event, before it is appended to the chain.

@@ -20,6 +20,8 @@
 //! | requesters     | `1f` actor                                            | Requester      |
 //! | forgotten      | `20` namespace `00` environment                       | Forgotten      |
 //! | ended rollouts | `21` namespace `00` environment key                   | Ended          |
+//! | policies       | `22` `01` namespace                                   | Policies       |
+//! | check names    | `22` `02` name                                        | (format only)  |
 //! | bindings       | `23` name                                             | Binding        |
 //! | grant index    | `24` term hash, key of a binding or token             | Reference      |
 //! | blocks         | `25` user hash                                        | Block          |
@@ -50,6 +52,7 @@ pub(crate) const SCHEMAS: u8 = 0x1e;
 const REQUESTERS: u8 = 0x1f;
 const FORGOTTEN: u8 = 0x20;
 const ENDED_ROLLOUTS: u8 = 0x21;
+const APPROVAL_POLICIES: u8 = 0x22;
 pub(crate) const BINDINGS: u8 = 0x23;
 pub(crate) const GRANT_INDEX: u8 = 0x24;
 pub(crate) const BLOCKS: u8 = 0x25;
@@ -79,6 +82,7 @@ pub(crate) fn table(key: &[u8]) -> Option<&'static str> {
         REQUESTERS => "requesters",
         FORGOTTEN => "forgotten",
         ENDED_ROLLOUTS => "ended rollouts",
+        APPROVAL_POLICIES => "approval policies",
         BINDINGS => "bindings",
         GRANT_INDEX => "grant index",
         BLOCKS => "blocks",
@@ -406,6 +410,18 @@ pub(crate) fn schema(namespace: &Namespace, key: &str) -> Vec<u8> {
     join(SCHEMAS, &[namespace.as_str().as_bytes(), &[END], key.as_bytes()])
 }
 
+pub(crate) fn approval_policies(namespace: &str) -> Vec<u8> {
+    join(APPROVAL_POLICIES, &[&[1], namespace.as_bytes()])
+}
+
+pub(crate) fn approval_policy_range() -> (Vec<u8>, Vec<u8>) {
+    page(approval_policies(""), None)
+}
+
+pub(crate) fn check_name(name: &str) -> Vec<u8> {
+    join(APPROVAL_POLICIES, &[&[2], name.as_bytes()])
+}
+
 /// Returns the range of schemas in a namespace, limited to keys that start with `prefix` and sort
 /// after `after`.
 pub(crate) fn schema_range(
@@ -433,7 +449,7 @@ pub(crate) fn owner(key: &[u8]) -> Result<Owner, StoreError> {
         Some(
             &(HEADS | VERSIONS | CHANGES | NAMESPACES | REQUESTS | REQUEST_EXPIRY | TOKENS | ROLES
             | BANS | DATA_KEYS | SEALED | AUDIT | SCHEMAS | REQUESTERS | FORGOTTEN
-            | ENDED_ROLLOUTS),
+            | ENDED_ROLLOUTS | APPROVAL_POLICIES),
         ) => Ok(Owner::Store),
         Some(&(BINDINGS | GRANT_INDEX | BLOCKS | USERS | USER_INDEX)) => Ok(Owner::Store),
         Some(&NODES) => Ok(Owner::Nodes),

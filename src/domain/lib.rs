@@ -13,6 +13,7 @@
 
 pub mod access;
 pub mod apply;
+pub mod approvals;
 pub mod audit;
 pub mod bans;
 mod change_log;
@@ -51,6 +52,7 @@ mod writer;
 
 pub use access::{Action, Credential, Grant, Need, Permissions, Role, Scope, Token};
 pub use apply::{Batch, apply, should_cache};
+pub use approvals::{ApprovalPolicy, Approvals, Clearance, PolicyScope, SetPolicy};
 pub use audit::AuditQuery;
 pub use command::{
     AddNode, AuditRetention, Authorization, Ban, BanOrder, BootstrapCluster, CheckedSchema,

@@ -156,3 +156,10 @@ pub const AUDIT_BYTES_MIN: u64 = 1 << 20;
 pub const AUDIT_AGE_MS_MIN: u64 = 3_600_000;
 /// The maximum number of audit records scanned per page.
 pub const AUDIT_SCAN_MAX: usize = 20_000;
+
+/// The maximum number of enforced approval policies.
+pub const APPROVAL_POLICIES_MAX: u64 = 10_000;
+/// The maximum number of approvals and checks that one approval policy can require.
+pub const APPROVALS_MAX: usize = 16;
+/// The maximum length of the reason for bypassing an approval policy.
+pub const BYPASS_REASON_BYTES_MAX: usize = 1024;

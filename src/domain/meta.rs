@@ -57,6 +57,8 @@ pub struct Meta {
     pub schemas: u64,
     /// A counter incremented whenever a schema changes.
     pub schemas_version: u64,
+    /// The number of enforced approval policies.
+    pub approval_policies: u64,
     /// The active command format, which determines how commands are applied. 0 for formats before
     /// 3.
     pub active_format: u8,

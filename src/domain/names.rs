@@ -66,6 +66,17 @@ pub(crate) fn check_line(
 pub struct Namespace(Arc<str>);
 
 impl Namespace {
+    /// Returns an address with the key `*`, which stands for the whole namespace.
+    pub fn any_key(&self, environment: Environment) -> Address {
+        Address { namespace: self.clone(), key: Key("*".into()), environment }
+    }
+
+    /// Returns the name of this namespace, followed by the names of its ancestors, nearest first.
+    pub fn ancestors(&self) -> impl DoubleEndedIterator<Item = &str> {
+        let name = self.as_str();
+        [name].into_iter().chain(name.rmatch_indices('/').map(|(slash, _)| &name[..slash]))
+    }
+
     /// Parses and validates a namespace.
     pub fn parse(text: &str) -> Result<Self, InvalidArgument> {
         const FIELD: &str = "namespace";

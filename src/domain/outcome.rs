@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::command::DecodeError;
 use crate::entry::Entry;
-use crate::names::InvalidArgument;
+use crate::names::{Address, InvalidArgument};
 use crate::wire;
 
 /// The outcome of a successful command.
@@ -157,6 +157,14 @@ pub enum Rejection {
         /// The missing permission.
         need: String,
     },
+    /// An approval policy forbids the command.
+    #[error("{reason}")]
+    Protected {
+        /// The policy, and what the caller can do instead.
+        reason: String,
+        /// The address to record in the audit log.
+        address: Option<Address>,
+    },
     /// The bootstrap token has already been created.
     #[error("bootstrap token has already been created")]
     AlreadyBootstrapped,
@@ -278,6 +286,7 @@ impl Applied {
                 | Outcome::SchemaDeleted { .. },
             ) => true,
             Ok(_) => false,
+            Err(Rejection::Protected { .. }) => return crate::approvals::FORMAT,
             Err(
                 Rejection::Unauthenticated
                 | Rejection::PermissionDenied { .. }

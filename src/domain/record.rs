@@ -439,6 +439,8 @@ pub(crate) struct MetaRecord {
     bindings: u64,
     #[prost(uint64, tag = "26")]
     users: u64,
+    #[prost(uint64, tag = "27")]
+    approval_policies: u64,
 }
 
 impl Record for MetaRecord {
@@ -489,6 +491,7 @@ impl Meta {
             keys_revision: record.keys_revision,
             schemas: record.schemas,
             schemas_version: record.schemas_version,
+            approval_policies: record.approval_policies,
             active_format: u8::try_from(record.active_format).map_err(corrupt::<MetaRecord>)?,
             restored_revision: record.restored_revision,
         })
@@ -521,6 +524,7 @@ impl Meta {
             keys_revision: self.keys_revision,
             schemas: self.schemas,
             schemas_version: self.schemas_version,
+            approval_policies: self.approval_policies,
             active_format: self.active_format.into(),
             restored_revision: self.restored_revision,
         }

@@ -317,7 +317,8 @@ pub(crate) fn replay<R: Reader + ?Sized>(
             [version] => Outcome::SchemaDeleted { version },
             _ => return Err(Rejection::IdempotencyKeyReused.into()),
         },
-        Operation::Bootstrap(_)
+        Operation::SetPolicy(_)
+        | Operation::Bootstrap(_)
         | Operation::CreateToken(_)
         | Operation::RevokeToken(_)
         | Operation::PutRole(_)

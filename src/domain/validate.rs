@@ -4,6 +4,8 @@
 use prost::Message as _;
 
 use crate::access::{Role, Token, check_role_name};
+use crate::approvals::Clearance;
+use crate::approvals::table::PolicyMessage;
 use crate::command::{
     AddNode, AuditRetention, BootstrapCluster, CheckedSchema, Command, Node, Operation, Origin,
     PutSchema, Reseal, Rollback, Set, Txn, TxnOp,
@@ -36,6 +38,7 @@ impl Command {
                     + txn.transition.as_ref().map_or(0, |_| limits::PAUSE_REASON_BYTES_MAX)
             }
             Operation::Compact(_) | Operation::AdvanceNotifications(_) => 0,
+            Operation::SetPolicy(set) => prost::Message::encoded_len(&PolicyMessage::from(set)),
             Operation::BootstrapCluster(cluster) => cluster.cluster_id.len(),
             Operation::RegisterNode(node) | Operation::AddNode(AddNode { node }) => {
                 node.strings().iter().map(|(_, text)| text.len()).sum()
@@ -78,6 +81,7 @@ impl Command {
             check_line("idempotency_key", &request.key, limits::IDEMPOTENCY_KEY_BYTES_MAX)?;
         }
         self.origin.as_ref().map_or(Ok(()), validate_origin)?;
+        self.clearance().map_or(Ok(()), Clearance::validate)?;
         if self.schemas.len() > limits::SCHEMAS_CHECKED_MAX {
             let reason = format!("must reference at most {} schemas", limits::SCHEMAS_CHECKED_MAX);
             return Err(InvalidArgument::new("request", reason));
@@ -97,6 +101,9 @@ impl Command {
             Operation::Rollback(rollback) => validate_rollback(rollback),
             Operation::Txn(txn) => validate_txn(txn),
             Operation::Compact(_) | Operation::AdvanceNotifications(_) => Ok(()),
+            Operation::SetPolicy(set) => {
+                set.validate().and(check_text("comment", &set.comment, limits::COMMENT_BYTES_MAX))
+            }
             Operation::BootstrapCluster(cluster) => validate_cluster(cluster),
             Operation::RegisterNode(node) | Operation::AddNode(AddNode { node }) => {
                 validate_node(node)
@@ -161,6 +168,7 @@ fn origin_size(origin: &Origin) -> usize {
     2 * MESSAGE_OVERHEAD
         + user.map_or(0, |profile| MESSAGE_OVERHEAD + profile.encoded_len())
         + origin.principal.len()
+        + origin.clearance.as_ref().map_or(0, Clearance::encoded_len)
         + origin.source.len()
         + origin.request_id.len()
         + roles

@@ -9,6 +9,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
+use crate::approvals::{self, table::PolicyMessage};
 use crate::command::{
     self, AuditRetention, BanOrder, BootstrapCluster, Compact, DecodeError, DropDataKey, Node,
     Operation, Origin, TxnOp,
@@ -90,6 +91,8 @@ impl command::Command {
             {
                 crate::identity::FORMAT
             }
+            _ if self.clearance().is_some() => approvals::FORMAT,
+            Operation::SetPolicy(_) => approvals::FORMAT,
             Operation::Set(set) => set.format(),
             Operation::Rollback(rollback) if rollback.resealed.is_none() => COMMAND_FORMAT_OLDEST,
             Operation::Txn(command::Txn { transition: Some(_), .. }) => rollouts::FORMAT,
@@ -416,7 +419,7 @@ pub(crate) struct Command {
     schemas: Vec<CheckedSchema>,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 37, 50"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50"
     )]
     kind: Option<CommandKind>,
 }
@@ -475,6 +478,8 @@ pub(crate) enum CommandKind {
     DeleteSchema(DeleteSchema),
     #[prost(uint32, tag = "34")]
     Upgrade(u32),
+    #[prost(message, tag = "35")]
+    SetPolicy(PolicyMessage),
     #[prost(message, tag = "37")]
     Identity(Identity),
 }
@@ -533,6 +538,7 @@ impl From<&Operation> for CommandKind {
                 Self::Record(AuditEvents { events: events.collect() })
             }
             Operation::SetAuditRetention(retention) => Self::SetAuditRetention(*retention),
+            Operation::SetPolicy(set) => Self::SetPolicy(set.into()),
             Operation::PutSchema(put) => Self::PutSchema(put.into()),
             Operation::DeleteSchema(delete) => Self::DeleteSchema(delete.into()),
             Operation::Upgrade(format) => Self::Upgrade((*format).into()),
@@ -578,6 +584,7 @@ impl TryFrom<CommandKind> for Operation {
                 resealed: rollback.resealed.map(Sealed::validated).transpose()?,
             }),
             CommandKind::Txn(txn) => Self::Txn(txn.try_into()?),
+            CommandKind::SetPolicy(set) => Self::SetPolicy(set.try_into()?),
             CommandKind::Compact(compact) => Self::Compact(compact),
             CommandKind::AdvanceNotifications(revision) => Self::AdvanceNotifications(revision),
             CommandKind::BootstrapCluster(found) => Self::BootstrapCluster(found),

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use crate::approvals::guard::Guard;
 use crate::change_log;
 use crate::command::{CheckedSchema, Command, Delete, Rollback, Set, TxnOp};
 use crate::details::Details;
@@ -26,6 +27,7 @@ use crate::store::{Reader, StoreError};
 pub(crate) struct Writer<'o, 'b, R: Reader + ?Sized> {
     pub(crate) store: &'o mut Overlay<'b, R>,
     pub(crate) meta: Meta,
+    pub(crate) guard: Guard<'o>,
     actor: &'o str,
     checked: &'o [CheckedSchema],
     /// The revision assigned to all of the command's writes.
@@ -46,7 +48,8 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         let revision = meta.revision + 1;
         let (actor, checked) = (command.actor.as_str(), command.schemas.as_slice());
         let lifecycles = Lifecycles::new(command, &meta);
-        Self { store, meta, actor, checked, revision, changes: Vec::new(), lifecycles }
+        let guard = Guard::new(command);
+        Self { store, meta, guard, actor, checked, revision, changes: Vec::new(), lifecycles }
     }
 
     /// Returns the actor that issued the command.
@@ -211,6 +214,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         head: Option<Head>,
         content: Content,
     ) -> QueryResult<Arc<Entry>> {
+        self.guard.check(&*self.store, &self.meta, address, content.value.as_ref())?;
         let was_live = head.as_ref().is_some_and(|head| head.live);
         let version = self.next_version(address, head.as_ref())?;
         let write =
@@ -225,6 +229,12 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         let now_ms = self.meta.last_time_ms;
         let (created_at_ms, created_by) = match head {
             Some(head) if head.live => (head.created_at_ms, head.created_by),
+            // A proposed rollout belongs to its author, not to the last approver.
+            _ if rollout.is_some()
+                && let Some(author) = self.guard.author() =>
+            {
+                (now_ms, author.to_owned())
+            }
             Some(_) | None => (now_ms, self.actor.to_owned()),
         };
         let entry = Arc::new(Entry {

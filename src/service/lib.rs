@@ -41,7 +41,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use http::HeaderValue;
-use llm_config_domain::Environment;
+use llm_config_domain::{Clearance, Environment};
 use llm_config_replica::{Observer as _, Replica, Status, View};
 
 use crate::admission::Admission;
@@ -68,7 +68,10 @@ pub use entries::requests::*;
 pub use entries::search::searched;
 pub use llm_config_settings as settings;
 pub use notifications::{Notifier, Webhook};
-pub use proposals::{Change, ChangeState, DecideRequest, Edit, ProposeRequest};
+pub use proposals::{
+    Change, ChangeState, DecideRequest, Edit, EffectivePolicy, GetPolicyRequest, Override,
+    Policies, ProposeRequest, SetPolicyRequest,
+};
 pub use request::{
     Consistency, ListRequest, Listed, PageOptions, ReadOptions, Target, environment,
 };
@@ -87,7 +90,7 @@ pub use write::requests::*;
 pub mod documented_limits {
     pub use crate::entries::export::{EXPORTS_MAX, TIME_MAX as EXPORT_TIME_MAX};
     pub use crate::proposals::{
-        APPROVALS_MAX, COMMENT_BYTES_MAX, OPERATIONS_MAX, PENDING_MAX, PROPOSAL_BYTES_MAX,
+        COMMENT_BYTES_MAX, OPERATIONS_MAX, PENDING_MAX, PROPOSAL_BYTES_MAX,
     };
 }
 
@@ -188,7 +191,13 @@ impl Service {
     /// Creates a request context. Its deadline is based on `timeout`, capped at the configured
     /// request timeout.
     pub fn context(&self, caller: Caller, timeout: Option<Duration>) -> Context {
-        Context { caller, begun: Instant::now(), deadline: self.deadline(timeout), force: false }
+        Context {
+            caller,
+            begun: Instant::now(),
+            deadline: self.deadline(timeout),
+            force: false,
+            clearance: None,
+        }
     }
 
     pub fn deadline(&self, timeout: Option<Duration>) -> Instant {
@@ -348,4 +357,12 @@ pub struct Context {
     pub deadline: Instant,
     /// Whether to proceed with operations that would otherwise fail with `ACCESS_AT_RISK`.
     pub force: bool,
+    /// The grounds on which the request can change protected values.
+    pub clearance: Option<Clearance>,
+}
+
+impl Context {
+    fn cleared(&self, clearance: Clearance) -> Self {
+        Self { clearance: Some(clearance), ..self.clone() }
+    }
 }

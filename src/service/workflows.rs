@@ -1,5 +1,5 @@
-//! An in-memory index of rollouts and proposals, so that listing them doesn't depend on the number
-//! of namespaces.
+//! An in-memory index of rollouts, proposals and advisory approval policies, so that listing them
+//! doesn't depend on the number of namespaces.
 //!
 //! Each node scans its state once, after it starts or installs a snapshot, and then follows the
 //! changes that it applies.
@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use llm_config_domain::rollouts::{rollout, subject};
 use llm_config_domain::{
-    APPROVAL_POLICY_KEY, Action, Address, Change, Entry, Environment, Namespace, Need, Page, search,
+    APPROVAL_POLICY_KEY, Action, Address, Change, Entry, Environment, Key, Namespace, Need, Page,
+    search,
 };
 use llm_config_replica::View;
 use parking_lot::Mutex;
@@ -29,6 +30,7 @@ const ENDED_MIN: usize = 10_000;
 pub(crate) enum Workflow {
     Rollout,
     Proposal,
+    AdvisoryPolicy,
 }
 
 /// An empty namespace or environment matches all of them.
@@ -55,7 +57,7 @@ struct Table {
 #[derive(Default)]
 struct State {
     /// Indexed by [`Workflow`].
-    tables: [Table; 2],
+    tables: [Table; 3],
     is_loaded: bool,
     /// Counts resets, so that a scan of a replaced state is discarded.
     generation: u64,
@@ -70,7 +72,9 @@ pub(crate) struct Workflows {
 /// Returns the kind of workflow that is stored at `address`, and the namespace that it changes.
 fn classify(address: &Address) -> Option<(Workflow, Namespace)> {
     match address.namespace.proposal_target() {
-        Some(_) if address.key.as_str() == APPROVAL_POLICY_KEY => None,
+        Some(target) if address.key.as_str() == APPROVAL_POLICY_KEY => {
+            Some((Workflow::AdvisoryPolicy, target))
+        }
         Some(target) => Some((Workflow::Proposal, target)),
         None => subject(address).map(|stable| (Workflow::Rollout, stable.namespace)),
     }
@@ -90,7 +94,7 @@ impl Update {
         let (kind, namespace) = classify(&entry.address)?;
         let is_active = match kind {
             Workflow::Rollout => rollout(entry).is_some(),
-            Workflow::Proposal => !entry.deleted(),
+            Workflow::Proposal | Workflow::AdvisoryPolicy => !entry.deleted(),
         };
         let (address, revision) = (entry.address.clone(), entry.revision);
         Some(Self { kind, namespace, address, revision, is_active })
@@ -215,11 +219,20 @@ impl Service {
         self.indexed(Workflow::Rollout, |_| ()).await
     }
 
-    /// Returns the address and revision of every rollout that hasn't ended.
-    pub(crate) async fn active_rollouts(&self) -> Result<Vec<(Address, u64)>> {
-        self.indexed(Workflow::Rollout, |table| {
-            let rollouts = table.active.values().flatten();
-            rollouts.map(|(address, revision)| (address.clone(), *revision)).collect()
+    /// Returns the address and revision of every workflow of this kind that hasn't ended.
+    pub(crate) async fn active(&self, kind: Workflow) -> Result<Vec<(Address, u64)>> {
+        self.indexed(kind, |table| {
+            let active = table.active.values().flatten();
+            active.map(|(address, revision)| (address.clone(), *revision)).collect()
+        })
+        .await
+    }
+
+    /// Returns the addresses of the pending and recently closed proposals that have this ID.
+    pub(crate) async fn proposals_with_id(&self, id: &Key) -> Result<Vec<Address>> {
+        self.indexed(Workflow::Proposal, |table| {
+            let addresses = table.active.values().chain([&table.ended]).flat_map(BTreeMap::keys);
+            addresses.filter(|address| address.key == *id).cloned().collect()
         })
         .await
     }

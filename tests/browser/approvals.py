@@ -51,6 +51,9 @@ def run_recipe(browser: Browser, inspector: Inspector) -> None:
         ada.inspect(ada.page, "review-as-author")
         ada.press("Propose")
         ada.expect_text("for evals, 1 approval")
+        ada.press("Requires evals and 1 approval")
+        ada.expect_text("rejected")
+        ada.inspect(ada.page, "policy")
         ada.open(entry)
         ada.press("Edit")
         assert "unsaved draft" not in ada.page.inner_text("main")
@@ -70,6 +73,6 @@ def run_recipe(browser: Browser, inspector: Inspector) -> None:
 
         resolved = run_doc_block("resolve acme/assistant")
         assert [text in resolved for text in ("briefly", "azure/gpt-4o", "mini")] == [True, True, False], resolved
-        assert "by ada; approved by evals, ben" in run_doc_block("history shop/assistant")
+        assert "by ada@example.com; approved by evals, ben@example.com" in run_doc_block("history shop/assistant")
         for user in (ada, ben):
             user.page.context.close()

@@ -55,6 +55,12 @@ impl Cli {
         cli
     }
 
+    /// Creates a token and writes it to the file `name`, for use with `--token-file`.
+    pub fn add_token(&self, name: &str, options: &str) {
+        let created = self.json(&format!("token create {name} {options}"));
+        self.write(name, created["token"].as_str().unwrap());
+    }
+
     pub fn dir(&self) -> &Path {
         self.cluster.dir.path()
     }
@@ -169,7 +175,7 @@ pub fn run(command: &mut Command, stdin: &str) -> Run {
 #[derive(Debug)]
 pub struct Run {
     line: String,
-    code: Option<i32>,
+    pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
 }

@@ -188,8 +188,8 @@ def test_rollouts_finish_after_rolling_upgrade(shop: Shop) -> None:
 
     restart(last, server())
     until(
-        lambda: any("command format format=5" in node.log.read_text() for node in cluster.nodes),
-        "command format 5 is active",
+        lambda: any("command format format=6" in node.log.read_text() for node in cluster.nodes),
+        "command format 6 is active",
     )
     states = {"manual": "running", "inherited": "running", "outdated": "paused", "aborted": "aborted"}
     states |= {"promoted": "promoted", "timed": "running", "timed-inherited": "running"}

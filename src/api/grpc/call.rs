@@ -1,5 +1,6 @@
 //! Helpers shared by the gRPC handlers for request contexts, errors and revision metadata.
 
+use llm_config_domain::Clearance;
 use llm_config_service::auth::access::Caller;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{Context, Service};
@@ -12,6 +13,8 @@ use super::{REVISION, error, options};
 /// Sent as metadata because adding a message field would break code that constructs the generated
 /// structs.
 const FORCE: &str = "x-config-force";
+/// The reason for bypassing an approval policy. Only binary metadata can contain UTF-8.
+const BYPASS: &str = "x-config-bypass-bin";
 
 #[derive(Clone)]
 pub(super) struct Handlers(pub(super) Service);
@@ -27,7 +30,11 @@ impl Handlers {
         };
         let context = self.0.context(caller.clone(), options::timeout(request.metadata()));
         let force = request.metadata().get(FORCE).is_some_and(|value| value == "true");
-        Ok((Context { force, ..context }, request.into_inner()))
+        let reason = request.metadata().get_bin(BYPASS);
+        let clearance =
+            reason.map(|reason| Clearance::bypass(&reason.to_bytes().unwrap_or_default()));
+        let clearance = self.ok(clearance.transpose().map_err(Into::into))?;
+        Ok((Context { force, clearance, ..context }, request.into_inner()))
     }
 
     pub(super) fn ok<T>(&self, result: Result<T>) -> Result<T, Status> {

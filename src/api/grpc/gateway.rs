@@ -22,6 +22,7 @@ use llm_config_proto::v1::config_service_server::{self as config_server, ConfigS
 use llm_config_proto::v1::identity_service_server::{
     self as identity_server, IdentityServiceServer,
 };
+use llm_config_proto::v1::policy_service_server::{self as policy_server, PolicyServiceServer};
 use llm_config_proto::v1::rollout_service_server::{self as rollout_server, RolloutServiceServer};
 use llm_config_proto::v1::schema_service_server::{self as schema_server, SchemaServiceServer};
 use llm_config_proto::v1::security_service_server::{
@@ -42,7 +43,7 @@ use crate::guarded_body::{GuardedBody, guard_body};
 use crate::request_id::RequestId;
 
 /// The services that report a health status. The empty name refers to the node as a whole.
-pub(super) const HEALTH_NAMES: [&str; 10] = [
+pub(super) const HEALTH_NAMES: [&str; 11] = [
     "",
     config_server::SERVICE_NAME,
     cluster_server::SERVICE_NAME,
@@ -52,6 +53,7 @@ pub(super) const HEALTH_NAMES: [&str; 10] = [
     schema_server::SERVICE_NAME,
     change_server::SERVICE_NAME,
     client_server::SERVICE_NAME,
+    policy_server::SERVICE_NAME,
     rollout_server::SERVICE_NAME,
 ];
 
@@ -74,6 +76,7 @@ struct Inner {
     schema: SchemaServiceServer<Handlers>,
     change: ChangeServiceServer<Handlers>,
     client: ClientServiceServer<Handlers>,
+    policy: PolicyServiceServer<Handlers>,
     rollout: RolloutServiceServer<Handlers>,
     /// Serves health checks and reflection, and rejects unknown methods.
     fallback: Routes,
@@ -105,6 +108,9 @@ pub fn gateway(service: &Service) -> (Gateway, HealthReporter) {
             .max_decoding_message_size(REQUEST_BYTES_MAX)
             .max_encoding_message_size(RESPONSE_BYTES_MAX),
         client: ClientServiceServer::new(handlers.clone())
+            .max_encoding_message_size(RESPONSE_BYTES_MAX),
+        policy: PolicyServiceServer::new(handlers.clone())
+            .max_decoding_message_size(REQUEST_BYTES_MAX)
             .max_encoding_message_size(RESPONSE_BYTES_MAX),
         rollout: RolloutServiceServer::new(handlers.clone())
             .max_decoding_message_size(REQUEST_BYTES_MAX)
@@ -185,6 +191,7 @@ impl Inner {
             Some(schema_server::SERVICE_NAME) => self.schema.clone().call(request).await,
             Some(change_server::SERVICE_NAME) => self.change.clone().call(request).await,
             Some(client_server::SERVICE_NAME) => self.client.clone().call(request).await,
+            Some(policy_server::SERVICE_NAME) => self.policy.clone().call(request).await,
             Some(rollout_server::SERVICE_NAME) => self.rollout.clone().call(request).await,
             _ => {
                 return unwrap_infallible(

@@ -15,6 +15,7 @@ mod gateway;
 mod identity;
 mod metadata;
 mod options;
+mod policy;
 mod rollout;
 mod schema;
 mod security;

@@ -31,13 +31,14 @@ const TOKEN_PARAMETERS: [&str; 5] =
     ["token", "access_token", "id_token", "api_key", "authorization"];
 
 const METHODS: [Method; 5] = [Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::DELETE];
-const REQUEST_HEADERS: [HeaderName; 8] = [
+const REQUEST_HEADERS: [HeaderName; 9] = [
     header::AUTHORIZATION,
     header::CONTENT_TYPE,
     HeaderName::from_static("idempotency-key"),
     header::IF_MATCH,
     header::IF_NONE_MATCH,
     HeaderName::from_static("last-event-id"),
+    super::headers::BYPASS,
     HeaderName::from_static("x-config-timeout-ms"),
     HeaderName::from_static("x-request-id"),
 ];

@@ -6,12 +6,13 @@ use axum::extract::FromRequestParts;
 use axum::response::Response;
 use http::StatusCode;
 use http::request::Parts;
+use llm_config_domain::Clearance;
 use llm_config_service::auth::access::Caller;
 use llm_config_service::error::ServiceError;
 use llm_config_service::{Context, Service};
 use serde::Serialize;
 
-use super::headers::caller_timeout;
+use super::headers::{bypass, caller_timeout};
 use super::params::{NoParameters, ParameterSet, Query};
 use super::path::Segments;
 use super::problem::Failure;
@@ -25,6 +26,7 @@ pub(super) struct Call<P = NoParameters> {
     pub(super) query: Query<P>,
     caller: Caller,
     timeout: Option<Duration>,
+    clearance: Option<Clearance>,
 }
 
 /// Takes the authenticated caller that the middleware stored in the request extensions.
@@ -41,14 +43,16 @@ impl<P: ParameterSet> FromRequestParts<Service> for Call<P> {
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         let path = Segments(parts.uri.clone());
         let timeout = caller_timeout(&parts.headers)?.map(subtract_margin);
-        Ok(Call { service: service.clone(), path, query, caller, timeout })
+        let clearance = bypass(&parts.headers)?;
+        Ok(Call { service: service.clone(), path, query, caller, timeout, clearance })
     }
 }
 
 impl<P> Call<P> {
     /// Creates a request context for the caller. The timeout starts when this is called.
     pub(super) fn context(&self) -> Context {
-        self.service.context(self.caller.clone(), self.timeout)
+        let context = self.service.context(self.caller.clone(), self.timeout);
+        Context { clearance: self.clearance.clone(), ..context }
     }
 
     pub(super) fn respond<T: Serialize>(&self, status: StatusCode, value: &T) -> Response {

@@ -18,8 +18,8 @@ use super::body::JsonBody;
 use super::call::Call;
 use super::headers::{Expected, Headers};
 use super::params::{
-    COMMENT, ENV, EXPECTED_VERSION, EnvOnly, IdempotencyKey, IfMatch, IfMatchOrExists, KeyPath,
-    RESOLVE, REVEAL, VERSION, parameters,
+    Bypass, COMMENT, ENV, EXPECTED_VERSION, EnvOnly, IdempotencyKey, IfMatch, IfMatchOrExists,
+    KeyPath, RESOLVE, REVEAL, VERSION, parameters,
 };
 use super::path::{self, Segments};
 use super::problem::{ConditionalErrors, ReadErrors};
@@ -80,7 +80,7 @@ pub(super) async fn get(call: Call<GetParameters>, headers: Headers) -> HandlerR
     method(put, post), path = "/api/v1/configs/{ns}/{key}", tag = "configs", operation_id = "setConfig",
     params(
         KeyPath,
-        IdempotencyKey,
+        IdempotencyKey, Bypass,
         IfMatchOrExists,
         ("If-None-Match" = Option<String>, Header, description = "Set to `*` to require that the entry does not exist."),
     ),
@@ -158,7 +158,7 @@ async fn replace(
 /// not exist.
 #[utoipa::path(
     delete, path = "/api/v1/configs/{ns}/{key}", tag = "configs", operation_id = "deleteConfig",
-    params(KeyPath, IdempotencyKey, IfMatchOrExists, DeleteParameters),
+    params(KeyPath, IdempotencyKey, Bypass, IfMatchOrExists, DeleteParameters),
     responses((status = 204, description = "The entry was deleted"), ConditionalErrors)
 )]
 pub(super) async fn delete(call: Call<DeleteParameters>, headers: Headers) -> HandlerResult {
@@ -190,7 +190,7 @@ pub(super) struct RollbackBody {
     params(
         KeyPath,
         ("version" = u64, Path, description = "The version to restore."),
-        IdempotencyKey,
+        IdempotencyKey, Bypass,
         IfMatch,
         EnvOnly,
     ),

@@ -1,4 +1,4 @@
-//! Parses preconditions, the idempotency key and the timeout from the request headers.
+//! Parses preconditions, the idempotency key, the timeout and the bypass reason from the headers.
 //!
 //! Invalid preconditions are rejected, since ignoring one could cause a lost update.
 
@@ -9,6 +9,7 @@ use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse as _, Response};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, StatusCode, header};
+use llm_config_domain::Clearance;
 use llm_config_service::error::{Result, ServiceError};
 
 use super::path::parse_u64;
@@ -17,6 +18,7 @@ use super::render::ResponseRevision;
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 const TIMEOUT_MS: HeaderName = HeaderName::from_static("x-config-timeout-ms");
+pub(super) const BYPASS: HeaderName = HeaderName::from_static("x-config-bypass");
 const ONE_VERSION: &str = "must be a single quoted version, such as \"3\"";
 
 pub(super) struct Headers(pub(super) HeaderMap);
@@ -163,6 +165,11 @@ pub(super) fn caller_timeout(headers: &HeaderMap) -> Result<Option<Duration>> {
         ServiceError::invalid(canonical(&TIMEOUT_MS), reason)
     })?;
     Ok(Some(Duration::from_millis(timeout_ms)))
+}
+
+/// Parses the reason for bypassing an approval policy from the `X-Config-Bypass` header.
+pub(super) fn bypass(headers: &HeaderMap) -> Result<Option<Clearance>> {
+    Ok(headers.get(BYPASS).map(|reason| Clearance::bypass(reason.as_bytes())).transpose()?)
 }
 
 fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>> {

@@ -26,6 +26,7 @@ mod openapi;
 mod openfeature;
 mod params;
 pub mod path;
+mod policies;
 pub mod problem;
 mod render;
 mod resolve;

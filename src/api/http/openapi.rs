@@ -16,7 +16,7 @@ use utoipa_axum::routes;
 use super::problem::Problem;
 use super::{
     alerts, audit, backup, changes, clients, cluster, configs, history, identity, listings,
-    members, openfeature, resolve, rollouts, schemas, security, txn, watch,
+    members, openfeature, policies, resolve, rollouts, schemas, security, txn, watch,
 };
 
 #[derive(OpenApi)]
@@ -72,6 +72,8 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(changes::list_all))
         .routes(routes!(changes::list, changes::propose))
         .routes(routes!(changes::get, changes::decide))
+        .routes(routes!(policies::list))
+        .routes(routes!(policies::get, policies::set, policies::delete))
         .routes(routes!(clients::list))
         .routes(routes!(clients::report, clients::leave))
         .routes(routes!(schemas::list))

@@ -90,6 +90,8 @@ pub(super) const AUDIT_NAMESPACE: Param =
     param("namespace", Kind::Text, "Filter by the namespace of the affected entries.");
 pub(super) const AUDIT_KEY: Param =
     param("key", Kind::Text, "Filter by the key of the affected entries.");
+pub(super) const OVERRIDING_KEY: Param =
+    param("key", Kind::Text, "The key to report `overrides` for.");
 pub(super) const SINCE: Param =
     param("from", Kind::Text, "The start of the time range (inclusive), in RFC 3339 format.");
 pub(super) const UNTIL: Param =
@@ -181,11 +183,21 @@ pub(super) const ALL_NODES: Param = param(
 
 const PATH_NAMESPACE: Param = param("ns", Kind::Segment, "The namespace. Encode `/` as `%2F`.");
 const PATH_KEY: Param = param("key", Kind::Segment, "The key, percent-encoded.");
-const PATH_CHANGE: Param = param("id", Kind::Segment, "The proposal ID.");
+const PATH_CHANGE: Param = param(
+    "id",
+    Kind::Segment,
+    "The proposal ID. With the namespace `*`, the proposal is found by its ID alone.",
+);
 const IDEMPOTENCY_KEY: Param = param(
     "Idempotency-Key",
     Kind::Header,
     "A unique key that makes the request safe to retry. At most 64 bytes.",
+);
+const BYPASS: Param = param(
+    "X-Config-Bypass",
+    Kind::Header,
+    "The reason for bypassing an approval policy, which is recorded in the audit log. Requires \
+     the `bypass` permission.",
 );
 const IF_MATCH: Param = param("If-Match", Kind::Header, "The expected version, in double quotes.");
 const IF_MATCH_OR_EXISTS: Param = param(
@@ -230,6 +242,7 @@ parameters! {
     KeyPath: [PATH_NAMESPACE, PATH_KEY]
     ChangePath: [PATH_NAMESPACE, PATH_CHANGE]
     IdempotencyKey: [IDEMPOTENCY_KEY]
+    Bypass: [BYPASS]
     IfMatch: [IF_MATCH]
     IfMatchOrExists: [IF_MATCH_OR_EXISTS]
 }

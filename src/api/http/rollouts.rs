@@ -19,7 +19,7 @@ use super::call::Call;
 use super::configs::target;
 use super::headers::Headers;
 use super::params::{
-    ENDED, ENV, ENV_FILTER, EnvOnly, IdempotencyKey, KeyPath, NAMESPACE_FILTER, ROLLOUT_ID,
+    Bypass, ENDED, ENV, ENV_FILTER, EnvOnly, IdempotencyKey, KeyPath, NAMESPACE_FILTER, ROLLOUT_ID,
     parameters,
 };
 use super::problem::{ReadErrors, WriteErrors};
@@ -130,7 +130,7 @@ pub(super) async fn get(call: Call<GetParameters>) -> HandlerResult {
 /// Requires the `read` and `write` permissions.
 #[utoipa::path(
     post, path = "/api/v1/rollouts/{ns}/{key}/start", tag = "rollouts", operation_id = "startRollout",
-    params(KeyPath, IdempotencyKey, EnvOnly),
+    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
     request_body = StartRolloutBody,
     responses((status = 200, description = "The new rollout or proposal", body = RolloutResult), WriteErrors)
 )]
@@ -157,7 +157,7 @@ pub(super) async fn start(call: Call<EnvOnly>, headers: Headers, body: JsonBody)
 /// Raises the percentage. Requires the `read` and `write` permissions.
 #[utoipa::path(
     post, path = "/api/v1/rollouts/{ns}/{key}/advance", tag = "rollouts", operation_id = "advanceRollout",
-    params(KeyPath, IdempotencyKey, EnvOnly),
+    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
     request_body = Option<UpdateRolloutBody>,
     responses((status = 200, description = "The rollout or proposal", body = RolloutResult), WriteErrors)
 )]
@@ -175,7 +175,7 @@ pub(super) async fn advance(
 /// permissions.
 #[utoipa::path(
     post, path = "/api/v1/rollouts/{ns}/{key}/pause", tag = "rollouts", operation_id = "pauseRollout",
-    params(KeyPath, IdempotencyKey, EnvOnly),
+    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
     request_body = Option<UpdateRolloutBody>,
     responses((status = 200, description = "The rollout", body = RolloutResult), WriteErrors)
 )]
@@ -189,7 +189,7 @@ pub(super) async fn pause(call: Call<EnvOnly>, headers: Headers, body: JsonBody)
 /// current step. Requires the `read` and `write` permissions.
 #[utoipa::path(
     post, path = "/api/v1/rollouts/{ns}/{key}/resume", tag = "rollouts", operation_id = "resumeRollout",
-    params(KeyPath, IdempotencyKey, EnvOnly),
+    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
     request_body = Option<UpdateRolloutBody>,
     responses((status = 200, description = "The rollout", body = RolloutResult), WriteErrors)
 )]
@@ -203,7 +203,7 @@ pub(super) async fn resume(call: Call<EnvOnly>, headers: Headers, body: JsonBody
 /// `delete` permissions.
 #[utoipa::path(
     post, path = "/api/v1/rollouts/{ns}/{key}/promote", tag = "rollouts", operation_id = "promoteRollout",
-    params(KeyPath, IdempotencyKey, EnvOnly),
+    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
     request_body = Option<UpdateRolloutBody>,
     responses((status = 200, description = "The rollout or proposal", body = RolloutResult), WriteErrors)
 )]
@@ -220,7 +220,7 @@ pub(super) async fn promote(
 /// Returns all users to the stable value and ends the rollout. Requires the `abort` permission.
 #[utoipa::path(
     post, path = "/api/v1/rollouts/{ns}/{key}/abort", tag = "rollouts", operation_id = "abortRollout",
-    params(KeyPath, IdempotencyKey, EnvOnly),
+    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
     request_body = Option<UpdateRolloutBody>,
     responses((status = 200, description = "The rollout or proposal", body = RolloutResult), WriteErrors)
 )]

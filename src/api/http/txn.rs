@@ -8,7 +8,7 @@ use llm_config_service::{CompareRequest, TxnOpRequest, TxnRequest};
 use super::body::{JsonBody, TXN_BODY_BYTES_MAX};
 use super::call::Call;
 use super::headers::Headers;
-use super::params::{DRY_RUN, IdempotencyKey, parameters};
+use super::params::{Bypass, DRY_RUN, IdempotencyKey, parameters};
 use super::problem::WriteErrors;
 use super::{HandlerResult, render};
 use crate::convert;
@@ -23,7 +23,7 @@ parameters! {
 /// otherwise. The operations are applied atomically in a single revision.
 #[utoipa::path(
     post, path = "/api/v1/txn", tag = "configs", operation_id = "transact",
-    params(IdempotencyKey, TxnParameters),
+    params(IdempotencyKey, Bypass, TxnParameters),
     request_body = TxnBody,
     responses((status = 200, description = "The branch that ran and its results", body = TxnAnswer), WriteErrors)
 )]

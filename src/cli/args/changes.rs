@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::clients::Wait;
+use super::policies::Bypass;
 use super::scope::ListScope;
 
 pub(super) const EXAMPLES: &str = "\
@@ -10,23 +11,26 @@ Examples:
   llm-config set shop/assistant temperature 0.3 --env production --propose 'more varied replies'
   llm-config change list
   llm-config change list shop/assistant --env production
-  llm-config change show shop/assistant k3f9q2bd --env production
+  llm-config change show k3f9q2bd
   llm-config resolve shop/assistant --env production --change k3f9q2bd
-  llm-config change approve shop/assistant k3f9q2bd --env production --comment 'score 0.93' --wait";
+  llm-config change approve k3f9q2bd --comment 'score 0.93' --wait";
 
 #[derive(Debug, Args)]
 pub(crate) struct Propose {
     /// Create a proposal with this reason instead of writing, and print its ID (see `llm-config
     /// help change`).
-    #[arg(id = "propose", long = "propose", value_name = "WHY")]
+    #[arg(id = "propose", long = "propose", value_name = "WHY", conflicts_with = "bypass")]
     pub(crate) why: Option<String>,
+    #[command(flatten)]
+    pub(crate) bypass: Bypass,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Changes {
     /// List pending proposals, oldest first.
     ///
-    /// With NS, lists the namespace and its children in one environment.
+    /// With NS, lists the namespace and its children in one environment. An environment includes
+    /// the proposals in the environments that it inherits from.
     List(ListScope),
     /// Show a proposal's diff, its approvals and the approvals it still needs.
     Show(ChangeTarget),
@@ -43,12 +47,22 @@ pub(crate) enum Changes {
 
 #[derive(Debug, Args)]
 pub(crate) struct ChangeTarget {
-    /// Namespace.
-    #[arg(value_name = "NS")]
-    pub(crate) namespace: String,
-    /// Proposal ID.
+    /// Proposal ID, or the proposal's namespace if an ID follows.
+    #[arg(id = "namespace", value_name = "ID|NS")]
+    first: String,
+    /// Proposal ID, if the first argument is a namespace.
     #[arg(value_name = "ID")]
-    pub(crate) id: String,
+    id: Option<String>,
+}
+
+impl ChangeTarget {
+    /// Returns the namespace, if one was specified, and the ID.
+    pub(crate) fn into_parts(self) -> (Option<String>, String) {
+        match self.id {
+            Some(id) => (Some(self.first), id),
+            None => (None, self.first),
+        }
+    }
 }
 
 #[derive(Debug, Args)]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
-use super::changes::{self, Changes};
+use super::changes::{self, Changes, Propose};
 use super::clients::{self, Clients};
 use super::cluster::{self, Backup, Cluster, Status};
 use super::contexts::Contexts;
@@ -16,6 +16,7 @@ use super::entries::{
 use super::global::Global;
 use super::identity::{Bindings, Users};
 use super::operations::{Baseline, Ops};
+use super::policies::{self, Policies};
 use super::rollouts::Rollouts;
 use super::security::{Audit, Bans, Keys, Roles, Tokens};
 
@@ -130,11 +131,16 @@ pub(crate) enum Command {
     /// List, review, approve and reject proposals.
     ///
     /// To create a proposal, add `--propose WHY` to set, edit, delete, rollback, txn, import, or
-    /// to rollout start, advance, promote or abort. The approval policy is the entry `rule` in the
-    /// namespace NS/.changes, for example {"approvals": 1, "checks": ["evals"]}. By default, one
-    /// approval is required.
+    /// to rollout start, advance, promote or abort. A proposal needs one approval, unless a policy
+    /// says otherwise (see `llm-config help policy`).
     #[command(subcommand, after_help = changes::EXAMPLES)]
     Change(Changes),
+    /// Protect environments with approval policies.
+    ///
+    /// A protected environment changes only through approved proposals, or with `--bypass REASON`.
+    /// Rotating a secret and aborting a rollout need neither.
+    #[command(subcommand, after_help = policies::EXAMPLES)]
+    Policy(Policies),
     /// Roll out a new value gradually to a percentage of users.
     ///
     /// A rollout pauses if a client rejects the new value, if the stable value changes, or after a
@@ -244,6 +250,20 @@ pub(crate) enum Command {
 impl Command {
     /// Returns true if the command supports `--propose` but was run without it.
     pub(crate) fn could_propose(&self) -> bool {
+        self.propose().is_some_and(|propose| propose.why.is_none())
+    }
+
+    /// Returns the value of `--bypass`.
+    pub(crate) fn bypass_reason(&self) -> Option<&str> {
+        let bypass = match self {
+            Self::Policy(Policies::Set { bypass, .. } | Policies::Delete { bypass, .. })
+            | Self::Rollout(Rollouts::Resume { bypass, .. }) => bypass,
+            _ => &self.propose()?.bypass,
+        };
+        bypass.reason.as_deref()
+    }
+
+    fn propose(&self) -> Option<&Propose> {
         let propose = match self {
             Self::Set(args) => &args.propose,
             Self::Delete(args) => &args.propose,
@@ -252,8 +272,8 @@ impl Command {
             Self::Txn(args) => &args.propose,
             Self::Import(args) => &args.propose,
             Self::Rollout(command) if let Some(propose) = command.propose() => propose,
-            _ => return false,
+            _ => return None,
         };
-        propose.why.is_none()
+        Some(propose)
     }
 }

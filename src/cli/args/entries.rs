@@ -186,7 +186,7 @@ pub(crate) struct Namespaces {
     /// Only list namespaces with this prefix.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
-    /// Show the NS/.changes namespaces, which store proposals and approval policies, in the table.
+    /// Show the NS/.changes namespaces, which store proposals and advisory policies, in the table.
     /// JSON and YAML output always include them.
     #[arg(long)]
     pub(crate) all: bool,

@@ -24,7 +24,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ),
     ("Import and export", &["import", "export"]),
     ("Validation", &["schema", "check"]),
-    ("Approvals and rollouts", &["change", "rollout", "clients"]),
+    ("Approvals and rollouts", &["change", "policy", "rollout", "clients"]),
     (
         "Access control and security",
         &["login", "logout", "whoami", "token", "binding", "user", "role", "ban", "audit", "keys"],

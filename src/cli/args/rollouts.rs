@@ -9,6 +9,7 @@ use llm_config_values::rollout::{Labels, labels};
 use super::changes::Propose;
 use super::clients::Wait;
 use super::documents::FileFormat;
+use super::policies::Bypass;
 use super::scope::ListScope;
 use super::shared::{Comment, Target};
 use super::units::age;
@@ -73,7 +74,12 @@ pub(crate) enum Rollouts {
     /// Resume a paused rollout on top of the current stable value.
     ///
     /// Restarts the timer of the current step. Fails while a client rejects the new value.
-    Resume(UpdateRollout),
+    Resume {
+        #[command(flatten)]
+        update: UpdateRollout,
+        #[command(flatten)]
+        bypass: Bypass,
+    },
     /// Promote the new value to all users immediately.
     Promote {
         #[command(flatten)]
@@ -101,7 +107,7 @@ impl Rollouts {
             | Self::Advance { delivery, .. }
             | Self::Promote { delivery, .. }
             | Self::Abort { delivery, .. } => Some(&delivery.propose),
-            Self::Get { .. } | Self::List { .. } | Self::Pause(_) | Self::Resume(_) => None,
+            Self::Get { .. } | Self::List { .. } | Self::Pause(_) | Self::Resume { .. } => None,
         }
     }
 }

@@ -100,7 +100,7 @@ pub(crate) struct PutRole {
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) description: String,
     /// Permissions to grant, such as read,write@team/app:production,staging. Can be repeated.
-    /// Actions: read, write, delete, rollback, propose, approve, abort, reveal, audit, auth,
+    /// Actions: read, write, delete, rollback, propose, approve, abort, bypass, reveal, audit, auth,
     /// cluster, backup. Omit the namespaces or environments to grant access to all of them.
     #[arg(
         long = "grant",

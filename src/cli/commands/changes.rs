@@ -11,7 +11,6 @@ use llm_config_client::{Client, Environment, proposal, v1};
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::args::names::quoted;
 use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format, ListScope, Wait};
 use crate::commands::clients::{self, Written};
 use crate::error::{Usage, WaitFailed, rejection};
@@ -44,9 +43,7 @@ pub(crate) async fn propose(
 pub(crate) fn print_proposed(session: &Session, proposal: v1::Change) -> anyhow::Result<()> {
     let change = Change::from(proposal);
     session.output.print_text(&change, |change| format!("{}\n", cell(&change.id)))?;
-    let Change { id, namespace, environment, .. } = &change;
-    let args = format!("{} {id} --env {environment}", quoted(namespace));
-    say!("{}; see `llm-config change show {args}`", state(&change));
+    say!("{}; see `llm-config change show {}`", state(&change), change.id);
     Ok(())
 }
 
@@ -79,6 +76,19 @@ pub(crate) async fn pending(
     root: &str,
     environment: &str,
 ) -> anyhow::Result<Vec<Change>> {
+    let mut changes = pending_in(client, root, environment).await?;
+    // A proposal in base changes production too.
+    for inherited in environment.parse().map_or(&[][..], Environment::fallback).iter().skip(1) {
+        match pending_in(client, root, inherited.as_str()).await {
+            Err(error) if rejection(&error).is_some_and(|r| r.code == "PERMISSION_DENIED") => {}
+            result => changes.extend(result?),
+        }
+    }
+    changes.sort_by(|a, b| a.proposed_at.cmp(&b.proposed_at));
+    Ok(changes)
+}
+
+async fn pending_in(client: &Client, root: &str, environment: &str) -> anyhow::Result<Vec<Change>> {
     let read = Some(Consistency::Linearizable.options());
     let pending = async |namespace: &str| {
         pagination::all(async |cursor| {
@@ -116,9 +126,7 @@ pub(crate) async fn pending(
         }
         all => changes.extend(all?.into_iter().filter(|item| item.namespace.starts_with(&prefix))),
     }
-    let mut changes: Vec<Change> = views(changes);
-    changes.sort_by(|a, b| a.proposed_at.cmp(&b.proposed_at));
-    Ok(changes)
+    Ok(views(changes))
 }
 
 /// Returns true if an older node rejected a request for the proposals of all namespaces.
@@ -145,7 +153,9 @@ async fn list(session: &Session, scope: ListScope) -> anyhow::Result<()> {
             [namespace, environment, id, &keys, &missing, proposed_by, proposed_at, comment]
                 .map(|text| cell(text))
         });
-        if let Some(column) = table.column_mut(1).filter(|_| !root.is_empty()) {
+        let is_uniform =
+            !root.is_empty() && changes.iter().all(|change| change.environment == environment);
+        if let Some(column) = table.column_mut(1).filter(|_| is_uniform) {
             column.set_constraint(ColumnConstraint::Hidden);
         }
         table
@@ -181,10 +191,11 @@ pub(crate) fn written(change: &Change) -> Written {
 }
 
 async fn decide(session: &Session, args: Decide, decision: &str) -> anyhow::Result<Change> {
+    let Change { namespace, environment, id, .. } = find_target(session, args.target).await?;
     let request = v1::DecideRequest {
-        namespace: args.target.namespace,
-        environment: session.global.environment(),
-        id: args.target.id,
+        namespace,
+        environment,
+        id,
         decision: decision.to_owned(),
         comment: args.comment,
         idempotency_key: args.idempotency_key,
@@ -194,14 +205,50 @@ async fn decide(session: &Session, args: Decide, decision: &str) -> anyhow::Resu
     Ok(change)
 }
 
-async fn show(session: &Session, target: ChangeTarget) -> anyhow::Result<()> {
-    let request = v1::GetChangeRequest {
-        namespace: target.namespace,
-        environment: session.global.environment(),
-        id: target.id,
-        read: Some(Consistency::Linearizable.options()),
+/// Finds a proposal in a namespace's environment, or in an environment that it inherits from.
+pub(crate) async fn find(
+    client: &Client,
+    namespace: &str,
+    environment: &str,
+    id: &str,
+) -> anyhow::Result<Change> {
+    let get = async |environment: &str| {
+        let [namespace, environment, id] = [namespace, environment, id].map(str::to_owned);
+        let read = Some(Consistency::Linearizable.options());
+        client.get_change(v1::GetChangeRequest { namespace, environment, id, read }).await
     };
-    let change = Change::from(session.client.get_change(request).await?);
+    let mut found = get(environment).await;
+    for inherited in environment.parse().map_or(&[][..], Environment::fallback).iter().skip(1) {
+        if found.as_ref().is_err_and(|error| error.is_not_found()) {
+            found = get(inherited.as_str()).await.or(found);
+        }
+    }
+    Ok(found?.into())
+}
+
+async fn find_target(session: &Session, target: ChangeTarget) -> anyhow::Result<Change> {
+    let (namespace, id) = target.into_parts();
+    if let Some(namespace) = namespace {
+        return find(&session.client, &namespace, &session.global.environment(), &id).await;
+    }
+    let change = find(&session.client, "*", "", &id).await;
+    ensure!(
+        !change.as_ref().is_err_and(requires_namespace),
+        "a node runs a release that cannot find a proposal by its ID alone; specify NS and --env"
+    );
+    let change = change?;
+    if let Some(expected) = &session.global.env {
+        let (actual, expected) = (change.environment.parse()?, expected.parse::<Environment>()?);
+        ensure!(
+            expected.fallback().contains(&actual),
+            "proposal {id} is for {actual}, not {expected}"
+        );
+    }
+    Ok(change)
+}
+
+async fn show(session: &Session, target: ChangeTarget) -> anyhow::Result<()> {
+    let change = find_target(session, target).await?;
     if session.output.format != Format::Table {
         return session.output.print_text(&change, format_header);
     }
@@ -240,11 +287,38 @@ async fn map_operations<T>(
     change: &Change,
     show: impl Fn(&ChangeOperation, ReviewContext) -> T,
 ) -> anyhow::Result<Vec<T>> {
+    let overrides = protected_overrides(client, change).await?;
     futures::stream::iter(&change.operations)
-        .map(|op| async { Ok(show(op, review_context(client, change, op).await?)) })
+        .map(|op| async {
+            let overrides = overrides.iter().filter(|found| found.key == op.key);
+            let overrides = overrides.map(|found| found.message.clone()).collect();
+            Ok(show(op, ReviewContext { overrides, ..review_context(client, change, op).await? }))
+        })
         .buffered(READS_IN_FLIGHT)
         .try_collect()
         .await
+}
+
+/// Returns the protected entries that a pending proposal overrides as a layer.
+async fn protected_overrides(
+    client: &Client,
+    change: &Change,
+) -> anyhow::Result<Vec<v1::ProtectedOverride>> {
+    let sets =
+        change.operations.iter().filter(|op| op.value.is_some() && change.decision.is_none());
+    let request = v1::GetEffectivePolicyRequest {
+        namespace: change.namespace.clone(),
+        environment: change.environment.clone(),
+        keys: sets.map(|op| op.key.clone()).collect(),
+        read: None,
+    };
+    match client.get_effective_policy(request).await {
+        // Nothing is protected until all nodes are upgraded.
+        Err(error) if error.rejection().is_some_and(|r| r.code == "UNIMPLEMENTED") => {
+            Ok(Vec::new())
+        }
+        result => Ok(result?.overrides),
+    }
 }
 
 /// If the operation writes a rollout, returns the target key and the rollout.
@@ -263,6 +337,8 @@ struct ReviewContext {
     /// The stable entry, if the operation writes a rollout.
     stable: Option<v1::Entry>,
     became_secret: bool,
+    /// Warnings about the protected entries that the operation overrides as a layer.
+    overrides: Vec<String>,
 }
 
 impl ReviewContext {
@@ -275,7 +351,8 @@ impl ReviewContext {
                     "overrides the value from {environment}; later changes there will not be inherited"
                 ),
             });
-        self.has_rollout.then(|| rollout.to_owned()).into_iter().chain(inherited).collect()
+        let rollout = self.has_rollout.then(|| rollout.to_owned());
+        self.overrides.iter().cloned().chain(rollout).chain(inherited).collect()
     }
 }
 

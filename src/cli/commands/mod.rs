@@ -17,6 +17,7 @@ pub(crate) mod import;
 pub(crate) mod keys;
 pub(crate) mod login;
 pub(crate) mod man;
+pub(crate) mod policies;
 pub(crate) mod roles;
 pub(crate) mod rollouts;
 pub(crate) mod schema;

@@ -498,6 +498,7 @@ async fn proposed(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> 
     #[derive(Serialize)]
     struct Row<'c> {
         namespace: &'c str,
+        env: &'c str,
         id: &'c str,
         state: String,
         keys: String,
@@ -506,9 +507,7 @@ async fn proposed(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> 
     }
     let (namespace, environment) = (scope.namespace.clone(), scope.environment.clone());
     if let Some(id) = args.id {
-        let read = Some(Consistency::Linearizable.options());
-        let request = v1::GetChangeRequest { namespace, environment, id, read };
-        let change = Change::from(scope.client.get_change(request).await?);
+        let change = changes::find(scope.client, &namespace, &environment, &id).await?;
         let review = changes::review(scope.client, &change, PLAIN).await?;
         if change.state != "done" {
             return Ok(review);
@@ -527,6 +526,7 @@ async fn proposed(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> 
     let pending = changes::pending(scope.client, &namespace, &environment).await?;
     let rows = pending.iter().map(|change| Row {
         namespace: &change.namespace,
+        env: &change.environment,
         id: &change.id,
         state: changes::state(change),
         keys: output::list(change.operations.iter().map(|op| op.key.clone())),

@@ -73,7 +73,10 @@ impl Session {
             Credentials { token_file: Some(path), .. } => options.token_file(path),
             Credentials { token: None, token_file: None } => options,
         };
-        let client = Client::with_options(&global.endpoints, options.clone())?;
+        let mut client = Client::with_options(&global.endpoints, options.clone())?;
+        if let Some(reason) = command.bypass_reason() {
+            client = client.bypass(reason);
+        }
         let output = Output::new(&global);
         Ok(Self { global, options, client, output })
     }

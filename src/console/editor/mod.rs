@@ -14,6 +14,7 @@ use llm_config_service::error::{Result, ServiceError, Violation};
 use maud::{Markup, html};
 
 use crate::links::{entry_link, redirect};
+use crate::parts::policy::{self, Protection};
 use crate::parts::{history, rollouts};
 use crate::request::ConsoleCall;
 use crate::ui::difference::DiffView;
@@ -143,6 +144,10 @@ async fn form(
     let (target, at) = (&draft.target, draft.target.parse()?);
     let action = if draft.secret { Action::Write } else { Action::Propose };
     let can_write = call.can(action, &at.namespace, at.environment);
+    // Rotating a secret needs no approval, but a new secret can only be added with a bypass.
+    let is_new_secret =
+        draft.secret && !call.entry(target, None).await?.is_some_and(|entry| entry.is_secret());
+    let protection = if is_new_secret { Protection::of(call, &at) } else { Protection::None };
     let value = match Inputs::new(errors) {
         inputs if draft.secret => inputs.secret(&draft.value),
         inputs if draft.as_json => inputs.json(&draft.value),
@@ -166,11 +171,14 @@ async fn form(
             }
             @if !draft.secret { (preview::panel(call, draft, errors, can_write).await) }
         }
-        @if can_write { div.row.bar { (comment_input(&draft.comment)) button.main name="do" value=(submit_action) { (submit_label) } } }
+        @if protection == Protection::Bypassable { (policy::reason_input()) }
+        @if can_write && protection != Protection::Enforced { div.row.bar { (comment_input(&draft.comment)) button.main name="do" value=(submit_action) { (submit_label) } } }
     };
     let main = html! {
         (notice)
         @if !errors.is_empty() { div.notice.bad role="alert" { strong { "Fix the following errors" } (preview::list(errors)) } }
+        @if !draft.secret { (policy::notice(call, &at)) }
+        @if !protection.is_none() { p.notice.warn { "Secrets can't be proposed, so adding one to a protected environment requires the bypass permission." } }
         @if can_write { (rollouts::warning(call, target).await?) }
         @if draft.is_behind {
             p.notice.warn { "This entry has been updated since the proposal was created. Saving this draft will overwrite the newer changes." }

@@ -12,6 +12,7 @@ use serde_json::Number;
 
 use super::draft::Draft;
 use super::preview;
+use crate::parts::policy::{self, Protection};
 use crate::parts::{history, proposals, rollouts};
 use crate::request::ConsoleCall;
 use crate::ui::advice::schema_warnings;
@@ -133,7 +134,10 @@ async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> Handler
         && !target.key.starts_with(PREFIX)
         && rollouts::active(call, target).await?.is_none();
     let at = target.parse()?;
-    let can_write = call.can(Action::Write, &at.namespace, at.environment);
+    let (has_write, protection) =
+        (call.can(Action::Write, &at.namespace, at.environment), Protection::of(call, &at));
+    let can_write = has_write && protection.is_none();
+    let overrides = policy::effective(call, &at, vec![target.key.clone()]).await?.overrides;
     let content = html! {
         // Disable implicit submission, so that pressing Enter in a rollout field doesn't save the
         // value for all users.
@@ -153,6 +157,7 @@ async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> Handler
                     button.main[!can_write] name="do" value="propose" { "Propose" }
                     button name="do" value="edit" { "Back to editing" }
                 }
+                @if has_write { (protection.bypass(&html! { button.danger name="do" value="save" { "Save without approval" } })) }
             }
             @if can_roll_out { (rollout_fields(call, can_write)) }
         }
@@ -160,6 +165,7 @@ async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> Handler
     let main = html! {
         @if let Some(error) = error { p.notice.bad role="alert" { (text(error)) } }
         p.notice { "This draft has not been saved yet. " (draft.validation_result()) }
+        (policy::notice(call, &at)) (policy::override_warnings(&overrides))
         (schema_warnings(call, target, &draft.value).await)
         (rollouts::warning(call, target).await?)
         (diff_view.values([before.as_deref().and_then(value::tree).as_ref(), Some(&draft.value)]))

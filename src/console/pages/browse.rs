@@ -3,14 +3,14 @@
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::query::parent_prefix;
 use llm_config_domain::rollouts::rollout;
-use llm_config_domain::{APPROVAL_POLICY_KEY, Action, Entry, Environment, KeyFilter, Namespace};
+use llm_config_domain::{Action, Entry, KeyFilter};
 use llm_config_service::error::Result;
 use llm_config_service::{ListRequest, NamespacesRequest, Target};
 use maud::{Markup, html};
 
 use super::check;
-use crate::links::{entry_link, link};
-use crate::parts::{proposals, rollouts};
+use crate::links::{entry_link, link, policy_link};
+use crate::parts::{policy, proposals, rollouts};
 use crate::request::{ConsoleCall, from_cursor, in_environment};
 use crate::ui::page::Page;
 use crate::ui::value;
@@ -125,6 +125,7 @@ pub(crate) async fn entries(call: ConsoleCall) -> HandlerResult {
             }
         }
         @if call.query.has("check") { (check::report(&call, name, env).await?) }
+        (policy::notice(&call, &namespace.any_key(environment)))
         (proposals::pending(&call, name, env, None).await?)
         (rollouts::for_namespace(&call, name, env).await?)
         form.row {
@@ -143,7 +144,7 @@ pub(crate) async fn entries(call: ConsoleCall) -> HandlerResult {
     };
     let actions = html! {
         @if counts.len() > 1 { a.button href=(link(&["compare", name], &[("in", prefix)])) { "Compare environments" } }
-        (approval_policy(&call, &namespace, environment).await?)
+        a.button href=(policy_link(&namespace, environment)) { "Approval policy" }
         a.button href=(link(&["clients"], &[("namespace", name), ("env", env)])) { "Clients" }
         a.button href=(link(&["search"], &[("namespace", name), ("deleted", "1")])) { "Deleted entries" }
         @if call.can_cluster_wide(Action::Audit) { a.button href=(link(&["audit"], &[("namespace", name)])) { "Audit log" } }
@@ -186,25 +187,4 @@ async fn is_listed(
     };
     let contents = call.service.list(&call.context(), request).await?;
     Ok(contents.next_cursor.is_some() || contents.items.iter().any(is_ordinary))
-}
-
-/// Renders a link to the namespace's own approval policy, if it has one in any environment.
-async fn approval_policy(
-    call: &ConsoleCall,
-    namespace: &Namespace,
-    environment: Environment,
-) -> Result<Markup> {
-    let Ok(namespace) = namespace.proposal_namespace() else { return Ok(html! {}) };
-    let target = Target {
-        namespace: namespace.to_string(),
-        key: APPROVAL_POLICY_KEY.to_owned(),
-        environment: environment.to_string(),
-    };
-    let policies = call.service.everywhere(&call.context(), &target).await?;
-    let defined_in =
-        |at: &Environment| policies.iter().find(|entry| entry.address.environment == *at);
-    let policy = environment.lookup_order().iter().find_map(defined_in).or(policies.first());
-    Ok(html! {
-        @if let Some(policy) = policy { a.button href=(entry_link("e", &Target::of(&policy.address), &[])) { "Approval policy" } }
-    })
 }

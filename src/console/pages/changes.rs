@@ -9,9 +9,9 @@ use llm_config_values::json::Tree;
 use llm_config_values::rollout::{PREFIX, Rollout};
 use maud::{Markup, html};
 
-use crate::links::{entry_link, link, revision_link};
+use crate::links::{entry_link, link, policy_link, revision_link};
 use crate::parts::proposals::{all_pending, list, open, state, target};
-use crate::parts::rollouts;
+use crate::parts::{policy, rollouts};
 use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::advice::schema_warnings;
 use crate::ui::difference::DiffView;
@@ -52,6 +52,11 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         let lapsed = html! { @if approval.lapsed { " " (badge("bad", "lapsed")) small { "No longer has permission to approve" } } };
         [html! { (text(&approval.by.name)) (lapsed) }, absolute_time(approval.time_ms), text(&approval.comment)]
     });
+    let sets =
+        proposal.operations.iter().filter(|edit| edit.value.is_some() && !change.entry.deleted());
+    let keys = sets.map(|edit| edit.key.clone()).collect();
+    let policy =
+        policy::effective(&call, &change.namespace.any_key(change.environment()), keys).await?;
     let main = html! {
         dl.card {
             dt { "Comment" } dd { (text(&proposal.comment)) }
@@ -59,12 +64,15 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             dt { "Status" } dd { (state(&change)) }
             @if change.entry.deleted() {
                 dt { "Closed" } dd { (updated_by(&change.entry)) ", in " a href=(revision_link(change.entry.revision)) { "revision " (change.entry.revision) } }
+            } @else {
+                dt { "Policy" } dd { a href=(policy_link(&policy.namespace, policy.environment)) { "Requires " (text(policy.required.items().join(" and "))) } }
             }
             @for condition in &proposal.compare { dt { "Precondition" } dd { (text(&condition.key)) " is at version " (condition.version) } }
         }
         @if change.environment() == Environment::Base && !change.entry.deleted() {
             p.notice { "This proposal targets base. It affects every environment that inherits from base, including production." }
         }
+        (policy::override_warnings(&policy.overrides))
         @for (key, _) in &change.outdated {
             p.notice.bad {
                 a href=(entry_link("e", &Target { key: key.clone(), ..target.clone() }, &[])) { (text(key)) }

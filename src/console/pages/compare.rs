@@ -120,16 +120,13 @@ async fn copy_action(call: &ConsoleCall, from: &Side, to: &Side) -> Result<Marku
                 @let query = [("like", source.address.environment.as_str()), ("like_version", &version)];
                 p { a.button href=(entry_link("edit", &to.target, &query)) { "Promote from " (from.target.environment) " to " (at.environment) "…" } }
             }
-        } @else if can(Action::Rollback) && source.version != current {
+        } @else if (can(Action::Rollback) || can(Action::Propose)) && source.version != current {
             @if to.version.is_none_or(|shown_version| shown_version == current) {
                 (rollouts::warning(call, &to.target).await?)
-                (roll_back_form(source, current))
+                (roll_back_form(call, source, current))
             } @else {
                 p { a href=(entry_link("difference", &to.target, &[("from", &version)])) { "Compare version " (version) " with the current version to roll back" } }
             }
-        } @else if can(Action::Propose) && source.version != current && !source.is_secret() {
-            @let query = [("like", at.environment.as_str()), ("like_version", &version)];
-            p { a.button href=(entry_link("edit", &to.target, &query)) { "Propose rollback to version " (version) "…" } }
         }
     })
 }

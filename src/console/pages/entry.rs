@@ -13,6 +13,7 @@ use maud::{Markup, html};
 use super::search;
 use crate::links::{entry_link, link, proposal_link, redirect, rollout_link, version_diff_link};
 use crate::parts::history::{roll_back_form, versions};
+use crate::parts::policy::{self, Protection};
 use crate::parts::{proposals, rollouts};
 use crate::request::{ConsoleCall, in_environment};
 use crate::ui::advice::schema_warnings;
@@ -89,7 +90,7 @@ async fn render_page(
         } @else if let [deletion, rest @ ..] = versions.as_slice() {
             @if deletion.deleted() && !call.query.has("cursor") {
                 p.notice.warn role="status" { "Deleted in " (at.environment) " " (updated_by(deletion)) ". " (text(&deletion.comment)) }
-                @if let Some(last) = rest.first().filter(|_| can(Action::Rollback)) { (roll_back_form(last, 0)) }
+                @if let Some(last) = rest.first() { (roll_back_form(call, last, 0)) }
             }
         }
         @if let Some(from) = inherited {
@@ -253,7 +254,9 @@ pub(crate) async fn confirm_delete(call: ConsoleCall) -> HandlerResult {
     let request = GetRequest { target: target.clone(), ..GetRequest::default() };
     let entry = call.service.get(&call.context(), request).await?.entry;
     let can = |action| call.can(action, &entry.address.namespace, entry.address.environment);
+    let protection = Protection::of(&call, &entry.address);
     let main = html! {
+        (policy::notice(&call, &entry.address))
         (rollouts::warning(&call, &target).await?)
         (search::referrers(&call, &target).await?)
         form.card method="post" action=(entry_link("delete", &target, &[])) {
@@ -266,9 +269,10 @@ pub(crate) async fn confirm_delete(call: ConsoleCall) -> HandlerResult {
             (hidden([("expected", &*entry.version.to_string())])) (idempotency_input())
             (comment_input(""))
             div.actions {
-                @if can(Action::Delete) { button.danger { "Delete" } }
+                @if can(Action::Delete) && protection.is_none() { button.danger { "Delete" } }
                 @if can(Action::Propose) { button name="do" value="propose" { "Propose deletion" } }
             }
+            @if can(Action::Delete) { (protection.bypass(&html! { button.danger { "Delete without approval" } })) }
         }
     };
     Ok(Page::new("Delete").for_entry(&target).preserve_input(true).render(&call, &main))

@@ -12,6 +12,7 @@ use maud::{Markup, html};
 
 use super::check::locate_violation;
 use crate::links::{entry_link, link, redirect, revision_link};
+use crate::parts::policy::{self, Protection};
 use crate::parts::{proposals, rollouts};
 use crate::request::{ConsoleCall, from_cursor, in_environment};
 use crate::ui::advice::schema_warnings;
@@ -75,8 +76,10 @@ async fn render_page(call: ConsoleCall, errors: &[String]) -> HandlerResult {
         )
     };
     let environments = || call.readable().into_iter().map(|env| (env.as_str(), env.as_str()));
-    let [can_write, can_propose] =
+    let [has_write, can_propose] =
         [Action::Write, Action::Propose].map(|action| call.can(action, &namespace, to));
+    let protection = Protection::of(&call, &namespace.any_key(to));
+    let can_write = has_write && protection.is_none();
     let main = html! {
         @if let Some(revision) = call.query.number("revision")? { p.notice.good role="status" { "Promoted in " a href=(revision_link(revision)) { "revision " (revision) } "." } }
         @if !errors.is_empty() {
@@ -87,6 +90,7 @@ async fn render_page(call: ConsoleCall, errors: &[String]) -> HandlerResult {
             (input("Key prefix", "in", prefix))
             button { "Compare" }
         }
+        (policy::notice(&call, &namespace.any_key(to)))
         p { (differing) " of " (all) " entries differ, including inherited values." }
         form method="post" action=(page_url("")) {
             @for (key, pair) in pairs.iter().take(SHOWN_MAX) {
@@ -106,6 +110,7 @@ async fn render_page(call: ConsoleCall, errors: &[String]) -> HandlerResult {
                         @if can_write { button.main { "Promote selected to " (to) } }
                         button.main[!can_write] name="do" value="propose" { "Propose selected" }
                     }
+                    @if has_write { (protection.bypass(&html! { button.danger { "Promote without approval" } })) }
                 }
             }
         }

@@ -11,6 +11,7 @@ pub(crate) mod compare;
 pub(crate) mod entry;
 pub(crate) mod environments;
 pub(crate) mod overview;
+pub(crate) mod policy;
 pub(crate) mod rollout_actions;
 pub(crate) mod rollouts;
 pub(crate) mod sample_data;

@@ -10,6 +10,7 @@ use llm_config_service::{
 use maud::{Markup, html};
 
 use crate::links::entry_link;
+use crate::parts::policy::Protection;
 use crate::parts::{proposals, rollouts};
 use crate::request::ConsoleCall;
 use crate::ui::page::Page;
@@ -25,6 +26,8 @@ pub(crate) fn form(call: &ConsoleCall, status: &RolloutStatus) -> Markup {
         return html! {};
     }
     let is_paused = status.state == RolloutState::Paused;
+    let step = Target::of(&status.address).rollout().parse();
+    let protection = step.map_or(Protection::Enforced, |step| Protection::of(call, &step));
     let content = html! {
         p {
             @if can_propose { "Promote to serve the candidate value to all users, or abort" } @else { "Abort" }
@@ -34,16 +37,20 @@ pub(crate) fn form(call: &ConsoleCall, status: &RolloutStatus) -> Markup {
         div.row {
             (comment_input(""))
             @if let Some(next) = status.next_percent.as_ref().filter(|_| !is_paused) {
-                @if allows(RolloutAction::Advance) { button name="do" value="advance" { "Advance to " (next) "%" } }
+                @if allows(RolloutAction::Advance) && protection.is_none() { button name="do" value="advance" { "Advance to " (next) "%" } }
                 @else if can_propose { button name="do" value="propose-step" { "Propose " (next) "%" } }
             }
             @if is_paused && allows(RolloutAction::Resume) { button.main name="do" value="resume" { "Resume" } }
             @if !is_paused && allows(RolloutAction::Pause) { button name="do" value="pause" { "Pause" } }
-            @if allows(RolloutAction::Promote) { button.main[!is_paused] name="do" value="promote" { "Promote" @if is_paused { "…" } } }
+            @if allows(RolloutAction::Promote) && protection.is_none() { button.main[!is_paused] name="do" value="promote" { "Promote" @if is_paused { "…" } } }
             @else if can_propose { button.main[!is_paused] name="do" value="propose-promotion" { "Propose promotion" @if is_paused { "…" } } }
             @if allows(RolloutAction::Abort) { button.danger name="do" value="abort" { "Abort" } }
             @else { button name="do" value="propose-abort" { "Propose abort" } }
         }
+        (protection.bypass(&html! {
+            @if !is_paused && status.next_percent.is_some() && allows(RolloutAction::Advance) { button name="do" value="advance" { "Advance without approval" } }
+            @if allows(RolloutAction::Promote) { button.danger name="do" value="promote" { "Promote without approval" } }
+        }))
     };
     pinned_form(status, &content)
 }
@@ -114,7 +121,7 @@ fn confirm_promotion(call: &ConsoleCall, status: &RolloutStatus, reason: &str) -
             "Forcing the promotion replaces the current stable value for all users. "
             "Clients that reject the candidate value will stop receiving updates, and may fail to start."
         }
-        (hidden([("force", "1")])) (comment_input(call.form.text("comment")))
+        (hidden([("force", "1"), ("bypass", call.form.text("bypass"))])) (comment_input(call.form.text("comment")))
         div.actions {
             button.danger name="do" value=(button) { (if button == "promote" { "Promote anyway" } else { "Propose promotion anyway" }) }
             a.button href=(entry_link("rollout", &target, &[])) { "Cancel" }

@@ -2,5 +2,6 @@
 
 pub(crate) mod history;
 pub(crate) mod paging;
+pub(crate) mod policy;
 pub(crate) mod proposals;
 pub(crate) mod rollouts;

@@ -1,6 +1,7 @@
 //! Helpers for listing and creating proposals.
 
 use llm_config_api::http::HandlerResult;
+use llm_config_domain::Environment;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{Change, ChangeState, Edit, Listed, ProposeRequest, Target, TxnOpRequest};
 use llm_config_values::rollout::PREFIX;
@@ -98,22 +99,24 @@ pub(crate) fn state(change: &Change) -> Markup {
     }
 }
 
-/// Renders the pending proposals in a namespace and environment, optionally filtered by key.
+/// Renders the pending proposals that affect a namespace and environment, optionally filtered by key.
 pub(crate) async fn pending(
     call: &ConsoleCall,
     namespace: &str,
     environment: &str,
     key: Option<&str>,
 ) -> Result<Markup> {
-    let mut changes = match call
-        .service
-        .changes(&call.context(), namespace, environment.into(), from_cursor(None, LISTED))
-        .await
+    let (mut changes, readable) = (Vec::new(), call.readable());
+    for source in
+        Environment::parse(environment)?.lookup_order().iter().filter(|at| readable.contains(at))
     {
-        // This namespace does not support proposals.
-        Err(ServiceError::InvalidArgument { .. }) => Vec::new(),
-        result => result?.items,
-    };
+        let page = from_cursor(None, LISTED);
+        match call.service.changes(&call.context(), namespace, source.to_string(), page).await {
+            // This namespace does not support proposals.
+            Err(ServiceError::InvalidArgument { .. }) => {}
+            result => changes.extend(result?.items),
+        }
+    }
     let matches_key = |edit: &Edit| {
         key.is_none_or(|key| edit.key == key || edit.key.strip_prefix(PREFIX) == Some(key))
     };

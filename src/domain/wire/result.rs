@@ -104,6 +104,14 @@ pub(crate) struct SchemaChanged {
 }
 
 #[derive(Clone, PartialEq, Message)]
+pub(crate) struct Protected {
+    #[prost(string, tag = "1")]
+    reason: String,
+    #[prost(message, optional, tag = "2")]
+    address: Option<super::Address>,
+}
+
+#[derive(Clone, PartialEq, Message)]
 pub(crate) struct TooLarge {
     #[prost(string, tag = "1")]
     what: String,
@@ -130,7 +138,7 @@ pub(crate) struct Applied {
     #[prost(
         oneof = "ResultKind",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, \
-                42, 43, 44, 45, 46, 47, 48, 49, 50, 51"
+                42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52"
     )]
     kind: Option<ResultKind>,
 }
@@ -208,6 +216,8 @@ pub(crate) enum ResultKind {
     KeyInUse(Unit),
     #[prost(message, tag = "51")]
     SchemaChanged(SchemaChanged),
+    #[prost(message, tag = "52")]
+    Protected(Protected),
 }
 
 impl From<&outcome::Applied> for Applied {
@@ -280,6 +290,10 @@ impl From<&Rejection> for ResultKind {
             Rejection::NeedsReseal { version } => Self::NeedsReseal(*version),
             Rejection::UnknownKey { version } => Self::UnknownKey(*version),
             Rejection::KeyVersion { latest } => Self::KeyVersion(*latest),
+            Rejection::Protected { reason, address } => Self::Protected(Protected {
+                reason: reason.clone(),
+                address: address.as_ref().map(Into::into),
+            }),
             Rejection::KeyInUse => Self::KeyInUse(Unit {}),
             Rejection::SchemaChanged { namespace, key, version } => {
                 Self::SchemaChanged(SchemaChanged {
@@ -354,6 +368,10 @@ fn result(kind: ResultKind) -> Result<Result<Outcome, Rejection>, DecodeError> {
         ResultKind::NeedsReseal(version) => Err(Rejection::NeedsReseal { version }),
         ResultKind::UnknownKey(version) => Err(Rejection::UnknownKey { version }),
         ResultKind::KeyVersion(latest) => Err(Rejection::KeyVersion { latest }),
+        ResultKind::Protected(Protected { reason, address }) => Err(Rejection::Protected {
+            reason,
+            address: address.map(TryInto::try_into).transpose()?,
+        }),
         ResultKind::KeyInUse(Unit {}) => Err(Rejection::KeyInUse),
         ResultKind::SchemaChanged(SchemaChanged { namespace, key, version }) => {
             Err(Rejection::SchemaChanged { namespace, key, version })

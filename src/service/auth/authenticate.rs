@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use llm_config_domain::{
-    Action, AuditEvent, AuditKind, AuditTarget, Command, Need, Operation, Permissions,
+    Action, Address, AuditEvent, AuditKind, AuditTarget, Command, Need, Operation, Permissions,
 };
 use llm_config_replica::wall_clock_ms;
 
@@ -195,7 +195,7 @@ impl Service {
         self.ban(order, request).await;
         let anonymous = Caller::anyone().on(Some(client.ip()), request.request_id);
         let request_line = format!("{} {}", request.verb, request.path);
-        self.record_denial(&anonymous, 401, request_line.trim_start(), error).await;
+        self.record_denial(&anonymous, 401, request_line.trim_start(), error, None).await;
     }
 
     pub fn issuer(&self) -> Option<&JwtVerifier> {
@@ -212,13 +212,22 @@ impl Service {
             Ok(caller) => caller,
             Err(error) => {
                 self.inner.metrics.auth_failure("revoked");
-                self.record_denial(&context.caller, 401, "", &error).await;
+                self.record_denial(
+                    &context.caller,
+                    401,
+                    "",
+                    &error,
+                    needs.first().and_then(Need::address),
+                )
+                .await;
                 return Err(error);
             }
         };
         match caller.lacks(needs) {
             None => Ok(()),
-            Some(need) => Err(self.deny(&caller, Some(need.action()), need.to_string()).await),
+            Some(need) => Err(self
+                .deny_at(&caller, Some(need.action()), need.to_string(), need.address())
+                .await),
         }
     }
 
@@ -230,13 +239,24 @@ impl Service {
         action: Option<Action>,
         need: String,
     ) -> ServiceError {
+        self.deny_at(caller, action, need, None).await
+    }
+
+    /// Like [`Self::deny`], but lets users find the audit record by namespace and key.
+    pub(crate) async fn deny_at(
+        &self,
+        caller: &Caller,
+        action: Option<Action>,
+        need: String,
+        address: Option<Address>,
+    ) -> ServiceError {
         self.inner.metrics.permission_denied();
         let reason = match action {
             Some(_) => caller.missing_permission_message(&need),
             None => format!("{} is not allowed to {need}", caller.name),
         };
         let error = ServiceError::PermissionDenied { reason, action };
-        self.record_denial(caller, 403, &need, &error).await;
+        self.record_denial(caller, 403, &need, &error, address).await;
         error
     }
 
@@ -245,6 +265,7 @@ impl Service {
         &self,
         context: &Context,
         error: &ServiceError,
+        address: Option<Address>,
     ) {
         let status = match error {
             ServiceError::PermissionDenied { .. } => 403,
@@ -256,13 +277,21 @@ impl Service {
         } else {
             self.inner.metrics.auth_failure("revoked");
         }
-        self.record_denial(&context.caller, status, "", error).await;
+        self.record_denial(&context.caller, status, "", error, address).await;
     }
 
-    async fn record_denial(&self, caller: &Caller, status: u16, what: &str, error: &ServiceError) {
+    async fn record_denial(
+        &self,
+        caller: &Caller,
+        status: u16,
+        what: &str,
+        error: &ServiceError,
+        address: Option<Address>,
+    ) {
         let what: String = what.chars().take(DETAIL_CHARS_MAX).collect();
         let detail = format!("{status}: {what}; {error}");
-        let event = self.event(caller, AuditKind::AccessDenied, Vec::new(), detail);
+        let targets = Vec::from_iter(address.map(AuditTarget::from));
+        let event = self.event(caller, AuditKind::AccessDenied, targets, detail);
         self.inner.recorder.record(event).await;
     }
 

@@ -144,9 +144,10 @@ impl Service {
             };
             if !can_read {
                 let name = namespace.as_ref().map_or("any", Namespace::as_str);
-                return Err(self
-                    .deny(&context.caller, Some(Action::Read), format!("read in namespace {name}"))
-                    .await);
+                let address =
+                    namespace.as_ref().map(|namespace| namespace.any_key(Environment::Base));
+                let need = format!("read in namespace {name}");
+                return Err(self.deny_at(&context.caller, Some(Action::Read), need, address).await);
             }
             let collect = || self.collect(context, &request, &permissions);
             let reports_due_at = self.inner.shared.hub.ask_for_reports() + REPORT_WAIT;

@@ -54,9 +54,10 @@ impl Service {
 
 /// Maps a write or delete permission to the permissions needed to propose the same operation.
 fn proposal_needs(need: Need) -> Vec<Need> {
-    let Need::At { action: Action::Write | Action::Delete, namespace, environment } = need else {
-        return vec![need];
-    };
-    let at = |action| Need::At { action, namespace: namespace.clone(), environment };
-    vec![at(Action::Read), at(Action::Propose)]
+    match &need {
+        Need::Entry(Action::Write | Action::Delete, address) => {
+            vec![Need::at(Action::Read, address), Need::at(Action::Propose, address)]
+        }
+        _ => vec![need],
+    }
 }

@@ -40,7 +40,8 @@ impl Service {
                 Some(0) => return Err(ServiceError::invalid("version", "must be at least 1")),
                 _ => {}
             }
-            let needs = needs(&layers, environments, request.reveal);
+            let needs = needs(&layers, environments, request.reveal).into_iter();
+            let needs: Vec<_> = needs.map(|need| need.for_key(&address.key)).collect();
             self.fresh(context, &request.read, &needs).await?;
             let (entry, revision) = match request.version {
                 Some(version) => self.old_version(&address, version)?,

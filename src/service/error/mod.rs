@@ -442,6 +442,9 @@ impl ServiceError {
                     action,
                 }
             }
+            Rejection::Protected { reason, .. } => {
+                ServiceError::PermissionDenied { reason, action: Some(Action::Bypass) }
+            }
             Rejection::EntryIsSecret => ServiceError::invalid(
                 "secret",
                 "the entry is a secret; set this field to true, or to false to store the value in plaintext",

@@ -49,7 +49,7 @@ pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Values of the `operation` label.
-pub const OPERATIONS: [&str; 51] = [
+pub const OPERATIONS: [&str; 52] = [
     "set",
     "get",
     "delete",
@@ -61,6 +61,7 @@ pub const OPERATIONS: [&str; 51] = [
     "diff",
     "resolve",
     "namespaces",
+    "policies",
     "cluster",
     "compact",
     "cache_clear",

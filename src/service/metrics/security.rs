@@ -21,7 +21,7 @@ const LIMIT_SCOPES: [&str; 2] = ["principal", "address"];
 const SECRET_ACCESS: [&str; 2] = ["reveal", "write"];
 
 /// Known audit record types. Any other type is counted as [`OTHER`] to limit cardinality.
-const AUDIT_TYPES: [&str; 33] = [
+const AUDIT_TYPES: [&str; 36] = [
     "access.denied",
     "admin.audit_retention",
     "admin.backup",
@@ -51,6 +51,9 @@ const AUDIT_TYPES: [&str; 33] = [
     "config.rollback",
     "config.set",
     "config.txn",
+    "policy.bypass",
+    "policy.delete",
+    "policy.set",
     "secret.reveal",
     "security.ban",
     "security.ban_lift",

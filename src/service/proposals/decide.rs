@@ -1,15 +1,16 @@
 //! Approves or declines a proposal. The approval that satisfies the approval policy also applies
 //! the proposal.
 
+use llm_config_domain::approvals::Approved;
+use llm_config_domain::limits::APPROVALS_MAX;
 use llm_config_domain::{
-    Action, Delete, Operation, Set, Step, Txn, TxnOp, UNREACHABLE_VERSION, limits,
+    Action, Clearance, Delete, Operation, Set, Step, Txn, TxnOp, UNREACHABLE_VERSION, limits,
 };
 use llm_config_replica::wall_clock_ms;
 
 use super::people::Approval;
-use super::policy::APPROVALS_MAX;
 use super::stored::{self, APPROVED, Change, Proposal};
-use super::{ProposalScope, check_comment, rewrite_violation_paths};
+use super::{check_comment, rewrite_violation_paths};
 use crate::error::{Result, ServiceError};
 use crate::request::{Target, named};
 use crate::write::{ATTEMPTS_MAX, with_idempotency_key};
@@ -30,8 +31,7 @@ impl Service {
         let env_label = named(&request.change.environment);
         let work = async {
             let DecideRequest { change: target, decision, comment, idempotency_key } = request;
-            let (scope, id) =
-                (ProposalScope::parse(&target.namespace, &target.environment)?, &target.key);
+            let (scope, id) = (self.scope_of(context, &target).await?, &target.key);
             let approves = match decision.as_str() {
                 "approve" => true,
                 "decline" => false,
@@ -52,12 +52,15 @@ impl Service {
                 {
                     return Ok(change);
                 }
+                let revision = self.replica().applied_revision();
                 let change = stored::require_pending(self.find_change(context, &scope, id).await?)?;
-                let (txn, last, proposal) = if approves {
+                let (txn, last, Change { proposal, received, .. }) = if approves {
                     self.approve_step(context, change, &comment).await?
                 } else {
                     decline_step(context, change, &comment)
                 };
+                let approved = Approved { received, revision, author: proposal.by.name.clone() };
+                let context = &context.cleared(Clearance::Approved(approved));
                 if let Some(entry) = self.commit_step(context, &request_command, txn, last).await? {
                     return Change::evaluate(&self.replica().view(), entry, proposal);
                 }
@@ -74,23 +77,20 @@ impl Service {
         context: &Context,
         change: Change,
         comment: &str,
-    ) -> Result<(Txn, TxnOp, Proposal)> {
+    ) -> Result<(Txn, TxnOp, Change)> {
         let caller = &context.caller;
         let id = change.id().to_owned();
+        let deny = |what| self.deny_at(caller, None, what, Some(change.entry.address.clone()));
         if change.proposal.by.is(caller) {
-            return Err(self.deny(caller, None, format!("approve their own proposal {id}")).await);
+            return Err(deny(format!("approve their own proposal {id}")).await);
         }
         // If the policy was relaxed, an existing approver can approve again to apply the proposal.
         let is_repeated = change.is_approved_by(caller);
         if is_repeated && !change.waits_for.is_empty() {
             let missing = change.waits_for.join(", ");
-            return Err(self
-                .deny(
-                    caller,
-                    None,
-                    format!("approve {id} twice; it is still waiting for {missing}"),
-                )
-                .await);
+            return Err(
+                deny(format!("approve {id} twice; it is still waiting for {missing}")).await
+            );
         }
         change.check_current()?;
         let Change { entry, mut proposal, waits_for: missing, .. } = change;
@@ -112,7 +112,7 @@ impl Service {
             let set = Set::new(address, change.proposal.to_value(limits::VALUE_BYTES_MAX)?);
             let comment = format!("{APPROVED}{}", with_reason(&caller.name, comment));
             let set = TxnOp::Set(Set { comment, expected_version, ..set });
-            return Ok((Txn { step, ..Txn::default() }, set, change.proposal));
+            return Ok((Txn { step, ..Txn::default() }, set, change));
         }
         let Proposal { comment: proposal_comment, by, approvals, .. } = &change.proposal;
         let approvals = || approvals.iter().filter(|approval| !approval.lapsed);
@@ -136,13 +136,13 @@ impl Service {
             expected_version: Some(UNREACHABLE_VERSION),
             ..delete.clone()
         })];
-        Ok((Txn { step, ..txn }, TxnOp::Delete(delete), change.proposal))
+        Ok((Txn { step, ..txn }, TxnOp::Delete(delete), change))
     }
 }
 
 /// Builds the step that declines or withdraws a proposal. Authors can withdraw their own proposals
 /// without the `approve` permission.
-fn decline_step(context: &Context, change: Change, comment: &str) -> (Txn, TxnOp, Proposal) {
+fn decline_step(context: &Context, change: Change, comment: &str) -> (Txn, TxnOp, Change) {
     let caller = &context.caller;
     let can_propose = caller.rights.allow(Action::Propose, &change.namespace, change.environment());
     let (step, verb) = match change.proposal.by.is(caller) {
@@ -152,11 +152,11 @@ fn decline_step(context: &Context, change: Change, comment: &str) -> (Txn, TxnOp
     };
     let reason = if comment.is_empty() { String::new() } else { format!(": {comment}") };
     let delete = Delete {
-        address: change.entry.address,
+        address: change.entry.address.clone(),
         expected_version: Some(change.entry.version),
         comment: format!("{verb} by {}{reason}", caller.name),
     };
-    (Txn { step: Some(step), ..Txn::default() }, TxnOp::Delete(delete), change.proposal)
+    (Txn { step: Some(step), ..Txn::default() }, TxnOp::Delete(delete), change)
 }
 
 fn with_reason(name: &str, comment: &str) -> String {

@@ -4,12 +4,16 @@
 //! Each step is a single transaction conditional on the proposal's version, so concurrent approvers
 //! or leaders cannot apply a proposal twice.
 
+mod advisory;
 mod decide;
+mod overrides;
 mod people;
-mod policy;
+mod policies;
 mod propose;
+mod requirements;
 mod stored;
 
+use llm_config_domain::approvals::ALL_NAMESPACES;
 use llm_config_domain::{
     Action, Address, AuditKind, Command, Entry, Environment, Namespace, Need, Txn, TxnOp,
     applied_at,
@@ -21,9 +25,10 @@ use crate::request::{Listed, PageOptions, ReadOptions, Target, environment};
 use crate::workflows::{Workflow, WorkflowQuery};
 use crate::{Context, Service};
 
+pub(super) use advisory::{needs, violations};
 pub use decide::DecideRequest;
-pub use policy::APPROVALS_MAX;
-pub(super) use policy::{needs, violations};
+pub use overrides::Override;
+pub use policies::{EffectivePolicy, GetPolicyRequest, Policies, SetPolicyRequest};
 pub use propose::{OPERATIONS_MAX, PENDING_MAX, PROPOSAL_BYTES_MAX, ProposeRequest};
 pub(super) use stored::preview;
 pub use stored::{Change, ChangeState, Edit};
@@ -108,6 +113,35 @@ impl Service {
         self.on_view(context, move |view, _| scope.find(view, &id)).await
     }
 
+    /// Returns the scope of the proposal whose ID is `target.key`. The namespace `*` searches all
+    /// proposals that the caller can read.
+    async fn scope_of(&self, context: &Context, target: &Target) -> Result<ProposalScope> {
+        if target.namespace != ALL_NAMESPACES {
+            return ProposalScope::parse(&target.namespace, &target.environment);
+        }
+        let (id, permissions) = (stored::parse_id(&target.key)?, self.rights(context)?);
+        self.catch_up(context.deadline).await?;
+        self.await_published(context, self.replica().applied_revision()).await?;
+        let mut scopes = self.proposals_with_id(&id).await?.into_iter().filter_map(|address| {
+            let namespace = address.namespace.proposal_target()?;
+            let scope = ProposalScope { namespace, environment: address.environment };
+            let is_proposal = permissions.satisfies(&scope.need(Action::Read))
+                && scope.find(&self.replica().view(), id.as_str()).is_ok();
+            is_proposal.then_some(scope)
+        });
+        match (scopes.next(), scopes.next()) {
+            (Some(scope), None) => Ok(scope),
+            (Some(_), Some(_)) => {
+                let reason = "matches several proposals; specify the namespace and environment";
+                Err(ServiceError::invalid("id", reason))
+            }
+            (None, _) => {
+                let what = format!("proposal {id} not found in the namespaces that you can read");
+                Err(ServiceError::NotFound { what, revision: None })
+            }
+        }
+    }
+
     /// Returns the proposal whose ID is `target.key`.
     pub async fn get_change(
         &self,
@@ -116,7 +150,7 @@ impl Service {
         read: &ReadOptions,
     ) -> Result<Change> {
         let work = async {
-            let scope = ProposalScope::parse(&target.namespace, &target.environment)?;
+            let scope = self.scope_of(context, target).await?;
             self.fresh(context, read, &[scope.need(Action::Read)]).await?;
             self.find_change(context, &scope, &target.key).await
         };

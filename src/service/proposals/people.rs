@@ -37,6 +37,9 @@ pub struct Approval {
     /// Whether the approver could have chosen their own name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     self_named: bool,
+    /// Whether a policy has listed the approver as a check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_check: bool,
     /// Whether the approver has since lost the permission, in which case the approval no longer
     /// counts.
     #[serde(skip)]
@@ -86,6 +89,7 @@ impl Approval {
             groups,
             automated: caller.kind != CallerKind::Person,
             self_named: !caller.has_assigned_name,
+            is_check: false,
             lapsed: false,
         }
     }

@@ -8,15 +8,16 @@ use std::collections::BTreeMap;
 
 use llm_config_domain::rollouts::{lifecycle, rollout};
 use llm_config_domain::{
-    Address, CheckedSchema, Command, Compare, Delete, Details, Entry, Environment, JsonValue, Key,
-    Namespace, Operation, Overlay, Reader, Set, Txn, TxnOp, Value, apply, query, schemas,
+    Address, Approvals, CheckedSchema, Command, Compare, Delete, Details, Entry, Environment,
+    JsonValue, Key, Namespace, Operation, Overlay, Reader, Set, Txn, TxnOp, Value, apply, query,
+    schemas,
 };
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::people::{Approval, Person};
-use super::policy::ApprovalPolicy;
+use super::requirements::Requirements;
 use crate::auth::access::Caller;
 use crate::error::{Result, ServiceError};
 use crate::history::wrote;
@@ -90,6 +91,8 @@ pub struct Change {
     pub entry: Entry,
     pub proposal: Proposal,
     pub waits_for: Vec<String>,
+    /// The approvals that count, while the proposal is pending.
+    pub(super) received: Approvals,
     /// Keys that are no longer at the expected version, along with their current versions.
     pub outdated: Vec<(String, u64)>,
     state: ChangeState,
@@ -219,6 +222,7 @@ impl Change {
             entry,
             proposal,
             waits_for: Vec::new(),
+            received: Approvals::default(),
             outdated: Vec::new(),
             state: ChangeState::Waits,
         };
@@ -231,10 +235,9 @@ impl Change {
         for approval in &mut change.proposal.approvals {
             approval.lapsed = approval.has_lapsed(state, &change.namespace, environment)?;
         }
-        change.waits_for = match ApprovalPolicy::effective(state, &change.namespace, environment)? {
-            Ok(policy) => policy.missing(&change.proposal.approvals),
-            Err(address) => vec![format!("a valid {address}")],
-        };
+        let requirements = Requirements::of(state, &change.namespace, environment)?;
+        change.received = requirements.count(state, &mut change.proposal.approvals)?;
+        change.waits_for = requirements.missing(&change.received);
         let paused = change.paused_promotions(state)?;
         for index in 0..change.proposal.operations.len() {
             let edit = &change.proposal.operations[index];
@@ -329,7 +332,7 @@ impl Change {
     }
 
     pub fn is_approved_by(&self, caller: &Caller) -> bool {
-        self.proposal.approvals.iter().any(|approval| !approval.lapsed && approval.by.is(caller))
+        self.proposal.approvals.iter().any(|approval| !approval.lapsed && approval.is_by(caller))
     }
 
     /// Returns the address of `key` in the proposal's namespace and environment.

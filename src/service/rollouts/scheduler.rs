@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{Address, Compare, Txn, query};
+use llm_config_domain::{Address, Clearance, Compare, Txn, query};
 use llm_config_proto::v1::ReportRequest;
 use llm_config_replica::{Role, View, wall_clock_ms};
 use llm_config_values::rollout::PREFIX;
@@ -16,6 +16,7 @@ use crate::auth::access::Caller;
 use crate::clients::milliseconds;
 use crate::error::Result;
 use crate::util::ticks::next_round;
+use crate::workflows::Workflow;
 use crate::{Context, Service};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -77,7 +78,7 @@ impl RolloutScheduler {
             self.missing.clear();
             return service.load_workflows().await;
         }
-        let active = service.active_rollouts().await?;
+        let active = service.active(Workflow::Rollout).await?;
         let check_of = |(address, revision): (Address, u64)| {
             let known = self.checks.get(&address).filter(|check| check.revision == revision);
             (address, known.copied().unwrap_or(Check { revision, at_ms: 0, is_running: true }))
@@ -165,7 +166,8 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
             }
         }
     };
-    service.commit(&service.as_system(), txn, None, Some(status)).await?;
+    let context = service.as_system().cleared(Clearance::Scheduled(()));
+    service.commit(&context, txn, None, Some(status)).await?;
     // After a conflict, the next round starts over from the new state.
     Ok(Some(round.now_ms))
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use llm_config_domain::{
-    Action, Address, AuditKind, DeleteSchema, JsonValue, Key, Namespace, Operation, Outcome,
-    PutSchema, Schema, limits, schemas,
+    Action, Address, AuditKind, DeleteSchema, Environment, JsonValue, Key, Namespace, Operation,
+    Outcome, PutSchema, Schema, limits, schemas,
 };
 use serde_json::Value as Json;
 use tokio::sync::Semaphore;
@@ -179,7 +179,9 @@ impl Service {
         if self.rights(context)?.allow_in_some(Action::Read, namespace) {
             return Ok(());
         }
-        Err(self.deny(&context.caller, Some(Action::Read), format!("read in {namespace}")).await)
+        let (need, address) =
+            (format!("read in {namespace}"), namespace.any_key(Environment::Base));
+        Err(self.deny_at(&context.caller, Some(Action::Read), need, Some(address)).await)
     }
 
     pub async fn schemas(

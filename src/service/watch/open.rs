@@ -60,7 +60,9 @@ impl Service {
             )
             .with_session_check(self.replica());
             if let Some(need) = scope.denied() {
-                return Err(self.deny(&context.caller, Some(Action::Read), need).await);
+                let environment = filter.environment.unwrap_or(Environment::Base);
+                let address = filter.layers.as_ref().map(|layers| layers[0].any_key(environment));
+                return Err(self.deny_at(&context.caller, Some(Action::Read), need, address).await);
             }
             if !self.replica().recovered() {
                 return Err(ServiceError::starting());

@@ -6,8 +6,8 @@ pub(crate) mod requests;
 use std::sync::Arc;
 
 use llm_config_domain::{
-    AuditKind, Command, Entry, Operation, Outcome, Rejection, RequestId, Transition, Txn, TxnOp,
-    TxnResult, UNREACHABLE_VERSION, limits,
+    AuditKind, AuditQuery, Clearance, Command, Entry, Operation, Outcome, Rejection, RequestId,
+    Transition, Txn, TxnOp, TxnResult, UNREACHABLE_VERSION, approvals, audit, limits, query,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -51,7 +51,13 @@ impl Service {
         operation: Operation,
         idempotency_key: Option<String>,
     ) -> Result<Command> {
-        let origin = context.caller.origin(self.replica().node_id());
+        let mut origin = context.caller.origin(self.replica().node_id());
+        // Older members can't decode a clearance, and nothing is protected until they are upgraded.
+        if context.clearance.is_some()
+            && query::meta(&self.replica().view())?.active_format >= approvals::FORMAT
+        {
+            origin.clearance.clone_from(&context.clearance);
+        }
         let command = Command::new(context.caller.name.to_string(), operation).from_origin(origin);
         if command.size() > limits::COMMAND_BYTES_MAX {
             return Err(ServiceError::too_large("body", limits::COMMAND_BYTES_MAX));
@@ -71,7 +77,22 @@ impl Service {
         let result = self.replica().propose(command, context.deadline).await;
         let reply = result.map_err(|error| ServiceError::from_propose_error(error, idempotent))?;
         let (revision, replayed) = (reply.revision, reply.replayed);
+        if matches!(context.clearance, Some(Clearance::Bypass(_))) && !replayed {
+            self.count_bypass(context);
+        }
         Ok(reply.result.map(|outcome| Commit { outcome, revision, replayed }))
+    }
+
+    /// Counts the request's bypass, if the state machine recorded one. A bypass reason has no effect
+    /// on an unprotected entry.
+    fn count_bypass(&self, context: &Context) {
+        let latest = AuditQuery { limit: 100, ..AuditQuery::default() };
+        let Ok(records) = audit::records(&self.replica().view(), &latest) else { return };
+        let mut events = records.page.items.into_iter().map(|record| record.event);
+        let event = events.find(|event| event.request_id == *context.caller.request_id);
+        if event.is_some_and(|event| event.kind == AuditKind::PolicyBypass) {
+            self.inner.metrics.audit_event(AuditKind::PolicyBypass.as_str());
+        }
     }
 
     /// Builds and validates the command for one attempt of `request`.
@@ -189,11 +210,15 @@ impl Service {
         rejection: Rejection,
         not_found: String,
     ) -> ServiceError {
+        let address = match &rejection {
+            Rejection::Protected { address, .. } => address.clone(),
+            _ => None,
+        };
         let error = match rejection {
             Rejection::PermissionDenied { need } => context.caller.missing_permission(&need),
             rejection => ServiceError::from_rejection(rejection, || not_found),
         };
-        self.record_state_machine_denial(context, &error).await;
+        self.record_state_machine_denial(context, &error, address).await;
         error
     }
 

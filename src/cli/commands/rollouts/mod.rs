@@ -48,7 +48,7 @@ async fn execute(session: &Session, command: Rollouts) -> anyhow::Result<()> {
             let response = client.pause_rollout(request(session, update)).await;
             print(session, response.map_err(explain_not_found)?).map(drop)
         }
-        Rollouts::Resume(update) => {
+        Rollouts::Resume { update, .. } => {
             let response = client.resume_rollout(request(session, update)).await;
             print(session, response.map_err(explain_not_found)?).map(drop)
         }

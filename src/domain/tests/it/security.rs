@@ -31,7 +31,8 @@ pub(crate) fn run(
 
 fn with_origin(operation: Operation) -> Command {
     let (principal, source) = ("t-ann".into(), "192.0.2.7".into());
-    let origin = Origin { principal, source, request_id: "r-1".into(), node: 2, authority: None };
+    let origin =
+        Origin { principal, source, request_id: "r-1".into(), node: 2, ..Origin::default() };
     Command::new("ann", operation).from_origin(origin)
 }
 

@@ -517,7 +517,9 @@ async fn tables_omit_rollouts_and_proposals() {
     assert!(!user.open("/console/namespaces").await.contains("app/.changes"));
     assert_contains(&user.open("/console/namespaces?all=1").await, "app/.changes");
     let policy = "/console/e/app%2F.changes/rule?env=production";
-    assert_eq!(href(&namespace, "Approval policy"), policy);
+    let page = user.open("/console/policy/app?env=production").await;
+    contains_all(&page, &["advisory", "policy set app --env production --approvals 2"]);
+    assert_contains(&href(&namespace, "Approval policy"), "/console/policy/app");
     assert_eq!(href(&user.open("/console/search?q=approvals").await, "rule"), policy);
 
     for key in ["greeting", "notes"] {
@@ -884,4 +886,28 @@ async fn proposal_approval_workflow() {
     let response = ada.press(&page, "do=propose-promotion", &[]).await;
     ben.press(&ben.open(response.header("location")).await, "do=approve", &[]).await;
     assert_eq!(node.get_as(ROOT, entry).await.json()["value"], "Hi.");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn protected_entry_offers_propose_instead_of_save() {
+    let node = secured().await;
+    node.put_as(ROOT, GREETING, &json!({"value": "Hi"})).await.expect(201);
+    let policy = json!({"approvals": 2, "checks": ["evals"]});
+    node.put_as(ROOT, "/api/v1/policies/app?env=production", &policy).await.expect(204);
+    let review = async |user: &User<'_>, path| user.review(&user.open(path).await, &[]).await;
+
+    let editor = User::signed_in(&node, &node.make_token("editor", json!({})).await.1).await;
+    let page = review(&editor, "/console/edit/app/greeting?env=production").await;
+    assert_eq!(actions(&page), ["propose", "edit", "propose-rollout"]);
+    let policy = editor.open(&href(&page, "View the policy")).await;
+    contains_all(&policy, &["rejected", "evals", "enforced", "token test editor", "Can bypass"]);
+    let page = review(&editor, "/console/edit/app/greeting?env=staging").await;
+    assert!(page.contains("Save to staging"));
+    let page = review(&editor, "/console/edit/acme/greeting?env=production&kind=text").await;
+    assert!(page.contains("as a layer on top of app"), "{page}");
+
+    let admin = User::signed_in(&node, ROOT).await;
+    let page = review(&admin, "/console/edit/app/greeting?env=base").await;
+    admin.press(&page, "do=save", &[]).await.expect(403);
+    admin.press(&page, "do=save", &[("bypass", "outage")]).await.expect(303);
 }

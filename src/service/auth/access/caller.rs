@@ -190,6 +190,7 @@ impl Caller {
             source: self.source_text(),
             request_id: self.request_id.to_string(),
             node,
+            clearance: None,
             authority: self.authority.as_deref().cloned(),
         }
     }

@@ -80,6 +80,10 @@ GET /api/v1/changes/{ns} ?env={env}
 GET /api/v1/changes/{ns}/{id} ?env={env}
 POST /api/v1/changes/{ns}/{id} ?env={env} <- {"decision": "approve"}
 GET /api/v1/resolve/{ns} ?env={env}&change=77
+GET /api/v1/policies
+GET /api/v1/policies/{ns} ?env={env}
+DELETE /api/v1/policies/{ns} ?env={env}
+PUT /api/v1/policies/{ns} ?env={env} <- {}
 PUT /api/v1/clients/{ns}/{id} ?env={env} <- {"name": "n", "cluster": "c", "revision": 1}
 DELETE /api/v1/clients/{ns}/{id} ?env={env}
 GET /api/v1/clients ?namespace={ns}
@@ -210,6 +214,11 @@ fn grpc_probes() -> Vec<Probe> {
         "ChangeService/ListChanges all namespaces": ListChangesRequest();
         "ChangeService/Preview": PreviewRequest(
             resolve: message!(ResolveRequest, namespace: ns, environment: env), change: "77");
+        "PolicyService/ListPolicies": ListPoliciesRequest();
+        "PolicyService/GetEffectivePolicy": GetEffectivePolicyRequest(namespace: ns, environment: env);
+        "PolicyService/DeletePolicy": DeletePolicyRequest(namespace: ns, environment: env);
+        "PolicyService/SetPolicy":
+            SetPolicyRequest(namespace: format!("{ns}/protected"), environment: env);
         "ClientService/Report": ReportRequest(namespace: ns, environment: env, id: "77");
         "ClientService/Leave": LeaveRequest(id: "77");
         "ClientService/ListClients": ListClientsRequest(namespace: ns);
@@ -363,6 +372,8 @@ impl Server {
         match &probe.request {
             ProbeRequest::Http(method, path, body) => {
                 let path = path
+                    // A policy for the namespace itself would affect the other probes.
+                    .replace("policies/{ns}", "policies/{ns}%2Fprotected")
                     .replace("{ns}", &namespace.replace('/', "%2F"))
                     .replace("{key}", KEY)
                     .replace("{env}", environment)

@@ -150,7 +150,9 @@ fn page_is_up_to_date() {
             "Proposal size" bytes(service::PROPOSAL_BYTES_MAX),
             "Length of a comment on a proposal" bytes(service::COMMENT_BYTES_MAX),
             "Pending proposals per author, namespace and environment" count(service::PENDING_MAX),
-            "Approvals and checks that an approval policy can require" count(service::APPROVALS_MAX),
+            "Approvals and checks that an approval policy can require" count(APPROVALS_MAX),
+            "Enforced approval policies" count(APPROVAL_POLICIES_MAX),
+            "Length of a bypass reason" bytes(BYPASS_REASON_BYTES_MAX),
         }
         "Rollouts" "" {
             "Steps per rollout" count(rollout("steps", "maxItems")),

@@ -51,16 +51,16 @@ fn describe(action: Action) -> (&'static str, &'static str) {
         ),
         Action::Write => (
             SCOPED,
-            "Create and update entries without approval. With `read`, also start, advance, pause \
+            "Create and update entries. With `read`, also start, advance, pause \
              and resume rollouts. Includes `propose` and `approve`. To change a schema, you need \
              `write` in every environment of its namespace.",
         ),
         Action::Delete => (
             SCOPED,
-            "Delete entries without approval. Includes `abort`. To promote a rollout, you also need \
+            "Delete entries. Includes `abort`. To promote a rollout, you also need \
              `read` and `write`.",
         ),
-        Action::Rollback => (SCOPED, "Restore an earlier version of an entry without approval."),
+        Action::Rollback => (SCOPED, "Restore an earlier version of an entry."),
         Action::Reveal => (SCOPED, "Read secrets in plaintext. Also requires `read`."),
         Action::Audit => (CLUSTER_WIDE, "Read and verify the audit log."),
         Action::Auth => (
@@ -81,6 +81,11 @@ fn describe(action: Action) -> (&'static str, &'static str) {
         Action::Approve => {
             (SCOPED, "Approve or decline other users' proposals. Also requires `read`.")
         }
+        Action::Bypass => (
+            SCOPED,
+            "Use `write`, `delete` and `rollback` in a [protected](../guides/approvals.md) \
+             environment, with a reason. With `write`, also change approval policies.",
+        ),
         Action::Abort => (
             SCOPED,
             "Abort rollouts without approval, directly or through the alert webhook. Doesn't \

@@ -1,0 +1,135 @@
+//! Approval policies.
+
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use crate::{all, document, time};
+
+/// A request to create or replace an approval policy.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PolicyBody {
+    /// The number of people who must approve. Defaults to 1.
+    pub approvals: Option<u32>,
+    /// The token or workload binding names of the automated checks that must approve.
+    #[serde(default)]
+    pub checks: Vec<String>,
+    /// A comment for the audit log.
+    #[serde(default)]
+    pub comment: String,
+}
+
+document! {
+    /// An approval policy.
+    PolicyView of Policy {
+        /// The policy also covers this namespace's descendants. `*` means all namespaces.
+        namespace: String,
+        /// The policy also covers the environments that inherit from this environment.
+        #[serde(rename = "env")]
+        environment: String,
+        /// Either `enforced` or `advisory`. An advisory policy doesn't prevent direct writes.
+        mode: String,
+        /// The number of people who must approve.
+        approvals: u32,
+        /// The names of the automated checks that must approve.
+        checks: Vec<String>,
+        updated_by: String,
+        updated_at: String => time,
+    }
+}
+
+impl PolicyView {
+    /// Returns the shell command that enforces this policy, unless one of `policies` already does.
+    pub fn enforce_command(&self, policies: &[Self]) -> Option<String> {
+        let Self { namespace, environment, approvals, checks, .. } = self;
+        let enforces = |other: &Self| {
+            other.mode == "enforced"
+                && other.namespace == *namespace
+                && other.environment == *environment
+        };
+        if enforces(self) || policies.iter().any(enforces) {
+            return None;
+        }
+        let check = |name: &String| match name.chars().all(char::is_alphanumeric) {
+            true => format!(" --check {name}"),
+            false => format!(" --check='{}'", name.replace('\'', r"'\''")),
+        };
+        let checks: String = checks.iter().map(check).collect();
+        Some(format!(
+            "llm-config policy set {namespace} --env {environment} --approvals {approvals}{checks}"
+        ))
+    }
+}
+
+document! {
+    PolicyList of ListPoliciesResponse {
+        /// The enforced policies and then the advisory policies, each sorted by namespace.
+        items: Vec<PolicyView> => all,
+        revision: u64,
+    }
+}
+
+document! {
+    /// The combination of the policies that apply to a namespace and environment.
+    EffectivePolicyView of EffectivePolicy {
+        namespace: String,
+        #[serde(rename = "env")]
+        environment: String,
+        /// Whether an enforced policy restricts direct writes.
+        enforced: bool,
+        /// The number of people who must approve a proposal.
+        approvals: u32,
+        /// The names of the automated checks that must approve a proposal.
+        checks: Vec<String>,
+        /// The policies that these requirements come from.
+        policies: Vec<PolicyView> => all,
+        /// The tokens and role bindings that have the `approve` permission.
+        can_approve: Vec<String>,
+        /// The tokens and role bindings that have the `bypass` permission. Empty if nothing is
+        /// enforced.
+        can_bypass: Vec<String>,
+        /// The protected entries that `key` overrides if this namespace is used as a layer.
+        overrides: Vec<OverrideView> => all,
+    }
+}
+
+impl EffectivePolicyView {
+    /// Describes the policy as pairs of a label and a value, for the CLI and the console.
+    pub fn summary(&self) -> Vec<(&'static str, String)> {
+        let list =
+            |names: &[String]| if names.is_empty() { "none".into() } else { names.join(", ") };
+        let inherits = |policy: &PolicyView| {
+            matches!(
+                (self.environment.as_str(), policy.environment.as_str()),
+                ("base", "development" | "staging" | "production" | "edge")
+                    | ("production", "edge")
+            )
+        };
+        let mut enforced = self.policies.iter().filter(|policy| policy.mode == "enforced");
+        let direct_writes = match self.enforced {
+            false => "allowed",
+            true if enforced.all(inherits) => {
+                "rejected if a protected environment inherits the key"
+            }
+            true => "rejected",
+        };
+        let mut rows = vec![
+            ("Direct writes", direct_writes.to_owned()),
+            ("Approvals", self.approvals.to_string()),
+            ("Checks", list(&self.checks)),
+            ("Can approve", list(&self.can_approve)),
+        ];
+        rows.extend(self.enforced.then(|| ("Can bypass", list(&self.can_bypass))));
+        rows
+    }
+}
+
+document! {
+    OverrideView of ProtectedOverride {
+        key: String,
+        /// The namespace of the protected entry.
+        namespace: String,
+        /// A warning for reviewers.
+        message: String,
+    }
+}

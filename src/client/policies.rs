@@ -1,0 +1,26 @@
+//! Approval policies, which protect an environment from direct writes.
+
+use crate::client::{Client, Effect, RESPONSE_BYTES_MAX};
+use crate::error::Error;
+use crate::link::Link;
+use crate::newer_calls::newer_calls;
+use crate::v1;
+use crate::v1::policy_service_client::PolicyServiceClient;
+
+impl Client {
+    newer_calls! {
+        policies, "enforced approval policies";
+        /// Creates or replaces an enforced policy. To remove a requirement, use [`Client::bypass`].
+        write() set_policy(SetPolicyRequest) -> PolicyResponse;
+        /// Deletes an enforced policy. Requires [`Client::bypass`].
+        write() delete_policy(DeletePolicyRequest) -> PolicyResponse;
+        /// Combines the policies that apply to a namespace and environment.
+        read(Effect::Read) get_effective_policy(GetEffectivePolicyRequest) -> EffectivePolicy;
+        /// Lists the policies of the namespaces that the caller can read.
+        read(Effect::Read) list_policies(ListPoliciesRequest) -> ListPoliciesResponse;
+    }
+}
+
+fn policies(link: Link) -> PolicyServiceClient<Link> {
+    PolicyServiceClient::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX)
+}

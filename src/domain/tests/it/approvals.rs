@@ -1,0 +1,164 @@
+//! Tests that the state machine enforces approval policies.
+
+use llm_config_domain::approvals::{Approved, FORMAT};
+use llm_config_domain::{
+    Address, Applied, Approvals, BootstrapCluster, Clearance, Command, Delete, Environment,
+    JsonValue, MemoryStore, Operation, Origin, PolicyScope, Rejection, Set, SetPolicy, Transition,
+    Txn, TxnOp, query,
+};
+
+const PLAN: &str = r#"{"value":2,"from":0,"share":10}"#;
+
+fn address(key: &str, environment: &str) -> Address {
+    Address::parse("shop/bot", key, environment).unwrap()
+}
+
+fn set(key: &str, environment: &str, json: &str) -> Operation {
+    Operation::Set(Set::new(address(key, environment), JsonValue::parse(json.as_bytes()).unwrap()))
+}
+
+fn delete(key: &str, environment: &str) -> Operation {
+    let address = address(key, environment);
+    Operation::Delete(Delete { address, expected_version: None, comment: String::new() })
+}
+
+fn people(people: u32) -> Approvals {
+    Approvals { people, checks: Vec::new() }
+}
+
+fn policy(namespace: &str, environment: &str, count: u32) -> Operation {
+    let scope = PolicyScope::parse(namespace, Environment::parse(environment).unwrap()).unwrap();
+    Operation::SetPolicy(SetPolicy { scope, required: Some(people(count)), comment: String::new() })
+}
+
+struct Store(MemoryStore);
+
+impl Store {
+    fn with(operations: impl IntoIterator<Item = Operation>) -> Self {
+        let mut store = Self(MemoryStore::default());
+        let cluster = BootstrapCluster { cluster_id: "c".into(), history_limit: 100 };
+        let setup = [Operation::BootstrapCluster(cluster), Operation::Upgrade(FORMAT)];
+        setup
+            .into_iter()
+            .chain(operations)
+            .for_each(|operation| store.run(operation, None).unwrap());
+        store
+    }
+
+    /// Applies an operation, encoding the command and its result as a cluster would.
+    fn run(&mut self, operation: Operation, clearance: Option<Clearance>) -> Result<(), Rejection> {
+        let command =
+            Command::new("ada", operation).from_origin(Origin { clearance, ..Origin::default() });
+        let applied = self.0.apply(0, &Command::decode(command.encode()).unwrap()).unwrap().0;
+        Applied::decode(applied.encode()).unwrap().result.map(drop)
+    }
+
+    fn is_protected(&mut self, operation: Operation) -> bool {
+        match self.run(operation, None) {
+            Err(Rejection::Protected { .. }) => true,
+            result => result.map(|()| false).unwrap(),
+        }
+    }
+
+    fn approved(&self, count: u32) -> Option<Clearance> {
+        let revision = query::meta(&self.0).unwrap().revision;
+        Some(Clearance::Approved(Approved {
+            received: people(count),
+            revision,
+            author: "cy".into(),
+        }))
+    }
+
+    /// Returns the revision of the value of `k` in every environment that a policy would cover.
+    fn resolved(&self, protected: Environment) -> Vec<Option<u64>> {
+        let Address { namespace, key, .. } = address("k", "base");
+        let covered =
+            Environment::ALL.into_iter().filter(|at| at.lookup_order().contains(&protected));
+        covered
+            .map(|at| Some(query::resolve_entry(&self.0, &namespace, &key, at).unwrap()?.revision))
+            .collect()
+    }
+}
+
+/// Tries every combination of existing overrides, protected environment and write.
+#[test]
+fn rejects_exactly_the_writes_that_change_a_protected_environment() {
+    for mask in 0..1 << Environment::ALL.len() {
+        let existing = Environment::ALL.into_iter().filter(|at| mask >> at.index() & 1 == 1);
+        let entries = || existing.clone().map(|at| set("k", at.as_str(), "1"));
+        let sets = Environment::ALL.map(|at| set("k", at.as_str(), "2"));
+        for write in existing.clone().map(|at| delete("k", at.as_str())).chain(sets) {
+            let (before, after) =
+                (Store::with(entries()), Store::with(entries().chain([write.clone()])));
+            for protected in Environment::ALL {
+                let mut store =
+                    Store::with(entries().chain([policy("shop", protected.as_str(), 1)]));
+                let changes = before.resolved(protected) != after.resolved(protected);
+                assert_eq!(
+                    store.is_protected(write.clone()),
+                    changes,
+                    "{mask:b} {protected} {write:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn covers_descendants_but_not_siblings() {
+    for (namespace, covers) in
+        [("*", true), ("shop/bot", true), ("sho", false), ("shop/bot/x", false)]
+    {
+        let mut store = Store::with([policy(namespace, "production", 1)]);
+        assert_eq!(store.is_protected(set("k", "production", "1")), covers, "{namespace}");
+    }
+}
+
+#[test]
+fn approvals_must_satisfy_the_policies_at_commit_time() {
+    let mut store = Store::with([policy("shop/bot", "production", 1), policy("shop", "base", 2)]);
+    let result = store.run(set("k", "production", "1"), store.approved(1));
+    assert_eq!(result, Err(Rejection::VersionConflict { current_version: 0 }));
+    store.run(set("k", "production", "1"), store.approved(2)).unwrap();
+}
+
+#[test]
+fn approved_delete_does_not_expose_a_value_written_after_the_review() {
+    let mut store = Store::with([set("k", "production", "1"), policy("shop", "production", 1)]);
+    let review = store.approved(1);
+    store.run(set("k", "base", "666"), None).unwrap();
+    let result = store.run(delete("k", "production"), review);
+    assert_eq!(result, Err(Rejection::VersionConflict { current_version: 1 }));
+}
+
+#[test]
+fn abort_does_not_expose_an_unreviewed_rollout() {
+    let mut store = Store::with([
+        set("rollout/k", "production", PLAN),
+        set("rollout/ordinary", "production", "1"),
+        policy("shop", "production", 1),
+    ]);
+    assert!(store.is_protected(set("rollout/k", "base", PLAN)));
+    assert!(store.is_protected(delete("rollout/ordinary", "production")));
+    assert!(!store.is_protected(delete("rollout/k", "production")));
+}
+
+#[test]
+fn resume_does_not_override_an_emergency_fix() {
+    let start = set("rollout/k", "production", PLAN);
+    let mut store =
+        Store::with([set("k", "base", "1"), start.clone(), policy("shop", "production", 1)]);
+    let Operation::Set(step) = start else { unreachable!() };
+    let (success, transition) = (vec![TxnOp::Set(step)], Some(Transition::Resume));
+    let resume = Operation::Txn(Txn { success, transition, ..Txn::default() });
+    assert!(!store.is_protected(resume.clone()));
+    store.run(set("k", "base", "3"), Some(Clearance::Bypass("outage".into()))).unwrap();
+    assert!(store.is_protected(resume));
+}
+
+#[test]
+fn older_members_never_receive_policies_or_clearances() {
+    assert_eq!(Command::new("ada", policy("shop", "base", 1)).format(), FORMAT);
+    let origin = Origin { clearance: Some(Clearance::Scheduled(())), ..Origin::default() };
+    assert_eq!(Command::new("ada", delete("k", "base")).from_origin(origin).format(), FORMAT);
+}

@@ -1,0 +1,150 @@
+//! Sets, lists and explains approval policies. The state machine enforces them.
+
+use std::collections::BTreeSet;
+
+use llm_config_domain::{
+    Action, Address, ApprovalPolicy, Approvals, AuditKind, Environment, Key, Namespace, Need,
+    Operation, PolicyScope, SetPolicy, approvals, query,
+};
+
+use super::overrides::Override;
+use super::requirements::Requirements;
+use super::{OPERATIONS_MAX, ProposalScope, advisory};
+use crate::error::{Result, ServiceError};
+use crate::request::{ReadOptions, environment};
+use crate::workflows::Workflow;
+use crate::{Context, Service};
+
+/// The fields are documented in `policy.proto`.
+#[derive(Debug, Clone, Default)]
+pub struct SetPolicyRequest {
+    pub namespace: String,
+    pub environment: String,
+    /// `None` deletes the policy.
+    pub required: Option<Approvals>,
+    pub comment: String,
+    pub idempotency_key: Option<String>,
+}
+
+/// The fields are documented in `policy.proto`.
+#[derive(Debug, Clone, Default)]
+pub struct GetPolicyRequest {
+    pub namespace: String,
+    pub environment: String,
+    pub keys: Vec<String>,
+    pub read: ReadOptions,
+}
+
+#[derive(Debug, Clone)]
+pub struct Policies {
+    pub enforced: Vec<ApprovalPolicy>,
+    pub advisory: Vec<ApprovalPolicy>,
+    pub revision: u64,
+}
+
+/// The fields are documented in `policy.proto`.
+#[derive(Debug, Clone)]
+pub struct EffectivePolicy {
+    pub namespace: Namespace,
+    pub environment: Environment,
+    pub required: Approvals,
+    pub sources: Policies,
+    pub can_approve: Vec<String>,
+    pub can_bypass: Vec<String>,
+    pub overrides: Vec<Override>,
+}
+
+impl Service {
+    /// Creates, replaces or deletes an enforced policy, and returns the store's revision.
+    pub async fn set_policy(&self, context: &Context, request: SetPolicyRequest) -> Result<u64> {
+        let work = async {
+            let SetPolicyRequest { mut required, comment, idempotency_key, .. } = request;
+            let scope = PolicyScope::parse(&request.namespace, environment(&request.environment)?)?;
+            if let Some(required) = &mut required {
+                required.checks.sort();
+                required.checks.dedup();
+            }
+            let kind =
+                if required.is_some() { AuditKind::PolicySet } else { AuditKind::PolicyDelete };
+            let not_found = format!(
+                "there is no enforced approval policy for {scope}; see `llm-config policy list`"
+            );
+            let operation = Operation::SetPolicy(SetPolicy { scope, required, comment });
+            let commit = self.execute(context, operation, idempotency_key, not_found).await?;
+            self.changed(kind, &commit);
+            Ok(commit.revision)
+        };
+        self.counted(context, "policies", work).await
+    }
+
+    /// Lists the policies of the namespaces that the caller can read.
+    pub async fn policies(&self, context: &Context, read: &ReadOptions) -> Result<Policies> {
+        let work = async {
+            self.fresh(context, read, &[]).await?;
+            self.await_published(context, self.replica().applied_revision()).await?;
+            let (rules, permissions) =
+                (self.active(Workflow::AdvisoryPolicy).await?, self.rights(context)?);
+            self.on_view(context, move |view, revision| {
+                let (mut enforced, mut advisory) = (approvals::all(view)?, Vec::new());
+                for (address, _) in rules {
+                    advisory.extend(query::get(view, &address)?.as_ref().and_then(advisory::read));
+                }
+                let is_visible =
+                    |ApprovalPolicy { scope, .. }: &ApprovalPolicy| match scope.namespace {
+                        Some(_) => permissions.satisfies(&scope.need(Action::Read)),
+                        None => permissions.allow_anywhere(Action::Read, None),
+                    };
+                enforced.retain(is_visible);
+                advisory.retain(is_visible);
+                Ok(Policies { enforced, advisory, revision })
+            })
+            .await
+        };
+        self.counted(context, "policies", work).await
+    }
+
+    pub async fn effective_policy(
+        &self,
+        context: &Context,
+        request: GetPolicyRequest,
+    ) -> Result<EffectivePolicy> {
+        let work = async {
+            let scope = ProposalScope::parse(&request.namespace, &request.environment)?;
+            if request.keys.len() > OPERATIONS_MAX {
+                let reason = format!("must have at most {OPERATIONS_MAX} items");
+                return Err(ServiceError::invalid("keys", reason));
+            }
+            let keys = request.keys.iter().map(|key| Key::parse(key)).collect::<Result<_, _>>()?;
+            self.fresh(context, &request.read, &[scope.need(Action::Read)]).await?;
+            let overrides = self.overrides(context, &scope, keys).await?;
+
+            let (view, revision) = self.view()?;
+            let Requirements { combined, enforced, advisory, .. } =
+                Requirements::of(&view, &scope.namespace, scope.environment)?;
+            let bypass = self.bypass_needs(&scope.namespace.any_key(scope.environment))?;
+            Ok(EffectivePolicy {
+                can_approve: self.holders(&[scope.need(Action::Approve), scope.need(Action::Read)]),
+                can_bypass: self.holders(&bypass),
+                namespace: scope.namespace,
+                environment: scope.environment,
+                required: combined,
+                sources: Policies { enforced, advisory, revision },
+                overrides,
+            })
+        };
+        self.counted(context, "policies", work).await
+    }
+
+    /// Returns the `bypass` permissions that a direct write requires, or an empty list if the entry
+    /// is not protected.
+    pub fn bypass_needs(&self, address: &Address) -> Result<Vec<Need>> {
+        Ok(approvals::bypass_needs(&self.replica().view(), address)?)
+    }
+
+    /// Lists the tokens and bindings that have all of these permissions.
+    fn holders(&self, needs: &[Need]) -> Vec<String> {
+        let access = &self.inner.guards.access;
+        let holders = needs.iter().map(|need| BTreeSet::from_iter(access.holders(need)));
+        holders.reduce(|all, next| &all & &next).into_iter().flatten().collect()
+    }
+}
