@@ -189,3 +189,25 @@ fn only_abort_works_on_older_node() {
     assert_eq!(cli.get("rollout/greet").status, 404);
     cli.fails("rollout abort n greet", 1, "check --env");
 }
+
+#[test]
+fn reports_a_fix_that_a_rollout_hides() {
+    let cli = start();
+    cli.ok("rollout start n greet 2 --steps 30 --env production");
+    cli.ok("rollout list n").says("no rollouts in base");
+    cli.ok("rollout pause n greet --comment freeze --env production");
+    cli.write("fix.json", r#"{"greet": 4}"#);
+    for fix in ["set n greet 3", "rollback n greet 1", "import fix.json --namespace n"] {
+        cli.ok(fix).says("in production is paused, and 30% of users still get its value");
+    }
+    cli.ok("set n greet 3 --env staging").omits("paused");
+    let reason = "freeze; the stable value changed in base";
+    cli.ok("rollout get n greet --env production").prints(reason);
+    cli.ok("rollout resume n greet --env production").says(reason);
+
+    cli.write(
+        "plan.json",
+        cli.ok("export --namespace n --env production --include-rollouts").stdout,
+    );
+    cli.ok("import plan.json --namespace n --env dev --include-rollouts").says("to 30% of users");
+}

@@ -86,7 +86,7 @@ pub(crate) async fn set(session: &Session, args: args::Set) -> anyhow::Result<()
     if args.secret == Some(true) {
         plaintext_history::warn(&session.client, &entry).await;
     }
-    rollouts::warn(session, &entry).await;
+    rollouts::warn(session, &entry.namespace, |key| key == entry.key).await;
     print_entry(EntryView::new(entry)?, session.output)
 }
 
@@ -219,7 +219,7 @@ pub(crate) async fn rollback(session: &Session, args: args::Rollback) -> anyhow:
         idempotency_key: args.write.idempotency_key,
     };
     let entry = session.client.rollback(request).await?;
-    rollouts::warn(session, &entry).await;
+    rollouts::warn(session, &entry.namespace, |key| key == entry.key).await;
     let written = Written {
         namespace: entry.namespace.clone(),
         environment: entry.environment.clone(),

@@ -155,12 +155,21 @@ pub fn pause_reason<R: Reader + ?Sized>(
     entry: &Entry,
     lifecycle: &Lifecycle,
 ) -> QueryResult<Option<String>> {
-    if !lifecycle.paused.is_empty() {
-        return Ok(Some(lifecycle.paused.clone()));
-    }
-    if lifecycle.resumed_revision <= query::meta(reader)?.restored_revision {
-        return Ok(Some("the cluster was restored from a backup".into()));
-    }
+    let is_restored = lifecycle.resumed_revision <= query::meta(reader)?.restored_revision;
+    let restore = is_restored.then(|| "the cluster was restored from a backup".to_owned());
+    // Report every cause, so that no one resumes a rollout without knowing about a later fix.
+    let causes = restore.into_iter().chain(stable_change(reader, entry, lifecycle)?);
+    let causes = causes.filter(|cause| !lifecycle.paused.contains(cause));
+    let stored = Some(lifecycle.paused.clone()).filter(|reason| !reason.is_empty());
+    Ok(stored.into_iter().chain(causes).reduce(|all, cause| format!("{all}; {cause}")))
+}
+
+/// Describes how the stable value has changed since the rollout started or was last resumed.
+fn stable_change<R: Reader + ?Sized>(
+    reader: &R,
+    entry: &Entry,
+    lifecycle: &Lifecycle,
+) -> QueryResult<Option<String>> {
     let Some((rollout, stable)) = rollout(entry).zip(subject(&entry.address)) else {
         return Ok(None);
     };

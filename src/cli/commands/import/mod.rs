@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use anyhow::{Context as _, bail, ensure};
 use llm_config_client::{Client, v1};
 use llm_config_values::json::Tree;
+use llm_config_values::rollout::Rollout;
 use serde_json::value::RawValue;
 
 use crate::args::{DeleteEntries, Import};
@@ -107,7 +108,15 @@ fn skip_workflows(mut entries: Entries, import: &Import) -> Entries {
         match Workflow::of(&import.namespace, key, value.get().as_bytes()) {
             Some(Workflow::Rollout) if !import.include_rollouts => rollouts.push(key.clone()),
             Some(Workflow::Proposal) => proposals.push(key.clone()),
-            _ => return true,
+            Some(Workflow::Rollout) => {
+                let percent =
+                    Rollout::read(value.get().as_bytes()).map_or(0.into(), |plan| plan.share);
+                say!(
+                    "warning: importing {key:?} serves its value to {percent}% of users immediately"
+                );
+                return true;
+            }
+            None => return true,
         }
         false
     });
@@ -228,6 +237,10 @@ async fn apply(
             say!(
                 "{added} added, {changed} changed, {deleted} deleted, {unchanged} unchanged, at revision {at}"
             );
+            super::rollouts::warn(session, destination.namespace, |key| {
+                progress.keys.contains(key)
+            })
+            .await;
             report_masked();
             return Ok(());
         }

@@ -88,6 +88,9 @@ pub(super) async fn print(
 ) -> anyhow::Result<()> {
     let rollouts = fetch(&session.client, namespace, environment, ended).await?;
     if session.output.format == Format::Table {
+        if rollouts.is_empty() && !environment.is_empty() {
+            say!("no rollouts in {environment}; use --env to select another environment");
+        }
         return output::line(&format_table(&rollouts, namespace.is_empty()));
     }
     let items = match namespace.is_empty() || ended {

@@ -5,20 +5,22 @@ mod candidate;
 pub(crate) mod list;
 mod show;
 
-use std::io::{self, IsTerminal as _};
+use std::time::Duration;
 
 use anyhow::anyhow;
 use llm_config_api_types::RolloutView;
 use llm_config_client::v1::txn_op::{Delete, Op};
-use llm_config_client::{Error, v1};
+use llm_config_client::{Environment, Error, v1};
 use llm_config_values::rollout::{Labels, PREFIX};
 
-use crate::args::{ProposeOrWait, Rollouts, StartRollout, Target, UpdateRollout};
+use crate::args::{Consistency, ProposeOrWait, Rollouts, StartRollout, Target, UpdateRollout};
 use crate::commands::changes;
 use crate::commands::clients::{self, Written};
 use crate::error::rejection;
-use crate::output::name;
-use crate::session::{Session, stored};
+use crate::output::{name, one_line};
+use crate::session::Session;
+
+const WARNING_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(session: &Session, command: Rollouts) -> anyhow::Result<()> {
     execute(session, command).await.map_err(|error| match rejection(&error) {
@@ -49,8 +51,13 @@ async fn execute(session: &Session, command: Rollouts) -> anyhow::Result<()> {
             print(session, response.map_err(explain_not_found)?).map(drop)
         }
         Rollouts::Resume { update, .. } => {
-            let response = client.resume_rollout(request(session, update)).await;
-            print(session, response.map_err(explain_not_found)?).map(drop)
+            let before = fetch(session, &update.target, None, Consistency::Linearizable).await?;
+            print(session, client.resume_rollout(request(session, update)).await?)?;
+            let reason = one_line(&before.reason);
+            say!(
+                "note: it was paused ({reason}); a promotion will replace the current stable value"
+            );
+            Ok(())
         }
         Rollouts::Promote { update, force, delivery } => {
             let request = proposable(session, update, &delivery);
@@ -97,15 +104,24 @@ pub(crate) fn alert_labels(labels: Labels) -> v1::AlertLabels {
     v1::AlertLabels { labels: labels.into_iter().collect() }
 }
 
-async fn get(session: &Session, target: Target, id: Option<u64>) -> anyhow::Result<()> {
+async fn fetch(
+    session: &Session,
+    target: &Target,
+    id: Option<u64>,
+    consistency: Consistency,
+) -> anyhow::Result<v1::Rollout> {
     let request = v1::GetRolloutRequest {
-        namespace: target.namespace,
-        key: target.key,
+        namespace: target.namespace.clone(),
+        key: target.key.clone(),
         environment: session.global.environment(),
         id,
-        read: None,
+        read: Some(consistency.options()),
     };
-    let rollout = session.client.get_rollout(request).await.map_err(explain_not_found)?;
+    session.client.get_rollout(request).await.map_err(explain_not_found)
+}
+
+async fn get(session: &Session, target: Target, id: Option<u64>) -> anyhow::Result<()> {
+    let rollout = fetch(session, &target, id, Consistency::Cached).await?;
     session.output.print_text(&RolloutView::from(rollout.clone()), |_| show::details(&rollout))
 }
 
@@ -195,21 +211,35 @@ fn explain_not_found(error: Error) -> anyhow::Error {
     }
 }
 
-/// Warns that users in an active rollout will not see a write to the entry. The extra request is
-/// skipped unless stderr is a terminal.
-pub(crate) async fn warn(session: &Session, changed: &v1::Entry) {
-    if !io::stderr().is_terminal() {
-        return;
-    }
-    let address = (
-        changed.namespace.clone(),
-        format!("{PREFIX}{}", changed.key),
-        changed.environment.clone(),
-    );
-    if let Ok(Some(_)) = stored::current(&session.client, &address).await {
-        say!(
-            "warning: {} has a rollout, which is now paused, and users in it will not see this write; stop it with `llm-config rollout abort`",
-            name(&changed.key)
-        );
-    }
+/// Warns that the users in a rollout will not see a write to its entry. The write has succeeded, so
+/// errors are ignored.
+pub(crate) async fn warn(session: &Session, namespace: &str, was_written: impl Fn(&str) -> bool) {
+    let warn = async {
+        // Without the `read` permission, listing the rollouts would be audited as a denied request.
+        let request = v1::ListNamespacesRequest {
+            prefix: namespace.to_owned(),
+            limit: 1,
+            ..Default::default()
+        };
+        let readable = session.client.list_namespaces(request).await?.items;
+        if !readable.iter().any(|item| item.namespace == namespace) {
+            return Ok(());
+        }
+        let written: Environment = session.global.environment().parse()?;
+        for rollout in list::fetch(&session.client, namespace, "", false).await? {
+            let v1::Rollout { id, key, environment, percent, state, .. } = &rollout;
+            if state == "paused"
+                && was_written(key)
+                && environment.parse::<Environment>()?.fallback().contains(&written)
+            {
+                say!(
+                    "warning: rollout {id} of {} in {environment} is paused, and {percent}% of users still \
+                     get its value; to end it, run `llm-config rollout abort`",
+                    name(key)
+                );
+            }
+        }
+        anyhow::Ok(())
+    };
+    drop(tokio::time::timeout(WARNING_TIMEOUT, warn).await);
 }
