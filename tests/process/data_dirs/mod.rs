@@ -1,6 +1,8 @@
 //! Helpers for generating and copying data directory fixtures, and for rewriting them to simulate a
 //! newer release.
 
+mod format_6;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
@@ -201,6 +203,9 @@ pub fn generate_fixture(fixture: &Path) {
         "/api/v1/auth/roles/owner",
         "/api/v1/auth/roles/alerts",
         "/api/v1/resolve/test?env=production",
+        "/api/v1/policies",
+        "/api/v1/auth/bindings",
+        "/api/v1/auth/users",
         "/api/v1/rollouts",
         "/api/v1/rollouts?ended=true",
         "/api/v1/configs/test/promoted/history",
@@ -249,7 +254,7 @@ async fn write_directory(data_dir: &Path) {
         outcome.result.unwrap();
     };
     propose(Operation::Upgrade(COMMAND_FORMAT)).await;
-    for operation in security().into_iter().chain(approvals()).chain(rollouts()) {
+    for operation in [security(), approvals(), rollouts(), format_6::operations()].concat() {
         propose(operation).await;
     }
     for version in 1..=4 {

@@ -1,0 +1,57 @@
+//! Operations that create one of each record type introduced in command format 6.
+
+use llm_config_domain::identity::{
+    Binding, BindingKind, Block, IdentityOperation, Owner, Profile, PutUser, Session, UserId,
+    UserSession,
+};
+use llm_config_domain::{
+    Approvals, Credential, Environment, Operation, PolicyScope, Scope, SetPolicy, Token,
+};
+
+const ISSUER: &str = "https://issuer.example";
+
+pub fn operations() -> Vec<Operation> {
+    let user = |subject: &str| UserId { issuer: ISSUER.into(), subject: subject.into() };
+    let binding = Binding {
+        name: "platform".into(),
+        issuer: ISSUER.into(),
+        kind: BindingKind::Group,
+        subject: "Platform Team".into(),
+        user_name: String::new(),
+        roles: vec!["editor".into()],
+        scope: Scope::default(),
+        expires_at_ms: 0,
+        created_at_ms: 0,
+        created_by: String::new(),
+    };
+    let (name, groups) = ("cy@example.com".into(), vec![binding.subject.clone()]);
+    let profile = Profile { id: user("u-3"), name, groups, roles: Vec::new() };
+    let session = Session { hash: vec![8; 32], expires_at_ms: 1 << 42, is_cli: true };
+    let identities = [
+        IdentityOperation::CreateBinding(binding),
+        IdentityOperation::PutUser(PutUser { profile, subject_token: None }),
+        IdentityOperation::OpenSession(UserSession { user: user("u-3"), session }),
+        IdentityOperation::Block(Block {
+            user: user("u-4"),
+            reason: "left".into(),
+            ..Block::default()
+        }),
+    ];
+    let token = Token {
+        credential: Credential::Hash([9; 32]),
+        owner: Owner::User(user("u-3")),
+        inherits: true,
+        ..super::token("agent")
+    };
+    let policy = SetPolicy {
+        scope: PolicyScope::parse("shop", Environment::Production).unwrap(),
+        required: Some(Approvals { people: 2, checks: vec!["evals".into()] }),
+        comment: String::new(),
+    };
+    let others = [
+        Operation::CreateToken(token),
+        Operation::SetPolicy(policy),
+        Operation::AdvanceNotifications(1),
+    ];
+    identities.into_iter().map(Operation::Identity).chain(others).collect()
+}
