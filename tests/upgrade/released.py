@@ -46,7 +46,7 @@ def build_applications(directory: Path) -> None:
 
 
 @contextmanager
-def applications(directory: Path, cluster: Cluster) -> Iterator[list[Application]]:
+def applications(directory: Path, cluster: Cluster, token: str = "") -> Iterator[list[Application]]:
     """Runs one application for each SDK. `directory` must have been passed to `build_applications`."""
     http = ",".join(node.url for node in cluster.nodes)
     grpc = ",".join(f"{node.host}:{node.ports.grpc}" for node in cluster.nodes)
@@ -55,7 +55,7 @@ def applications(directory: Path, cluster: Cluster) -> Iterator[list[Application
         "Node": ["node", directory / "users.mjs", http],
         "Rust": [directory / "users", grpc],
     }
-    env = clean_environment() | {"PYTHONPATH": str(TREE / "src/client-python")}
+    env = clean_environment() | {"PYTHONPATH": str(TREE / "src/client-python")} | ({"TOKEN": token} if token else {})
     with ExitStack() as stack:
         started = []
         for sdk, command in commands.items():

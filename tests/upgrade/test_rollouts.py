@@ -2,19 +2,18 @@
 
 import hashlib
 import json
-import re
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
 import pytest
 import released
 from launcher import Cluster, Node, clean_environment, cli, server, until
+from rolling import check_states_match, restart
 
 USERS = [f"user-{number}" for number in range(200)]
 # Enough steps that the timed rollouts outlast the upgrade.
@@ -29,14 +28,6 @@ def users_at(key: str, percent: int) -> set[str]:
         return int.from_bytes(hashlib.sha256(f"{key}\0{user}".encode()).digest()[:4], "big") * 10_000 >> 32
 
     return {user for user in USERS if bucket(user) < percent * 100}
-
-
-def metrics(node: Node, name: str) -> list[float]:
-    connection = HTTPConnection(node.host, node.ports.metrics, timeout=30)
-    connection.request("GET", "/metrics")
-    page = connection.getresponse().read().decode()
-    connection.close()
-    return [float(value) for value in re.findall(rf"^{name}(?:{{.*}})? (\S+)$", page, re.MULTILINE)]
 
 
 @dataclass
@@ -118,17 +109,6 @@ class Shop:
                     users = {user for user in USERS if values[user][key] == "new"}
                     assert users_at(key, TIMED_STEPS[0]) <= users <= users_at(key, self.steps_taken(key)[-1])
 
-    def check_states_match(self, upgraded: Node) -> None:
-        """Waits for two more state comparisons, so that the second one covers every write so far."""
-
-        def has_agreed(since: float) -> bool:
-            return metrics(upgraded, "llm_config_state_agreed_timestamp_seconds")[0] > since
-
-        for _ in range(2):
-            until(partial(has_agreed, time.time()), "the nodes compare their states")
-        for node in self.cluster.nodes:
-            assert metrics(node, "llm_config_state_differs") == [0, 0, 0], f"as seen by node {node.number}"
-
 
 @pytest.fixture
 def shop(tmp_path: Path) -> Iterator[Shop]:
@@ -141,13 +121,6 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
         shop.run("set shop marker 0")
         with released.applications(tmp_path, cluster) as shop.applications:
             yield shop
-
-
-def restart(node: Node, binary: Path) -> None:
-    assert node.stop() == 0
-    node.command[0] = str(binary)
-    node.start()
-    node.wait_until_ready()
 
 
 def test_rollouts_finish_after_rolling_upgrade(shop: Shop) -> None:
@@ -173,7 +146,7 @@ def test_rollouts_finish_after_rolling_upgrade(shop: Shop) -> None:
     shop.step("manual", 30, first)
     shop.check_released_cli("old-leader")
     shop.check_users()
-    shop.check_states_match(first)
+    check_states_match(cluster, first)
 
     # Two nodes are upgraded, and one of them is the leader.
     restart(second, server())
@@ -184,7 +157,7 @@ def test_rollouts_finish_after_rolling_upgrade(shop: Shop) -> None:
     shop.check_released_cli("new-leader")
     shop.check_users()
     shop.wait_for_timed_step()
-    shop.check_states_match(second)
+    check_states_match(cluster, second)
 
     restart(last, server())
     until(
@@ -224,4 +197,4 @@ def test_rollouts_finish_after_rolling_upgrade(shop: Shop) -> None:
     for key, percent in shop.percentages.items():
         assert shop.get(f"rollouts/shop/{key}")["state"] == ("promoted" if percent == 100 else "aborted"), key
     shop.check_users()
-    shop.check_states_match(last)
+    check_states_match(cluster, last)
