@@ -62,7 +62,7 @@ impl Issuer {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         let key = Ed25519KeyPair::generate().unwrap();
-        let keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(key.public_key())}]});
+        let keys = json!({"keys": [{"kid": "current", "kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(key.public_key())}]});
         let discovery = json!({
             "issuer": url, "jwks_uri": format!("{url}keys"), "token_endpoint": format!("{url}token"),
             "authorization_endpoint": format!("{url}auth?tenant=1"), "scopes_supported": ["openid", "groups"],

@@ -133,3 +133,27 @@ async fn provisioning_job_without_binding_creates_unowned_tokens() {
     bind(&node, "others", "viewer", json!({"group": "Others"})).await;
     assert_eq!(node.get_as(&app, WHOAMI).await.expect(200)["name"], "app");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_people_count_and_only_assigned_names_are_checks() {
+    let (issuer, node) = start().await;
+    bind(&node, "team", "editor", json!({"group": "editor"})).await;
+    bind(&node, "evals", "editor", json!({"workload": "job"})).await;
+    let ada = session(&node, &issuer, json!({})).await;
+    let proposal = propose(&node, ROOT).await;
+    for (approver, missing) in [
+        (
+            create_token(&node, &ada, json!({"name": "evals"})).await,
+            json!(["evals", "2 approvals"]),
+        ),
+        (
+            create_token(&node, ROOT, json!({"service": true})).await,
+            json!(["evals", "2 approvals"]),
+        ),
+        (issuer.token(&json!({"sub": "evals", "email": null})), json!(["evals", "2 approvals"])),
+        (ada, json!(["evals", "1 approval"])),
+        (issuer.token(&json!({"sub": "job"})), json!(["1 approval"])),
+    ] {
+        assert_eq!(approve(&node, &approver, &proposal).await.expect(200)["waits_for"], missing);
+    }
+}

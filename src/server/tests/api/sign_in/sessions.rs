@@ -1,6 +1,7 @@
 //! Tests console sessions and CLI logins.
 
-use llm_config_domain::query;
+use llm_config_domain::identity::{self, IdentityOperation, UserSession};
+use llm_config_domain::{Command, Operation, query};
 
 use super::*;
 
@@ -102,4 +103,23 @@ async fn login_code_needs_confirmation_and_verifier() {
             403
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn session_has_its_own_expiration() {
+    let (issuer, node) = start().await;
+    let token = session(&node, &issuer, json!({})).await;
+    let replica = node.service.replica();
+    let mut user = identity::users(&replica.view(), None, 1).unwrap().remove(0);
+    let mut stored = UserSession { user: user.profile.id, session: user.sessions.remove(0) };
+    assert_eq!((stored.session.expires_at_ms - user.updated_at_ms) / 3_600_000, 8);
+
+    stored.session.expires_at_ms = 1;
+    for operation in [IdentityOperation::CloseSession, IdentityOperation::OpenSession] {
+        let command = Command::new("test", Operation::Identity(operation(stored.clone())));
+        replica.propose(command, node.service.deadline(None)).await.unwrap().result.unwrap();
+    }
+    assert_contains(&node.get_as(&token, WHOAMI).await.text(), "run `llm-config login` again");
+    let page = Browser::with_session(&token).open(&node, "/console/").await;
+    assert_contains(page.header("location"), "/console/sign-in?");
 }
