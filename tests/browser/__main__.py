@@ -8,7 +8,7 @@ from pathlib import Path
 
 from playwright.sync_api import ConsoleMessage, expect, sync_playwright
 
-from . import approvals, sign_in, stories
+from . import approvals, sign_in, sso_guide, stories
 from .data import fill
 from .glewlwyd import glewlwyd
 from .nodes import running
@@ -32,10 +32,8 @@ def main(chromium_path: str, firefox_path: str, glewlwyd_path: str, directory: s
     ):
         issuer.register(nodes.console_url)
         fill(nodes)
-        with (
-            playwright.chromium.launch(executable_path=chromium_path, args=["--no-sandbox"]) as chromium,
-            sign_in.with_glewlwyd(chromium, nodes, inspector),
-        ):
+        with playwright.chromium.launch(executable_path=chromium_path, args=["--no-sandbox"]) as chromium:
+            sign_in.with_glewlwyd(chromium, nodes, inspector)
             user = User(chromium.new_page(), nodes, inspector.inspect)
             user.page.on("console", on_console_message)
             user.page.on("pageerror", lambda error: inspector.report(str(error)))
@@ -53,6 +51,7 @@ def main(chromium_path: str, firefox_path: str, glewlwyd_path: str, directory: s
             stories.creates_entries_without_javascript(plain)
             stories.preserves_draft(User(chromium.new_context().new_page(), nodes, inspector.inspect), "chromium")
             sign_in.with_mock_issuer(chromium, inspector)
+            sso_guide.follow(chromium, inspector)
             approvals.run_recipe(chromium, inspector)
         # Disable the back/forward cache to verify that back navigation works without it.
         preferences: dict[str, str | float | bool] = {"browser.sessionhistory.max_total_viewers": 0}

@@ -1,42 +1,23 @@
 """Runs the "Review a prompt change" recipe in docs/guides/recipes.md, using its exact commands and console steps."""
 
-import os
-import subprocess
-import sys
-import tempfile
-from pathlib import Path
-
-from launcher import ROOT, cli
 from playwright.sync_api import Browser
 
 from .mock_issuer import mock_issuer, user_claims
 from .nodes import running
 from .pages import SHOP, Inspector
 from .sign_in import BUTTON, new_user
+from .terminal import Terminal, doc_block
 
 
 def run_recipe(browser: Browser, inspector: Inspector) -> None:
     with (
         mock_issuer(user_claims("ada"), user_claims("ben")) as options,
         running(*options) as nodes,
-        tempfile.TemporaryDirectory() as home,
     ):
-        variables = {
-            "HOME": home,
-            "PATH": f"{cli().parent}:{Path(sys.executable).parent}:{os.environ['PATH']}",
-            "PYTHONPATH": str(ROOT / "src/client-python"),
-            "PYTHONDONTWRITEBYTECODE": "1",
-            "LLM_CONFIG_ENDPOINTS": ",".join(node.url for node in nodes.nodes),
-            "LLM_CONFIG_TOKEN_FILE": str(nodes.directory / "root"),
-        }
+        terminal = Terminal(nodes, LLM_CONFIG_TOKEN_FILE=str(nodes.directory / "root"))
 
         def run_doc_block(text: str) -> str:
-            script = 'commands=$(cluster/test/block docs/guides/recipes.md "$0"); eval "$commands"'
-            command = ["bash", "-euo", "pipefail", "-c", script, text]
-            result = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True)
-            assert result.returncode == 0, result.stderr
-            nodes.catch_up()
-            return result.stdout
+            return terminal.run(doc_block("guides/recipes.md", text))
 
         run_doc_block("role put author")
         run_doc_block("set acme/assistant")

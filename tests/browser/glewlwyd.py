@@ -82,8 +82,7 @@ def plugin(issuer: str) -> dict[str, object]:
         "key": key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption()).decode(),
         "cert": key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode(),
         "jwks-show": True,
-        # Nodes accept tokens for an extra minute to allow for clock skew.
-        "access-token-duration": 1,
+        "access-token-duration": 600,
         "refresh-token-duration": 600,
         "code-duration": 600,
         "auth-type-code-enabled": True,

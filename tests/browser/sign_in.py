@@ -1,12 +1,8 @@
 """Tests single sign-on against two identity providers. Each flow starts on one node and finishes on another."""
 
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
-from urllib.error import HTTPError
 from urllib.parse import quote
 
-from launcher import until
 from playwright.sync_api import Browser, expect
 
 from . import glewlwyd
@@ -15,6 +11,7 @@ from .mock_issuer import mock_issuer, user_claims
 from .nodes import Nodes, running
 from .pages import SHOP, Inspector
 from .stories import User
+from .terminal import Terminal
 
 BUTTON = "Sign in with your company account"
 
@@ -31,17 +28,12 @@ def expect_signed_in(user: User, path: str, name: str) -> None:
     user.expect_text(name, "form.caller")
 
 
-def reveal_cli_token(user: User) -> str:
-    user.press("Access")
-    user.press("Show your token")
-    return user.page.get_by_label("Your token").inner_text()
-
-
 def with_mock_issuer(browser: Browser, inspector: Inspector) -> None:
-    """Ben's roles come from token claims, while Ada's are assigned in the cluster."""
-    with mock_issuer(user_claims("ada"), user_claims("ben", "admin")) as options, running(*options) as nodes:
+    """Ben has a role through one of his 300 groups, and binds a role to Ada."""
+    groups = [*(f"{index:036}" for index in range(299)), "Platform Team"]
+    with mock_issuer(user_claims("ada", "admin"), user_claims("ben", *groups)) as options, running(*options) as nodes:
         nodes.put("prompt/greet", prompt("{{shop}}"))
-        nodes.new_sso_user("carol", "carol@example.com")
+        nodes.call("POST", "auth/bindings", {"name": "admins", "group": "Platform Team", "roles": ["admin"]})
         ada, ben = new_user(browser, nodes, inspector), new_user(browser, nodes, inspector)
         ada.open(f"edit/{SHOP}/prompt%2Fgreet")
         for name in (BUTTON, "Deny"):
@@ -49,18 +41,21 @@ def with_mock_issuer(browser: Browser, inspector: Inspector) -> None:
         ada.expect_text("the identity provider returned access_denied")
         for name in (BUTTON, "u-ada"):
             ada.press(name)
-        ada.expect_text("ada@example.com has no role assigned")
+        ada.expect_text("ada@example.com has no role")
         ada.inspect(ada.page, "sign-in-denied")
 
-        ben.open(f"sign-in/go?next={quote('//elsewhere.invalid/console/')}")
-        ben.press("u-ben")
-        expect_signed_in(ben, "", "ben@example.com")
+        tabs = [ben, *(User(ben.page.context.new_page(), nodes) for _ in range(2))]
+        for tab in tabs:
+            tab.open(f"sign-in/go?next={quote('//elsewhere.invalid/console/')}")
+        for tab in tabs:
+            tab.press("u-ben")
+            expect_signed_in(tab, "", "ben@example.com")
         ben.press("Access")
-        ben.fill("Name", "ada")
-        ben.page.get_by_label("SSO user").fill("ada@example.com")
-        ben.page.get_by_label("editor").check()
-        ben.press("Create token")
-        ben.expect_text("signs in as ada@example.com")
+        ben.fill("Binding name", "ada")
+        ben.fill("Email address, group or subject", "ada@example.com")
+        ben.page.locator("form", has_text="New role binding").get_by_label("editor").check()
+        ben.press("Create binding")
+        ben.expect_text("Created the binding ada")
         ben.inspect(ben.page, "access-sso-users")
 
         for name in (BUTTON, "u-ada"):
@@ -78,21 +73,23 @@ def with_mock_issuer(browser: Browser, inspector: Inspector) -> None:
         for name in ("Continue", "Save to base"):
             ada.press(name)
         entry = nodes.get("prompt/greet")
-        assert (entry["updated_by"], entry["value"]) == ("ada", prompt("Welcome to {{shop}}")), entry
-        assert nodes.call("GET", "auth/whoami", token=reveal_cli_token(ada))["principal"] == "jwt:u-ada"
-        ada.inspect(ada.page, "own-token")
+        assert (entry["updated_by"], entry["value"]) == ("ada@example.com", prompt("Welcome to {{shop}}")), entry
+        terminal = Terminal(nodes)
+        terminal.login(ada, lambda: ada.press("u-ada"))
+        assert "ada@example.com" in terminal.run("llm-config whoami")
 
-        for name in ("Revoke ada", "Revoke token ada"):
-            ben.press(name)
-        ada.press("Namespaces")
+        ben.fill("User name or subject", "ada@example.com")
+        ben.press("Block user")
+        ben.inspect(ben.page, "access-blocked")
+        terminal.run("llm-config set shop/assistant limit 1", error="UNAUTHENTICATED")
+        ada.page.goto(f"{nodes.console_url}/console/")
         ada.expect_text(BUTTON)
         for user in (ada, ben):
             user.page.context.close()
 
 
-@contextmanager
-def with_glewlwyd(browser: Browser, nodes: Nodes, inspector: Inspector) -> Iterator[None]:
-    """Tests session renewal. The session takes a minute to expire, so other scenarios run in the meantime."""
+def with_glewlwyd(browser: Browser, nodes: Nodes, inspector: Inspector) -> None:
+    """Grace has her role through a subject token, as in earlier releases."""
     nodes.new_sso_user("hopper", "Grace Hopper")
     user = new_user(browser, nodes, inspector)
     user.open(f"ns/{SHOP}")
@@ -104,22 +101,12 @@ def with_glewlwyd(browser: Browser, nodes: Nodes, inspector: Inspector) -> Itera
     user.page.get_by_role("button", name="Grant access").click()
     user.page.get_by_role("button", name="Continue").click()
     expect_signed_in(user, f"ns/{SHOP}", "hopper")
-    token = reveal_cli_token(user)
-    yield
-
-    def has_expired() -> bool:
-        try:
-            return not nodes.call("GET", "auth/whoami", token=token)
-        except HTTPError as error:
-            return b"expired" in error.read()
-
-    until(has_expired, "the token has expired")
-    # Trigger renewal from a form, because browsers restrict redirects most tightly after a form
-    # submission.
-    user.fill("Search all entries", "gpt-4o")
-    user.page.keyboard.press("Enter")
-    expect_signed_in(user, "search?q=gpt-4o", "hopper")
-    assert reveal_cli_token(user) != token
+    terminal = Terminal(nodes)
+    terminal.login(user, user.page.get_by_role("button", name="Continue").click)
+    assert "hopper" in terminal.run("llm-config whoami")
+    terminal.run("llm-config logout")
+    terminal.run("llm-config whoami", error="authentication required")
+    user.page.goto(f"{nodes.console_url}/console/")
     user.press("Sign out")
-    user.open("")
     user.expect_text(BUTTON)
+    user.page.context.close()

@@ -1,0 +1,80 @@
+"""Runs the CLI commands and the workflow step in docs/operations/sign-in.md, with a mock of GitHub's token service."""
+
+import json
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from urllib.parse import parse_qs
+
+from joserfc import jwt
+from joserfc.jwk import RSAKey
+from playwright.sync_api import Browser
+
+from .mock_issuer import mock_issuer, user_claims
+from .nodes import running
+from .pages import Inspector
+from .sign_in import new_user
+from .terminal import Terminal, doc_block
+
+GUIDE = "operations/sign-in.md"
+CLUSTER = "https://config.example"
+
+
+@contextmanager
+def mock_github() -> Iterator[str]:
+    key = RSAKey.generate_key(2048)
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            body: object = {"issuer": url, "jwks_uri": url, "keys": [key.as_dict(private=False)]}
+            if query := parse_qs(self.path.partition("?")[2]):
+                subject = f"repo:{query['repository'][0]}:ref:refs/heads/main"
+                claims = {"iss": url, "sub": subject, "aud": query["audience"][0], "exp": int(time.time()) + 300}
+                body = {"value": jwt.encode({"alg": "RS256"}, claims, key)}
+            self.send_response_only(200)
+            self.end_headers()
+            self.wfile.write(json.dumps(body).encode())
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        url = f"http://127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield url
+        finally:
+            server.shutdown()
+
+
+def follow(browser: Browser, inspector: Inspector) -> None:
+    groups = {"ada": "Developers", "ben": "Developers", "carol": "Platform Team"}
+    with (
+        mock_github() as github,
+        mock_issuer(*(user_claims(name, group) for name, group in groups.items())) as options,
+        running(*options, f"--extra-issuers={{github: {{issuer: {github}, audience: {CLUSTER}}}}}") as nodes,
+    ):
+        setup = doc_block(GUIDE, "policy set").replace(CLUSTER, nodes.console_url)
+        assert len((doc_block(GUIDE, "helm upgrade") + setup + "llm-config login").splitlines()) <= 10
+        Terminal(nodes).run(setup.replace("secrets/bootstrap-token", str(nodes.directory / "root")))
+        ada, ben, carol = terminals = [Terminal(nodes) for _ in groups]
+        for name, terminal in zip(groups, terminals, strict=True):
+            user = new_user(browser, nodes, inspector)
+            terminal.login(user, partial(user.press, f"u-{name}"), paste=name == "ben")
+            user.page.context.close()
+
+        write = "llm-config set shop limit 7 --env production"
+        ada.run(write, error="--propose")
+        proposal = ada.run(f"{write} --propose higher").strip()
+        step = doc_block(GUIDE, "workflow_dispatch", "yaml").partition("run: |")[2]
+        for repository, error in (("stranger/shop", "no role"), ("acme/shop", "")):
+            url = f"{github}/token?repository={repository}"
+            job = Terminal(
+                nodes, PROPOSAL=proposal, ACTIONS_ID_TOKEN_REQUEST_URL=url, ACTIONS_ID_TOKEN_REQUEST_TOKEN="job"
+            )
+            job.run(step, error)
+        approve = f"llm-config change approve shop {proposal} --env production"
+        ada.run(approve, error="own proposal")
+        assert "waiting for 1 approval" in ben.run(f"{approve} 2>&1")
+        carol.run(approve)
+        assert nodes.call("GET", "configs/shop/limit?env=production")["value"] == 7
