@@ -105,7 +105,7 @@ def with_glewlwyd(browser: Browser, nodes: Nodes, inspector: Inspector) -> None:
     terminal.login(user, user.page.get_by_role("button", name="Continue").click)
     assert "hopper" in terminal.run("llm-config whoami")
     terminal.run("llm-config logout")
-    terminal.run("llm-config whoami", error="authentication required")
+    terminal.run("llm-config whoami", error="llm-config login")
     user.page.goto(f"{nodes.console_url}/console/")
     user.press("Sign out")
     user.expect_text(BUTTON)
