@@ -42,17 +42,26 @@ impl Cookie {
         Self { name, local_name }
     }
 
-    /// Returns the oldest attempt cookies that exceed [`ATTEMPTS_BYTES_MAX`]. Browsers send cookies in
-    /// the order of their creation.
-    pub(crate) fn excess_attempts(headers: &HeaderMap) -> Vec<Self> {
-        let (mut bytes, mut excess) = (0, Vec::new());
-        for (name, value) in pairs(headers).collect::<Vec<_>>().into_iter().rev() {
+    /// Returns the attempt cookies and their sizes. Browsers send the oldest cookie first.
+    fn attempts(headers: &HeaderMap) -> Vec<(Self, usize)> {
+        let attempt = |(name, value): (&str, &str)| {
             let id =
                 name.strip_prefix(&*SSO_FLOW.name).or(name.strip_prefix(&*SSO_FLOW.local_name));
-            if let Some(id) = id.and_then(|id| id.strip_prefix('-')) {
-                bytes += name.len() + value.len();
-                excess.extend((bytes > ATTEMPTS_BYTES_MAX).then(|| Self::for_attempt(id)));
-            }
+            Some((Self::for_attempt(id?.strip_prefix('-')?), name.len() + value.len()))
+        };
+        pairs(headers).filter_map(attempt).collect()
+    }
+
+    pub(crate) fn newest_attempt(headers: &HeaderMap) -> Option<Self> {
+        Self::attempts(headers).pop().map(|(cookie, _)| cookie)
+    }
+
+    /// Returns the oldest attempt cookies that exceed [`ATTEMPTS_BYTES_MAX`].
+    pub(crate) fn excess_attempts(headers: &HeaderMap) -> Vec<Self> {
+        let (mut bytes, mut excess) = (0, Vec::new());
+        for (cookie, size) in Self::attempts(headers).into_iter().rev() {
+            bytes += size;
+            excess.extend((bytes > ATTEMPTS_BYTES_MAX).then_some(cookie));
         }
         excess
     }

@@ -119,7 +119,10 @@ pub(crate) async fn callback(State(service): State<Service>, request: Request) -
     let (parts, _) = request.into_parts();
     let sign_in = configured(&service)?;
     let query = Fields::parse(parts.uri.query().unwrap_or_default().as_bytes());
-    let cookie = Some(Cookie::for_attempt(query.text("state")));
+    let cookie = match query.text("state") {
+        "" => Cookie::newest_attempt(&parts.headers),
+        state => Some(Cookie::for_attempt(state)),
+    };
     let cookie = cookie.filter(|cookie| cookie.read(&parts.headers).is_some()).unwrap_or(SSO_FLOW);
     let flow = Fields::parse(cookie.read(&parts.headers).unwrap_or_default().as_bytes());
     let attempt = Attempt(flow.text("secret"));
@@ -138,7 +141,7 @@ pub(crate) async fn callback(State(service): State<Service>, request: Request) -
         return page(StatusCode::UNAUTHORIZED, "Your session has expired. Sign in again.");
     }
     // Some identity providers omit `state` from error responses.
-    let code = if query.has("error") && (is_ours || !query.has("state")) {
+    let code = if query.has("error") && (is_ours || flow.has("secret") && !query.has("state")) {
         Err(format!("the identity provider returned {}", error_code(query.text("error"))))
     } else if is_ours {
         Ok(query.text("code"))

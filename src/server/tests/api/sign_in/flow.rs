@@ -105,6 +105,10 @@ async fn failed_callback_shows_reason() {
     let denied = format!("{callback}&error=access_denied&error_description=Not+assigned");
     assert_sign_in_page(&browser.open(&node, &denied).await, 401, "access_denied. “Not assigned”");
 
+    browser.open(&node, "/console/sign-in/go?next=/console/search").await;
+    let without_state = browser.open(&node, "/console/sign-in/back?error=access_denied").await;
+    assert_sign_in_page(&without_state, 401, "go?next=%2Fconsole%2Fsearch");
+
     let misconfigured = node_with(&issuer.url, "another secret", 0).await;
     let rejected = browser.sign_in(&misconfigured, &issuer, json!({})).await;
     assert_sign_in_page(&rejected, 503, "(invalid_client)");
