@@ -3,7 +3,7 @@
 
 use std::collections::hash_map::{Entry, HashMap};
 
-use llm_config_domain::identity::{self, Denial, Owner, Profile, UserAccess};
+use llm_config_domain::identity::{self, Denial, IdentityOperation, Owner, Profile, UserAccess};
 use llm_config_domain::{
     Action, Command, Credential, Operation, Overlay, Permissions, Reader, Token, apply,
 };
@@ -36,6 +36,11 @@ impl Service {
             );
         }
         let revoked = match operation {
+            Operation::Identity(IdentityOperation::Block(block))
+                if context.caller.user.as_deref() == Some(&block.user) =>
+            {
+                return at_risk("you would block yourself");
+            }
             Operation::Identity(_) => None,
             Operation::RevokeToken(id)
                 if let Some(principal) = policy.by_id(id)

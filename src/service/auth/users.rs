@@ -1,9 +1,9 @@
 //! Records users when they sign in, finds them by name, and blocks them.
 
 use llm_config_domain::identity::{
-    self, Block, IdentityOperation, Owner, Profile, PutUser, User, UserId, UserKey,
+    self, Block, Denial, IdentityOperation, Owner, Profile, PutUser, UserId, UserKey,
 };
-use llm_config_domain::{AuditKind, Operation, limits, query};
+use llm_config_domain::{AuditKind, Operation, Reader, limits, policy, query};
 use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -35,6 +35,31 @@ pub struct UserStatus {
     pub block: Option<Block>,
 }
 
+/// Also reports an expired subject token as a block.
+fn status(state: &dyn Reader, profile: Profile) -> Result<UserStatus> {
+    let user = Profile { id: profile.id.clone(), ..Profile::default() };
+    let block = match identity::evaluate(state, &user, None, wall_clock_ms())? {
+        Err(Denial::Expired(id)) => policy::token(state, &id)?.map(|token| Block {
+            user: user.id,
+            reason: format!("token {id} has expired"),
+            created_at_ms: token.expires_at_ms,
+            created_by: token.created_by,
+        }),
+        _ => identity::block(state, &user.id.key())?,
+    };
+    Ok(UserStatus { profile, block })
+}
+
+/// Adds the groups and roles of `claimed` that `stored` is missing. Returns `None` if there are none.
+fn with_new_groups(stored: &Profile, claimed: &Profile) -> Option<Profile> {
+    let mut merged = stored.clone();
+    merged
+        .groups
+        .extend(claimed.groups.iter().filter(|group| !stored.groups.contains(group)).cloned());
+    merged.roles.extend(claimed.roles.iter().filter(|role| !stored.roles.contains(role)).cloned());
+    (merged != *stored).then_some(merged)
+}
+
 impl Service {
     /// Lists a page of users. If `name` isn't empty, returns only the users with that name or subject.
     pub async fn users(
@@ -63,10 +88,8 @@ impl Service {
                     let last = users.get(limits::PAGE_LIMIT_DEFAULT - 1);
                     next_cursor = last.map(|user| hex::encode(user.profile.id.key()));
                 }
-                let status = |User { profile, .. }| {
-                    Ok(UserStatus { block: identity::block(view, &profile.id.key())?, profile })
-                };
-                let items = users.into_iter().map(status).collect::<Result<_>>()?;
+                let items = users.into_iter().map(|user| status(view, user.profile));
+                let items = items.collect::<Result<_>>()?;
                 Ok(Listed { items, next_cursor, revision })
             })
             .await
@@ -198,17 +221,27 @@ impl Service {
     async fn store_user(&self, claims: &Claims, is_sign_in: bool) -> Result<()> {
         let (access, profile) = (&self.inner.guards.access, &claims.profile);
         let policy = access.policy();
-        let unpinned =
-            access.named_token(&policy, profile).filter(|token| token.owner == Owner::Unowned);
+        let token = access.named_token(&policy, profile);
+        let unpinned = token.filter(|token| token.owner == Owner::Unowned);
+        let is_pinned =
+            token.is_some_and(|token| matches!(&token.owner, Owner::User(id) if *id == profile.id));
         let must_pin =
             unpinned.is_some() || identity::has_pending_bindings(&policy.identities, profile)?;
         let has_name =
             profile.name != profile.id.subject && access.is_default_issuer(&profile.id.issuer);
-        if !(is_sign_in || must_pin || has_name) {
+        if !(is_sign_in || must_pin || is_pinned || has_name) {
             return Ok(());
         }
         let stored = identity::user(&self.replica().view(), &profile.id.key())?;
         let profile = match stored.map(|user| user.profile) {
+            // These groups grant nothing yet, but show whether revoking the token would raise access.
+            Some(stored)
+                if is_pinned
+                    && !is_sign_in
+                    && let Some(merged) = with_new_groups(&stored, profile) =>
+            {
+                merged
+            }
             Some(stored) if !must_pin && (!is_sign_in || stored == *profile) => return Ok(()),
             Some(stored) if !is_sign_in => Profile { name: profile.name.clone(), ..stored },
             Some(_) => profile.clone(),

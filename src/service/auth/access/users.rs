@@ -81,7 +81,9 @@ impl Access {
         let is_default = self.is_default_issuer(issuer);
         // Groups also contain workloads, so a group binding alone doesn't show that this is a person.
         let is_sso_user = is_default
-            && self.issuer().is_some_and(|jwt| jwt.sign_in().is_some())
+            && self
+                .issuer()
+                .is_some_and(|jwt| jwt.sign_in().is_some() || jwt.name_claim() == "email")
             && (claims.session.is_some() || !profile.name.is_empty());
         let has_legacy_access = access.subject_token.is_some() || !access.profile.roles.is_empty();
         let is_person = access.workload.is_none()

@@ -54,6 +54,10 @@ async fn first_binding_does_not_lock_out_its_creator() {
     let own = json!({"name": "own", "group": "admin", "roles": ["admin"]});
     assert_contains(&node.post_as(&ada, BINDINGS, &own).await.text(), "no longer grant");
     node.post_as(&ada, BINDINGS, &others).await.expect(201);
+    assert_contains(
+        &node.post_as(&ada, BLOCK, &json!({"user": "u-1"})).await.text(),
+        "block yourself",
+    );
     node.delete_as(&ada, &format!("{BINDINGS}/own")).await.problem(409, "ACCESS_AT_RISK");
     node.delete_as(&ada, &format!("{BINDINGS}/own?force=true")).await.expect(204);
 }

@@ -34,9 +34,9 @@ async fn subject_token_grants_permissions_until_revoked() {
     }
 
     let watch = node.watch_as(&admin, "?namespace=app").await;
-    node.delete_as(ROOT, &format!("{TOKENS}/{}", created["id"].as_str().unwrap()))
-        .await
-        .expect(204);
+    let path = format!("{TOKENS}/{}", created["id"].as_str().unwrap());
+    node.delete_as(ROOT, &path).await.problem(409, "ACCESS_AT_RISK");
+    node.delete_as(ROOT, &format!("{path}?force=true")).await.expect(204);
     node.get_as(&ada, ENTRY).await.problem(401, "UNAUTHENTICATED");
     assert_watch_closes(watch).await;
     assert_eq!(node.get_as(&admin, WHOAMI).await.expect(200)["name"], "ada@example.com");
@@ -100,6 +100,8 @@ async fn expired_token_blocks_subject_whatever_the_email() {
     assert_eq!(role_of(&node, &without_email).await, "none");
     let changed = issuer.token(&json!({"email": "new@example.com", "email_verified": false}));
     assert_eq!(role_of(&node, &changed).await, "none");
+    let users = node.get_as(ROOT, "/api/v1/auth/users").await.expect(200);
+    assert_contains(users["items"][0]["block"]["reason"].as_str().unwrap(), "has expired");
     bind(&node, "ada", "admin", json!({"user": "u-1"})).await;
     assert_eq!(role_of(&node, &without_email).await, "none");
 }
