@@ -28,6 +28,8 @@ def check_states_match(cluster: Cluster, upgraded: Node) -> None:
     """Waits for two more state comparisons, so that the second one covers every write so far."""
 
     def has_agreed(since: float) -> bool:
+        # A leader of the last release does not start a comparison while the cluster is idle.
+        cluster.call("PUT", "configs/comparison/tick", {"value": 0})
         return metrics(upgraded, "llm_config_state_agreed_timestamp_seconds")[0] > since
 
     for _ in range(2):

@@ -614,10 +614,14 @@ async fn pages_enforce_permissions() {
         }
         node.delete_as(ROOT, &format!("/api/v1/configs/app/{env_key}-gone?env={env}")).await;
     }
+    // Restrict the role, because a token that is restricted to production can read base.
+    let actions = ["read", "write", "delete", "rollback"];
+    let role = json!({"grants": [{"actions": actions, "environments": ["production"]}]});
+    node.put_as(ROOT, "/api/v1/auth/roles/production-editor", &role).await.expect(200);
     let mut users = Vec::new();
     for (role, scope) in [
         ("admin", json!({})),
-        ("editor", json!({"environments": ["production"]})),
+        ("editor", json!({"roles": ["production-editor"]})),
         ("viewer", json!({})),
     ] {
         let token = node.make_token(role, scope).await.1;

@@ -25,7 +25,7 @@ impl Team {
         team.role("bank-approver", "approve", "bank", "production").await;
         for (label, name, role) in [
             ("ada", "ada", "author"),
-            ("ada again", "Ada@example.com", "owner"),
+            ("ada again", "Ada", "owner"),
             ("al", "al", "author"),
             ("ben", "ben", "owner"),
             ("ben again", "ben", "owner"),
