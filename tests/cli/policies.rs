@@ -92,7 +92,7 @@ fn on_call_can_bypass_but_cannot_change_the_policy() {
     );
     cli.ok("set shop/bot limit 5 --env staging --bypass unnecessary");
     cli.ok("audit list --type policy.bypass --key limit").prints("outage").omits("unnecessary");
-    let metric = r#"llm_config_audit_events_total{type="policy.bypass"}"#;
+    let metric = r#"audit_events_total{type="policy.bypass"}"#;
     assert_eq!(cli.cluster.nodes[0].metric(metric), Some(1.0));
 }
 

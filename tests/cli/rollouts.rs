@@ -119,7 +119,8 @@ fn lists_without_namespace_cover_all_namespaces() {
         ("rollout list m", json!([])),
         ("rollout list --ended", json!([])),
         ("change list", json!(["m", "n", "n/child"])),
-        ("change list --env prod", json!(["m"])),
+        ("change list --env prod", json!(["m", "n", "n/child"])),
+        ("change list --env staging", json!(["n", "n/child"])),
         ("change list n", json!(["n", "n/child"])),
         ("change list m", json!([])),
     ] {

@@ -104,7 +104,7 @@ mod tests {
             "edit ns key --propose why --dry-run",
             "delete ns --prefix p --propose why --in-parts",
             "import f --namespace n --propose why --in-parts",
-            "change approve ns",
+            "change approve",
             "diff ns key",
             "diff ns key --from 1",
             "diff ns key --from 1 --to 2 --env-from a --env-to b",

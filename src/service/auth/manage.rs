@@ -70,7 +70,7 @@ pub struct PutRoleRequest {
 #[schema(as = GrantBody)]
 pub struct GrantRequest {
     /// The allowed actions: `read`, `write`, `delete`, `rollback`, `propose`, `approve`, `abort`,
-    /// `reveal`, `audit`, `auth`, `cluster` or `backup`.
+    /// `bypass`, `reveal`, `audit`, `auth`, `cluster` or `backup`.
     pub actions: Vec<String>,
     /// The namespaces that the grant applies to, including their descendants. Omit or use `*` for
     /// all namespaces.

@@ -61,7 +61,7 @@ impl<'c> Fixture<'c> {
         let set = |key: &str, env: &str, value: Value| json!({"op": "set", "namespace": ns, "key": key, "env": env, "value": value, "secret": key == "secret"});
         let post = |path: &str, body| call(cli, "POST", path, body);
         let base = ["k", "inherited", "running", "paused"].map(|key| set(key, "base", json!(0)));
-        let production = ["k", "secret"].map(|key| set(key, "production", json!(1)));
+        let production = ["k", "secret"].map(|key| set(key, "production", json!("1")));
         post("txn", json!({"success": ([&base[..], &production].concat())}));
         let plan = json!({"value": 7, "from": 0, "share": 10, "steps": [10, 50], "abort_on": [{"alertname": "Errors"}]});
         let [running, paused] =

@@ -912,6 +912,6 @@ async fn protected_entry_offers_propose_instead_of_save() {
 
     let admin = User::signed_in(&node, ROOT).await;
     let page = review(&admin, "/console/edit/app/greeting?env=base").await;
-    admin.press(&page, "do=save", &[]).await.expect(403);
-    admin.press(&page, "do=save", &[("bypass", "outage")]).await.expect(303);
+    assert_eq!(admin.press(&page, "do=save", &[]).await.status, 403);
+    assert_eq!(admin.press(&page, "do=save", &[("bypass", "outage")]).await.status, 303);
 }

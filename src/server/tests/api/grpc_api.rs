@@ -8,13 +8,14 @@ use tonic::Request;
 use crate::support::grpc::*;
 use crate::support::*;
 
-const SERVICES: [&str; 9] = [
+const SERVICES: [&str; 10] = [
     "llmconfig.v1.BackupService",
     "llmconfig.v1.ChangeService",
     "llmconfig.v1.ClientService",
     "llmconfig.v1.ClusterService",
     "llmconfig.v1.ConfigService",
     "llmconfig.v1.IdentityService",
+    "llmconfig.v1.PolicyService",
     "llmconfig.v1.RolloutService",
     "llmconfig.v1.SchemaService",
     "llmconfig.v1.SecurityService",

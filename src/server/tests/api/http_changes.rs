@@ -178,6 +178,8 @@ async fn applies_proposal_once_policy_is_met() {
     let expected = json!([
         ["change.propose", "ada"],
         ["change.approve", "ben"],
+        ["access.denied", "ben"],
+        ["access.denied", "ben"],
         ["change.approve", "evals"],
         ["change.approve", "cleo"],
         ["config.txn", "cleo"],

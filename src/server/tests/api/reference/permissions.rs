@@ -34,7 +34,8 @@ A scope restricts a role's grant or a token to certain namespaces and environmen
 - A namespace includes its descendants. A grant for `team` applies to `team/app`, but not to `teams`.
 - If both the grant and the token have a scope, a request must be within both scopes.
 - A cluster-wide permission takes effect only if neither the grant nor the token has a scope.
-- A read that inherits values from other environments requires `read` in each of those environments.
+- A read that inherits values from other environments requires `read` in each of those environments. A token or
+  binding that you restrict to an environment gets this permission automatically.
 - You can grant only the permissions that you have yourself.
 ";
 
