@@ -1,259 +1,17 @@
-//! The `change` command and the `--propose` option, which manage proposals.
+//! Formats a proposal for reviewers: its status, diff and warnings.
 
 use std::collections::BTreeMap;
 
-use anyhow::ensure;
-use comfy_table::ColumnConstraint;
 use futures::{StreamExt as _, TryStreamExt as _};
 use llm_config_api_types::{Change, ChangeOperation};
-use llm_config_client::v1::txn_op::Op;
-use llm_config_client::{Client, Environment, proposal, v1};
+use llm_config_client::{Client, Environment, v1};
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format, ListScope, Wait};
-use crate::commands::clients::{self, Written};
-use crate::error::{Usage, WaitFailed, rejection};
-use crate::output::view::{raw, views};
-use crate::output::{self, Paint, cell, diff, name, one_line, table};
-use crate::session::pagination::{self, PAGE_LIMIT};
+use crate::output::view::raw;
+use crate::output::{self, Paint, diff, name, one_line};
+use crate::session::plaintext_history;
 use crate::session::stored::READS_IN_FLIGHT;
-use crate::session::{Session, plaintext_history};
-
-pub(crate) async fn run(session: &Session, command: Changes) -> anyhow::Result<()> {
-    match command {
-        Changes::List(scope) => list(session, scope).await,
-        Changes::Show(target) => show(session, target).await,
-        Changes::Approve { decision, wait } => approve(session, decision, wait).await,
-        Changes::Decline(args) => decide(session, args, "decline").await.map(drop),
-    }
-}
-
-/// Submits a transaction as a proposal.
-pub(crate) async fn propose(
-    session: &Session,
-    txn: v1::TxnRequest,
-    why: String,
-) -> anyhow::Result<()> {
-    let request = proposal(txn, why).map_err(|error| Usage(format!("--propose: {error}")))?;
-    print_proposed(session, session.client.propose(request).await?)
-}
-
-/// Prints a new proposal. Table output is just the ID, so that scripts can capture it.
-pub(crate) fn print_proposed(session: &Session, proposal: v1::Change) -> anyhow::Result<()> {
-    let change = Change::from(proposal);
-    session.output.print_text(&change, |change| format!("{}\n", cell(&change.id)))?;
-    say!("{}; see `llm-config change show {}`", state(&change), change.id);
-    Ok(())
-}
-
-/// Wraps a single operation in a transaction.
-pub(crate) fn single(op: Op, idempotency_key: String) -> v1::TxnRequest {
-    let success = vec![v1::TxnOp { op: Some(op) }];
-    v1::TxnRequest { success, idempotency_key, ..Default::default() }
-}
-
-/// Converts a set request to a transaction.
-pub(crate) fn txn_from_set(request: v1::SetRequest) -> v1::TxnRequest {
-    let set = v1::txn_op::Set {
-        namespace: request.namespace,
-        key: request.key,
-        environment: request.environment,
-        value: request.value,
-        description: request.description,
-        tags: request.tags,
-        comment: request.comment,
-        expected_version: request.expected_version,
-        secret: request.secret,
-    };
-    single(Op::Set(set), request.idempotency_key)
-}
-
-/// Returns the pending proposals in a namespace and its children, oldest first. If `root` is empty,
-/// returns those of all namespaces, and an empty `environment` matches all environments.
-pub(crate) async fn pending(
-    client: &Client,
-    root: &str,
-    environment: &str,
-) -> anyhow::Result<Vec<Change>> {
-    let mut changes = pending_in(client, root, environment).await?;
-    // A proposal in base changes production too.
-    for inherited in environment.parse().map_or(&[][..], Environment::fallback).iter().skip(1) {
-        match pending_in(client, root, inherited.as_str()).await {
-            Err(error) if rejection(&error).is_some_and(|r| r.code == "PERMISSION_DENIED") => {}
-            result => changes.extend(result?),
-        }
-    }
-    changes.sort_by(|a, b| a.proposed_at.cmp(&b.proposed_at));
-    Ok(changes)
-}
-
-async fn pending_in(client: &Client, root: &str, environment: &str) -> anyhow::Result<Vec<Change>> {
-    let read = Some(Consistency::Linearizable.options());
-    let pending = async |namespace: &str| {
-        pagination::all(async |cursor| {
-            let (namespace, environment) = (namespace.to_owned(), environment.to_owned());
-            let request =
-                v1::ListChangesRequest { namespace, environment, limit: PAGE_LIMIT, cursor, read };
-            let page = client.list_changes(request).await?;
-            Ok((page.items, page.next_cursor))
-        })
-        .await
-    };
-    // Request the root separately, so that an invalid name or a missing permission is an error.
-    let (mut changes, prefix) = match root {
-        "" => (Vec::new(), String::new()),
-        root => (pending(root).await?, format!("{root}/")),
-    };
-    match pending("").await {
-        Err(error) if requires_namespace(&error) => {
-            ensure!(
-                !root.is_empty(),
-                "a node runs a release that cannot list all namespaces; specify NS, or finish upgrading the cluster"
-            );
-            let children = pagination::all(async |cursor| {
-                let prefix = prefix.clone();
-                let request = v1::ListNamespacesRequest { prefix, limit: PAGE_LIMIT, cursor, read };
-                let page = client.list_namespaces(request).await?;
-                Ok((page.items, page.next_cursor))
-            })
-            .await?;
-            let children =
-                children.iter().filter_map(|item| item.namespace.strip_suffix("/.changes"));
-            for namespace in children.filter(|namespace| *namespace != root) {
-                changes.extend(pending(namespace).await?);
-            }
-        }
-        all => changes.extend(all?.into_iter().filter(|item| item.namespace.starts_with(&prefix))),
-    }
-    Ok(views(changes))
-}
-
-/// Returns true if an older node rejected a request for the proposals of all namespaces.
-fn requires_namespace(error: &anyhow::Error) -> bool {
-    rejection(error).is_some_and(|rejection| {
-        rejection.code == "INVALID_ARGUMENT"
-            && rejection.violations.iter().any(|violation| violation.path == "namespace")
-    })
-}
-
-async fn list(session: &Session, scope: ListScope) -> anyhow::Result<()> {
-    let (root, environment) = scope.resolve(&session.global)?;
-    let changes = pending(&session.client, &root, &environment).await?;
-    session.output.print(&changes, |changes| {
-        let header = ["NAMESPACE", "ENV", "ID", "KEYS", "WAITING FOR", "BY", "PROPOSED", "COMMENT"];
-        let mut table = table(header, changes, |change| {
-            let keys = output::list(change.operations.iter().map(|op| name(&op.key)));
-            let missing = match change.outdated.is_empty() {
-                true => missing_approvals(change),
-                false => "(outdated)".to_owned(),
-            };
-            let Change { namespace, environment, id, proposed_by, proposed_at, comment, .. } =
-                change;
-            [namespace, environment, id, &keys, &missing, proposed_by, proposed_at, comment]
-                .map(|text| cell(text))
-        });
-        let is_uniform =
-            !root.is_empty() && changes.iter().all(|change| change.environment == environment);
-        if let Some(column) = table.column_mut(1).filter(|_| is_uniform) {
-            column.set_constraint(ColumnConstraint::Hidden);
-        }
-        table
-    })?;
-    match environment.as_str() {
-        _ if !changes.is_empty() => {}
-        "" => say!("no pending proposals"),
-        _ => say!("no pending proposals in {environment}; use --env to select another environment"),
-    }
-    Ok(())
-}
-
-async fn approve(session: &Session, args: Decide, wait: Wait) -> anyhow::Result<()> {
-    let change = decide(session, args, "approve").await?;
-    if change.state != "done" && wait.limit.is_some() {
-        return Err(WaitFailed(
-            "approval recorded, but the proposal is still pending, so no client has applied it"
-                .into(),
-        )
-        .into());
-    }
-    clients::wait(session, written(&change), wait).await
-}
-
-/// Returns the entries written by an applied proposal.
-pub(crate) fn written(change: &Change) -> Written {
-    Written {
-        namespace: change.namespace.clone(),
-        environment: change.environment.clone(),
-        revision: change.revision,
-        keys: change.operations.iter().map(|op| (op.key.clone(), op.value.is_some())).collect(),
-    }
-}
-
-async fn decide(session: &Session, args: Decide, decision: &str) -> anyhow::Result<Change> {
-    let Change { namespace, environment, id, .. } = find_target(session, args.target).await?;
-    let request = v1::DecideRequest {
-        namespace,
-        environment,
-        id,
-        decision: decision.to_owned(),
-        comment: args.comment,
-        idempotency_key: args.idempotency_key,
-    };
-    let change = Change::from(session.client.decide(request).await?);
-    session.output.print_text(&change, |change| state(change) + "\n")?;
-    Ok(change)
-}
-
-/// Finds a proposal in a namespace's environment, or in an environment that it inherits from.
-pub(crate) async fn find(
-    client: &Client,
-    namespace: &str,
-    environment: &str,
-    id: &str,
-) -> anyhow::Result<Change> {
-    let get = async |environment: &str| {
-        let [namespace, environment, id] = [namespace, environment, id].map(str::to_owned);
-        let read = Some(Consistency::Linearizable.options());
-        client.get_change(v1::GetChangeRequest { namespace, environment, id, read }).await
-    };
-    let mut found = get(environment).await;
-    for inherited in environment.parse().map_or(&[][..], Environment::fallback).iter().skip(1) {
-        if found.as_ref().is_err_and(|error| error.is_not_found()) {
-            found = get(inherited.as_str()).await.or(found);
-        }
-    }
-    Ok(found?.into())
-}
-
-async fn find_target(session: &Session, target: ChangeTarget) -> anyhow::Result<Change> {
-    let (namespace, id) = target.into_parts();
-    if let Some(namespace) = namespace {
-        return find(&session.client, &namespace, &session.global.environment(), &id).await;
-    }
-    let change = find(&session.client, "*", "", &id).await;
-    ensure!(
-        !change.as_ref().is_err_and(requires_namespace),
-        "a node runs a release that cannot find a proposal by its ID alone; specify NS and --env"
-    );
-    let change = change?;
-    if let Some(expected) = &session.global.env {
-        let (actual, expected) = (change.environment.parse()?, expected.parse::<Environment>()?);
-        ensure!(
-            expected.fallback().contains(&actual),
-            "proposal {id} is for {actual}, not {expected}"
-        );
-    }
-    Ok(change)
-}
-
-async fn show(session: &Session, target: ChangeTarget) -> anyhow::Result<()> {
-    let change = find_target(session, target).await?;
-    if session.output.format != Format::Table {
-        return session.output.print_text(&change, format_header);
-    }
-    output::write(&review(&session.client, &change, session.output.paint).await?)
-}
 
 /// Formats a proposal's status and diff.
 pub(crate) async fn review(
@@ -487,7 +245,7 @@ fn without_value(rollout: &RawValue) -> Option<Box<RawValue>> {
     to_raw_value(&fields).ok()
 }
 
-fn format_header(change: &Change) -> String {
+pub(super) fn format_header(change: &Change) -> String {
     let Change { proposed_by, proposed_at, comment, .. } = change;
     let mut lines =
         vec![state(change), format!("proposed by {proposed_by} at {proposed_at}: {comment}")];
@@ -520,7 +278,7 @@ pub(crate) fn state(change: &Change) -> String {
     })
 }
 
-fn missing_approvals(change: &Change) -> String {
+pub(super) fn missing_approvals(change: &Change) -> String {
     // This happens if the approval policy was relaxed after the last approval.
     if change.waits_for.is_empty() {
         return "an approver to apply it".to_owned();
@@ -531,6 +289,7 @@ fn missing_approvals(change: &Change) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::changes::{Op, single};
 
     fn change(message: v1::Change) -> Change {
         let set = v1::txn_op::Set {
