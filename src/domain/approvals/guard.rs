@@ -1,5 +1,7 @@
 //! Decides whether a command is allowed to change a protected value.
 
+use llm_config_values::rollout::Rollout;
+
 use super::{ApprovalPolicy, Approvals, Approved, Clearance, PolicyScope, above};
 use crate::access::{Action, Need};
 use crate::command::{Command, Operation, Txn};
@@ -172,7 +174,9 @@ fn is_exempt<R: Reader + ?Sized>(
             let resumed_revision = lifecycle(reader, &current)?.resumed_revision;
             let stable = subject(address).ok_or(Rejection::NotFound)?;
             let environments = stable.environment.lookup_order();
-            current.value.as_ref() == value
+            let resumed =
+                value.and_then(Value::json).and_then(|json| Rollout::read(json.as_bytes()));
+            resumed.map(|plan| plan.from) == rollout(&current).map(|plan| plan.from)
                 && !changed_since(reader, &stable, environments, resumed_revision)?
         }
         _ => false,
