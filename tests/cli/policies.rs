@@ -44,7 +44,8 @@ fn nearer_policy_only_adds_requirements() {
 #[test]
 fn check_stays_a_check_after_its_policy_is_gone() {
     let cli = team();
-    cli.ok("policy set other --env production --check evals");
+    cli.ok("policy set other --env production --check evals").omits("warning");
+    cli.ok("policy set typo --env production --check evls").says("no token or workload binding");
     cli.fails("policy set other --env production", 1, "requires evals and 1 approval; to weaken");
     cli.ok("policy delete other --env production --bypass unused");
     let id = propose(&cli, "set shop/bot limit 2 --env production");

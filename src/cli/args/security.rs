@@ -171,10 +171,10 @@ pub(crate) struct AuditFilter {
     /// Filter by record type, such as config.set, secret.reveal or access.denied.
     #[arg(long = "type", value_name = "TYPE", default_value = "", hide_default_value = true)]
     pub(crate) kind: String,
-    /// Filter by actor.
+    /// Filter by exact actor name. A personal token's name is `OWNER via TOKEN`.
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub(crate) actor: String,
-    /// Filter by namespace.
+    /// Filter by namespace, without its children.
     #[arg(long, value_name = "NS", default_value = "", hide_default_value = true)]
     pub(crate) namespace: String,
     /// Filter by entry key.

@@ -55,6 +55,14 @@ async fn show(session: &Session, namespace: String) -> anyhow::Result<()> {
         read: Some(Consistency::Linearizable.options()),
     };
     let policy = EffectivePolicyView::from(session.client.get_effective_policy(request).await?);
+    for check in &policy.checks {
+        let holders = ["token", "workload"].map(|kind| format!("{kind} {check}"));
+        if policy.enforced && !holders.iter().any(|name| policy.can_approve.contains(name)) {
+            say!(
+                "warning: no token or workload binding named {check:?} can approve here, so that check can't pass"
+            );
+        }
+    }
     session.output.print_text(&policy, |policy| {
         let mut text = format!("{} in {}\n", policy.namespace, policy.environment);
         for (label, value) in policy.summary() {

@@ -11,6 +11,7 @@ use llm_config_replica::wall_clock_ms;
 use super::people::Approval;
 use super::stored::{self, APPROVED, Change, Proposal};
 use super::{check_comment, rewrite_violation_paths};
+use crate::auth::access::CallerKind;
 use crate::error::{Result, ServiceError};
 use crate::request::{Target, named};
 use crate::write::{ATTEMPTS_MAX, with_idempotency_key};
@@ -83,6 +84,12 @@ impl Service {
         let deny = |what| self.deny_at(caller, None, what, Some(change.entry.address.clone()));
         if change.proposal.by.is(caller) {
             return Err(deny(format!("approve their own proposal {id}")).await);
+        }
+        if caller.kind == CallerKind::Agent {
+            return Err(deny(
+                "approve with a personal token; run `llm-config login` instead".into(),
+            )
+            .await);
         }
         // If the policy was relaxed, an existing approver can approve again to apply the proposal.
         let is_repeated = change.is_approved_by(caller);

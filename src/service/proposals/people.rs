@@ -94,7 +94,7 @@ impl Approval {
         }
     }
 
-    /// Returns whether a workload, a service token or a personal token made the approval.
+    /// Returns whether a workload or a service token made the approval.
     pub fn is_automated(&self) -> bool {
         self.automated
     }
@@ -104,8 +104,8 @@ impl Approval {
         (!self.self_named).then_some(&self.by.name)
     }
 
-    /// Returns whether another approval by `caller` would be a duplicate. An agent's approval doesn't
-    /// count as its owner's.
+    /// Returns whether another approval by `caller` would be a duplicate. A service's approval doesn't
+    /// prevent a person with the same name from approving.
     pub fn is_by(&self, caller: &Caller) -> bool {
         self.by.is(caller) && self.automated == (caller.kind != CallerKind::Person)
     }

@@ -138,6 +138,7 @@ impl Policy {
         let tokens = self.by_id.values().filter_map(|principal| {
             let token = &principal.token;
             let is_disabled = token.is_expired(now_ms)
+                || need.action() == Action::Approve && token.personal_owner().is_some()
                 || matches!(&token.owner, Owner::User(user) if is_blocked(user));
             let caller = self.token_caller(principal, now_ms).ok().filter(|_| !is_disabled)?;
             caller.rights.satisfies(need).then(|| format!("token {}", caller.name))
@@ -148,7 +149,12 @@ impl Policy {
                 && (binding.kind == BindingKind::Group || !is_blocked(&user))
                 && self.binding_rights(binding).satisfies(need)
         });
-        let names: BTreeSet<_> = tokens.chain(bindings.map(Binding::grantee)).collect();
+        // A policy refers to a workload by its binding's name.
+        let name = |binding: &Binding| match binding.kind {
+            BindingKind::Workload => format!("workload {}", binding.name),
+            BindingKind::User | BindingKind::Group => binding.grantee(),
+        };
+        let names: BTreeSet<_> = tokens.chain(bindings.map(name)).collect();
         names.into_iter().collect()
     }
 

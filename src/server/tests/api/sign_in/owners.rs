@@ -141,11 +141,9 @@ async fn only_people_count_and_only_assigned_names_are_checks() {
     bind(&node, "evals", "editor", json!({"workload": "job"})).await;
     let ada = session(&node, &issuer, json!({})).await;
     let proposal = propose(&node, ROOT).await;
+    let agent = create_token(&node, &ada, json!({"name": "evals"})).await;
+    assert_contains(&approve(&node, &agent, &proposal).await.text(), "with a personal token");
     for (approver, missing) in [
-        (
-            create_token(&node, &ada, json!({"name": "evals"})).await,
-            json!(["evals", "2 approvals"]),
-        ),
         (
             create_token(&node, ROOT, json!({"service": true})).await,
             json!(["evals", "2 approvals"]),
