@@ -27,7 +27,7 @@ use crate::values::{NUMBERED_BYTES_MIN, numbered, random};
 const CLIENTS_PER_CONNECTION: usize = 8;
 const PRELOAD_IN_FLIGHT: usize = 64;
 /// How long to wait for outstanding responses and watch events after a run.
-const DRAIN: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
+const DRAIN: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(10);
 
 /// The client workload.
