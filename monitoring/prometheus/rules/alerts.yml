@@ -260,12 +260,15 @@ groups:
           runbook_url: docs/operations/runbooks/alerts.md#configurationchanged
       # Require a minimum rate, so that a few operations after an idle hour do not trigger the
       # alert.
+      # With less than 30 minutes of history, steady traffic would look like a spike.
       - alert: UnusualAccessPattern
         expr: |
           sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager"}[5m]))
           > 3 * sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager"}[1h] offset 5m))
           and
           sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager"}[5m])) > 10
+          and
+          sum by (job, cluster) (config_operations_total{job="llm-config-manager"} offset 30m) >= 0
         for: 5m
         labels: {severity: info, component: requests, product: llm-config-manager}
         annotations:

@@ -63,6 +63,20 @@ groups:
           summary: "{{ $labels.instance }} failed to write audit records."
           description: "{{ $value | humanize }} records of denied requests were dropped from the audit log. Impact: these denials cannot be traced. Changes are unaffected, because their audit records are committed with them. Causes: no leader, full storage, or a flood of denied requests. Check: auth_failures_total, rbac_permission_denials_total, and the node's logs. Fix: see QuorumLost, StorageFailure or AuthenticationFailures. Save the values of both metrics, as they are the only remaining evidence of the dropped records. Escalate: always notify the security team about the gap in the audit log."
           runbook_url: docs/operations/runbooks/alerts.md#auditrecordsdropped
+      # A log at its size limit stays up to one record below that limit.
+      - alert: AuditLogFull
+        expr: |
+          min by (job, cluster) (
+            audit_oldest_record_age_seconds{job="llm-config-manager"} < 0.95 * audit_retention_seconds{job="llm-config-manager"}
+            and
+            audit_size_bytes{job="llm-config-manager"} > 0.95 * audit_capacity_bytes{job="llm-config-manager"}
+          )
+        for: 5m
+        labels: {severity: warning, component: security, product: llm-config-manager}
+        annotations:
+          summary: "The audit log of cluster {{ $labels.cluster }} is above 95% of its size limit."
+          description: "The oldest audit record is only {{ $value | humanizeDuration }} old. Impact: at the size limit, records are deleted before their retention period ends. Causes: a client writing in a loop, or a limit that the leader lowered because the storage quota was reached. Check: `llm-config audit retention` and audit_events_total. Fix: export the audit log, then raise --max-bytes or lower --max-age. Escalate: to the security team if the deleted records were never exported."
+          runbook_url: docs/operations/runbooks/alerts.md#auditlogfull
       # A failing issuer is retried at least 60 times in 15 minutes. The last condition detects it
       # while other issuers succeed.
       - alert: IssuerKeysNotRefreshed

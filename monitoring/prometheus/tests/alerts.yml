@@ -381,6 +381,7 @@ tests:
       - {series: 'config_operations_total{job="llm-config-manager", cluster="loud", operation="get"}', values: '0+60x280 17085+285x79'}
       - {series: 'config_operations_total{job="llm-config-manager", cluster="quiet", operation="get"}', values: '0+120x280 33840+240x79'}
       - {series: 'config_operations_total{job="llm-config-manager", cluster="quiet-idle", operation="get"}', values: '0+30x280 8520+120x79'}
+      - {series: 'config_operations_total{job="llm-config-manager", cluster="quiet-new", operation="get"}', values: '_x250 0+300x110'}
     promql_expr_test:
       - expr: group by (job, cluster, instance) (ALERTS{alertname="UnusualAccessPattern", severity="info", alertstate="firing"})
         eval_time: 77m

@@ -80,6 +80,29 @@ tests:
         eval_time: 11m
         exp_samples: [{labels: '{job="llm-config-manager", cluster="loud", instance="1"}', value: 1}]
 
+  - name: AuditLogFull
+    interval: 30s
+    input_series:
+      - {series: 'audit_oldest_record_age_seconds{job="llm-config-manager", cluster="loud", instance="1"}', values: '30x20'}
+      - {series: 'audit_retention_seconds{job="llm-config-manager", cluster="loud", instance="1"}', values: '400x20'}
+      - {series: 'audit_size_bytes{job="llm-config-manager", cluster="loud", instance="1"}', values: '99x20'}
+      - {series: 'audit_capacity_bytes{job="llm-config-manager", cluster="loud", instance="1"}', values: '100x20'}
+      - {series: 'audit_oldest_record_age_seconds{job="llm-config-manager", cluster="quiet-young", instance="1"}', values: '30x20'}
+      - {series: 'audit_retention_seconds{job="llm-config-manager", cluster="quiet-young", instance="1"}', values: '400x20'}
+      - {series: 'audit_size_bytes{job="llm-config-manager", cluster="quiet-young", instance="1"}', values: '50x20'}
+      - {series: 'audit_capacity_bytes{job="llm-config-manager", cluster="quiet-young", instance="1"}', values: '100x20'}
+      - {series: 'audit_oldest_record_age_seconds{job="llm-config-manager", cluster="quiet-expiring", instance="1"}', values: '399x20'}
+      - {series: 'audit_retention_seconds{job="llm-config-manager", cluster="quiet-expiring", instance="1"}', values: '400x20'}
+      - {series: 'audit_size_bytes{job="llm-config-manager", cluster="quiet-expiring", instance="1"}', values: '99x20'}
+      - {series: 'audit_capacity_bytes{job="llm-config-manager", cluster="quiet-expiring", instance="1"}', values: '100x20'}
+    promql_expr_test:
+      - expr: group by (job, cluster) (ALERTS{alertname="AuditLogFull", severity="warning", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: group by (job, cluster) (ALERTS{alertname="AuditLogFull", severity="warning", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{job="llm-config-manager", cluster="loud"}', value: 1}]
+
   - name: IssuerKeysNotRefreshed
     interval: 30s
     input_series:
