@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "llmconfig/v1/config.proto",
     "llmconfig/v1/change.proto",
     "llmconfig/v1/client.proto",
@@ -13,6 +13,7 @@ const FILES: [&str; 11] = [
     "llmconfig/v1/security.proto",
     "llmconfig/v1/identity.proto",
     "llmconfig/v1/schema.proto",
+    "llmconfig/v1/tenant.proto",
     "llmconfig/internal/v1/raft.proto",
 ];
 

@@ -15,6 +15,10 @@ const OPERATIONS_MAX: usize = 20_000_000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "lines are read one at a time, and most are operations"
+)]
 enum Line {
     Header(Header),
     Operation(Operation),

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use llm_config_domain::{Address, Applied, Change, Command, Outcome, Reader, Rejection, query};
 use llm_config_replica::simulation::{Connection, DurableLog, Listener, World};
 use llm_config_replica::{
-    Advertise, Config, Join, MemberChange, Observer, ProposeError, Replica, Tuning, View,
+    Advertise, Config, Join, MemberChange, Observer, Op, ProposeError, Replica, Tuning, View,
 };
 use tokio::sync::mpsc;
 
@@ -187,7 +187,7 @@ impl Observer for ChangeObserver {
         }
     }
 
-    fn access_changed(&self, _state: &dyn Reader) {}
+    fn access_changed(&self, _state: &dyn Reader, _changed: Option<&[Op]>) {}
 
     fn reset(&self, _revision: u64) {}
 }

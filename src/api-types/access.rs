@@ -156,8 +156,25 @@ document! {
 document! {
     /// The result of a key rotation.
     RotateView of RotateKeysResponse {
-        /// The number of data keys created or rewrapped.
+        /// The number of data keys that the rotation replaces or rewraps.
         #[schema(value_type = usize)]
         keys: u64,
+    }
+}
+
+document! {
+    /// The progress of key rotations.
+    KeyStatusView of GetKeyStatusResponse {
+        node_id: u64,
+        /// Whether a data key rotation is in progress.
+        rotating: bool,
+        /// The number of namespaces that have a data key.
+        namespaces: u64,
+        /// The number of old data keys that the rotation has yet to delete.
+        keys_to_rotate: u64,
+        /// The number of data keys that are wrapped with one of this node's older master keys.
+        keys_to_rewrap: u64,
+        /// The number of data keys whose master key this node doesn't have.
+        unreadable_keys: u64,
     }
 }

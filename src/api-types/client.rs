@@ -28,6 +28,21 @@ pub struct ReportBody {
     /// Whether the client ignores values inherited from fallback environments.
     #[serde(default)]
     pub without_fallback: bool,
+    /// With a tenant pattern, up to 32 tenants whose values the client rejected. The other fields
+    /// describe the remaining tenants.
+    #[serde(default)]
+    pub rejections: Vec<TenantRejectionBody>,
+}
+
+/// A tenant whose values a multi-tenant client rejected.
+#[derive(Debug, Deserialize, ToSchema)]
+pub struct TenantRejectionBody {
+    /// The part of the namespace that `*` matches. Empty for tenants that have no entries.
+    pub tenant: String,
+    /// The reason. Must not contain config values. Truncated to 256 bytes.
+    pub problem: String,
+    /// The revision up to which this tenant's values are current.
+    pub revision: u64,
 }
 
 /// A connected client, either a live config or a file sync.

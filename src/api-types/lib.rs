@@ -17,13 +17,14 @@ mod schema;
 mod txn;
 
 pub use access::{
-    BanView, DataKeyView, GrantView, KeysView, RoleView, RotateView, TokenView, WhoAmIView,
+    BanView, DataKeyView, GrantView, KeyStatusView, KeysView, RoleView, RotateView, TokenView,
+    WhoAmIView,
 };
 pub use audit::{
     AuditBreakView, AuditRecordView, AuditTargetView, AuditVerdictView, RetentionView,
 };
 pub use change::{Approval, Change, ChangeCondition, ChangeOperation, DecideBody, ProposeBody};
-pub use client::{ClientList, ClientView, ReportBody, UnansweredView};
+pub use client::{ClientList, ClientView, ReportBody, TenantRejectionBody, UnansweredView};
 pub use cluster::{Addresses, BackupView, ClusterView, MemberView};
 pub use entry::{
     Diff, Entry, NamespaceItem, OpBody, OpName, Resolved, SetBody, replace_value, set_request,

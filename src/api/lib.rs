@@ -13,6 +13,8 @@ pub mod health;
 pub mod http;
 pub mod metrics;
 pub mod request_id;
+mod shared_body;
 mod timeout;
 
 pub use convert::policy::effective_policy;
+pub use convert::security::record as audit_record;

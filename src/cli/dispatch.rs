@@ -8,8 +8,8 @@ use llm_config_client::Error;
 use crate::args::{Cli, Command, names};
 use crate::commands::{
     audit, backup, bans, bindings, changes, check, clients, cluster, contexts, edit, entries,
-    export, follow, import, keys, login, man, policies, roles, rollouts, schema, status, tokens,
-    txn, users, watch,
+    export, follow, import, keys, login, man, policies, roles, rollouts, schema, set, status,
+    tokens, txn, users, watch,
 };
 use crate::error::{Usage, WaitFailed, at_path, is_write_denied, needs_upgrade, violations};
 use crate::mcp;
@@ -59,7 +59,7 @@ async fn execute(cli: Cli) -> anyhow::Result<()> {
 async fn execute_in_session(session: &Session, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Get(args) => entries::get(session, args).await,
-        Command::Set(args) => entries::set(session, args).await,
+        Command::Set(args) => set::run(session, args).await,
         Command::Delete(args) => entries::delete(session, args).await,
         Command::List(args) => entries::list(session, args).await,
         Command::Namespaces(args) => entries::namespaces(session, args).await,
@@ -72,7 +72,7 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
         Command::Txn(args) => txn::run(session, args).await,
         Command::Import(args) => import::run(session, &args).await,
         Command::Export(args) => {
-            names::check_layers(&args.namespace, args.resolve)?;
+            names::check_layers(args.namespace.name(), args.resolve)?;
             match &args.follow {
                 Some(file) => follow::run(session, &args, file).await,
                 None => export::run(session, &args).await,

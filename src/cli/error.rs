@@ -64,8 +64,10 @@ fn denies_write(details: &HashMap<String, String>, message: &str) -> bool {
 
 /// Returns the index of the `success` operation that caused a transaction to be rejected.
 pub(crate) fn rejected_operation(error: &Error) -> Option<usize> {
-    let Rejection { details, message, .. } = error.rejection()?;
-    operation_index(details, message)
+    let Rejection { details, message, violations, .. } = error.rejection()?;
+    operation_index(details, message).or_else(|| {
+        violations.first()?.path.strip_prefix("/success/")?.split('/').next()?.parse().ok()
+    })
 }
 
 fn operation_index(details: &HashMap<String, String>, message: &str) -> Option<usize> {

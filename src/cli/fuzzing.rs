@@ -8,6 +8,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::args::FileFormat;
+use crate::formats::size::Layout;
 use crate::formats::warnings::Warnings;
 use crate::formats::{document, input};
 use crate::mcp::protocol::Message;
@@ -26,7 +27,8 @@ pub fn import(data: &[u8]) {
         _ => None,
     };
     let Ok(text) = input::decode(text) else { return };
-    let json = document::json(&text, format, Path::new("-"), &mut Warnings::default());
+    let json =
+        document::json(&text, format, Layout::Entries, Path::new("-"), &mut Warnings::default());
     let Ok(entries) = json.and_then(|json| document::entries(&json)) else { return };
     let keys: BTreeSet<&String> = entries.iter().map(|(key, _)| key).collect();
     assert_eq!(keys.len(), entries.len(), "duplicate key");

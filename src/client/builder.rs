@@ -33,6 +33,14 @@ impl Client {
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
     }
+
+    /// Creates a client from environment variables. See [`ClientBuilder::from_env`].
+    ///
+    /// # Errors
+    /// Returns an error if the variables are missing or invalid.
+    pub fn from_env() -> Result<Self, Error> {
+        ClientBuilder::from_env()?.build()
+    }
 }
 
 /// Generates builder methods that delegate to [`Options`].
@@ -47,6 +55,56 @@ macro_rules! options {
 }
 
 impl ClientBuilder {
+    /// Reads the same environment variables as the CLI: `LLM_CONFIG_ENDPOINTS` (comma-separated),
+    /// `LLM_CONFIG_TOKEN` or `LLM_CONFIG_TOKEN_FILE`, `LLM_CONFIG_TLS_CA`, `LLM_CONFIG_TLS_CERT` and
+    /// `LLM_CONFIG_TLS_KEY`. An empty variable counts as unset.
+    ///
+    /// # Errors
+    /// Returns [`Error::InvalidArgument`] if there are no endpoints, or if the variables conflict.
+    pub fn from_env() -> Result<Self, Error> {
+        Self::from_variables(|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
+    }
+
+    fn from_variables(read: impl Fn(&str) -> Option<String>) -> Result<Self, Error> {
+        let read = |name: &str| Some(read(name)?.trim().to_owned()).filter(|text| !text.is_empty());
+        let invalid =
+            |field, reason: &str| Err(Error::InvalidArgument { field, reason: reason.to_owned() });
+        let Some(endpoints) = read("LLM_CONFIG_ENDPOINTS") else {
+            return invalid(
+                "LLM_CONFIG_ENDPOINTS",
+                "not set; set it to a node's address, such as 127.0.0.1:8080",
+            );
+        };
+        let builder = Self::default()
+            .endpoints(endpoints.split(',').map(str::trim).filter(|text| !text.is_empty()));
+        let builder = match (read("LLM_CONFIG_TOKEN"), read("LLM_CONFIG_TOKEN_FILE")) {
+            (Some(_), Some(_)) => {
+                return invalid(
+                    "LLM_CONFIG_TOKEN",
+                    "conflicts with LLM_CONFIG_TOKEN_FILE; unset one of them",
+                );
+            }
+            (Some(token), None) => builder.token(token),
+            (None, Some(path)) => builder.token_file(path),
+            (None, None) => builder,
+        };
+        let tls = TlsOptions {
+            ca_file: read("LLM_CONFIG_TLS_CA").map(PathBuf::from),
+            ..TlsOptions::default()
+        };
+        let tls = match (read("LLM_CONFIG_TLS_CERT"), read("LLM_CONFIG_TLS_KEY")) {
+            (Some(certificate), Some(key)) => tls.identity_files(certificate, key),
+            (None, None) => tls,
+            _ => {
+                return invalid(
+                    "LLM_CONFIG_TLS_CERT",
+                    "must be set together with LLM_CONFIG_TLS_KEY",
+                );
+            }
+        };
+        Ok(if tls.has_files() { builder.tls(tls) } else { builder })
+    }
+
     /// Adds node endpoints. Each is a gRPC or HTTP address in the form `HOST:PORT`, optionally
     /// prefixed with `http://` or `https://`. The client discovers the remaining nodes
     /// automatically.
@@ -87,5 +145,39 @@ impl ClientBuilder {
     /// configuration is invalid.
     pub fn build(self) -> Result<Client, Error> {
         Client::with_options(self.endpoints, self.options)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn builder(variables: &str) -> Result<ClientBuilder, Error> {
+        ClientBuilder::from_variables(|name| {
+            let prefix = format!("{}=", name.strip_prefix("LLM_CONFIG_")?);
+            variables.split(';').find_map(|pair| pair.strip_prefix(&prefix)).map(str::to_owned)
+        })
+    }
+
+    #[test]
+    fn reads_environment_variables() {
+        let plain = builder("ENDPOINTS=a:1, b:2,\r\n;TOKEN=;TLS_CA=").unwrap();
+        assert_eq!(plain.endpoints, ["a:1", "b:2"]);
+        assert!(plain.options.token.is_none() && plain.options.tls.is_none());
+
+        let secure = builder("ENDPOINTS=a:1;TOKEN_FILE=t;TLS_CA=ca;TLS_CERT=c;TLS_KEY=k").unwrap();
+        assert!(secure.options.token.is_some());
+        assert_eq!(
+            secure.options.tls,
+            Some(TlsOptions::default().ca_file("ca").identity_files("c", "k"))
+        );
+
+        for (variables, cause) in [
+            ("", "LLM_CONFIG_ENDPOINTS: not set"),
+            ("ENDPOINTS=a:1;TOKEN=t;TOKEN_FILE=t", "unset one"),
+            ("ENDPOINTS=a:1;TLS_KEY=k", "together"),
+        ] {
+            assert!(builder(variables).unwrap_err().to_string().contains(cause), "{variables}");
+        }
     }
 }

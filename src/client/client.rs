@@ -43,6 +43,7 @@ pub struct Client {
     shared: Arc<Shared>,
     /// Disables retries, for callers that implement their own.
     once: bool,
+    fail_fast: bool,
     force: bool,
     bypass: Option<Arc<str>>,
 }
@@ -113,7 +114,7 @@ fields! {
     Read, options, read: Option<ReadOptions>,
     GetRequest ListRequest ListNamespacesRequest HistoryRequest DiffRequest ResolveRequest ExportRequest
     GetSchemaRequest ListSchemasRequest ListAuditRequest GetChangeRequest ListChangesRequest ListClientsRequest
-    GetRolloutRequest ListRolloutsRequest GetEffectivePolicyRequest ListPoliciesRequest
+    GetRolloutRequest ListRolloutsRequest GetEffectivePolicyRequest ListPoliciesRequest ListTenantEntriesRequest
 }
 impl Read for v1::PreviewRequest {
     fn options(&mut self) -> &mut Option<ReadOptions> {
@@ -186,6 +187,7 @@ impl Client {
                 options,
             }),
             once: false,
+            fail_fast: false,
             force: false,
             bypass: None,
         })
@@ -194,6 +196,11 @@ impl Client {
     /// Returns a clone of this client with retries disabled.
     pub(crate) fn once(&self) -> Self {
         Self { once: true, ..self.clone() }
+    }
+
+    /// Returns a clone of this client that stops retrying if it can't connect to any node.
+    pub(crate) fn fail_fast(&self) -> Self {
+        Self { fail_fast: true, ..self.clone() }
     }
 
     /// Returns a clone of this client that forces writes that would otherwise be rejected with
@@ -395,6 +402,7 @@ impl Client {
             let mut failures: u32 = 0;
             let mut node_error = None;
             let mut rejecting_nodes = 0;
+            let mut failed_connections = 0;
             loop {
                 let started_at = Instant::now();
                 let token = self.credential();
@@ -409,6 +417,7 @@ impl Client {
                     deadline = deadline.min(retry_deadline(effect, started_at).unwrap_or(deadline));
                 }
                 let unreachable = matches!(failure, Failure::Unreachable(_));
+                failed_connections = if unreachable { failed_connections + 1 } else { 0 };
                 let mut needed = ATTEMPT_MIN;
                 if matches!(failure, Failure::Retryable { .. }) {
                     node_error = Some(reason.clone());
@@ -440,6 +449,9 @@ impl Client {
                 if self.once
                     || Instant::now() + delay + needed > deadline
                     || unreachable && !options.wait_for_ready
+                    || self.fail_fast
+                        && failed_connections >= self.nodes().count()
+                        && self.nodes().are_all_failing()
                 {
                     // Prefer an error from a node over a connection error, since it explains why
                     // the cluster is unavailable. A lost attempt takes precedence over both,

@@ -85,7 +85,7 @@ pub use error::{Error, Rejection, Violation};
 pub use export::Export;
 #[doc(hidden)] // for `export --follow`
 pub use live::Values;
-pub use live::{Config, Live, LiveStatus, Problem, Snapshot, Source};
+pub use live::{Config, Live, LivePrompt, LiveStatus, Problem, Snapshot, Source, Tenants};
 pub use llm_config_proto::v1;
 pub use llm_config_values::template::{Problem as PromptProblem, Prompt};
 pub use namespace::{Key, Namespace};

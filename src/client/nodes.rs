@@ -168,6 +168,11 @@ impl Nodes {
         self.lock().nodes.len()
     }
 
+    /// Returns whether the latest attempt on every node has failed.
+    pub(crate) fn are_all_failing(&self) -> bool {
+        self.lock().nodes.iter().all(|node| node.failures > 0)
+    }
+
     pub(crate) fn mark_healthy(&self, address: &str) {
         if let Some(node) = self.lock().node(address)
             && node.failures > 0
@@ -388,7 +393,8 @@ pub(crate) struct Parsed {
     pub(crate) address: String,
 }
 
-/// Parses `HOST:PORT`, with an optional `http://` or `https://` prefix.
+/// Parses `HOST:PORT`, with an optional `http://` or `https://` prefix. With a prefix, the port
+/// defaults to 80 or 443.
 pub(crate) fn parse(endpoint: &str) -> Result<Parsed, Error> {
     let invalid = |reason: &str| Error::InvalidEndpoint {
         endpoint: endpoint.to_owned(),
@@ -411,6 +417,10 @@ pub(crate) fn parse(endpoint: &str) -> Result<Parsed, Error> {
     }
     if uri.host().is_none_or(str::is_empty) {
         return Err(invalid("missing host; expected HOST:PORT, such as 127.0.0.1:50051"));
+    }
+    if scheme.is_some() && uri.host() == Some(rest) {
+        let port = if scheme == Some(Scheme::Https) { 443 } else { 80 };
+        return Ok(Parsed { scheme, ..parse(&format!("{rest}:{port}"))? });
     }
     if uri.port_u16().is_none_or(|port| port == 0) {
         return Err(invalid("missing port; expected HOST:PORT, such as 127.0.0.1:50051"));
@@ -460,8 +470,8 @@ mod tests {
         for bad in [
             "",
             "node",
-            "http://node",
-            "https://node",
+            "http://node:",
+            "https://node:99999",
             "ftp://node:1",
             "node:x",
             "node:1/path",
@@ -473,6 +483,8 @@ mod tests {
         ] {
             assert!(parse(bad).is_err(), "{bad}");
         }
+        assert_eq!(parse("https://node/").unwrap(), parse("https://node:443").unwrap());
+        assert_eq!(parse("http://[::1]").unwrap().address, "[::1]:80");
         assert_eq!(parse("http://n:1/").unwrap().address, parse("n:1").unwrap().address);
     }
 

@@ -18,6 +18,7 @@ use crate::link::Link;
 use crate::retry::Failure;
 use crate::v1;
 use crate::v1::client_service_client::ClientServiceClient;
+use crate::v1::tenant_service_client::TenantServiceClient;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,9 +51,24 @@ fn clients(link: Link) -> ClientServiceClient<Link> {
     ClientServiceClient::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
-#[derive(Debug, Default)]
+async fn send(
+    link: Link,
+    request: tonic::Request<ReportState>,
+) -> Result<tonic::Response<v1::ReportResponse>, tonic::Status> {
+    if request.get_ref().rejections.is_empty() {
+        return clients(link).report(request.map(|state| state.report)).await;
+    }
+    let request = request.map(|state| v1::ReportTenantsRequest {
+        report: Some(state.report),
+        rejections: state.rejections,
+    });
+    TenantServiceClient::new(link).report_tenants(request).await
+}
+
+#[derive(Debug, Default, Clone)]
 struct ReportState {
     report: v1::ReportRequest,
+    rejections: Vec<v1::TenantRejection>,
     /// The revision for which a node requested a report.
     requested_revision: u64,
 }
@@ -60,11 +76,19 @@ struct ReportState {
 impl ReportState {
     /// Returns whether the report should be sent ahead of schedule. A new revision is only urgent
     /// if a node requested a report.
-    fn is_urgent(&self, sent: &v1::ReportRequest) -> bool {
-        let Self { report, requested_revision } = self;
+    fn is_urgent(&self, sent: &Self) -> bool {
+        let Self { report, rejections, requested_revision } = self;
+        let Self { report: sent, rejections: sent_rejections, .. } = sent;
         (&report.cluster, &report.problem, report.refused_revision)
             != (&sent.cluster, &sent.problem, sent.refused_revision)
+            || rejections != sent_rejections
             || sent.revision < *requested_revision && sent.revision != report.revision
+    }
+
+    /// Returns the tenant and the text of each problem that concerns a rollout.
+    fn rejected_rollouts(&self) -> impl Iterator<Item = (&str, &str)> {
+        let tenants = self.rejections.iter().map(|item| (&*item.tenant, &*item.problem));
+        tenants.chain([("", &*self.report.problem)]).filter(|(_, text)| text.starts_with(PREFIX))
     }
 }
 
@@ -88,7 +112,7 @@ impl Reporter {
         }
         Self {
             client,
-            state: watch::Sender::new(ReportState { report, requested_revision: 0 }),
+            state: watch::Sender::new(ReportState { report, ..Default::default() }),
             node: Mutex::default(),
         }
     }
@@ -96,8 +120,20 @@ impl Reporter {
     /// Updates the report with the current cluster ID and revision, and optionally a problem and
     /// the revision that caused it.
     pub fn tell(&self, cluster: &str, revision: u64, problem: Option<(String, u64)>) {
+        self.tell_tenants(cluster, revision, problem, Vec::new());
+    }
+
+    /// Like [`Reporter::tell`], but also lists the tenants whose values were rejected.
+    pub(crate) fn tell_tenants(
+        &self,
+        cluster: &str,
+        revision: u64,
+        problem: Option<(String, u64)>,
+        rejected: Vec<v1::TenantRejection>,
+    ) {
         let (problem, refused_revision) = problem.unwrap_or_default();
-        self.state.send_modify(|ReportState { report, .. }| {
+        self.state.send_modify(|ReportState { report, rejections, .. }| {
+            *rejections = rejected;
             if report.id.is_empty() {
                 report.id = format!("{:016x}", rand::random::<u64>());
             }
@@ -121,8 +157,7 @@ impl Reporter {
         let (mut backoff, mut not_before) = (BACKOFF_MIN, Instant::now());
         let mut failed = None;
         loop {
-            let sent = state.borrow().report.clone();
-            let attempt = |link, request| async move { clients(link).report(request).await };
+            let sent = state.borrow().clone();
             let last_node = self.node().clone();
             let (node, result) = self
                 .client
@@ -131,7 +166,7 @@ impl Reporter {
                     failed.as_deref(),
                     TIMEOUT,
                     sent.clone(),
-                    attempt,
+                    send,
                 )
                 .await;
             match result {
@@ -162,10 +197,12 @@ impl Reporter {
 
     /// Waits until the next report is due. A newly rejected rollout cuts the wait short, because
     /// its timer keeps running until a node receives the report.
-    async fn sleep_until(&self, due: Instant, sent: &v1::ReportRequest) {
+    async fn sleep_until(&self, due: Instant, sent: &ReportState) {
         let mut state = self.state.subscribe();
-        let is_new = |problem: &String| problem.starts_with(PREFIX) && *problem != sent.problem;
-        let rejected = async { drop(state.wait_for(|state| is_new(&state.report.problem)).await) };
+        let has_new = |state: &ReportState| {
+            state.rejected_rollouts().any(|new| sent.rejected_rollouts().all(|old| old != new))
+        };
+        let rejected = async { drop(state.wait_for(has_new).await) };
         if tokio::time::timeout_at(due, rejected).await.is_ok() {
             tokio::time::sleep_until(due.min(soon())).await;
         }
@@ -223,7 +260,8 @@ mod tests {
         let sent = v1::ReportRequest { revision: 5, ..Default::default() };
         let is_urgent = |revision, problem: &str, requested_revision| {
             let report = v1::ReportRequest { revision, problem: problem.into(), ..sent.clone() };
-            ReportState { report, requested_revision }.is_urgent(&sent)
+            let sent = ReportState { report: sent.clone(), ..Default::default() };
+            ReportState { report, requested_revision, ..Default::default() }.is_urgent(&sent)
         };
         assert!(!is_urgent(6, "", 0) && !is_urgent(6, "", 5) && !is_urgent(5, "", 6));
         assert!(is_urgent(6, "", 6) && is_urgent(5, "not a number", 0));

@@ -4,6 +4,7 @@
 use crate::client::{Client, Effect, RESPONSE_BYTES_MAX, calls};
 use crate::error::Error;
 use crate::link::Link;
+use crate::newer_calls::newer_calls;
 use crate::v1;
 use crate::v1::security_service_client::SecurityServiceClient;
 
@@ -26,8 +27,32 @@ impl Client {
         lift_ban(LiftBanRequest) -> LiftBanResponse;
         /// Sets the retention period for audit records.
         set_audit_retention(SetAuditRetentionRequest) -> SetAuditRetentionResponse;
-        /// Rotates the data keys, or rewraps them with a new master key.
-        rotate_keys(RotateKeysRequest) -> RotateKeysResponse;
+    }
+
+    /// Rotates the data keys, or rewraps them with a new master key. Existing secrets are
+    /// re-encrypted in the background; see [`Client::get_key_status`].
+    ///
+    /// # Errors
+    /// Returns [`Error::Rejected`], [`Error::NotSent`] or [`Error::OutcomeUnknown`].
+    pub async fn rotate_keys(
+        &self,
+        request: v1::RotateKeysRequest,
+    ) -> Result<v1::RotateKeysResponse, Error> {
+        // All attempts share one key, so that a lost response doesn't cause a second rotation.
+        let key = uuid::Uuid::now_v7().to_string();
+        let attempt = |link, mut request: tonic::Request<_>| {
+            if let Ok(key) = key.parse() {
+                request.metadata_mut().insert("idempotency-key", key);
+            }
+            async move { security(link).rotate_keys(request).await }
+        };
+        Ok(self.call(&Effect::Change, request, attempt).await?.into_inner())
+    }
+
+    newer_calls! {
+        security, "key rotation progress";
+        /// Returns the progress of key rotations.
+        call(Effect::LeaderRead) get_key_status(GetKeyStatusRequest) -> GetKeyStatusResponse;
     }
 
     // Read from the leader to get the latest state.

@@ -293,8 +293,8 @@ impl Feed {
             };
             self.client.list_namespaces(request).await.is_ok()
         } else {
-            // List requests don't support layers, so use the first one.
-            let namespace = namespace.split(',').next().unwrap_or_default().to_owned();
+            // List requests don't support layers, so use the last one, which is never a pattern.
+            let namespace = namespace.rsplit(',').next().unwrap_or_default().to_owned();
             let request =
                 ListRequest { namespace, environment, limit: 1, read, ..Default::default() };
             self.client.list(request).await.is_ok()

@@ -2,46 +2,48 @@
 //! service layer with the caller's permissions.
 //!
 //! Module dependencies flow in one direction:
-//! `pages → session → editor → parts → ui → request, links, assets`.
+//! `pages → session → editor → parts → ui → request, links, assets → prefix`.
 
 mod assets;
 mod editor;
 mod links;
 mod pages;
 mod parts;
+mod prefix;
 mod request;
 mod session;
 mod ui;
 
 use axum::Router;
-use axum::response::Redirect;
 use axum::routing::{get, post};
 use llm_config_api::http::Browser;
 use llm_config_service::Service;
 use llm_config_service::auth::jwt::BACK;
+use llm_config_service::settings::SecuritySettings;
 
-use links::{CLI_LOGIN, ROOT, SAMPLE_DATA, SIGN_IN, SIGN_OUT, SSO_START, STYLE};
+use links::{CLI_LOGIN, ROOT, SAMPLE_DATA, SIGN_IN, SIGN_OUT, SSO_START, STYLE, link, redirect};
 use pages::{
-    access, audit, browse, changes, clients, cluster, compare, entry, environments, overview,
-    policy, rollout_actions, rollouts, sample_data, search,
+    access, audit, browse, changes, clients, cluster, compare, entry, environments, layers, manual,
+    namespace, overview, policy, revert, rollout_actions, rollouts, sample_data, schemas, search,
 };
 use session::error_page::RequestSnapshot;
 use session::{cli_login, issuer};
 
 /// Builds the node's HTTP router, which serves the API and optionally the console. Metrics are
 /// routed separately.
-pub fn router(service: Service, browser: &Browser, with_console: bool) -> Router {
-    let mut pages = if with_console { routes() } else { Router::new() };
-    if with_console && service.sample_data_enabled() {
+pub fn router(service: Service, browser: &Browser, settings: &SecuritySettings) -> Router {
+    let mut pages = if settings.console { routes() } else { Router::new() };
+    if settings.console && service.sample_data_enabled() {
         pages = pages.route(SAMPLE_DATA, post(sample_data::load));
     }
-    llm_config_api::http::router::<RequestSnapshot>(service, browser, pages)
+    let router = llm_config_api::http::router::<RequestSnapshot>(service, browser, pages);
+    prefix::mount(router, settings.console_prefix())
 }
 
 fn routes() -> Router<Service> {
     Router::new()
-        .route("/", get(async || Redirect::to(ROOT)))
-        .route("/console", get(async || Redirect::to(ROOT)))
+        .route("/", get(async || redirect(&link(&[], &[]))))
+        .route("/console", get(async || redirect(&link(&[], &[]))))
         .route(ROOT, get(overview::show))
         .route(STYLE, get(assets::style))
         .route(SIGN_IN, get(session::form).post(session::sign_in))
@@ -52,22 +54,29 @@ fn routes() -> Router<Service> {
         .route(SIGN_OUT, post(session::sign_out))
         .route("/console/namespaces", get(browse::namespaces))
         .route("/console/revision", get(overview::revision))
+        .route("/console/manual", get(manual::index))
+        .route("/console/manual/", get(manual::index))
+        .route("/console/manual/{*page}", get(manual::show))
         .route("/console/search", get(search::show))
         .route("/console/new", get(editor::new))
-        .route("/console/ns/{ns}", get(browse::entries))
+        .route("/console/ns/{ns}", get(namespace::show))
+        .route("/console/layers", get(layers::show))
         .route("/console/compare/{ns}", get(environments::show).post(environments::promote))
         .route("/console/changes", get(changes::all))
         .route("/console/change/{ns}/{id}", get(changes::show).post(changes::decide))
-        .route("/console/policy/{ns}", get(policy::show))
+        .route("/console/policy/{ns}", get(policy::show).post(policy::save))
+        .route("/console/schemas/{ns}", get(schemas::show).post(schemas::save))
         .route("/console/rollouts", get(rollouts::all))
         .route("/console/rollout/{ns}/{key}", get(rollouts::show).post(rollout_actions::act))
         .route("/console/e/{ns}/{key}", get(entry::show).post(entry::reveal))
         .route("/console/schema/{ns}/{key}", get(entry::schema))
-        .route("/console/difference/{ns}/{key}", get(compare::show).post(compare::roll_back))
-        .route("/console/delete/{ns}/{key}", get(entry::confirm_delete).post(entry::delete))
+        .route("/console/difference/{ns}/{key}", get(compare::show).post(revert::roll_back))
+        .route("/console/rollback/{ns}/{key}", get(revert::confirm_rollback))
+        .route("/console/delete/{ns}/{key}", get(revert::confirm_delete).post(revert::delete))
         .route("/console/edit/{ns}/{key}", get(editor::open).post(editor::act))
         .route("/console/clients", get(clients::show))
         .route("/console/cluster", get(cluster::show))
-        .route("/console/audit", get(audit::show))
+        .route("/console/audit", get(audit::show).post(audit::verify))
+        .route("/console/audit-export", get(audit::export))
         .route("/console/access", get(access::show).post(access::act))
 }

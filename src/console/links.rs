@@ -1,4 +1,5 @@
-//! Helpers for building console URLs and redirects.
+//! Helpers for building console URLs and redirects. The constants are routes, which don't include
+//! the path prefix, so pages must use [`link`] instead.
 
 use axum::response::IntoResponse;
 use http::{StatusCode, header};
@@ -9,6 +10,8 @@ use llm_config_domain::{APPROVAL_POLICY_KEY, Address, Entry, Environment, Namesp
 use llm_config_service::Target;
 use llm_config_service::auth::jwt::BACK;
 use percent_encoding::utf8_percent_encode;
+
+use crate::prefix;
 
 pub(crate) const ROOT: &str = "/console/";
 
@@ -38,7 +41,7 @@ pub(crate) fn requires_sign_in(route: &str) -> bool {
 /// Builds a console URL, omitting empty query parameters.
 pub(crate) fn link(parts: &[&str], query: &[(&str, &str)]) -> String {
     let parts = parts.iter().map(|part| utf8_percent_encode(part, ENCODED).to_string());
-    let path = ROOT.to_owned() + &parts.collect::<Vec<_>>().join("/");
+    let path = prefix::add(ROOT) + &parts.collect::<Vec<_>>().join("/");
     let mut fields = form_urlencoded::Serializer::new(String::new());
     fields.extend_pairs(query.iter().filter(|(_, text)| !text.is_empty()));
     match fields.finish() {
@@ -90,4 +93,9 @@ pub(crate) fn revision_link(revision: u64) -> String {
 
 pub(crate) fn policy_link(namespace: &Namespace, environment: Environment) -> String {
     link(&["policy", namespace.as_str()], &[("env", environment.as_str())])
+}
+
+/// Returns the URL of a page in the manual, such as `operations/backup#scheduled-backups`.
+pub(crate) fn manual_link(page: &str) -> String {
+    format!("{}/{page}", link(&["manual"], &[]))
 }

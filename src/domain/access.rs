@@ -10,7 +10,7 @@ use crate::limits;
 use crate::names::{Address, Environment, InvalidArgument, Key, Namespace, check_line};
 
 /// An action that requires a permission.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Action {
     /// Read entries, with secrets masked.
     Read = 1,

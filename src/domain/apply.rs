@@ -37,6 +37,7 @@ use crate::requests::{self, Lookup};
 use crate::rotation;
 use crate::schemas;
 use crate::store::{MemoryStore, Order, Reader, StoreError, Visit, Writes};
+use crate::sweep;
 use crate::writer::Writer;
 
 /// Returns whether the store should cache this record because `apply` is likely to read it again,
@@ -304,6 +305,7 @@ fn execute_operation<R: Reader + ?Sized>(
         Operation::Identity(operation) => identity::write::apply(writer, operation),
         Operation::Ban(order) => bans::ban(writer.store, &mut writer.meta, order),
         Operation::LiftBan(address) => bans::lift(writer.store, &mut writer.meta, address),
+        Operation::StartKeyRotation(start) => Ok(rotation::start(&mut writer.meta, start)),
         Operation::AddDataKey(key) => rotation::add(writer, key),
         Operation::RewrapDataKeys(keys) => rotation::rewrap(writer, keys),
         Operation::Reseal(reseal) => rotation::reseal(writer, reseal),
@@ -320,7 +322,12 @@ fn execute_operation<R: Reader + ?Sized>(
             writer.meta.audit.max_bytes = *max_bytes;
             Ok(Outcome::Done)
         }
+        Operation::Sweep => Ok(sweep::run(writer.store, &mut writer.meta)?),
         Operation::Upgrade(format) => {
+            if writer.meta.active_format < identity::FORMAT && *format >= identity::FORMAT {
+                bans::build_index(writer.store)?;
+                policy::build_index(writer.store)?;
+            }
             writer.meta.active_format = writer.meta.active_format.max(*format);
             Ok(Outcome::Done)
         }
@@ -359,7 +366,7 @@ fn append_audit<R: Reader + ?Sized>(
         }
         (_, None) => return Ok(()),
     };
-    audit::evict(writer.store, &mut writer.meta, record_count)
+    audit::maintain(writer.store, &mut writer.meta, record_count)
 }
 
 /// Builds the audit event for an applied command. Returns `None` for transactions that changed
@@ -427,6 +434,8 @@ fn audit_event(
         | Operation::RegisterNode(_)
         | Operation::AddNode(_)
         | Operation::RemoveNode(_)
+        | Operation::Sweep
+        | Operation::StartKeyRotation(_)
         | Operation::AddDataKey(_)
         | Operation::RewrapDataKeys(_)
         | Operation::Reseal(_)

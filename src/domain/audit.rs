@@ -5,20 +5,26 @@
 //! Old records are evicted incrementally based on age and total size. The hash of the last evicted
 //! record is retained so that the rest of the chain can still be verified.
 
+pub(crate) mod index;
+
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use prost::Message as _;
 use sha2::{Digest, Sha256};
 
+use crate::command::AuditRetention;
 use crate::event::{AuditEvent, AuditKind, AuditRecord, AuditTarget};
 use crate::keys;
 use crate::limits;
-use crate::meta::Meta;
+use crate::meta::{AuditMeta, Meta};
 use crate::overlay::Overlay;
 use crate::query::{self, Page, QueryResult};
 use crate::record::{self, Record as _};
 use crate::store::{Order, Reader, StoreError};
+
+/// The command format that introduced the audit index and [`crate::Operation::Sweep`].
+pub const INDEX_FORMAT: u8 = 6;
 
 /// Hashes the encoded record with its `hash` field cleared.
 fn record_hash(record: &record::Audit) -> [u8; 32] {
@@ -59,9 +65,24 @@ pub(crate) fn append<R: Reader + ?Sized>(
     meta.audit.next - first
 }
 
+/// Evicts old records and updates the index. The work is proportional to `record_count`.
+pub(crate) fn maintain<R: Reader + ?Sized>(
+    store: &mut Overlay<'_, R>,
+    meta: &mut Meta,
+    record_count: u64,
+) -> Result<(), StoreError> {
+    let start = meta.audit.start;
+    evict(store, meta, record_count)?;
+    if meta.active_format >= INDEX_FORMAT {
+        index::remove(store, start..meta.audit.start);
+        index::extend(store, &mut meta.audit, record_count)?;
+    }
+    Ok(())
+}
+
 /// Evicts the oldest records that exceed the age or size limit. Removes at most `record_count` plus
 /// [`limits::EVICTIONS_PER_COMMAND_MAX`] records, and never removes the newest record.
-pub(crate) fn evict<R: Reader + ?Sized>(
+fn evict<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &mut Meta,
     record_count: u64,
@@ -100,6 +121,25 @@ fn missing(sequence: u64) -> StoreError {
 
 fn invalid_hash(sequence: u64) -> StoreError {
     StoreError::Corrupt(format!("audit record {sequence} has an invalid hash"))
+}
+
+/// The size and age of the audit log, and their limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AuditUsage {
+    /// The total size of all records.
+    pub bytes: u64,
+    /// The timestamp of the oldest record, or `None` if the log is empty.
+    pub oldest_ms: Option<u64>,
+    /// The retention limits.
+    pub retention: AuditRetention,
+}
+
+/// Returns the size and age of the audit log.
+pub fn usage<R: Reader + ?Sized>(reader: &R) -> QueryResult<AuditUsage> {
+    let AuditMeta { start, bytes, max_age_ms, max_bytes, .. } = query::meta(reader)?.audit;
+    let oldest = reader.get(&keys::audit(start))?.map(record::Audit::from_bytes).transpose()?;
+    let oldest_ms = oldest.map(|record| record.time_ms);
+    Ok(AuditUsage { bytes, oldest_ms, retention: AuditRetention { max_age_ms, max_bytes } })
 }
 
 /// An audit log query. Unset filters match all records.
@@ -178,7 +218,7 @@ pub fn records<R: Reader + ?Sized>(reader: &R, query: &AuditQuery) -> QueryResul
     let mut result =
         AuditPage { page: Page { items: Vec::new(), more: false }, last_scanned: None };
     let mut rows = 0;
-    reader.scan(&keys::audit(from), &keys::audit(to), order, &mut |key, value| {
+    index::scan(reader, query, from..to, meta.audit.indexed, order, &mut |key, value| {
         if result.page.items.len() == limit || rows == limits::AUDIT_SCAN_MAX {
             result.page.more = true;
             return Ok(ControlFlow::Break(()));

@@ -3,6 +3,8 @@
 //! Individual nodes decide when to ban an address. The duration is computed in `apply`, because it
 //! depends on the replicated ban history.
 
+use bytes::Bytes;
+
 use crate::command::{Ban, BanOrder};
 use crate::keys;
 use crate::limits;
@@ -12,6 +14,9 @@ use crate::overlay::Overlay;
 use crate::query::QueryResult;
 use crate::record::Record as _;
 use crate::store::{self, Reader, StoreError};
+
+/// The format that introduced the index of bans by expiration time.
+const INDEX_FORMAT: u8 = 6;
 
 /// Bans an address. An active ban is left unchanged, since several nodes may request the same ban.
 pub(crate) fn ban<R: Reader + ?Sized>(
@@ -24,7 +29,9 @@ pub(crate) fn ban<R: Reader + ?Sized>(
     if let Some(last) = last.as_ref().filter(|last| last.until_ms > now_ms) {
         return Ok(Outcome::Banned { until_ms: last.until_ms, strikes: last.strikes });
     }
-    if last.is_none() {
+    if let Some(last) = &last {
+        remove(store, last);
+    } else {
         if meta.bans >= limits::BANS_MAX {
             evict_expired(store, meta)?;
         }
@@ -43,6 +50,9 @@ pub(crate) fn ban<R: Reader + ?Sized>(
         since_ms: now_ms,
     };
     store.put(keys::ban(&ban.address), ban.to_bytes());
+    if meta.active_format >= INDEX_FORMAT {
+        index(store, &ban);
+    }
     meta.bans_revision += 1;
     Ok(Outcome::Banned { until_ms: ban.until_ms, strikes: ban.strikes })
 }
@@ -58,10 +68,8 @@ pub(crate) fn lift<R: Reader + ?Sized>(
     meta: &mut Meta,
     address: &str,
 ) -> QueryResult<Outcome> {
-    if get(store, address)?.is_none() {
-        return Err(Rejection::NotFound.into());
-    }
-    store.delete(keys::ban(address));
+    let ban = get(store, address)?.ok_or(Rejection::NotFound)?;
+    remove(store, &ban);
     meta.bans = meta.bans.saturating_sub(1);
     meta.bans_revision += 1;
     Ok(Outcome::Done)
@@ -72,17 +80,38 @@ fn evict_expired<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &mut Meta,
 ) -> Result<(), StoreError> {
-    let now_ms = meta.last_time_ms;
-    let mut bans: Vec<Ban> = all(store)?.into_iter().filter(|ban| ban.until_ms <= now_ms).collect();
-    bans.sort_by(|a, b| (a.until_ms, &a.address).cmp(&(b.until_ms, &b.address)));
-    for ban in bans.into_iter().take(limits::EVICTIONS_PER_COMMAND_MAX) {
-        store.delete(keys::ban(&ban.address));
+    let end = keys::ban_expiry(meta.last_time_ms.saturating_add(1), "");
+    let mut indexed = Overlay::new(&*store);
+    if meta.active_format < INDEX_FORMAT {
+        build_index(&mut indexed)?;
+    }
+    let (range, limit) = ((keys::ban_expiry(0, ""), end), limits::EVICTIONS_PER_COMMAND_MAX);
+    for row in store::first(&indexed, range, limit, |key, _| Ok(key.to_vec()))? {
+        store.delete(keys::expiring_ban(&row)?);
+        store.delete(row);
         meta.bans = meta.bans.saturating_sub(1);
     }
     Ok(())
 }
 
-fn get<R: Reader + ?Sized>(store: &R, address: &str) -> Result<Option<Ban>, StoreError> {
+/// Indexes the bans that were stored in earlier formats.
+pub(crate) fn build_index<R: Reader + ?Sized>(
+    store: &mut Overlay<'_, R>,
+) -> Result<(), StoreError> {
+    all(store)?.iter().for_each(|ban| index(store, ban));
+    Ok(())
+}
+
+fn index<R: Reader + ?Sized>(store: &mut Overlay<'_, R>, ban: &Ban) {
+    store.put(keys::ban_expiry(ban.until_ms, &ban.address), Bytes::new());
+}
+
+fn remove<R: Reader + ?Sized>(store: &mut Overlay<'_, R>, ban: &Ban) {
+    store.delete(keys::ban(&ban.address));
+    store.delete(keys::ban_expiry(ban.until_ms, &ban.address));
+}
+
+pub(crate) fn get<R: Reader + ?Sized>(store: &R, address: &str) -> Result<Option<Ban>, StoreError> {
     store.get(&keys::ban(address))?.map(Ban::from_bytes).transpose()
 }
 

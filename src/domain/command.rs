@@ -19,7 +19,7 @@ use crate::identity::{IdentityOperation, Profile};
 use crate::limits;
 use crate::names::{Address, Environment, InvalidArgument, Key, Namespace, check_line};
 use crate::rollouts::Transition;
-use crate::sealed::{DataKey, ResealedVersion, Sealed, Value};
+use crate::sealed::{DataKey, KeyRotation, ResealedVersion, Sealed, Value};
 use crate::step::Step;
 use crate::value::JsonValue;
 
@@ -161,6 +161,8 @@ pub enum Operation {
     Ban(BanOrder),
     /// Lifts the ban on a network address.
     LiftBan(String),
+    /// Marks the data keys of all namespaces as due for replacement.
+    StartKeyRotation(KeyRotation),
     /// Adds a data key.
     AddDataKey(DataKey),
     /// Replaces data keys with copies wrapped by a different master key.
@@ -177,6 +179,8 @@ pub enum Operation {
     PutSchema(PutSchema),
     /// Deletes the schema for a key.
     DeleteSchema(DeleteSchema),
+    /// Performs the cleanup that otherwise depends on writes. See [`crate::sweep`].
+    Sweep,
     /// Activates a command format. All members must support the format.
     Upgrade(u8),
 }
@@ -531,6 +535,8 @@ impl Operation {
             | Self::SetPolicy(_)
             | Self::Compact(_)
             | Self::AdvanceNotifications(_)
+            | Self::StartKeyRotation(_)
+            | Self::Sweep
             | Self::BootstrapCluster(_)
             | Self::RegisterNode(_)
             | Self::AddNode(_)
@@ -586,7 +592,7 @@ impl Operation {
                 [Action::Bypass, Action::Write].map(|action| set.scope.need(action)).into()
             }
             Self::Compact(_) => vec![Need::Everywhere(Action::Cluster)],
-            Self::AdvanceNotifications(_) => Vec::new(),
+            Self::AdvanceNotifications(_) | Self::Sweep => Vec::new(),
             Self::Identity(operation) => operation.needs(),
             // A personal token never exceeds its owner's permissions.
             Self::CreateToken(token) if token.personal_owner().is_some() => Vec::new(),
@@ -595,6 +601,7 @@ impl Operation {
             | Self::PutRole(_)
             | Self::DeleteRole(_)
             | Self::LiftBan(_)
+            | Self::StartKeyRotation(_)
             | Self::SetAuditRetention(_) => vec![Need::Everywhere(Action::Auth)],
             Self::Record(events) => events.iter().flat_map(|event| event.needs()).collect(),
             Self::BootstrapCluster(_)
@@ -614,12 +621,10 @@ impl Operation {
     /// Returns whether the operation modifies the access policy, data keys or schemas, in which
     /// case nodes must reload their cached copies.
     pub fn invalidates_caches(&self) -> bool {
-        if let Self::Identity(operation) = self {
-            return operation.changes_policy();
-        }
         matches!(
             self,
             Self::PutSchema(_)
+                | Self::Identity(_)
                 | Self::DeleteSchema(_)
                 | Self::Upgrade(_)
                 | Self::Bootstrap(_)
@@ -629,6 +634,7 @@ impl Operation {
                 | Self::DeleteRole(_)
                 | Self::Ban(_)
                 | Self::LiftBan(_)
+                | Self::StartKeyRotation(_)
                 | Self::AddDataKey(_)
                 | Self::RewrapDataKeys(_)
                 | Self::DropDataKey(_)

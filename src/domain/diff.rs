@@ -1,92 +1,85 @@
 //! Computes the diff between two values as a JSON Patch (RFC 6902).
 //!
 //! Numbers are compared and copied as strings, because distinct numbers can round to the same
-//! floating-point value.
+//! floating-point value. JSON Patch can't reorder keys, so a reordered object is replaced as a whole.
 
 use std::collections::BTreeMap;
 
-use serde_json::Value as Json;
-use serde_json::value::RawValue;
+use llm_config_values::json::{Tree, quoted};
 
 use crate::entry::Entry;
 use crate::query::MASK;
 use crate::sealed::Value;
 
-/// Marker prefixes that distinguish numbers from strings in the parsed tree.
-const NUMBER: char = '#';
-const STRING: char = '=';
-
 /// Returns the patch that transforms the value of `from` into the value of `to`. Tombstones are
 /// treated as null and secrets as [`MASK`], so a changed secret is only detectable by its version.
 pub fn diff(from: &Entry, to: &Entry) -> String {
-    let tree = |entry: &Entry| match &entry.value {
-        Some(Value::Json(json)) => serde_json::from_slice(json.as_bytes()).map_or(Json::Null, tree),
-        Some(Value::Sealed(_)) => marked(STRING, MASK),
-        None => Json::Null,
+    let tree = |entry: &Entry| match entry.value.as_ref()? {
+        Value::Json(json) => Tree::parse(json.as_str()),
+        Value::Sealed(_) => Some(Tree::String(MASK.to_owned())),
     };
-    let patch = json_patch::diff(&tree(from), &tree(to));
-    // A patch contains only strings and JSON values, so serialization cannot fail.
-    let operations = serde_json::to_value(patch).unwrap_or_default();
-    let mut text = String::new();
-    list(&mut text, ('[', ']'), operations.as_array().into_iter().flatten(), |text, operation| {
-        let fields = operation.as_object().into_iter().flatten();
-        list(text, ('{', '}'), fields, |text, (name, value)| {
-            *text += &format!("\"{name}\":");
-            if name == "value" { write(text, value) } else { *text += &value.to_string() }
-        });
-    });
-    text
+    let [from, to] =
+        [from, to].map(|entry| tree(entry).unwrap_or_else(|| Tree::Plain("null".to_owned())));
+    let mut patch = Patch::default();
+    patch.compare(&from, &to);
+    format!("[{}]", patch.operations.join(","))
 }
 
-fn marked(mark: char, text: &str) -> Json {
-    Json::String(format!("{mark}{text}"))
+#[derive(Default)]
+struct Patch {
+    operations: Vec<String>,
+    /// The JSON Pointer of the values being compared.
+    path: String,
 }
 
-/// Parses a value into a tree in which numbers and strings are both represented as marked strings.
-fn tree(value: &RawValue) -> Json {
-    let text = value.get();
-    let parts = |text| serde_json::from_str::<Vec<&RawValue>>(text).unwrap_or_default();
-    let fields =
-        |text| serde_json::from_str::<BTreeMap<String, &RawValue>>(text).unwrap_or_default();
-    match text.as_bytes().first() {
-        Some(b'{') => fields(text).into_iter().map(|(name, value)| (name, tree(value))).collect(),
-        Some(b'[') => parts(text).into_iter().map(tree).collect(),
-        Some(b'"') => marked(STRING, &serde_json::from_str::<String>(text).unwrap_or_default()),
-        Some(b't' | b'f' | b'n') | None => serde_json::from_str(text).unwrap_or_default(),
-        Some(_) => marked(NUMBER, text),
-    }
-}
-
-fn write(text: &mut String, tree: &Json) {
-    match tree {
-        Json::String(marked) => match marked.strip_prefix(NUMBER) {
-            Some(number) => *text += number,
-            None => *text += &Json::from(&marked[STRING.len_utf8()..]).to_string(),
-        },
-        Json::Array(parts) => list(text, ('[', ']'), parts, write),
-        Json::Object(fields) => list(text, ('{', '}'), fields, |text, (name, value)| {
-            *text += &Json::from(name.as_str()).to_string();
-            text.push(':');
-            write(text, value);
-        }),
-        plain => *text += &plain.to_string(),
-    }
-}
-
-fn list<T>(
-    text: &mut String,
-    (open, close): (char, char),
-    parts: impl IntoIterator<Item = T>,
-    mut part: impl FnMut(&mut String, T),
-) {
-    text.push(open);
-    for (number, item) in parts.into_iter().enumerate() {
-        if number > 0 {
-            text.push(',');
+impl Patch {
+    fn compare(&mut self, from: &Tree, to: &Tree) {
+        match (from, to) {
+            (Tree::Object(_), Tree::Object(_)) => self.compare_objects(from, to),
+            (Tree::Array(old), Tree::Array(new)) => {
+                for index in 0..old.len().max(new.len()) {
+                    // Each removal shifts the remaining items.
+                    let position = index.min(new.len()).to_string();
+                    self.compare_child(&position, old.get(index), new.get(index));
+                }
+            }
+            _ if from == to => {}
+            _ => self.push("replace", Some(to)),
         }
-        part(text, item);
     }
-    text.push(close);
+
+    fn compare_objects(&mut self, from: &Tree, to: &Tree) {
+        let [old, new]: [BTreeMap<&String, &Tree>; 2] = [from, to]
+            .map(|object| object.members().iter().map(|field| (&field.0, &field.1)).collect());
+        let [old_order, new_order] = [from, to].map(|object| {
+            let names = object.members().iter().map(|(name, _)| name);
+            names.filter(|name| old.contains_key(name) && new.contains_key(name))
+        });
+        if !old_order.eq(new_order) {
+            return self.push("replace", Some(to));
+        }
+        for name in new.keys().chain(old.keys().filter(|name| !new.contains_key(*name))) {
+            self.compare_child(name, old.get(name).copied(), new.get(name).copied());
+        }
+    }
+
+    fn compare_child(&mut self, name: &str, from: Option<&Tree>, to: Option<&Tree>) {
+        let parent_length = self.path.len();
+        self.path.push('/');
+        self.path.push_str(&name.replace('~', "~0").replace('/', "~1"));
+        match (from, to) {
+            (Some(from), Some(to)) => self.compare(from, to),
+            (None, _) => self.push("add", to),
+            (_, None) => self.push("remove", None),
+        }
+        self.path.truncate(parent_length);
+    }
+
+    fn push(&mut self, op: &str, value: Option<&Tree>) {
+        let value =
+            value.map(|value| format!(r#","value":{}"#, value.compact())).unwrap_or_default();
+        self.operations.push(format!(r#"{{"op":"{op}","path":{}{value}}}"#, quoted(&self.path)));
+    }
 }
 
 #[cfg(test)]
@@ -123,6 +116,15 @@ mod tests {
         assert_eq!(
             patch(r##"{"a":[1.10,"#1"]}"##, r##"{"a":[1.10,"#1"],"b":{"c":["=x",1e99,null]}}"##),
             r#"[{"op":"add","path":"/b","value":{"c":["=x",1e99,null]}}]"#
+        );
+    }
+
+    #[test]
+    fn replaces_reordered_objects() {
+        let from = entry(r#"{"a/~":{"x":1,"y":2},"b":[1,2,3]}"#);
+        assert_eq!(
+            diff(&from, &entry(r#"{"a/~":{"y":2,"x":1},"b":[1]}"#)),
+            r#"[{"op":"replace","path":"/a~1~0","value":{"y":2,"x":1}},{"op":"remove","path":"/b/1"},{"op":"remove","path":"/b/1"}]"#
         );
     }
 }

@@ -8,6 +8,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::keys;
+pub use crate::keys::data_key_owner;
+use crate::meta::Meta;
 use crate::names::Address;
 use crate::outcome::Rejection;
 use crate::overlay::Overlay;
@@ -15,6 +17,27 @@ use crate::query::{self, QueryResult};
 use crate::record::Record as _;
 use crate::sealed::{DataKey, Sealed};
 use crate::store::{self, Order, Reader, StoreError};
+
+/// The command format that introduced [`crate::KeyRotation`].
+pub const ROTATION_FORMAT: u8 = 6;
+
+/// Rejects a new secret whose data key has been replaced or is due for replacement. This happens
+/// if the node that encrypted the secret had not applied the rotation yet.
+pub(crate) fn check_current_key<R: Reader + ?Sized>(
+    reader: &R,
+    meta: &Meta,
+    address: &Address,
+    sealed: &Sealed,
+) -> QueryResult<()> {
+    if meta.active_format < ROTATION_FORMAT {
+        return check_key(reader, address, sealed);
+    }
+    let generation = meta.key_rotation.generation;
+    match latest(reader, address.namespace.as_str())? {
+        Some(key) if key.version == sealed.key_version && !key.is_due(generation) => Ok(()),
+        _ => Err(Rejection::UnknownKey { version: sealed.key_version }.into()),
+    }
+}
 
 /// Rejects a secret whose data key does not exist.
 pub(crate) fn check_key<R: Reader + ?Sized>(
@@ -67,10 +90,17 @@ pub fn latest<R: Reader + ?Sized>(reader: &R, owner: &str) -> Result<Option<Data
     Ok(newest)
 }
 
-/// Returns all data keys, sorted by owner and version. There are at most
-/// [`crate::limits::DATA_KEYS_MAX`].
+/// Returns all data keys, sorted by owner and version.
 pub fn data_keys<R: Reader + ?Sized>(reader: &R) -> Result<Vec<DataKey>, StoreError> {
     store::all(reader, keys::all(keys::DATA_KEYS), DataKey::from_bytes)
+}
+
+/// Returns an owner's data keys, oldest first.
+pub fn data_keys_of<R: Reader + ?Sized>(
+    reader: &R,
+    owner: &str,
+) -> Result<Vec<DataKey>, StoreError> {
+    store::all(reader, keys::data_keys_of(owner), DataKey::from_bytes)
 }
 
 /// Returns up to `limit` entry versions encrypted with a data key, in index order.

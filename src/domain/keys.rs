@@ -27,6 +27,9 @@
 //! | blocks         | `25` user hash                                        | Block          |
 //! | users          | `26` user hash                                        | User           |
 //! | user index     | `27` term hash, key of a user                         | Reference      |
+//! | ban expiry     | `28` time, network address                            | (empty)        |
+//! | subject tokens | `29` term hash, key of a token                        | Reference      |
+//! | audit index    | `2c` level block                                      | Summary        |
 //!
 //! Integers are big-endian so that keys sort numerically. Names cannot contain control characters,
 //! so `00` is a safe terminator.
@@ -56,8 +59,11 @@ const APPROVAL_POLICIES: u8 = 0x22;
 pub(crate) const BINDINGS: u8 = 0x23;
 pub(crate) const GRANT_INDEX: u8 = 0x24;
 pub(crate) const BLOCKS: u8 = 0x25;
-const USERS: u8 = 0x26;
+pub(crate) const USERS: u8 = 0x26;
 pub(crate) const USER_INDEX: u8 = 0x27;
+const BAN_EXPIRY: u8 = 0x28;
+pub(crate) const SUBJECT_TOKENS: u8 = 0x29;
+const AUDIT_INDEX: u8 = 0x2c;
 
 const END: u8 = 0;
 
@@ -78,6 +84,7 @@ pub(crate) fn table(key: &[u8]) -> Option<&'static str> {
         DATA_KEYS => "data keys",
         SEALED => "sealed",
         AUDIT => "audit",
+        AUDIT_INDEX => "audit index",
         SCHEMAS => "schemas",
         REQUESTERS => "requesters",
         FORGOTTEN => "forgotten",
@@ -88,6 +95,8 @@ pub(crate) fn table(key: &[u8]) -> Option<&'static str> {
         BLOCKS => "blocks",
         USERS => "users",
         USER_INDEX => "user index",
+        BAN_EXPIRY => "ban expiry",
+        SUBJECT_TOKENS => "subject tokens",
         other if other < DOMAIN_FIRST => return None,
         _ => "unknown",
     })
@@ -132,6 +141,11 @@ pub(crate) fn all(table: u8) -> (Vec<u8>, Vec<u8>) {
     (vec![table], vec![table + 1])
 }
 
+/// Returns the range of a table's records whose names start with `prefix` and sort after `after`.
+pub(crate) fn name_range(table: u8, prefix: &str, after: Option<&[u8]>) -> (Vec<u8>, Vec<u8>) {
+    page(join(table, &[prefix.as_bytes()]), after.map(|name| join(table, &[name])))
+}
+
 fn number(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_be_bytes)
 }
@@ -165,6 +179,11 @@ pub(crate) fn head_range(
 /// set.
 pub(crate) fn all_heads(prefix: &str, after: Option<&Address>) -> (Vec<u8>, Vec<u8>) {
     page(join(HEADS, &[prefix.as_bytes()]), after.map(head))
+}
+
+/// Returns the ranges of heads in a namespace and in its descendants.
+pub(crate) fn heads_within(root: &Namespace) -> [(Vec<u8>, Vec<u8>); 2] {
+    [END, b'/'].map(|next| page(join(HEADS, &[root.as_str().as_bytes(), &[next]]), None))
 }
 
 pub(crate) fn head_address(storage_key: &[u8]) -> Result<Address, StoreError> {
@@ -236,6 +255,12 @@ pub(crate) fn namespace(namespace: &Namespace) -> Vec<u8> {
 /// Returns the range of namespaces that start with `prefix` and sort after `after`.
 pub(crate) fn namespace_range(prefix: &str, after: Option<&Namespace>) -> (Vec<u8>, Vec<u8>) {
     page(join(NAMESPACES, &[prefix.as_bytes()]), after.map(self::namespace))
+}
+
+/// Returns the ranges that contain a namespace and its descendants.
+pub(crate) fn namespaces_within(root: &Namespace) -> [(Vec<u8>, Vec<u8>); 2] {
+    let followed_by = |next| join(NAMESPACES, &[root.as_str().as_bytes(), &[next]]);
+    [(namespace(root), followed_by(END)), page(followed_by(b'/'), None)]
 }
 
 /// Extracts the namespace from a key in the namespaces table.
@@ -335,12 +360,32 @@ pub(crate) fn index_range(table: u8, term: &[u8; 16]) -> (Vec<u8>, Vec<u8>) {
     page(join(table, &[term]), None)
 }
 
+/// Returns the start of the [`index_range`] that contains an index row.
+pub(crate) fn index_start(storage_key: &[u8]) -> &[u8] {
+    storage_key.get(..1 + 16).unwrap_or(storage_key)
+}
+
+pub(crate) fn ban_expiry(until_ms: u64, address: &str) -> Vec<u8> {
+    join(BAN_EXPIRY, &[&until_ms.to_be_bytes(), address.as_bytes()])
+}
+
+/// Returns the storage key of the ban that an expiry row refers to.
+pub(crate) fn expiring_ban(storage_key: &[u8]) -> Result<Vec<u8>, StoreError> {
+    Ok(join(BANS, &[storage_key.get(9..).ok_or_else(|| corrupt("ban expiry"))?]))
+}
+
 pub(crate) fn ban(address: &str) -> Vec<u8> {
     join(BANS, &[address.as_bytes()])
 }
 
 pub(crate) fn data_key(owner: &str, version: u32) -> Vec<u8> {
     join(DATA_KEYS, &[owner.as_bytes(), &[END], &version.to_be_bytes()])
+}
+
+/// Extracts the owner from a data key's storage key. Returns `None` for all other tables.
+pub fn data_key_owner(storage_key: &[u8]) -> Option<&str> {
+    let (owner, _version) = storage_key.strip_prefix(&[DATA_KEYS])?.split_last_chunk::<5>()?;
+    std::str::from_utf8(owner).ok()
 }
 
 /// Returns the range of an owner's data keys.
@@ -396,6 +441,10 @@ pub(crate) fn audit(sequence: u64) -> Vec<u8> {
     join(AUDIT, &[&sequence.to_be_bytes()])
 }
 
+pub(crate) fn audit_summary(level: u8, block: u64) -> Vec<u8> {
+    join(AUDIT_INDEX, &[&[level], &block.to_be_bytes()])
+}
+
 /// Returns the exclusive upper bound of the audit table.
 pub(crate) fn audits_end() -> Vec<u8> {
     vec![AUDIT + 1]
@@ -414,8 +463,8 @@ pub(crate) fn approval_policies(namespace: &str) -> Vec<u8> {
     join(APPROVAL_POLICIES, &[&[1], namespace.as_bytes()])
 }
 
-pub(crate) fn approval_policy_range() -> (Vec<u8>, Vec<u8>) {
-    page(approval_policies(""), None)
+pub(crate) fn approval_policy_range(prefix: &str) -> (Vec<u8>, Vec<u8>) {
+    page(approval_policies(prefix), None)
 }
 
 pub(crate) fn check_name(name: &str) -> Vec<u8> {
@@ -452,6 +501,8 @@ pub(crate) fn owner(key: &[u8]) -> Result<Owner, StoreError> {
             | ENDED_ROLLOUTS | APPROVAL_POLICIES),
         ) => Ok(Owner::Store),
         Some(&(BINDINGS | GRANT_INDEX | BLOCKS | USERS | USER_INDEX)) => Ok(Owner::Store),
+        Some(&(BAN_EXPIRY | SUBJECT_TOKENS)) => Ok(Owner::Store),
+        Some(&AUDIT_INDEX) => Ok(Owner::Store),
         Some(&NODES) => Ok(Owner::Nodes),
         Some(&META) => Ok(Owner::Meta),
         table => Err(StoreError::Corrupt(format!(

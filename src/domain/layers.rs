@@ -7,7 +7,7 @@ use crate::names::{InvalidArgument, Namespace};
 
 /// A list of 1 to [`limits::LAYERS_MAX`] distinct namespaces. Each key resolves to the first
 /// namespace that contains it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Layers(Vec<Namespace>);
 
 impl Layers {
@@ -32,6 +32,12 @@ impl Layers {
             layers.push(layer);
         }
         Ok(Self(layers))
+    }
+
+    /// Returns these layers with `top` as the highest-priority layer, unless they already include it.
+    pub fn below(&self, top: Namespace) -> Self {
+        let top = Some(top).filter(|top| !self.contains(top));
+        Self(top.into_iter().chain(self.0.iter().cloned()).collect())
     }
 
     /// Returns the position of `namespace` in the list, where 0 is the highest priority.

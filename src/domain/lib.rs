@@ -12,6 +12,7 @@
 #![deny(missing_docs, clippy::unwrap_used, clippy::expect_used)]
 
 pub mod access;
+pub mod access_index;
 pub mod apply;
 pub mod approvals;
 pub mod audit;
@@ -45,6 +46,8 @@ pub mod sealed;
 pub mod search;
 mod step;
 pub mod store;
+pub mod sweep;
+pub mod tenants;
 mod validate;
 pub mod value;
 mod wire;
@@ -76,7 +79,7 @@ pub use query::{
 pub use record::{RECORD_FORMAT, check_format};
 pub use requests::applied_at;
 pub use rollouts::{Lifecycle, Transition};
-pub use sealed::{DataKey, ResealedVersion, Sealed, Value};
+pub use sealed::{DataKey, KeyRotation, ResealedVersion, Sealed, Value};
 pub use step::{APPROVAL_POLICY_KEY, Step};
 pub use store::{MemoryStore, Order, Reader, StateDigest, StoreError, Visit, Writes, digest};
 pub use value::{JsonValue, ValueError};

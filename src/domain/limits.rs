@@ -85,7 +85,9 @@ pub const RESOLVE_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of a schema, encoded as compact JSON.
 pub const SCHEMA_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of schemas.
-pub const SCHEMAS_MAX: u64 = 10_000;
+pub const SCHEMAS_MAX: u64 = 100_000;
+/// The maximum number of schemas until every node supports format 6.
+pub const SCHEMAS_MAX_BEFORE_FORMAT_6: u64 = 10_000;
 /// The maximum number of schemas that a command can reference.
 pub const SCHEMAS_CHECKED_MAX: usize = 2 * TXN_OPS_MAX;
 
@@ -98,8 +100,10 @@ pub const DATA_KEYS_MAX: u64 = 65_536;
 /// The maximum number of secrets in an `Operation::Reseal`.
 pub const RESEALS_PER_COMMAND_MAX: usize = 64;
 
-/// The maximum number of tokens. Expired tokens are evicted when the limit is reached.
-pub const TOKENS_MAX: u64 = 10_000;
+/// The maximum number of tokens, including expired tokens that haven't been removed yet.
+pub const TOKENS_MAX: u64 = 100_000;
+/// The maximum number of tokens until format 6 is active.
+pub const TOKENS_MAX_BEFORE_FORMAT_6: u64 = 10_000;
 /// The maximum length of a token ID or token prefix.
 pub const TOKEN_ID_BYTES_MAX: usize = 64;
 /// The maximum length of a token name.
@@ -109,7 +113,9 @@ pub const CREDENTIAL_NAME_BYTES_MAX: usize = 256;
 /// The maximum number of roles per principal.
 pub const PRINCIPAL_ROLES_MAX: usize = 64;
 /// The maximum number of custom roles.
-pub const ROLES_MAX: u64 = 1_000;
+pub const ROLES_MAX: u64 = 100_000;
+/// The maximum number of custom roles until format 6 is active.
+pub const ROLES_MAX_BEFORE_FORMAT_6: u64 = 1_000;
 /// The maximum length of a role name.
 pub const ROLE_NAME_BYTES_MAX: usize = 64;
 /// The maximum number of grants per role.

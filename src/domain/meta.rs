@@ -1,6 +1,7 @@
 //! State machine metadata.
 
 use crate::limits;
+use crate::sealed::KeyRotation;
 
 /// Cluster-wide metadata, stored as a single record that is updated on every change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +54,8 @@ pub struct Meta {
     pub data_keys: u64,
     /// A counter incremented whenever a data key changes.
     pub keys_revision: u64,
+    /// The latest rotation of all data keys. Its generation is 0 before the first rotation.
+    pub key_rotation: KeyRotation,
     /// The number of stored schemas.
     pub schemas: u64,
     /// A counter incremented whenever a schema changes.
@@ -85,6 +88,8 @@ pub struct AuditMeta {
     pub max_age_ms: u64,
     /// The maximum total size of all records.
     pub max_bytes: u64,
+    /// The index covers all records below this sequence number.
+    pub indexed: u64,
 }
 
 impl Default for AuditMeta {
@@ -98,6 +103,7 @@ impl Default for AuditMeta {
             since_ms: 0,
             max_age_ms: limits::AUDIT_AGE_MS_DEFAULT,
             max_bytes: limits::AUDIT_BYTES_DEFAULT,
+            indexed: 0,
         }
     }
 }

@@ -65,6 +65,12 @@ pub(crate) fn check_line(
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Namespace(Arc<str>);
 
+impl std::borrow::Borrow<str> for Namespace {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
 impl Namespace {
     /// Returns an address with the key `*`, which stands for the whole namespace.
     pub fn any_key(&self, environment: Environment) -> Address {

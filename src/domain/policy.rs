@@ -6,12 +6,10 @@
 //! same on every node. As a result, revoking a permission also blocks commands that have not
 //! committed yet.
 
-use crate::access::{
-    Credential, Grant, Permissions, Role, Scope, Token, built_in_role_error, check_role_name,
-};
+use crate::access::{Grant, Permissions, Role, Scope, Token, built_in_role_error, check_role_name};
 use crate::command::{Authorization, Command};
 use crate::identity;
-use crate::identity::write::{remove_token, store_token};
+use crate::identity::write::{index_subject_token, remove_token, store_token};
 use crate::keys;
 use crate::limits;
 use crate::meta::Meta;
@@ -120,32 +118,50 @@ pub(crate) fn create_token<R: Reader + ?Sized>(
     if self::token(&*writer.store, &token.id)?.is_some() {
         return Err(Rejection::TokenExists { id: token.id.clone() }.into());
     }
-    if writer.meta.tokens >= limits::TOKENS_MAX {
+    let is_upgraded = writer.meta.active_format >= identity::FORMAT;
+    let limit = tokens_max(&writer.meta);
+    if !is_upgraded && writer.meta.tokens >= limit {
         evict_expired(writer.store, &mut writer.meta)?;
     }
-    Rejection::check_capacity("number of tokens", writer.meta.tokens, limits::TOKENS_MAX)?;
+    Rejection::check_capacity("number of tokens", writer.meta.tokens, limit)?;
     let new_token = Token {
         created_at_ms: writer.meta.last_time_ms,
         created_by: writer.actor().to_owned(),
         ..token.clone()
     };
     store_token(writer.store, &new_token);
+    if is_upgraded {
+        index_subject_token(writer.store, &new_token);
+    }
     writer.meta.tokens += 1;
     writer.meta.policy_revision += 1;
     Ok(Outcome::Done)
 }
 
-/// Evicts expired tokens to make room. Before format 6, this also evicts the tokens that block
-/// users, so the server prevents the table from filling up while any of those exist.
+/// Returns the maximum number of tokens in the active format.
+pub fn tokens_max(meta: &Meta) -> u64 {
+    match meta.active_format {
+        ..identity::FORMAT => limits::TOKENS_MAX_BEFORE_FORMAT_6,
+        _ => limits::TOKENS_MAX,
+    }
+}
+
+/// Indexes the subject tokens that were stored in earlier formats.
+pub(crate) fn build_index<R: Reader + ?Sized>(
+    store: &mut Overlay<'_, R>,
+) -> Result<(), StoreError> {
+    tokens(store)?.iter().for_each(|token| index_subject_token(store, token));
+    Ok(())
+}
+
+/// Evicts expired tokens to make room, as formats before 6 require. This includes the tokens that
+/// block users, so the server prevents the table from filling up while any of those exist.
 fn evict_expired<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &mut Meta,
 ) -> Result<(), StoreError> {
     let now_ms = meta.last_time_ms;
-    let candidates = tokens(store)?.into_iter().filter(|token| {
-        let is_bearer = matches!(token.credential, Credential::Hash(_));
-        token.is_expired(now_ms) && (is_bearer || meta.active_format < identity::FORMAT)
-    });
+    let candidates = tokens(store)?.into_iter().filter(|token| token.is_expired(now_ms));
     let evictions: Vec<Token> = candidates.take(limits::EVICTIONS_PER_COMMAND_MAX).collect();
     for token in evictions {
         remove_token(store, &token);
@@ -170,7 +186,11 @@ pub(crate) fn put_role<R: Reader + ?Sized>(
     role: &Role,
 ) -> QueryResult<Outcome> {
     if self::role(&*writer.store, &role.name)?.is_none() {
-        Rejection::check_capacity("number of roles", writer.meta.roles, limits::ROLES_MAX)?;
+        let limit = match writer.meta.active_format {
+            ..identity::FORMAT => limits::ROLES_MAX_BEFORE_FORMAT_6,
+            _ => limits::ROLES_MAX,
+        };
+        Rejection::check_capacity("number of roles", writer.meta.roles, limit)?;
         writer.meta.roles += 1;
     }
     writer.store.put(keys::role(&role.name), wire::Role::from(role).to_bytes());

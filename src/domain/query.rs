@@ -399,6 +399,34 @@ pub fn last_changes<R: Reader + ?Sized>(
     Ok(revisions)
 }
 
+/// Returns the keys with this prefix that were written or deleted after `revision`. Each entry that
+/// is read decrements `budget`, and the scan stops at 0.
+pub fn changed_keys<R: Reader + ?Sized>(
+    reader: &R,
+    namespace: &Namespace,
+    environment: Environment,
+    prefix: &str,
+    revision: u64,
+    budget: &mut usize,
+) -> QueryResult<Vec<Key>> {
+    let (from, to) = keys::head_range(namespace, environment, prefix, None);
+    let mut changed = Vec::new();
+    reader.scan(&from, &to, Order::Ascending, &mut |storage_key, value| {
+        if *budget == 0 {
+            return Ok(ControlFlow::Break(()));
+        }
+        *budget -= 1;
+        let version = Head::from_bytes(Bytes::copy_from_slice(value))?.latest_version;
+        let key = keys::head_key(namespace, storage_key)?;
+        let address = Address { namespace: namespace.clone(), key, environment };
+        if referenced_version(reader, &address, version)?.revision > revision {
+            changed.push(address.key);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(changed)
+}
+
 /// Returns one page of an entry's versions, including tombstones, newest first. If `before_version`
 /// is set, only older versions are returned.
 ///

@@ -12,7 +12,7 @@ use crate::command::{Ban, Node, RemovedNode};
 use crate::event::AuditRecord;
 use crate::meta::{AuditMeta, Meta};
 use crate::names::Address;
-use crate::sealed::DataKey;
+use crate::sealed::{DataKey, KeyRotation};
 use crate::store::StoreError;
 use crate::wire;
 pub(crate) use crate::wire::Version;
@@ -269,6 +269,10 @@ impl Record for wire::Schema {
 
 impl Record for DataKey {
     const TABLE: &'static str = "data keys";
+
+    fn format(&self) -> u8 {
+        if self.generation > 0 { crate::key_ring::ROTATION_FORMAT } else { Self::FORMAT }
+    }
 }
 
 /// A record in the audit chain. The hash covers this encoding, so existing fields must not change,
@@ -343,6 +347,8 @@ pub(crate) struct AuditMetaRecord {
     max_age_ms: u64,
     #[prost(uint64, tag = "8")]
     max_bytes: u64,
+    #[prost(uint64, tag = "75")]
+    indexed: u64,
 }
 
 impl From<&AuditMeta> for AuditMetaRecord {
@@ -356,6 +362,7 @@ impl From<&AuditMeta> for AuditMetaRecord {
             since_ms: meta.since_ms,
             max_age_ms: meta.max_age_ms,
             max_bytes: meta.max_bytes,
+            indexed: meta.indexed,
         }
     }
 }
@@ -377,6 +384,7 @@ impl TryFrom<AuditMetaRecord> for AuditMeta {
             since_ms: record.since_ms,
             max_age_ms: record.max_age_ms,
             max_bytes: record.max_bytes,
+            indexed: record.indexed,
         })
     }
 }
@@ -441,6 +449,8 @@ pub(crate) struct MetaRecord {
     users: u64,
     #[prost(uint64, tag = "27")]
     approval_policies: u64,
+    #[prost(message, optional, tag = "75")]
+    key_rotation: Option<KeyRotation>,
 }
 
 impl Record for MetaRecord {
@@ -489,6 +499,7 @@ impl Meta {
             bans_revision: record.bans_revision,
             data_keys: record.data_keys,
             keys_revision: record.keys_revision,
+            key_rotation: record.key_rotation.unwrap_or_default(),
             schemas: record.schemas,
             schemas_version: record.schemas_version,
             approval_policies: record.approval_policies,
@@ -522,6 +533,7 @@ impl Meta {
             bans_revision: self.bans_revision,
             data_keys: self.data_keys,
             keys_revision: self.keys_revision,
+            key_rotation: (self.key_rotation.generation > 0).then(|| self.key_rotation.clone()),
             schemas: self.schemas,
             schemas_version: self.schemas_version,
             approval_policies: self.approval_policies,

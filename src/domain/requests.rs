@@ -325,6 +325,8 @@ pub(crate) fn replay<R: Reader + ?Sized>(
         | Operation::DeleteRole(_)
         | Operation::Identity(_)
         | Operation::LiftBan(_)
+        | Operation::Sweep
+        | Operation::StartKeyRotation(_)
         | Operation::AddDataKey(_)
         | Operation::RewrapDataKeys(_)
         | Operation::Reseal(_)

@@ -1,15 +1,25 @@
 //! Data key rotation: adding, rewrapping and deleting keys, and re-encrypting secrets.
 
 use crate::command::Reseal;
-use crate::key_ring::{check_key, data_key, latest, link, sealed_with, unlink};
+use crate::key_ring::{ROTATION_FORMAT, check_key, data_key, latest, link, sealed_with, unlink};
 use crate::keys;
 use crate::limits;
+use crate::meta::Meta;
 use crate::outcome::{Outcome, Rejection};
 use crate::query::QueryResult;
 use crate::record::{Record as _, Version};
-use crate::sealed::DataKey;
+use crate::sealed::{DataKey, KeyRotation};
 use crate::store::Reader;
 use crate::writer::Writer;
+
+/// Starts a rotation, unless its generation has already started.
+pub(crate) fn start(meta: &mut Meta, rotation: &KeyRotation) -> Outcome {
+    if rotation.generation > meta.key_rotation.generation {
+        meta.key_rotation = KeyRotation { started_at_ms: meta.last_time_ms, ..rotation.clone() };
+        meta.keys_revision += 1;
+    }
+    Outcome::Done
+}
 
 /// Adds an owner's next data key. Fails if another node added that version first, in which case the
 /// caller should use the existing key.
@@ -21,8 +31,12 @@ pub(crate) fn add<R: Reader + ?Sized>(
     if latest.checked_add(1) != Some(key.version) {
         return Err(Rejection::KeyVersion { latest }.into());
     }
-    Rejection::check_capacity("number of data keys", writer.meta.data_keys, limits::DATA_KEYS_MAX)?;
-    let key = DataKey { created_at_ms: writer.meta.last_time_ms, ..key.clone() };
+    // A full key ring must still be rotatable, and the old key is deleted only after re-encryption.
+    let is_replacement = latest > 0 && writer.meta.active_format >= ROTATION_FORMAT;
+    let limit = limits::DATA_KEYS_MAX * if is_replacement { 2 } else { 1 };
+    Rejection::check_capacity("number of data keys", writer.meta.data_keys, limit)?;
+    let generation = writer.meta.key_rotation.generation;
+    let key = DataKey { created_at_ms: writer.meta.last_time_ms, generation, ..key.clone() };
     writer.store.put(keys::data_key(&key.owner, key.version), key.to_bytes());
     writer.meta.data_keys += 1;
     writer.meta.keys_revision += 1;
@@ -37,7 +51,8 @@ pub(crate) fn rewrap<R: Reader + ?Sized>(
 ) -> QueryResult<Outcome> {
     for key in rewrapped {
         if let Some(existing) = data_key(&*writer.store, &key.owner, key.version)? {
-            let key = DataKey { created_at_ms: existing.created_at_ms, ..key.clone() };
+            let DataKey { created_at_ms, generation, .. } = existing;
+            let key = DataKey { created_at_ms, generation, ..key.clone() };
             writer.store.put(keys::data_key(&key.owner, key.version), key.to_bytes());
         }
     }

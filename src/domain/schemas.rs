@@ -4,6 +4,8 @@
 //! Instead, the node that receives a request validates each value and records the schema version in
 //! the command. `apply` only checks that this version is still current, which is deterministic.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 
 use crate::command::{DeleteSchema, PutSchema, Schema};
@@ -15,7 +17,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::overlay::Overlay;
 use crate::query::{Page, QueryResult};
 use crate::record::Record as _;
-use crate::store::{self, Order, Reader, StoreError};
+use crate::store::{Order, Reader, StoreError};
 use crate::wire;
 
 pub(crate) fn put<R: Reader + ?Sized>(
@@ -29,7 +31,12 @@ pub(crate) fn put<R: Reader + ?Sized>(
     Rejection::check_version(current_version, put.expected_version)?;
     let is_new = existing.is_none();
     if is_new {
-        Rejection::check_capacity("number of schemas", meta.schemas, limits::SCHEMAS_MAX)?;
+        let limit = if meta.active_format >= 6 {
+            limits::SCHEMAS_MAX
+        } else {
+            limits::SCHEMAS_MAX_BEFORE_FORMAT_6
+        };
+        Rejection::check_capacity("number of schemas", meta.schemas, limit)?;
         meta.schemas += 1;
     }
     meta.schemas_version += 1;
@@ -125,11 +132,51 @@ pub fn list<R: Reader + ?Sized>(
     Ok(page)
 }
 
-/// Calls `map` on every schema in namespace and key order and collects the results. There can be up
-/// to [`limits::SCHEMAS_MAX`] schemas, so they are loaded one at a time to limit memory usage.
-pub fn all<R: Reader + ?Sized, T>(
+/// Returns a counter that increases whenever a schema is written or deleted.
+pub fn latest_version<R: Reader + ?Sized>(reader: &R) -> Result<u64, StoreError> {
+    Ok(Meta::from_record(reader.get(&keys::meta())?)?.schemas_version)
+}
+
+/// Visits every schema in namespace and key order. Schemas are loaded one at a time to limit memory
+/// usage.
+pub fn for_each<R: Reader + ?Sized>(
     reader: &R,
-    map: impl Fn(Schema) -> T,
-) -> Result<Vec<T>, StoreError> {
-    store::all(reader, keys::all(keys::SCHEMAS), |bytes| wire::Schema::read(bytes).map(&map))
+    mut visit: impl FnMut(Schema),
+) -> Result<(), StoreError> {
+    let (from, to) = keys::all(keys::SCHEMAS);
+    reader.scan(&from, &to, Order::Ascending, &mut |_, value| {
+        visit(wire::Schema::read(Bytes::copy_from_slice(value))?);
+        Ok(ControlFlow::Continue(()))
+    })
+}
+
+/// Returns the namespace and key of the schema at a storage key, or `None` for any other record.
+pub fn stored_at(storage_key: &[u8]) -> Option<(Namespace, Key)> {
+    let name = str::from_utf8(storage_key.strip_prefix(&[keys::SCHEMAS])?).ok()?;
+    let (namespace, key) = name.split_once('\0')?;
+    Some((Namespace::parse(namespace).ok()?, Key::parse(key).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{JsonValue, MemoryStore};
+
+    #[test]
+    fn limit_rises_with_format_6() {
+        let request = PutSchema {
+            namespace: Namespace::parse("app").unwrap(),
+            key: Key::parse("k").unwrap(),
+            schema: JsonValue::parse(b"true").unwrap(),
+            expected_version: None,
+            comment: String::new(),
+        };
+        for (active_format, limit) in [(5, 10_000), (6, 100_000)] {
+            let accepts = |schemas| {
+                let mut meta = Meta { active_format, schemas, ..Meta::from_record(None).unwrap() };
+                put(&mut Overlay::new(&MemoryStore::default()), &mut meta, "ada", &request).is_ok()
+            };
+            assert!(accepts(limit - 1) && !accepts(limit), "format {active_format}");
+        }
+    }
 }

@@ -110,11 +110,45 @@ pub struct DataKey {
     /// The creation time, set by `apply`.
     #[prost(uint64, tag = "5")]
     pub created_at_ms: u64,
+    /// The [`KeyRotation::generation`] at the time of creation, set by `apply`.
+    #[prost(uint64, tag = "75")]
+    pub generation: u64,
+}
+
+impl DataKey {
+    /// Returns whether the rotation to `generation` must replace this key. The digest key is never
+    /// due, because digests computed with different keys are not comparable.
+    pub fn is_due(&self, generation: u64) -> bool {
+        self.generation < generation && !self.owner.is_empty()
+    }
 }
 
 impl fmt::Debug for DataKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "DataKey({:?}, version {})", self.owner, self.version)
+    }
+}
+
+/// A rotation of the data keys of all namespaces.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct KeyRotation {
+    /// The number of rotations so far, including this one.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    /// The ID of the current master key on the node that received the request.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub master_id: Bytes,
+    /// The start time, set by `apply`.
+    #[prost(uint64, tag = "3")]
+    pub started_at_ms: u64,
+}
+
+impl KeyRotation {
+    pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
+        if !(1..=limits::WRAPPED_KEY_BYTES_MAX).contains(&self.master_id.len()) {
+            return Err(InvalidArgument::new("key", "malformed master key ID"));
+        }
+        Ok(())
     }
 }
 

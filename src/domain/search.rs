@@ -1,6 +1,7 @@
 //! Searches entries and recent changes across all namespaces that the caller can read. There is no
 //! index, so each call scans a bounded portion of the state.
 
+use std::collections::BinaryHeap;
 use std::ops::ControlFlow::{Break, Continue};
 
 use bytes::Bytes;
@@ -8,16 +9,21 @@ use bytes::Bytes;
 use crate::access::{Action, Permissions};
 use crate::entry::Entry;
 use crate::keys;
-use crate::names::{Address, Environment};
-use crate::query::{QueryResult, referenced_version};
-use crate::record::{ChangeRecord, Head, Record};
-use crate::store::{Order, Reader};
+use crate::names::{Address, Environment, Namespace};
+use crate::query::{self, NamespaceSummary, Page, QueryResult, referenced_version};
+use crate::record::{ChangeRecord, Head, NamespaceCount, Record, Version};
+use crate::store::{self, Order, Reader};
 
 /// The maximum number of records and bytes scanned per call.
 const RECORDS_MAX: usize = 50_000;
 const READ_BYTES_MAX: usize = 64 << 20;
 /// The soft limit on the size of a result.
 const RESULT_BYTES_MAX: usize = 8 << 20;
+/// If the caller's namespaces have fewer entries than this, recent changes are found from the
+/// entries instead of the change log.
+const SCOPED_ENTRIES_MAX: usize = 5_000;
+
+type KeyRange = (Vec<u8>, Vec<u8>);
 
 /// The parameters of a search.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +52,15 @@ pub struct SearchResults {
     pub next: Option<Address>,
 }
 
+/// Returns the sorted ranges of heads in the caller's namespaces, or `None` if the caller isn't
+/// restricted to namespaces.
+fn readable_heads(permissions: &Permissions) -> Option<Vec<KeyRange>> {
+    let mut ranges: Vec<_> =
+        permissions.readable_roots()?.iter().flat_map(keys::heads_within).collect();
+    ranges.sort();
+    Some(ranges)
+}
+
 /// Returns the readable entries for which `matches` returns `true`.
 pub fn entries<R: Reader + ?Sized>(
     reader: &R,
@@ -56,7 +71,12 @@ pub fn entries<R: Reader + ?Sized>(
     let (from, to) = keys::all_heads(&search.namespace_prefix, search.after.as_ref());
     let (mut results, mut resume) = (SearchResults::default(), Some(from));
     let (mut records, mut read_bytes, mut result_bytes) = (0, 0, 0);
-    while let Some(from) = resume.take().filter(|from| *from < to) {
+    let readable = readable_heads(permissions).unwrap_or_else(|| vec![keys::all_heads("", None)]);
+    let next_readable = |from: Vec<u8>| {
+        let (start, _) = readable.get(readable.partition_point(|(_, end)| *end <= from))?;
+        Some(from.max(start.clone()))
+    };
+    while let Some(from) = resume.take().and_then(next_readable).filter(|from| *from < to) {
         reader.scan(&from, &to, Order::Ascending, &mut |key, value| {
             records += 1;
             results.more = records > RECORDS_MAX || read_bytes > READ_BYTES_MAX;
@@ -93,6 +113,33 @@ pub fn entries<R: Reader + ?Sized>(
     Ok(results)
 }
 
+/// Lists the namespaces in which the caller can read at least one environment.
+pub fn namespaces<R: Reader + ?Sized>(
+    reader: &R,
+    permissions: &Permissions,
+    prefix: &str,
+    after: Option<Namespace>,
+    limit: usize,
+) -> QueryResult<Page<NamespaceSummary>> {
+    let Some(roots) = permissions.readable_roots() else {
+        return query::namespaces(reader, prefix, after, limit);
+    };
+    let mut ranges: Vec<_> = roots.iter().flat_map(keys::namespaces_within).collect();
+    ranges.sort();
+    let ((from, to), mut page) = (keys::namespace_range(prefix, after.as_ref()), Page::empty());
+    for (start, end) in &ranges {
+        reader.scan(start.max(&from), end.min(&to), Order::Ascending, &mut |key, value| {
+            page.add(limit, || {
+                let counts =
+                    NamespaceCount::from_bytes(Bytes::copy_from_slice(value))?.entries()?;
+                let namespace = keys::namespace_name(key)?;
+                Ok(NamespaceSummary { namespace, entries: counts.iter().sum() })
+            })
+        })?;
+    }
+    Ok(page)
+}
+
 /// Visits the latest version of every entry whose address `is_wanted` accepts, including tombstones.
 /// Unlike a search, this scans all entries.
 pub fn latest_versions<R: Reader + ?Sized>(
@@ -119,10 +166,14 @@ pub fn recent<R: Reader + ?Sized>(
     limit: usize,
 ) -> QueryResult<Vec<(Entry, usize)>> {
     let (mut revisions, mut records) = (Vec::<(Entry, usize)>::new(), 0);
-    let (reads_all, mut resume) =
-        (permissions.allow_everywhere(Action::Read), Some(keys::changes_end()));
-    while let Some(end) = resume.take() {
-        reader.scan(&keys::change(0, 0), &end, Order::Descending, &mut |key, value| {
+    let reads_all = permissions.allow_everywhere(Action::Read);
+    let range_of = |revision| (keys::change(revision, 0), keys::change(revision + 1, 0));
+    let mut ranges = match scoped_revisions(reader, permissions, limit)? {
+        Some(newest_first) => newest_first.into_iter().rev().map(range_of).collect(),
+        None => vec![(keys::change(0, 0), keys::changes_end())],
+    };
+    while let Some((start, end)) = ranges.pop().filter(|_| records < RECORDS_MAX) {
+        reader.scan(&start, &end, Order::Descending, &mut |key, value| {
             let record = ChangeRecord::from_bytes(Bytes::copy_from_slice(value))?;
             let (revision, version) = (keys::change_revision(key)?, record.version);
             let (address, is_full) = (record.address()?, revisions.len() >= limit);
@@ -140,7 +191,7 @@ pub fn recent<R: Reader + ?Sized>(
                 // The changes of a revision are numbered, so the rest need not be read.
                 Some((last, others)) if last.revision == revision && reads_all => {
                     *others += keys::change_sequence(key)? as usize + 1;
-                    resume = Some(keys::change(revision, 0));
+                    ranges.push((start.clone(), keys::change(revision, 0)));
                     return Ok(Break(()));
                 }
                 Some((last, others)) if last.revision == revision => *others += 1,
@@ -152,4 +203,45 @@ pub fn recent<R: Reader + ?Sized>(
         })?;
     }
     Ok(revisions)
+}
+
+/// Returns the latest revisions that the caller can read, newest first, without reading the changes
+/// of other namespaces. Returns `None` if the caller's namespaces are too large for that.
+fn scoped_revisions<R: Reader + ?Sized>(
+    reader: &R,
+    permissions: &Permissions,
+    limit: usize,
+) -> QueryResult<Option<Vec<u64>>> {
+    let Some(ranges) = readable_heads(permissions) else { return Ok(None) };
+    let mut unread = Vec::new();
+    for range in ranges {
+        let room = SCOPED_ENTRIES_MAX - unread.len();
+        unread.extend(store::first(reader, range, room, |key, value| {
+            Ok((keys::head_address(key)?, Head::from_bytes(value)?.latest_version))
+        })?);
+        if unread.len() == SCOPED_ENTRIES_MAX {
+            return Ok(None);
+        }
+    }
+    unread.retain(|(at, _)| permissions.allow(Action::Read, &at.namespace, at.environment));
+
+    // Merge the histories of the entries.
+    let (mut versions, mut revisions, mut read_bytes) = (BinaryHeap::new(), Vec::new(), 0);
+    for _ in 0..RECORDS_MAX {
+        while let Some((address, version)) = unread.pop() {
+            let Some(bytes) = reader.get(&keys::version(&address, version))? else { continue };
+            read_bytes += bytes.len();
+            if read_bytes > READ_BYTES_MAX {
+                return Ok(None);
+            }
+            versions.push((Version::from_bytes(bytes)?.revision, version, address));
+        }
+        let next = versions.pop().filter(|_| revisions.len() < limit);
+        let Some((revision, version, address)) = next else { break };
+        if revisions.last() != Some(&revision) {
+            revisions.push(revision);
+        }
+        unread.extend((version > 1).then(|| (address, version - 1)));
+    }
+    Ok(Some(revisions))
 }

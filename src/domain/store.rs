@@ -85,6 +85,24 @@ pub(crate) fn all<R: Reader + ?Sized, T>(
     Ok(values)
 }
 
+/// Decodes up to `limit` records from the start of a range.
+pub(crate) fn first<R: Reader + ?Sized, T>(
+    reader: &R,
+    (from, to): (Vec<u8>, Vec<u8>),
+    limit: usize,
+    decode: impl Fn(&[u8], Bytes) -> Result<T, StoreError>,
+) -> Result<Vec<T>, StoreError> {
+    let mut values = Vec::new();
+    reader.scan(&from, &to, Order::Ascending, &mut |key, value| {
+        if values.len() == limit {
+            return Ok(ControlFlow::Break(()));
+        }
+        values.push(decode(key, Bytes::copy_from_slice(value))?);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(values)
+}
+
 /// Computes a SHA-256 digest of all state machine keys and values. Two nodes have the same digest
 /// only if their state is identical.
 pub fn digest<R: Reader + ?Sized>(reader: &R) -> Result<[u8; 32], StoreError> {
@@ -123,10 +141,15 @@ impl MemoryStore {
     /// Commits a batch of writes.
     pub fn apply_writes(&mut self, writes: Writes) {
         for (key, value) in writes {
-            match value {
-                Some(value) => self.0.insert(key, value),
-                None => self.0.remove(&key),
-            };
+            self.replace(key, value);
+        }
+    }
+
+    /// Sets or deletes a record, and returns its previous value.
+    pub(crate) fn replace(&mut self, key: Vec<u8>, value: Option<Bytes>) -> Option<Bytes> {
+        match value {
+            Some(value) => self.0.insert(key, value),
+            None => self.0.remove(&key),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::event::AuditKind;
 use crate::limits;
 use crate::names::{self, Environment, InvalidArgument, Key, Namespace};
 use crate::rollouts::{self, Transition};
-use crate::sealed::{DataKey, Sealed, Value};
+use crate::sealed::{DataKey, KeyRotation, Sealed, Value};
 use crate::step::Step;
 use crate::value::{JsonValue, ValueError};
 
@@ -46,7 +46,7 @@ pub(crate) use security::*;
 /// - Format 5 adds rollout transitions and the `abort` action in roles. Once it is active, writes to
 ///   rollouts maintain their lifecycle.
 /// - Format 6 adds enforced approval policies, bypass reasons, role bindings, blocked users, sessions
-///   and token owners.
+///   and token owners. It also adds background key rotation and the audit index.
 pub const COMMAND_FORMAT: u8 = 6;
 /// The oldest format supported by this release. Still used for commands that need no newer
 /// features.
@@ -105,6 +105,8 @@ impl command::Command {
                 formats.max().unwrap_or(COMMAND_FORMAT_OLDEST)
             }
             Operation::AdvanceNotifications(_) => 6,
+            Operation::StartKeyRotation(_) => crate::key_ring::ROTATION_FORMAT,
+            Operation::Sweep => crate::audit::INDEX_FORMAT,
             Operation::Delete(_)
             | Operation::Compact(_)
             | Operation::BootstrapCluster(_)
@@ -419,7 +421,7 @@ pub(crate) struct Command {
     schemas: Vec<CheckedSchema>,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76"
     )]
     kind: Option<CommandKind>,
 }
@@ -482,6 +484,10 @@ pub(crate) enum CommandKind {
     SetPolicy(PolicyMessage),
     #[prost(message, tag = "37")]
     Identity(Identity),
+    #[prost(message, tag = "75")]
+    StartKeyRotation(KeyRotation),
+    #[prost(message, tag = "76")]
+    Sweep(()),
 }
 
 impl From<&command::Command> for Command {
@@ -527,6 +533,8 @@ impl From<&Operation> for CommandKind {
             Operation::Identity(operation) => Self::Identity(operation.into()),
             Operation::Ban(order) => Self::Ban(order.clone()),
             Operation::LiftBan(address) => Self::LiftBan(address.clone()),
+            Operation::Sweep => Self::Sweep(()),
+            Operation::StartKeyRotation(rotation) => Self::StartKeyRotation(rotation.clone()),
             Operation::AddDataKey(key) => Self::AddDataKey(key.clone()),
             Operation::RewrapDataKeys(keys) => {
                 Self::RewrapDataKeys(DataKeys { keys: keys.clone() })
@@ -599,6 +607,8 @@ impl TryFrom<CommandKind> for Operation {
             CommandKind::Identity(operation) => Self::Identity(operation.try_into()?),
             CommandKind::Ban(order) => Self::Ban(order),
             CommandKind::LiftBan(address) => Self::LiftBan(address),
+            CommandKind::Sweep(()) => Self::Sweep,
+            CommandKind::StartKeyRotation(rotation) => Self::StartKeyRotation(rotation),
             CommandKind::AddDataKey(key) => Self::AddDataKey(key),
             CommandKind::RewrapDataKeys(rewrapped) => Self::RewrapDataKeys(rewrapped.keys),
             CommandKind::Reseal(reseal) => Self::Reseal(reseal.try_into()?),

@@ -182,7 +182,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
     }
 
     /// Checks that a secret will be decryptable: it must be bound to the next version, and its data
-    /// key must exist.
+    /// key must be current.
     fn check_sealed(
         &self,
         address: &Address,
@@ -193,7 +193,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         if sealed.version != version {
             return Err(Rejection::SealedForOther { version }.into());
         }
-        key_ring::check_key(&*self.store, address, sealed)
+        key_ring::check_current_key(&*self.store, &self.meta, address, sealed)
     }
 
     /// Returns the entry's next version. Versions are never reused, even after the entry is purged.

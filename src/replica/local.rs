@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use llm_config_net::tls::{Failures, NodeTls};
+use llm_config_proto::internal::NodeReport;
 use llm_config_proto::internal::identify_reply::StopState;
 use openraft::RaftMetrics;
 use openraft::alias::WatchReceiverOf;
@@ -46,6 +47,8 @@ pub(crate) struct Local {
     pub(crate) contacts: Contacts,
     pub(crate) leader_silence: LeaderSilence,
     pub(crate) clocks: Clocks,
+    /// The report in each peer's last ping response, and when that ping was sent.
+    pub(crate) reports: Mutex<BTreeMap<u64, (Instant, NodeReport)>>,
     pub(crate) addresses: Addresses,
     pub(crate) connections: Connections,
     pub(crate) comparison: Comparison,
@@ -104,6 +107,7 @@ impl Local {
             contacts: Contacts::new(),
             leader_silence: LeaderSilence::default(),
             clocks: Clocks::default(),
+            reports: Mutex::default(),
             addresses,
             comparison: Comparison::default(),
             followers: QuorumContact::default(),

@@ -36,11 +36,6 @@ const MAINTENANCE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_BATCHES_MAX: usize = 2;
 /// A second concurrent leadership confirmation would double the cost for no benefit.
 const READ_BATCHES_MAX: usize = 1;
-/// The minimum number of writes or reads in a batch for the node to be considered under load.
-const LOAD_MIN: usize = 8;
-/// The equivalent of [`LOAD_MIN`] for leadership confirmations, where each request represents all
-/// pending reads on one node.
-const LOAD_MIN_NODES: usize = 2;
 
 /// Node-level counters that don't belong to a specific component.
 #[derive(Debug, Default)]
@@ -164,10 +159,10 @@ impl Node {
             engines: Mutex::default(),
             maintenance: Maintenance::new(),
             stall: Stall::default(),
-            proposals: Batcher::new(WRITE_BATCHES_MAX, LOAD_MIN),
-            forwards: Batcher::new(WRITE_BATCHES_MAX, LOAD_MIN),
-            reads: Batcher::new(READ_BATCHES_MAX, LOAD_MIN),
-            confirmations: Batcher::new(READ_BATCHES_MAX, LOAD_MIN_NODES),
+            proposals: Batcher::new(WRITE_BATCHES_MAX),
+            forwards: Batcher::new(WRITE_BATCHES_MAX),
+            reads: Batcher::new(READ_BATCHES_MAX),
+            confirmations: Batcher::new(READ_BATCHES_MAX),
             slots,
             bytes: Arc::new(Semaphore::new(units)),
             changing: Arc::default(),

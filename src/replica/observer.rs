@@ -1,6 +1,9 @@
 //! Notifies the server of applied changes.
 
 use llm_config_domain::{Change, Reader};
+use llm_config_proto::internal::BackupReport;
+
+use crate::storage::engine::Op;
 
 /// Receives every change in log order, after the change is stored and before the writer receives a
 /// response.
@@ -10,10 +13,12 @@ pub trait Observer: Send + Sync + 'static {
     /// Called for each command that modified the state. All of its changes share the same revision.
     fn applied(&self, revision: u64, changes: &[Change]);
 
-    /// Called when tokens, roles, bans, or keys may have changed. `state` contains the new values.
-    /// This is the first notification for a batch, and it is also sent after a snapshot is
-    /// installed.
-    fn access_changed(&self, state: &dyn Reader);
+    /// Called when the access policy, schemas or keys may have changed. `state` contains the new
+    /// values. This is the first notification for a batch.
+    ///
+    /// `changed` contains all of the batch's writes, which never delete a range. It is `None` if any
+    /// record may have changed, such as after a snapshot is installed.
+    fn access_changed(&self, state: &dyn Reader, changed: Option<&[Op]>);
 
     /// Called when a snapshot has replaced the state. Implementations must discard anything derived
     /// from the old state.
@@ -27,6 +32,11 @@ pub trait Observer: Send + Sync + 'static {
 
     /// Handles another member's query about this node's clients. This method is allowed to block.
     fn clients(&self, _query: &[u8]) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Returns the status of this node's backups, for reporting to other members.
+    fn backups(&self) -> Option<BackupReport> {
         None
     }
 

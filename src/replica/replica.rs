@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use llm_config_archive::Summary;
 use llm_config_domain::{Applied, Command, Node as Registration};
+use llm_config_proto::internal::NodeReport;
 use llm_config_proto::internal::identify_reply::StopState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Raft, ServerState};
@@ -22,7 +23,9 @@ use crate::backup::BackupError;
 use crate::cluster::background::BackgroundTasks;
 use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
 use crate::cluster::membership::{self, MemberChange, MemberError};
-use crate::cluster::{bootstrap, caches, clients, confirmed, log_retention, ping, safe_stop};
+use crate::cluster::{
+    bootstrap, caches, clients, confirmed, log_retention, ping, reports, safe_stop,
+};
 use crate::config::{Advertise, Config, Join};
 use crate::error::{ProposeError, ReadError, StartError};
 use crate::lifecycle::{check, close, open_storage, raft_config, serve};
@@ -317,11 +320,29 @@ impl Replica {
     /// Sends a query to [`Observer::clients`] on all other members. Returns a response or an error
     /// for each member.
     pub async fn clients_of_others(&self, query: Bytes) -> Vec<(u64, Result<Bytes, String>)> {
+        self.clients_of(query, |_| true).await
+    }
+
+    /// Like [`Self::clients_of_others`], but fails immediately for members that `should_ask` rejects.
+    pub async fn clients_of(
+        &self,
+        query: Bytes,
+        should_ask: impl Fn(&Member) -> bool,
+    ) -> Vec<(u64, Result<Bytes, String>)> {
         let (node, query) = (&self.inner.node, &query);
-        let replies = self.others().map(|Member { id, addresses, .. }| async move {
+        let (asked, skipped): (Vec<_>, Vec<_>) = self.others().partition(should_ask);
+        let replies = asked.into_iter().map(|Member { id, addresses, .. }| async move {
             (id, clients::fetch(node, id, &addresses.raft, query.clone()).await)
         });
-        futures::future::join_all(replies).await
+        let mut replies = futures::future::join_all(replies).await;
+        replies.extend(skipped.iter().map(|member| (member.id, Err("no response".to_owned()))));
+        replies
+    }
+
+    /// Returns this node's report and the recent reports of its peers, without contacting them.
+    #[must_use]
+    pub fn node_reports(&self) -> BTreeMap<u64, NodeReport> {
+        reports::all(&self.inner.node)
     }
 
     /// Returns the names of every other member's master keys, current key first, or `None` for a

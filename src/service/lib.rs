@@ -19,6 +19,7 @@ pub mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod history;
+pub mod large_reads;
 pub mod metrics;
 mod notifications;
 mod proposals;
@@ -54,18 +55,22 @@ use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 use crate::schemas::Schemas;
 use crate::secrets::DataKeys;
+use crate::util::single_flight::SingleFlight;
 
 pub use auth::audit::{AuditRequest, AuditVerdict};
 pub use auth::authenticate::{Admitted, AuthRequest, Denied};
 pub use auth::manage::{CreateTokenRequest, CreatedToken, GrantRequest, PutRoleRequest};
 pub use clients::reports::{ListClientsRequest, ReportRequest};
+pub use cluster::health::{ClusterHealth, NodeHealth, Usage, UsageLevel};
 pub use cluster::join::{JOIN_ROUTE, JoinRequest, JoinResponse, JoinStep};
 pub use cluster::maintenance::{CacheCleared, CompactAnswer, CompactRequest, OtherCacheCleared};
 pub use cluster::members::AddMemberRequest;
 pub use entries::export::Export;
-pub use entries::flags::{Choice, Flag, FlagAnswer, FlagsAnswer};
+pub use entries::flags::{Choice, Flag, FlagAnswer, Flags, FlagsAnswer};
 pub use entries::requests::*;
+pub use entries::resolve::{Resolution, ResolveAnswer};
 pub use entries::search::searched;
+pub use entries::tenants::{TenantEntries, TenantEntriesRequest};
 pub use llm_config_settings as settings;
 pub use notifications::{Notifier, Webhook};
 pub use proposals::{
@@ -80,19 +85,12 @@ pub use rollouts::{
     RolloutStatus, StartRolloutRequest, UpdateRolloutRequest,
 };
 pub use schemas::requests::*;
+pub use secrets::index::KeyStatus;
 pub use secrets::keys::{KeyRing, KeyState, Rotation};
 pub use shared::Shared;
 pub use watch::WatchFrom;
 pub use watch::open::WatchRequest;
 pub use write::requests::*;
-
-/// Limits of private modules, exported for the test that generates `docs/reference/limits.md`.
-pub mod documented_limits {
-    pub use crate::entries::export::{EXPORTS_MAX, TIME_MAX as EXPORT_TIME_MAX};
-    pub use crate::proposals::{
-        COMMENT_BYTES_MAX, OPERATIONS_MAX, PENDING_MAX, PROPOSAL_BYTES_MAX,
-    };
-}
 
 pub struct Guards {
     pub access: Access,
@@ -130,6 +128,9 @@ struct Inner {
     shared: Arc<Shared>,
     metrics: Arc<Metrics>,
     admission: Admission,
+    large_reads: large_reads::LargeReads,
+    /// The resolutions in use, by scope and generation.
+    resolutions: SingleFlight<(entries::summaries::Scope, u64), Resolution>,
     backups: Backups,
     guards: Arc<Guards>,
     recorder: Recorder,
@@ -137,12 +138,14 @@ struct Inner {
     exports: Arc<tokio::sync::Semaphore>,
     checks: Arc<tokio::sync::Semaphore>,
     client_lists: Arc<tokio::sync::Semaphore>,
+    client_problems: clients::SnapshotCache,
     request_timeout: Duration,
     started: Instant,
     cluster: OnceLock<HeaderValue>,
     compacting: AtomicBool,
     sample_data: AtomicBool,
     token_creation: tokio::sync::Mutex<()>,
+    legacy_rotation: parking_lot::Mutex<Option<secrets::keys::LegacyRotation>>,
     join_token_file: OnceLock<PathBuf>,
     /// The reason that this node has not finished joining automatically.
     joining: parking_lot::Mutex<Option<String>>,
@@ -160,7 +163,7 @@ impl Service {
             shared.clients.restarted(Instant::now());
         }
         let guards = Arc::clone(shared.guards());
-        shared.access_changed(&replica.view());
+        shared.access_changed(&replica.view(), None);
         let recorder = Recorder::new(replica.clone(), metrics.clone());
         let admission = Admission::new(limits.requests, limits.request_bytes, metrics.clone());
         let backups = Backups::new(replica.clone(), metrics.clone(), limits.backups);
@@ -169,6 +172,8 @@ impl Service {
             shared,
             metrics,
             admission,
+            large_reads: large_reads::LargeReads::new(limits.request_bytes),
+            resolutions: SingleFlight::default(),
             backups,
             guards,
             recorder,
@@ -176,12 +181,14 @@ impl Service {
             exports: entries::export::slots(),
             checks: schemas::manage::slots(),
             client_lists: clients::reports::slots(),
+            client_problems: clients::SnapshotCache::default(),
             request_timeout: limits.request_timeout,
             started: Instant::now(),
             cluster: OnceLock::new(),
             compacting: AtomicBool::new(false),
             sample_data: AtomicBool::new(false),
             token_creation: tokio::sync::Mutex::new(()),
+            legacy_rotation: parking_lot::Mutex::default(),
             join_token_file: OnceLock::new(),
             joining: parking_lot::Mutex::default(),
         };
@@ -318,34 +325,6 @@ impl Service {
         tokio::time::timeout_at(context.deadline.into(), shared.hub.reached(revision))
             .await
             .map_err(|_| ServiceError::overloaded("the cache is catching up"))
-    }
-
-    /// Runs a long read on a blocking thread, so that it does not delay other requests.
-    async fn on_view<T: Send + 'static>(
-        &self,
-        context: &Context,
-        read: impl FnOnce(&View, u64) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let service = self.clone();
-        let task = tokio::task::spawn_blocking(move || {
-            let started_at = Instant::now();
-            let (view, revision) = service.view()?;
-            let result = read(&view, revision);
-            service.inner.metrics.storage_read("scan", started_at.elapsed());
-            Ok::<_, ServiceError>((result, revision))
-        });
-        let (result, revision) = match tokio::time::timeout_at(context.deadline.into(), task).await
-        {
-            Ok(Ok(read)) => read?,
-            Ok(Err(error)) => {
-                return Err(ServiceError::internal(format!("read failed: {error}")));
-            }
-            Err(_) => {
-                return Err(ServiceError::overloaded("read timed out"));
-            }
-        };
-        self.await_published(context, revision).await?;
-        result
     }
 }
 

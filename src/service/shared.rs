@@ -6,27 +6,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use llm_config_domain::{Change, Reader};
-use llm_config_replica::Observer;
+use llm_config_proto::internal::BackupReport;
+use llm_config_replica::{Observer, Op};
 use parking_lot::Mutex;
 
 use crate::Guards;
 use crate::cache::Cache;
 use crate::clients::{Clients, LastChanges};
+use crate::entries::summaries::Summaries;
 use crate::metrics::Metrics;
-use crate::secrets::keys::NeededMasterKeys;
+use crate::rollouts::RolloutWrites;
+use crate::secrets::index::KeyIndex;
 use crate::watch::{WatchHub, WatchLimits};
 use crate::workflows::Workflows;
 
 /// The replica's observer. It is created before the replica and then passed to the service.
 pub struct Shared {
     pub(crate) cache: Cache,
+    pub(crate) summaries: Summaries,
     pub(crate) hub: Arc<WatchHub>,
     pub(crate) clients: Clients,
     pub(crate) last_changes: LastChanges,
     guards: Arc<Guards>,
     metrics: Arc<Metrics>,
     pub(crate) workflows: Workflows,
-    pub(crate) needed_master_keys: Mutex<NeededMasterKeys>,
+    pub(crate) rollout_writes: RolloutWrites,
+    pub(crate) key_index: Mutex<KeyIndex>,
     /// `started` is the revision being published and `published` is the last completed revision.
     /// They are equal when idle.
     started: AtomicU64,
@@ -42,13 +47,15 @@ impl Shared {
     ) -> Arc<Self> {
         Arc::new(Shared {
             cache: Cache::new(cache_bytes, Arc::clone(metrics.cache())),
+            summaries: Summaries::new(),
             hub: WatchHub::new(watch, Arc::clone(&metrics)),
             clients: Clients::default(),
             last_changes: LastChanges::default(),
             guards,
             metrics,
             workflows: Workflows::default(),
-            needed_master_keys: Mutex::default(),
+            rollout_writes: RolloutWrites::default(),
+            key_index: Mutex::default(),
             started: AtomicU64::new(0),
             published: AtomicU64::new(0),
         })
@@ -61,12 +68,16 @@ impl Shared {
     /// Returns the cache's revision if it is at least `applied`. If this returns `None`, the cache
     /// must not be used.
     pub(crate) fn caught_up(&self, applied: u64) -> Option<u64> {
-        let revision = self.published.load(Ordering::SeqCst);
+        let revision = self.published_revision();
         (revision >= applied).then_some(revision)
     }
 
+    pub(crate) fn published_revision(&self) -> u64 {
+        self.published.load(Ordering::SeqCst)
+    }
+
     pub(crate) fn lag(&self, applied: u64) -> u64 {
-        applied.saturating_sub(self.published.load(Ordering::SeqCst))
+        applied.saturating_sub(self.published_revision())
     }
 
     /// Returns whether no change has been published, or has started publishing, since `caught_up`
@@ -95,22 +106,23 @@ impl Observer for Shared {
         self.metrics.changes(changes.iter().map(|change| change.entry.address.environment));
         self.last_changes.applied(revision, changes);
         self.workflows.applied(changes);
+        self.rollout_writes.applied(changes);
+        self.summaries.applied(changes);
         self.update_cache(revision, |cache| cache.applied(changes));
         self.hub.publish(revision, changes);
     }
 
-    fn access_changed(&self, state: &dyn Reader) {
-        self.guards.access.reload(state);
-        self.guards.schemas.reload(state);
-        // The key ring may have changed. Drop the decrypted keys so that they are reloaded on
-        // demand.
-        self.guards.keys.forget();
-        self.needed_master_keys.lock().reload(state, self.guards.keys.masters());
+    fn access_changed(&self, state: &dyn Reader, changed: Option<&[Op]>) {
+        self.guards.access.update(state, changed);
+        self.guards.schemas.reload(state, changed);
+        self.key_index.lock().reload(state, changed, &self.guards.keys);
     }
 
     fn reset(&self, revision: u64) {
         self.last_changes.reset();
         self.workflows.reset();
+        self.rollout_writes.increment();
+        self.summaries.reset();
         self.update_cache(revision, Cache::reset);
         self.hub.reset(revision);
     }
@@ -118,12 +130,17 @@ impl Observer for Shared {
     fn clear_cache(&self, actor: &str) -> u64 {
         let entries = self.cache.size().entries as u64;
         self.cache.reset();
+        self.summaries.reset();
         tracing::info!(by = %actor, entries, "cleared cache");
         entries
     }
 
     fn clients(&self, query: &[u8]) -> Option<Vec<u8>> {
-        self.clients_for_peer(query)
+        self.client_problems_for_peer(query).or_else(|| self.clients_for_peer(query))
+    }
+
+    fn backups(&self) -> Option<BackupReport> {
+        Some(self.metrics.backup_report())
     }
 
     fn master_keys(&self) -> Vec<String> {

@@ -5,8 +5,8 @@
 //! changes that it applies.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use llm_config_domain::rollouts::{rollout, subject};
@@ -17,6 +17,7 @@ use llm_config_domain::{
 use llm_config_replica::View;
 use parking_lot::Mutex;
 
+use crate::auth::access::Caller;
 use crate::error::{Result, ServiceError};
 use crate::request::cursor::Listing;
 use crate::request::paging::{PAGE_BYTES, page_limit};
@@ -25,6 +26,11 @@ use crate::{Context, Service};
 
 /// The minimum number of ended workflows of each kind that the index keeps.
 const ENDED_MIN: usize = 10_000;
+/// Limits on the result and the work of [`Service::pending_proposal_count`].
+const COUNTED_MAX: usize = 100;
+const EXAMINED_MAX: usize = 10_000;
+/// The suffix of a query for the descendants of a namespace.
+pub(crate) const DESCENDANTS: &str = "/*";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Workflow {
@@ -52,6 +58,8 @@ struct Table {
     /// The revision of each active workflow, grouped by the namespace that it changes.
     active: BTreeMap<Namespace, BTreeMap<Address, u64>>,
     ended: BTreeMap<Address, u64>,
+    /// The active and ended workflows with each key.
+    by_key: BTreeMap<Key, BTreeSet<Address>>,
 }
 
 #[derive(Default)]
@@ -104,11 +112,12 @@ impl Update {
 impl State {
     /// Records a version, unless the index has a newer one.
     fn record(&mut self, Update { kind, namespace, address, revision, is_active }: Update) {
-        let Table { active, ended } = &mut self.tables[kind as usize];
+        let Table { active, ended, by_key } = &mut self.tables[kind as usize];
         let known = active.get(&namespace).and_then(|group| group.get(&address));
         if known.or(ended.get(&address)).is_some_and(|known| *known > revision) {
             return;
         }
+        by_key.entry(address.key.clone()).or_default().insert(address.clone());
         if is_active {
             ended.remove(&address);
             active.entry(namespace).or_default().insert(address, revision);
@@ -125,7 +134,13 @@ impl State {
         if self.is_loaded && ended.len() > 2 * ENDED_MIN {
             let mut revisions: Vec<u64> = ended.values().copied().collect();
             let (_, oldest, _) = revisions.select_nth_unstable_by_key(ENDED_MIN, |at| Reverse(*at));
-            ended.retain(|_, revision| revision > oldest);
+            for (address, _) in ended.extract_if(.., |_, revision| revision <= oldest) {
+                let addresses = by_key.entry(address.key.clone()).or_default();
+                addresses.remove(&address);
+                if addresses.is_empty() {
+                    by_key.remove(&address.key);
+                }
+            }
         }
     }
 }
@@ -135,14 +150,14 @@ impl Table {
     fn page(
         &self,
         ended: bool,
-        namespace: Option<&Namespace>,
+        namespaces: &Range<String>,
         after: Option<&Position>,
         limit: usize,
         is_wanted: impl Fn(&Namespace, Environment) -> bool,
     ) -> Vec<Position> {
         let is_listed = |position: &Position| {
             after.is_none_or(|after| position > after)
-                && namespace.is_none_or(|namespace| *namespace == position.1)
+                && (&*namespaces.start..&*namespaces.end).contains(&position.1.as_str())
                 && is_wanted(&position.1, position.2.environment)
         };
         if ended {
@@ -154,9 +169,10 @@ impl Table {
             positions.truncate(limit);
             return positions;
         }
-        let bound = |namespace: Option<_>| namespace.map_or(Bound::Unbounded, Bound::Included);
-        let first = namespace.or(after.map(|after| &after.1));
-        let groups = self.active.range::<Namespace, _>((bound(first), bound(namespace)));
+        let first = after.map_or("", |after| after.1.as_str()).max(namespaces.start.as_str());
+        let groups = self.active.range::<str, _>((Bound::Included(first), Bound::Unbounded));
+        let groups =
+            groups.take_while(|(namespace, _)| namespace.as_str() < namespaces.end.as_str());
         let positions = groups.flat_map(|(namespace, group)| {
             group.keys().map(|address| (Reverse(0), namespace.clone(), address.clone()))
         });
@@ -214,6 +230,24 @@ impl Service {
         }
     }
 
+    /// Counts up to 100 pending proposals that the caller can read, without reading storage. Returns
+    /// 0 while the index is loading.
+    pub fn pending_proposal_count(&self, caller: &Caller) -> usize {
+        let state = self.inner.shared.workflows.state.lock();
+        if !state.is_loaded {
+            return 0;
+        }
+        let groups = state.tables[Workflow::Proposal as usize].active.iter();
+        groups
+            .flat_map(|(namespace, group)| group.keys().map(move |at| (namespace, at.environment)))
+            .take(EXAMINED_MAX)
+            .filter(|(namespace, environment)| {
+                caller.rights.allow(Action::Read, namespace, *environment)
+            })
+            .take(COUNTED_MAX)
+            .count()
+    }
+
     /// Loads the index, so that the first request doesn't have to.
     pub(crate) async fn load_workflows(&self) -> Result<()> {
         self.indexed(Workflow::Rollout, |_| ()).await
@@ -231,8 +265,7 @@ impl Service {
     /// Returns the addresses of the pending and recently closed proposals that have this ID.
     pub(crate) async fn proposals_with_id(&self, id: &Key) -> Result<Vec<Address>> {
         self.indexed(Workflow::Proposal, |table| {
-            let addresses = table.active.values().chain([&table.ended]).flat_map(BTreeMap::keys);
-            addresses.filter(|address| address.key == *id).cloned().collect()
+            table.by_key.get(id).into_iter().flatten().cloned().collect()
         })
         .await
     }
@@ -249,8 +282,16 @@ impl Service {
         let listing = Listing::of(&[&format!("{kind:?} {ended}"), &namespace, &environment]);
         let after = listing.position(page.cursor.as_deref(), parse_position)?;
         let limit = page_limit(page.limit)?;
-        let namespace =
-            (!namespace.is_empty()).then(|| Namespace::parse(&namespace)).transpose()?;
+        // `!` and `~` sort before and after every character of a namespace.
+        let (namespace, namespaces) = match namespace.strip_suffix(DESCENDANTS) {
+            Some(parent) => {
+                (None, format!("{}/", Namespace::parse(parent)?)..format!("{parent}/~"))
+            }
+            None if namespace.is_empty() => (None, String::new().."~".to_owned()),
+            None => {
+                (Some(Namespace::parse(&namespace)?), namespace.clone()..format!("{namespace}!"))
+            }
+        };
         let environment =
             (!environment.is_empty()).then(|| Environment::parse(&environment)).transpose()?;
         // If the caller can't read the namespace at all, deny the request instead of listing nothing.
@@ -266,7 +307,7 @@ impl Service {
 
         let permissions = self.rights(context)?;
         let positions = self.indexed(kind, |table| {
-            table.page(ended, namespace.as_ref(), after.as_ref(), limit + 1, |namespace, at| {
+            table.page(ended, &namespaces, after.as_ref(), limit + 1, |namespace, at| {
                 environment.is_none_or(|environment| environment == at)
                     && permissions.allow(Action::Read, namespace, at)
             })

@@ -38,7 +38,9 @@ impl From<ExtraIssuers> for String {
 
 /// Parses a JSON or YAML map of issuers.
 pub(super) fn parse(text: &str) -> Result<Vec<JwtSettings>, String> {
-    let parsed = serde_json::from_str(text).or_else(|_| serde_saphyr::from_str(text));
+    let options = llm_config_yaml::check(text, None).map_err(|error| error.to_string())?;
+    let parsed =
+        serde_json::from_str(text).or_else(|_| serde_saphyr::from_str_with_options(text, options));
     let ExtraIssuers(issuers) = parsed.map_err(|error| {
         format!(
             "{}; specify a map such as {{NAME: {{issuer: URL, audience: TEXT}}}}",

@@ -187,13 +187,33 @@ pub(super) fn keys(text: &str) -> Result<JwtKeys, String> {
 /// Parses the console URL. Browsers only keep the session cookie over HTTPS or on localhost.
 pub(super) fn console_url(text: &str) -> Result<String, String> {
     let url = text.trim_end_matches('/');
-    let host = url.split_once("://").map_or(url, |(_, host)| host);
-    if !is_safe_url(url) || host.contains(['/', '?', '#', '@']) {
-        return Err(format!(
-            "invalid console URL {text:?}: expected a URL without a path, such as https://config.example or http://localhost:8080"
-        ));
+    let invalid = |reason: &str| Err(format!("invalid console URL {text:?}: {reason}"));
+    if !is_safe_url(url) || url.contains(['?', '#', '@']) {
+        return invalid(
+            "expected a URL such as https://config.example, https://ops.example/llm-config or http://localhost:8080",
+        );
     }
-    Ok(url.to_owned())
+    // The path is copied into redirects and cookie attributes without escaping.
+    let is_plain = |segment: &&str| {
+        !matches!(*segment, "" | "." | "..")
+            && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
+    };
+    let segments: Vec<_> = url_path(url).split('/').skip(1).collect();
+    match segments[..] {
+        [.., "console"] => invalid("remove /console, which is appended automatically"),
+        [first @ ("api" | "console" | "docs" | "health" | "openapi.json"), ..] => {
+            invalid(&format!("the node already serves /{first}; choose another path"))
+        }
+        _ if segments.iter().all(is_plain) => Ok(url.to_owned()),
+        _ => invalid(
+            "each path segment must be a name made of letters, digits, '-', '.', '_' or '~'",
+        ),
+    }
+}
+
+/// Returns the path of an absolute URL, which is either empty or starts with a slash.
+pub(super) fn url_path(url: &str) -> &str {
+    url.match_indices('/').nth(2).map_or("", |(start, _)| &url[start..])
 }
 
 /// Returns whether the URL uses HTTPS or a loopback host. Over plain HTTP, an attacker could
@@ -218,6 +238,17 @@ pub fn is_loopback(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn console_url_accepts_only_plain_paths() {
+        let parse = |path| console_url(&format!("https://ops.example{path}"));
+        for (path, prefix) in [("", ""), ("/", ""), ("/tools/llm-config/", "/tools/llm-config")] {
+            assert_eq!(url_path(&parse(path).unwrap()), prefix);
+        }
+        for path in ["//a", "/a/../b", "/a;b", "/a%2Fb", "/a?b", "/a/console/", "/health"] {
+            assert!(parse(path).is_err(), "{path}");
+        }
+    }
 
     #[test]
     fn keys_require_file_or_safe_url() {

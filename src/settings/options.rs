@@ -205,7 +205,7 @@ options! {
         sign_in_secret_file "sign-in-secret-file" "LLM_CONFIG_SIGN_IN_SECRET_FILE" "FILE"
             "File containing the client secret for --sign-in-client. Omit for a public client" []
         console_url "console-url" "LLM_CONFIG_CONSOLE_URL" "URL"
-            "External URL of the console, for sign-in and for links in notifications. Register URL/console/sign-in/back as a redirect URI with the issuer" []
+            "External URL of the console, for sign-in and for links in notifications. Include a path to serve the console under that prefix. Register URL/console/sign-in/back as a redirect URI with the issuer" []
     }
     "Notifications" {
         webhook_url_file "webhook-url-file" "LLM_CONFIG_WEBHOOK_URL_FILE" "FILE"
@@ -247,7 +247,7 @@ options! {
         log_format "log-format" "LLM_CONFIG_LOG_FORMAT" "text|json"
             "Format of the logs written to stderr [default: text]" []
         log_level "log-level" "LLM_CONFIG_LOG_LEVEL" "LEVEL"
-            "Log level: error, warn, info, debug or trace [default: info]" []
+            "Log level: error, warn or info. Debug builds also accept debug and trace [default: info]" []
     }
 }
 
@@ -289,7 +289,9 @@ pub(super) fn decode(text: &str, path: &Path) -> Result<File, SettingsError> {
     if text.split(['\n', '\r']).all(is_empty) {
         return Ok(File::default());
     }
-    serde_saphyr::from_str(text).map_err(|error| {
+    let options = llm_config_yaml::check(text, None)
+        .map_err(|error| SettingsError::new(format!("--config {}: {error}", path.display())))?;
+    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
         let line = error.location().map_or(0, |location| location.line());
         let cause =
             likely_cause(text, false).map_or_else(String::new, |cause| format!("; {cause}"));
@@ -331,6 +333,15 @@ mod tests {
     use clap::Args as _;
 
     use super::*;
+
+    #[test]
+    fn limits_yaml_aliases() {
+        let text = format!("a: &a {}\nb: [{}]\n", "x".repeat(100_000), "*a,".repeat(1_000));
+        let from_file = decode(&text, Path::new("f")).err().unwrap().to_string();
+        for error in [from_file, crate::extra_issuers::parse(&text).unwrap_err()] {
+            assert!(error.contains("aliases expand to more than the limit of 64 MiB"), "{error}");
+        }
+    }
 
     #[test]
     fn every_option_has_help_heading() {

@@ -7,7 +7,7 @@ use http::Uri;
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
-use super::issuer::JwtSettings;
+use super::issuer::{JwtSettings, console_url, url_path};
 use super::options::{Input, RawOptions};
 use super::webhook::WebhookSettings;
 use super::{SettingsError, extra_issuers, joined, optional, parse};
@@ -39,6 +39,7 @@ pub struct SecuritySettings {
     /// The origins allowed to call the API, in the format of the `Origin` header.
     pub cors_origins: Vec<String>,
     pub console: bool,
+    pub console_url: Option<String>,
     /// Whether sample data can be loaded. Only `dev` enables this; `serve` has no option for it.
     pub sample_data: bool,
     pub tls: Option<ClientTls>,
@@ -101,11 +102,17 @@ impl SecuritySettings {
             trusted_proxies: Vec::new(),
             cors_origins: Vec::new(),
             console: true,
+            console_url: None,
             sample_data: false,
             tls: None,
             tls_ca: None,
             raft_tls: None,
         }
+    }
+
+    /// Returns the path of `--console-url`, such as `/llm-config`, or an empty string.
+    pub fn console_prefix(&self) -> &str {
+        self.console_url.as_deref().map_or("", url_path)
     }
 
     /// Parses the settings. Rate limits are off by default when authentication is disabled, because
@@ -138,6 +145,7 @@ impl SecuritySettings {
             trusted_proxies: optional(&raw.trusted_proxies, networks)?.unwrap_or_default(),
             cors_origins: optional(&raw.cors_origins, origins)?.unwrap_or_default(),
             console: optional(&raw.console, parse::switch)?.unwrap_or(true),
+            console_url: optional(&raw.console_url, console_url)?,
             sample_data: false,
             tls: client_tls(raw)?,
             tls_ca: optional(&raw.tls_ca, file)?,
@@ -152,12 +160,8 @@ impl SecuritySettings {
             ("bootstrap-token-file", json!(self.bootstrap_token_file)),
             ("master-key-file", json!(self.master_key_file)),
         ];
-        let console_url = match &self.webhook {
-            Some(webhook) => webhook.console_url.as_ref(),
-            None => self.jwt.as_ref().and_then(|jwt| Some(&jwt.sign_in.as_ref()?.console_url)),
-        };
         let others = [
-            ("console-url", json!(console_url)),
+            ("console-url", json!(self.console_url)),
             ("extra-issuers", extra_issuers::to_value(&self.extra_issuers)),
             ("rate-limit", json!(self.limits.principal)),
             ("rate-limit-address", json!(self.limits.address)),

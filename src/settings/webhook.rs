@@ -23,9 +23,6 @@ pub struct WebhookSettings {
 impl WebhookSettings {
     pub(super) fn interpret(raw: &RawOptions) -> Result<Option<Self>, SettingsError> {
         let Some(url_file) = optional(&raw.webhook_url_file, file)? else {
-            if raw.sign_in_client.is_none() {
-                reject_without("--sign-in-client or --webhook-url-file", [&raw.console_url])?;
-            }
             let others = [&raw.webhook_secret_file, &raw.webhook_ca];
             return reject_without("--webhook-url-file", others).map(|()| None);
         };

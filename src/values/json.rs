@@ -102,15 +102,14 @@ impl Tree {
         }
     }
 
-    /// Compares two values, ignoring the order of object fields.
+    /// Compares two values. Key order matters, because models write fields in schema order.
     pub fn same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Array(a), Self::Array(b)) => {
                 a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.same(b))
             }
             (Self::Object(a), Self::Object(b)) => {
-                let (a, b) = (sorted(a), sorted(b));
-                a.len() == b.len() && a.iter().zip(&b).all(|(a, b)| a.0 == b.0 && a.1.same(&b.1))
+                a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.0 == b.0 && a.1.same(&b.1))
             }
             (Self::Plain(a), Self::Plain(b)) => yaml::number(a) == yaml::number(b),
             _ => self == other,
@@ -126,14 +125,6 @@ impl Tree {
             Self::Object(members) => members.iter().any(|(_, value)| value.has_char(char)),
         }
     }
-}
-
-/// Sorts fields by name. If a name is duplicated, the last field wins.
-fn sorted(members: &[(String, Tree)]) -> Vec<&(String, Tree)> {
-    let mut entries: Vec<_> = members.iter().rev().collect();
-    entries.sort_by(|a, b| a.0.cmp(&b.0));
-    entries.dedup_by(|a, b| a.0 == b.0);
-    entries
 }
 
 fn list<T>(
@@ -244,9 +235,10 @@ mod tests {
     }
 
     #[test]
-    fn compares_numbers_as_literals() {
+    fn compares_key_order_and_number_literals() {
         for (a, b, equal) in [
-            ("{\"a\":1,\"b\":[true]}", "{ \"b\": [ true ], \"a\": 1 }", true),
+            ("{\"a\":1,\"b\":[true]}", "{ \"b\": [ true ], \"a\": 1 }", false),
+            ("{\"a\":1,\"b\":[true]}", "{ \"a\": 1, \"b\": [ true ] }", true),
             ("\"\\u0041\"", "\"A\"", true),
             ("1.0", "1.0", true),
             ("1.0", "1.00", false),

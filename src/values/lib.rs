@@ -10,4 +10,4 @@ pub mod template;
 mod typos;
 pub mod yaml;
 
-pub use typos::likely_cause;
+pub use typos::{closest_name, likely_cause};

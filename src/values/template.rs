@@ -3,6 +3,8 @@
 //! Substitution is a single pass, so substituted values are never expanded again. The test cases in
 //! `prompts.json` ensure that all SDKs render the same requests.
 
+mod unfilled;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
@@ -113,13 +115,25 @@ impl Prompt {
     }
 }
 
-/// Checks a prompt for invalid placeholders and for undeclared or unused variables.
+/// The checks that a schema selects with `x-prompt-version`. Stored schemas must keep their behavior,
+/// so a new check needs a new version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Checks {
+    /// Every variable must be declared.
+    V1,
+    /// `variables` is optional, and template syntax must not reach the model.
+    V2,
+}
+
+/// Checks a prompt for invalid template syntax and for undeclared or unused variables.
 #[must_use]
-pub fn problems(prompt: &Value) -> Vec<Problem> {
+pub fn problems(prompt: &Value, checks: Checks) -> Vec<Problem> {
     let variables = prompt.get("variables").and_then(Value::as_object);
+    let is_inferred = checks == Checks::V2 && variables.is_none();
     let variables: BTreeSet<&str> =
         variables.into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-    let (mut report, mut used) = (Vec::new(), BTreeSet::new());
+    let mut report = if checks == Checks::V2 { unfilled::find(prompt) } else { Vec::new() };
+    let mut used = BTreeSet::new();
     let messages = prompt.get("messages").and_then(Value::as_array);
     for (index, message) in messages.into_iter().flatten().enumerate() {
         let mut names = BTreeSet::new();
@@ -137,7 +151,8 @@ pub fn problems(prompt: &Value) -> Vec<Problem> {
             });
             ("content", result.err())
         };
-        let unknown = names.iter().filter(|name| !variables.contains(name.as_str()));
+        let unknown =
+            names.iter().filter(|name| !is_inferred && !variables.contains(name.as_str()));
         let unknown = unknown.map(|name| format!("{name} is not declared in variables"));
         let path = format!("/messages/{index}/{field}");
         report.extend(
@@ -254,10 +269,15 @@ fn substitute(text: &str, replacer: &mut Replacer<'_>) -> Result<String, String>
     Ok(result + rest)
 }
 
+/// Returns the line number of a byte offset, and an excerpt that starts there.
+fn locate(text: &str, at: usize) -> (usize, String) {
+    let (before, rest) = text.split_at(at);
+    let excerpt = rest.chars().take_while(|c| !c.is_control()).take(24).collect();
+    (before.matches('\n').count() + 1, excerpt)
+}
+
 fn placeholder_error(text: &str, at: usize) -> String {
-    let (before, braces) = text.split_at(at);
-    let line = before.matches('\n').count() + 1;
-    let excerpt: String = braces.chars().take_while(|c| !c.is_control()).take(24).collect();
+    let (line, excerpt) = locate(text, at);
     if is_block_tag(&excerpt) {
         format!(
             "line {line}: unsupported tag \"{excerpt}\"; conditionals and loops are not supported"
@@ -305,11 +325,22 @@ mod tests {
     }
 
     #[test]
+    fn requests_are_byte_identical_in_all_sdks() {
+        let cases = include_str!("../../tests/sdk-cases/prompt-requests.json");
+        for case in serde_json::from_str::<Vec<BTreeMap<String, String>>>(cases).unwrap() {
+            let prompt: Prompt = serde_json::from_str(&case["prompt"]).unwrap();
+            let variables: Map<String, Value> = serde_json::from_str(&case["variables"]).unwrap();
+            let request = prompt.request(variables).unwrap();
+            assert_eq!(request.to_string(), case["request"], "{}", case["name"]);
+        }
+    }
+
+    #[test]
     fn validation_parses_braces_like_rendering() {
         let report = |content: &str| {
             let message = serde_json::json!({"role": "user", "content": content});
             let prompt = serde_json::json!({"messages": [message], "variables": {"dir": ""}});
-            problems(&prompt).iter().map(ToString::to_string).collect::<Vec<_>>()
+            problems(&prompt, Checks::V2).iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(report(r"C:\{{dir}} \{{ name }} \{{ name \}}"), [""; 0]);
         assert_eq!(report(r"\{{dir\}}"), ["/variables/dir: declared but not used"]);

@@ -1,4 +1,24 @@
-//! Hints for common file mistakes that parsers report poorly.
+//! Hints for misspelled names, and for common file mistakes that parsers report poorly.
+
+/// Returns the candidate that `name` is probably a misspelling of, ignoring case and separators.
+pub fn closest_name<'c>(name: &str, candidates: &[&'c str]) -> Option<&'c str> {
+    let letters = |name: &str| -> String {
+        name.chars()
+            .take(64)
+            .filter(|c| c.is_alphanumeric())
+            .map(|c| c.to_ascii_lowercase())
+            .collect()
+    };
+    let name = letters(name);
+    let scored = candidates.iter().map(|candidate| {
+        let other = letters(candidate);
+        let similarity = similar::TextDiff::from_chars(name.as_str(), other.as_str()).ratio();
+        (similarity, *candidate)
+    });
+    // The threshold is high enough that `top_k` isn't taken for `top_p`.
+    let close = scored.filter(|(similarity, _)| *similarity >= 0.8);
+    close.max_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(b.1))).map(|(_, candidate)| candidate)
+}
 
 /// Looks for a common cause of syntax errors (a Markdown fence, a comment, a trailing comma, or
 /// characters pasted from a word processor) and returns a hint with the line number.

@@ -180,6 +180,8 @@ fn rotates_data_key_for_one_namespace() {
     };
     has(newest("team"), json!({"version": 2, "master_key": keys["master_keys"][0]}));
     has(newest("other"), json!({"version": 1}));
+    assert_eq!(cli.json("keys rotate data --wait"), json!({"keys": 2}));
+    has(&cli.json("keys status"), json!({"rotating": false, "namespaces": 2}));
 }
 
 #[test]

@@ -66,6 +66,7 @@ fn invalid_entry_fails_import_and_is_escaped_in_error() {
         .exits(1, "no entries were written to \"n\" because of \"router\"")
         .says("INVALID_ARGUMENT");
     cli.pipe("schema put n k -", r#"{"additionalProperties":{"type":"string"}}"#).ok();
+    cli.pipe(IMPORT, r#"{"b":1,"k":{"x":1}}"#).exits(1, "because of \"k\"");
     cli.pipe(IMPORT, r#"{"k":{"\u001b[2J":1}}"#).exits(1, "[2J").omits("\u{1b}");
     assert_eq!(cli.revision(), 1);
 }

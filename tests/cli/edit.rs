@@ -45,12 +45,20 @@ fn prints_diff_and_preserves_metadata() {
 }
 
 #[test]
+fn writes_reordered_fields() {
+    let cli = Cli::start();
+    cli.ok(r#"set n k {"a":1,"b":2}"#);
+    edit(&cli, "edit n k", r#"echo '{"b":2,"a":1}' > "$1""#).exits(0, "+   \"b\": 2,");
+    assert_eq!(cli.value("k"), r#"{"b":2,"a":1}"#);
+}
+
+#[test]
 fn unchanged_or_canceled_edit_writes_nothing() {
     let cli = Cli::start();
     cli.ok(r#"set n k {"a":1,"b":2}"#);
     for (line, script, code, message) in [
         ("edit n k", "true", 0, "no changes"),
-        ("edit n k", "echo '{\"b\":2,\"a\":1}' > \"$1\"", 0, "no changes"),
+        ("edit n k", "echo '{ \"a\":1, \"b\":2 }' > \"$1\"", 0, "no changes"),
         ("edit n k", ": > \"$1\"", 1, "nothing was written"),
         ("edit n k", "exit 3", 1, "nothing was written"),
         ("edit n k --dry-run", "echo 7 > \"$1\"", 0, "nothing was written"),

@@ -81,8 +81,8 @@ fn invalid_values_report_flag_and_hint() {
         (&["--node-id=1", "--jwt-issuer=https://a"], &["--jwt-audience or --sign-in-client"]),
         (&["--node-id=1", "--jwt-issuer=http://a", "--jwt-audience=b"], &["--jwt-issuer", "https"]),
         (
-            &["--node-id=1", "--console-url=https://a"],
-            &["--console-url", "requires --sign-in-client"],
+            &["--node-id=1", "--console-url=https://a/health"],
+            &["--console-url", "choose another path"],
         ),
         (&["--node-id=1", "--sign-in-client=a"], &["--sign-in-client", "requires --console-url"]),
         (
@@ -91,7 +91,7 @@ fn invalid_values_report_flag_and_hint() {
         ),
         (
             &["--node-id=1", "--sign-in-client=a", "--console-url=https://a/console"],
-            &["without a path"],
+            &["remove /console"],
         ),
         (
             &["--node-id=1", "--sign-in-client=a", "--console-url=https://a"],

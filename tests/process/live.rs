@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::backup::{create, restore};
 use llm_config_tests::{Cluster, Node, http, wait_for, wait_until};
 
-const KEYS: [&str; 3] = ["a", "b", "c"];
+pub(super) const KEYS: [&str; 3] = ["a", "b", "c"];
 
 /// Returns the values and variants for several users and for the default snapshot.
 fn values(config: &Config<Value>) -> Vec<Value> {
@@ -23,8 +23,8 @@ fn values(config: &Config<Value>) -> Vec<Value> {
 
 /// Makes a random write and returns whether it succeeded. Deleting a missing entry or starting a
 /// rollout for one fails.
-fn random_write(node: &Node, rng: &mut StdRng) -> bool {
-    let (layer, key) = (["near", "live"].choose(rng).unwrap(), KEYS.choose(rng).unwrap());
+pub(super) fn random_write(node: &Node, layers: &[&str], rng: &mut StdRng) -> bool {
+    let (layer, key) = (layers.choose(rng).unwrap(), KEYS.choose(rng).unwrap());
     let env = ["base", "production", "edge", "staging"].choose(rng).unwrap();
     let [entry, rollout] =
         ["", "rollout%2F"].map(|kind| format!("/api/v1/configs/{layer}/{kind}{key}"));
@@ -77,7 +77,7 @@ fn watched_config_matches_fresh_load() {
                 node.kill();
                 node.serve();
             }
-            _ => writes += usize::from(random_write(node, &mut rng)),
+            _ => writes += usize::from(random_write(node, &["near", "live"], &mut rng)),
         }
         // Only compare after some steps, so that writes also happen while the client is
         // disconnected.

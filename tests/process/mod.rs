@@ -30,4 +30,5 @@ mod rollouts;
 mod sdk;
 mod secrets;
 mod stored_formats;
+mod tenants;
 mod tls;

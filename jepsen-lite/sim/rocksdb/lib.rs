@@ -69,6 +69,10 @@ pub struct WriteBatch {
 }
 
 impl WriteBatch {
+    pub fn with_capacity_bytes(_bytes: usize) -> Self {
+        Self::default()
+    }
+
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.ops.push(Op::Put(key.as_ref().into(), value.as_ref().into()));
     }

@@ -167,7 +167,8 @@ pub(crate) fn diff(result: DiffAnswer) -> v1::DiffResponse {
 }
 
 pub(crate) fn resolved(result: &ResolveAnswer) -> v1::ResolveResponse {
-    let values = result.values.iter().map(|item| v1::ResolvedValue {
+    let values = result.resolution.iter().flat_map(|resolution| &resolution.values);
+    let values = values.map(|item| v1::ResolvedValue {
         key: item.key.as_str().to_owned(),
         value: value(&item.value, result.revealed.get(&item.key)),
         source: item.environment.as_str().to_owned(),

@@ -7,7 +7,7 @@ use llm_config_proto::v1;
 use llm_config_proto::v1::verify_audit_response::Verdict;
 use llm_config_service::auth::access::Caller;
 use llm_config_service::auth::users::UserStatus;
-use llm_config_service::{AuditVerdict, KeyRing, KeyState};
+use llm_config_service::{AuditVerdict, KeyRing, KeyState, KeyStatus, Service};
 
 use super::{optional_time, timestamp};
 
@@ -114,7 +114,7 @@ pub(crate) fn ban(ban: domain::Ban) -> v1::Ban {
     }
 }
 
-pub(crate) fn record(record: domain::AuditRecord) -> v1::AuditRecord {
+pub fn record(record: domain::AuditRecord) -> v1::AuditRecord {
     let event = record.event;
     let target = |target: domain::AuditTarget| v1::AuditTarget {
         namespace: target.address.namespace.as_str().to_owned(),
@@ -161,6 +161,18 @@ pub(crate) fn key_ring(node_id: u64, ring: KeyRing) -> v1::ListKeysResponse {
         master_keys: ring.master_ids,
         data_keys: ring.keys.into_iter().map(key).collect(),
         revision: ring.revision,
+    }
+}
+
+pub(crate) fn key_status(service: &Service, status: KeyStatus) -> v1::GetKeyStatusResponse {
+    v1::GetKeyStatusResponse {
+        node_id: service.replica().node_id(),
+        rotating: status.keys_to_rotate > 0,
+        namespaces: status.namespaces as u64,
+        keys_to_rotate: status.keys_to_rotate as u64,
+        keys_to_rewrap: status.keys_to_rewrap as u64,
+        unreadable_keys: status.unreadable_keys as u64,
+        revision: service.replica().applied_revision(),
     }
 }
 

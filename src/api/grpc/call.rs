@@ -3,10 +3,12 @@
 use llm_config_domain::Clearance;
 use llm_config_service::auth::access::Caller;
 use llm_config_service::error::{Result, ServiceError};
+use llm_config_service::large_reads::LARGE_BYTES;
 use llm_config_service::{Context, Service};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
+use super::large_response::LargeResponse;
 use super::metadata::leader_address;
 use super::{REVISION, error, options};
 
@@ -39,6 +41,17 @@ impl Handlers {
 
     pub(super) fn ok<T>(&self, result: Result<T>) -> Result<T, Status> {
         result.map_err(|error| self.to_status(error))
+    }
+
+    /// Like [`read`], but reserves memory if the message is large.
+    pub(super) fn large_read<T: prost::Message>(&self, message: T, revision: u64) -> Reply<T> {
+        let bytes = message.encoded_len();
+        let mut response = read(message, revision);
+        if bytes >= LARGE_BYTES {
+            let reservation = self.ok(self.0.reserve_response(bytes))?;
+            response.extensions_mut().insert(LargeResponse::Reserved(reservation));
+        }
+        Ok(response)
     }
 
     pub(super) fn to_status(&self, error: ServiceError) -> Status {

@@ -66,6 +66,6 @@ impl ChangeService for Handlers {
         let resolve = self.ok(options::resolve(message.resolve.unwrap_or_default()))?;
         let request = ResolveRequest { change: Some(message.change), ..resolve };
         let result = self.ok(self.0.resolve(&context, request).await)?;
-        Ok(read(convert::resolved(&result), result.revision))
+        self.large_read(convert::resolved(&result), result.revision)
     }
 }

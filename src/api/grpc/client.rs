@@ -2,17 +2,20 @@
 
 use llm_config_proto::v1;
 use llm_config_proto::v1::client_service_server::ClientService;
-use llm_config_service::clients::milliseconds;
-use llm_config_service::{ListClientsRequest, ReportRequest};
+use llm_config_service::clients::{TenantRejection, milliseconds};
+use llm_config_service::{Context, ListClientsRequest, ReportRequest};
 use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply, read};
 use super::options;
 
-#[tonic::async_trait]
-impl ClientService for Handlers {
-    async fn report(&self, request: Request<v1::ReportRequest>) -> Reply<v1::ReportResponse> {
-        let (context, message) = self.open(request)?;
+impl Handlers {
+    pub(super) async fn record_report(
+        &self,
+        context: &Context,
+        message: v1::ReportRequest,
+        rejections: Vec<TenantRejection>,
+    ) -> Reply<v1::ReportResponse> {
         let request = ReportRequest {
             namespace: message.namespace,
             environment: message.environment,
@@ -24,9 +27,18 @@ impl ClientService for Handlers {
             problem: message.problem,
             refused_revision: message.refused_revision,
             without_fallback: message.without_fallback,
+            rejections,
         };
-        let interval = self.ok(self.0.report(&context, request).await)?;
+        let interval = self.ok(self.0.report(context, request).await)?;
         Ok(Response::new(v1::ReportResponse { interval_ms: milliseconds(interval) }))
+    }
+}
+
+#[tonic::async_trait]
+impl ClientService for Handlers {
+    async fn report(&self, request: Request<v1::ReportRequest>) -> Reply<v1::ReportResponse> {
+        let (context, message) = self.open(request)?;
+        self.record_report(&context, message, Vec::new()).await
     }
 
     async fn leave(&self, request: Request<v1::LeaveRequest>) -> Reply<v1::LeaveResponse> {

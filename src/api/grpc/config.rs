@@ -12,13 +12,15 @@ use llm_config_service::{
     DeleteRequest, DiffRequest, Export, ExportRequest, GetRequest, HistoryRequest, ListRequest,
     NamespacesRequest, RollbackRequest, TxnRequest,
 };
+use prost::Message as _;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::call::{Handlers, Reply, read};
-use super::compression::{self, Compressible};
+use super::large_response::{LargeResponse, accepts_gzip};
 use super::options;
 use crate::convert;
+use crate::shared_body::{Encoder, encoding_error};
 
 /// Requests brief watch events. Sent as metadata because adding a message field would break code
 /// that constructs the generated struct.
@@ -38,7 +40,7 @@ impl ConfigService for Handlers {
         let result = self.ok(self.0.get(&context, request).await)?;
         let entry =
             convert::full_entry(Arc::unwrap_or_clone(result.entry), result.revealed.as_ref());
-        Ok(read(v1::GetResponse { entry: Some(entry) }, result.revision))
+        self.large_read(v1::GetResponse { entry: Some(entry) }, result.revision)
     }
 
     async fn set(&self, request: Request<v1::SetRequest>) -> Reply<v1::SetResponse> {
@@ -78,7 +80,7 @@ impl ConfigService for Handlers {
             next_cursor: result.next_cursor.unwrap_or_default(),
             revision: result.revision,
         };
-        Ok(read(message, result.revision))
+        self.large_read(message, result.revision)
     }
 
     async fn list_namespaces(
@@ -100,7 +102,7 @@ impl ConfigService for Handlers {
             next_cursor: result.next_cursor.unwrap_or_default(),
             revision: result.revision,
         };
-        Ok(read(message, result.revision))
+        self.large_read(message, result.revision)
     }
 
     async fn history(&self, request: Request<v1::HistoryRequest>) -> Reply<v1::HistoryResponse> {
@@ -114,7 +116,7 @@ impl ConfigService for Handlers {
             items: result.items.into_iter().map(convert::entry).collect(),
             next_cursor: result.next_cursor.unwrap_or_default(),
         };
-        Ok(read(message, result.revision))
+        self.large_read(message, result.revision)
     }
 
     async fn diff(&self, request: Request<v1::DiffRequest>) -> Reply<v1::DiffResponse> {
@@ -129,7 +131,7 @@ impl ConfigService for Handlers {
         };
         let result = self.ok(self.0.diff(&context, request).await)?;
         let revision = result.revision;
-        Ok(read(convert::diff(result), revision))
+        self.large_read(convert::diff(result), revision)
     }
 
     async fn rollback(&self, request: Request<v1::RollbackRequest>) -> Reply<v1::RollbackResponse> {
@@ -147,22 +149,25 @@ impl ConfigService for Handlers {
 
     async fn resolve(&self, request: Request<v1::ResolveRequest>) -> Reply<v1::ResolveResponse> {
         let client_etag = request.metadata().get("if-none-match").cloned();
-        let should_compress =
-            compression::is_accepted(request.metadata()) && !request.get_ref().reveal;
+        let allow_gzip = accepts_gzip(request.metadata()) && !request.get_ref().reveal;
         let (context, message) = self.open(request)?;
         let request = self.ok(options::resolve(message))?;
-        let mut result = self.ok(self.0.resolve(&context, request).await)?;
-        if client_etag.is_some_and(|client_etag| client_etag == result.digest) {
-            result.values.clear();
-        }
-        let mut response = read(convert::resolved(&result), result.revision);
+        let client_has = |digest: &str| client_etag.as_ref().is_some_and(|tag| tag == digest);
+        let result = self.ok(self.0.resolve_if_changed(&context, request, client_has).await)?;
+        let revision = result.revision;
+        let mut response = read(v1::ResolveResponse { revision, ..Default::default() }, revision);
         response.metadata_mut().insert("x-config-staleness-ms", result.staleness_ms.into());
         if let Ok(tag) = result.digest.parse() {
             response.metadata_mut().insert("etag", tag);
         }
-        if should_compress {
-            response.extensions_mut().insert(Compressible);
+        if result.resolution.is_none() {
+            return Ok(response.map(|_| convert::resolved(&result)));
         }
+        let encoder = Encoder { service: &self.0, context: &context, format: "grpc", allow_gzip };
+        let body = encoder
+            .encode_resolved(result, |message, out| message.encode(out).map_err(encoding_error));
+        let body = self.ok(body.await)?;
+        response.extensions_mut().insert(LargeResponse::Shared(body));
         Ok(response)
     }
 

@@ -28,22 +28,24 @@ use llm_config_proto::v1::schema_service_server::{self as schema_server, SchemaS
 use llm_config_proto::v1::security_service_server::{
     self as security_server, SecurityServiceServer,
 };
+use llm_config_proto::v1::tenant_service_server::{self as tenant_server, TenantServiceServer};
 use llm_config_service::Service;
 use llm_config_service::admission::Permit;
+use llm_config_service::clients::REPORT_BYTES_MAX;
 use tonic::body::Body as TonicBody;
 use tonic::service::Routes;
 use tower::Service as _;
 
 use super::bounds::{self, AdmittedCall};
 use super::call::Handlers;
-use super::compression::compressed;
+use super::large_response::LargeResponse;
 use super::metadata::ResponseMetadata;
 use super::{HealthReporter, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 use crate::guarded_body::{GuardedBody, guard_body};
 use crate::request_id::RequestId;
 
 /// The services that report a health status. The empty name refers to the node as a whole.
-pub(super) const HEALTH_NAMES: [&str; 11] = [
+pub(super) const HEALTH_NAMES: [&str; 12] = [
     "",
     config_server::SERVICE_NAME,
     cluster_server::SERVICE_NAME,
@@ -55,6 +57,7 @@ pub(super) const HEALTH_NAMES: [&str; 11] = [
     client_server::SERVICE_NAME,
     policy_server::SERVICE_NAME,
     rollout_server::SERVICE_NAME,
+    tenant_server::SERVICE_NAME,
 ];
 
 /// A response that holds an admission permit until its body has been sent.
@@ -78,6 +81,7 @@ struct Inner {
     client: ClientServiceServer<Handlers>,
     policy: PolicyServiceServer<Handlers>,
     rollout: RolloutServiceServer<Handlers>,
+    tenant: TenantServiceServer<Handlers>,
     /// Serves health checks and reflection, and rejects unknown methods.
     fallback: Routes,
 }
@@ -114,6 +118,9 @@ pub fn gateway(service: &Service) -> (Gateway, HealthReporter) {
             .max_encoding_message_size(RESPONSE_BYTES_MAX),
         rollout: RolloutServiceServer::new(handlers.clone())
             .max_decoding_message_size(REQUEST_BYTES_MAX)
+            .max_encoding_message_size(RESPONSE_BYTES_MAX),
+        tenant: TenantServiceServer::new(handlers.clone())
+            .max_decoding_message_size(REPORT_BYTES_MAX)
             .max_encoding_message_size(RESPONSE_BYTES_MAX),
         fallback: fallback.prepare(),
         service: service.clone(),
@@ -175,6 +182,9 @@ impl Inner {
         if let Some(rate_limit) = rate_limit {
             rate_limit.write(response.headers_mut());
         }
+        if let Some(large) = response.extensions_mut().remove::<LargeResponse>() {
+            return guard_body(large.complete(response).await, Some(permit), |_, _| {});
+        }
         // Watches are limited separately, so they don't hold a permit.
         guard_body(response, (!is_watch).then_some(permit), charge)
     }
@@ -193,13 +203,14 @@ impl Inner {
             Some(client_server::SERVICE_NAME) => self.client.clone().call(request).await,
             Some(policy_server::SERVICE_NAME) => self.policy.clone().call(request).await,
             Some(rollout_server::SERVICE_NAME) => self.rollout.clone().call(request).await,
+            Some(tenant_server::SERVICE_NAME) => self.tenant.clone().call(request).await,
             _ => {
                 return unwrap_infallible(
                     self.fallback.clone().call(request.map(TonicBody::new)).await,
                 );
             }
         };
-        compressed(unwrap_infallible(result)).await
+        unwrap_infallible(result)
     }
 }
 

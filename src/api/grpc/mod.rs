@@ -6,19 +6,20 @@ mod call;
 mod change;
 mod client;
 mod cluster;
-mod compression;
 mod config;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod gateway;
 mod identity;
+mod large_response;
 mod metadata;
 mod options;
 mod policy;
 mod rollout;
 mod schema;
 mod security;
+mod tenant;
 
 use std::time::Duration;
 

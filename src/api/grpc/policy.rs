@@ -52,6 +52,7 @@ impl PolicyService for Handlers {
             namespace: message.namespace,
             environment: message.environment,
             keys: message.keys,
+            omit_holders: false,
             read: self.ok(options::read_options(message.read))?,
         };
         let policy = self.ok(self.0.effective_policy(&context, request).await)?;

@@ -171,14 +171,25 @@ impl SecurityService for Handlers {
         Ok(read(message, revision))
     }
 
+    async fn get_key_status(
+        &self,
+        request: Request<v1::GetKeyStatusRequest>,
+    ) -> Reply<v1::GetKeyStatusResponse> {
+        let (context, _) = self.open(request)?;
+        let status = self.ok(self.0.key_status(&context).await)?;
+        Ok(Response::new(convert::key_status(&self.0, status)))
+    }
+
     async fn rotate_keys(
         &self,
         request: Request<v1::RotateKeysRequest>,
     ) -> Reply<v1::RotateKeysResponse> {
+        let key = request.metadata().get("idempotency-key");
+        let key = key.map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned());
         let (context, message) = self.open(request)?;
         let rotation = self.ok(rotation(message.target))?;
         let namespace = non_empty(message.namespace);
-        let keys = self.ok(self.0.rotate_keys(&context, rotation, namespace).await)?;
+        let keys = self.ok(self.0.rotate_keys_once(&context, rotation, namespace, key).await)?;
         Ok(Response::new(v1::RotateKeysResponse { keys: keys as u64 }))
     }
 }

@@ -2,8 +2,8 @@
 
 use axum::response::IntoResponse;
 use http::{HeaderValue, StatusCode, header};
-use llm_config_api_types::{ClientList, ReportBody};
-use llm_config_service::clients::{INTERVAL, milliseconds};
+use llm_config_api_types::{ClientList, ReportBody, TenantRejectionBody};
+use llm_config_service::clients::{INTERVAL, REPORT_BYTES_MAX, TenantRejection, milliseconds};
 use llm_config_service::{ListClientsRequest, ReportRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -13,8 +13,6 @@ use super::call::Call;
 use super::params::{CLIENT_ENV, CLIENT_NAMESPACE, CLIENT_STATE, ENV, EnvOnly, parameters};
 use super::problem::ReadErrors;
 use super::{HandlerResult, render};
-
-const REPORT_BYTES_MAX: usize = 16 << 10;
 
 /// The response to a client status report.
 #[derive(Serialize, ToSchema)]
@@ -31,7 +29,7 @@ pub(super) struct Reported {
 #[utoipa::path(
     put, path = "/api/v1/clients/{ns}/{id}", tag = "clients", operation_id = "reportClient",
     params(
-        ("ns" = String, Path, description = "A namespace or a comma-separated list of layers. Encode `/` as `%2F`."),
+        ("ns" = String, Path, description = "A namespace, a comma-separated list of layers or a tenant pattern. Encode `/` as `%2F`."),
         ("id" = String, Path, description = "A random ID that is stable for the lifetime of the client. At most 64 bytes."),
         EnvOnly,
     ),
@@ -40,6 +38,11 @@ pub(super) struct Reported {
 )]
 pub(super) async fn report(call: Call<EnvOnly>, body: JsonBody<REPORT_BYTES_MAX>) -> HandlerResult {
     let body: ReportBody = body.required()?;
+    let rejection = |TenantRejectionBody { tenant, problem, revision }| TenantRejection {
+        tenant,
+        problem,
+        revision,
+    };
     let report = ReportRequest {
         namespace: call.path.namespace()?,
         environment: call.query.text(ENV),
@@ -51,6 +54,7 @@ pub(super) async fn report(call: Call<EnvOnly>, body: JsonBody<REPORT_BYTES_MAX>
         problem: body.problem.unwrap_or_default(),
         refused_revision: body.refused_revision.unwrap_or_default(),
         without_fallback: body.without_fallback,
+        rejections: body.rejections.into_iter().map(rejection).collect(),
     };
     let interval = call.service.report(&call.context(), report).await?;
     let mut response =

@@ -121,6 +121,10 @@ impl Headers {
         }
     }
 
+    pub(super) fn accepts_gzip(&self) -> bool {
+        super::compression::is_accepted(&self.0)
+    }
+
     pub(super) fn matches_etag(&self, tag: &str) -> bool {
         let tags =
             self.0.get_all(header::IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());

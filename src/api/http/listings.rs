@@ -1,13 +1,14 @@
 //! Endpoints to list entries and namespaces.
 
-use http::StatusCode;
+use http::{HeaderValue, StatusCode, header};
 use llm_config_api_types::{Entry, NamespaceItem};
-use llm_config_service::{ListRequest, NamespacesRequest};
+use llm_config_service::{ListRequest, NamespacesRequest, TenantEntries, TenantEntriesRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::call::Call;
-use super::params::{ENV, NamespacePath, PREFIX, PrefixPage, parameters};
+use super::compression::Revealed;
+use super::params::{AFTER_REVISION, ENV, NamespacePath, PREFIX, PrefixPage, REVEAL, parameters};
 use super::problem::ReadErrors;
 use super::{HandlerResult, render};
 use crate::convert;
@@ -47,6 +48,52 @@ pub(super) async fn list(call: Call<ListParameters>) -> HandlerResult {
     let items = result.items.into_iter().map(|entry| convert::entry(entry).into()).collect();
     let list = EntryList { items, next_cursor: result.next_cursor, revision: result.revision };
     Ok(render::serialized(StatusCode::OK, result.revision, &list))
+}
+
+parameters! {
+    TenantParameters: [ENV, REVEAL, AFTER_REVISION, LIMIT, CURSOR, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
+}
+
+/// List the entries of all tenants
+///
+/// Lists the entries of all tenants and shared layers in an environment and its fallbacks. Each page
+/// starts with the changes since the previous page, which include deletions and don't count toward
+/// `limit`. Apply the items in order to get a snapshot at the last page's revision, and then watch
+/// the same pattern. After `REVISION_COMPACTED`, start again.
+#[utoipa::path(
+    get, path = "/api/v1/tenants/{pattern}", tag = "configs", operation_id = "listTenantEntries",
+    params(
+        ("pattern" = String, Path, description = "A tenant pattern such as `tenants/*,shop`: every namespace below `tenants`, followed by one to three shared layers. Encode `/` as `%2F`."),
+        TenantParameters,
+    ),
+    responses((status = 200, description = "A page of entries", body = EntryList), ReadErrors)
+)]
+pub(super) async fn tenant_entries(call: Call<TenantParameters>) -> HandlerResult {
+    let reveal = call.query.flag(REVEAL)?;
+    let request = TenantEntriesRequest {
+        namespace: call.path.namespace()?,
+        environment: call.query.text(ENV),
+        reveal,
+        after_revision: call.query.number(AFTER_REVISION)?,
+        page: call.query.page()?,
+    };
+    let TenantEntries { page, staleness_ms } =
+        call.service.tenant_entries(&call.context(), request).await?;
+    let items = page.items.into_iter();
+    let items =
+        items.map(|(entry, plaintext)| convert::full_entry(entry, plaintext.as_ref()).into());
+    let list = EntryList {
+        items: items.collect(),
+        next_cursor: page.next_cursor,
+        revision: page.revision,
+    };
+    let mut response = render::serialized(StatusCode::OK, page.revision, &list);
+    response.headers_mut().insert("x-config-staleness-ms", staleness_ms.into());
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if reveal {
+        response.extensions_mut().insert(Revealed);
+    }
+    Ok(response)
 }
 
 /// A page of namespaces.

@@ -9,7 +9,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::body::{Body, HttpBody};
+use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -19,6 +19,7 @@ use llm_config_service::admission::Permit;
 use llm_config_service::auth::limits::Decision;
 use llm_config_service::auth::peer::{ClientCertificate, PeerAddress};
 use llm_config_service::error::{Effect, Result, ServiceError};
+use llm_config_service::large_reads::LARGE_BYTES;
 use llm_config_service::{Admitted, AuthRequest, Denied, JOIN_ROUTE, Service};
 
 use super::body::TXN_BODY_BYTES_MAX;
@@ -28,6 +29,7 @@ use super::render::ResponseRevision;
 use super::{Frontend, compression};
 use crate::guarded_body;
 use crate::request_id::{REQUEST_ID, RequestId};
+use crate::shared_body::encoding_error;
 
 const NODE: HeaderName = HeaderName::from_static("x-config-node");
 const CLUSTER: HeaderName = HeaderName::from_static("x-config-cluster");
@@ -81,6 +83,11 @@ pub(super) async fn handle<F: Frontend>(
                     if route.starts_with("/api/") {
                         response = compression::compressed(response, is_gzip_accepted).await;
                     }
+                    let bytes = response.body().size_hint().exact().unwrap_or(0) as usize;
+                    if method.is_safe() && bytes >= LARGE_BYTES && permit.take().is_some() {
+                        let reserved = reserve_memory(&service, response).await;
+                        response = reserved.map_err(Failure).into_response();
+                    }
                     (response, rate_limit)
                 }
             }
@@ -132,10 +139,19 @@ async fn authenticate<F: Frontend>(
     };
     let Admitted { caller, rate_limit } = match route {
         JOIN_ROUTE => service.authenticate_join(auth_request).await?,
+        _ if F::owns(route) => service.authenticate_visitor(auth_request).await?,
         _ => service.authenticate(auth_request).await?,
     };
     request.extensions_mut().insert(caller);
     Ok(rate_limit)
+}
+
+/// Reserves memory for a large read. The reservation replaces the request's permit, so that slow
+/// readers don't cause writes to be rejected.
+async fn reserve_memory(service: &Service, response: Response) -> Result<Response> {
+    let (parts, body) = response.into_parts();
+    let bytes = to_bytes(body, usize::MAX).await.map_err(encoding_error)?;
+    Ok(Response::from_parts(parts, service.reserve_response(bytes.len())?.attach(bytes).into()))
 }
 
 /// Holds the permit until the response has been sent, since a slow client keeps the response in

@@ -59,18 +59,18 @@ pub type HandlerResult = Result<Response, Failure>;
 /// Builds the router for everything except metrics. `pages` contains the routes of the frontend
 /// `F`.
 pub fn router<F: Frontend>(service: Service, browser: &Browser, pages: Router<Service>) -> Router {
-    let (api, document) = openapi::routes().split_for_parts();
-    let document = openapi::finalize(document);
+    let api = Router::from(openapi::routes());
     // The webhook's route would otherwise hide the rollout of a key named `alerts`.
     let api = api.route(alerts::ROUTE, get(rollouts::get));
     let api: Router = api.route(JOIN_ROUTE, post(join::join)).with_state(service.clone());
     // Disable the default validator, which would send this node's address to a third party.
-    let swagger_config = Config::default().validator_url("none");
+    let swagger_config = Config::from("/openapi.json").validator_url("none");
     let router = Router::new()
         .merge(api)
         .merge(health::router(service.clone()))
         .merge(pages.with_state(service.clone()))
-        .merge(SwaggerUi::new("/docs").url("/openapi.json", document).config(swagger_config))
+        .route("/openapi.json", get(openapi::json))
+        .merge(SwaggerUi::new("/docs").config(swagger_config))
         .method_not_allowed_fallback(method_not_allowed)
         .fallback(not_found)
         .layer(from_fn_with_state((service, browser.clone()), middleware::handle::<F>));

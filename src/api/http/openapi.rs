@@ -1,5 +1,9 @@
 //! API route registration and OpenAPI document generation.
 
+use std::sync::LazyLock;
+
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
 use llm_config_api_types::Entry;
 use llm_config_service::Service;
 use utoipa::OpenApi;
@@ -55,6 +59,7 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(history::diff))
         .routes(routes!(listings::list))
         .routes(routes!(listings::namespaces))
+        .routes(routes!(listings::tenant_entries))
         .routes(routes!(resolve::resolve))
         .routes(routes!(openfeature::evaluate))
         .routes(routes!(openfeature::evaluate_all))
@@ -102,6 +107,7 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(security::bans))
         .routes(routes!(security::lift_ban))
         .routes(routes!(security::keys))
+        .routes(routes!(security::key_status))
         .routes(routes!(security::rotate_keys))
         .routes(routes!(audit::audit))
         .routes(routes!(audit::verify))
@@ -112,9 +118,15 @@ pub fn document() -> Document {
     finalize(routes().into_openapi())
 }
 
+/// Serves the document. Only its JSON is kept, because the structs take several megabytes.
+pub(super) async fn json() -> impl IntoResponse {
+    static JSON: LazyLock<String> = LazyLock::new(|| serde_json::json!(document()).to_string());
+    ([(CONTENT_TYPE, "application/json")], JSON.as_str())
+}
+
 /// Finalizes the document by adding unique operation IDs, security requirements and the timeout
 /// header.
-pub(super) fn finalize(mut document: Document) -> Document {
+fn finalize(mut document: Document) -> Document {
     // Strip axum's wildcard marker, which is not valid in OpenAPI paths.
     let paths = std::mem::take(&mut document.paths.paths);
     document.paths.paths =

@@ -8,14 +8,12 @@
 use std::collections::BTreeMap;
 
 use axum::response::{IntoResponse as _, Response};
-use bytes::Bytes;
 use http::StatusCode;
 use llm_config_api_types::{Json, JsonObject};
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{Choice, Flag, Target};
+use llm_config_service::{Choice, Flag, ResolveRequest, Target};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use super::body::JsonBody;
@@ -24,6 +22,7 @@ use super::headers::Headers;
 use super::params::{NamespacePath, parameters};
 use super::problem::ReadErrors;
 use super::{HandlerResult, render};
+use crate::shared_body::{Encoder, encoding_error};
 
 /// A flag evaluation request.
 #[derive(Deserialize, Default, ToSchema)]
@@ -70,8 +69,7 @@ pub(super) struct FlagDocument {
 #[derive(Serialize, ToSchema)]
 #[schema(as = OpenFeatureFlags)]
 pub(super) struct FlagsDocument {
-    #[schema(value_type = Vec<FlagDocument>)]
-    flags: Json,
+    flags: Vec<FlagDocument>,
 }
 
 /// An OFREP error response.
@@ -186,13 +184,25 @@ async fn all_flags(
     };
     let (namespace, environment) = (call.path.namespace()?, call.path.environment()?);
     let context = call.context();
-    let result = call.service.flags(&context, namespace, environment, target.as_deref()).await?;
-    let flags: Vec<FlagDocument> = result.flags.into_iter().map(Into::into).collect();
-    let content = serde_json::to_vec(&flags).map_err(|e| ServiceError::internal(e.to_string()))?;
-    let tag = format!("W/\"{}\"", hex::encode(Sha256::digest(&content)));
-    let document = FlagsDocument { flags: Json::from(Bytes::from(content)) };
-    let response = render::serialized(StatusCode::OK, result.revision, &document);
-    Ok(headers.or_not_modified(render::tagged(response, &tag)))
+    let request =
+        ResolveRequest { namespace: namespace.clone(), environment, ..Default::default() };
+    let scope = format!("{namespace} {}", request.environment);
+    let client_has = |digest: &str| headers.matches_etag(&render::weak_etag(digest));
+    let result = call.service.flags(&context, request, target, client_has).await?;
+    let tag = render::weak_etag(&result.digest);
+    let Some(flags) = result.flags else {
+        return Ok(render::tagged(render::not_modified(result.revision), &tag));
+    };
+    let allow_gzip = headers.accepts_gzip();
+    let encoder =
+        Encoder { service: &call.service, context: &context, format: "ofrep", allow_gzip };
+    // A writer can craft any flag digest, so it identifies content only within one scope.
+    let (content_id, bytes) = (format!("{scope} {tag}"), flags.resolution.bytes);
+    let body = encoder.encode(Some(content_id), (flags, bytes), |flags, out| {
+        let flags = flags.evaluate()?.into_iter().map(Into::into).collect();
+        serde_json::to_writer(out, &FlagsDocument { flags }).map_err(encoding_error)
+    });
+    Ok(render::tagged(render::shared(body.await?, String::new(), result.revision), &tag))
 }
 
 impl From<Flag> for FlagDocument {

@@ -127,7 +127,7 @@ pub(super) const NAMESPACE_PREFIX: Param = param(
     "Only watch namespaces with this prefix. Cannot be combined with `namespace`.",
 );
 pub(super) const NAMESPACE: Param =
-    param("namespace", Kind::Text, "Only watch this namespace or comma-separated list of layers.");
+    param("namespace", Kind::Text, "Only watch this namespace, list of layers or tenant pattern.");
 pub(super) const CLIENT_NAMESPACE: Param = param(
     "namespace",
     Kind::Text,
@@ -157,6 +157,11 @@ pub(super) const FROM_REVISION: Param = param(
     Kind::Number,
     "The revision to start from, inclusive. If omitted or 0, the watch starts with the next \
      change.",
+);
+pub(super) const AFTER_REVISION: Param = param(
+    "after_revision",
+    Kind::Number,
+    "List only the changes after this revision. Ignored if `cursor` is set.",
 );
 pub(super) const DRY_RUN: Param = param(
     "dry_run",

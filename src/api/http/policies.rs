@@ -48,6 +48,7 @@ pub(super) async fn get(call: Call<GetParameters>) -> HandlerResult {
         namespace: call.path.namespace()?,
         environment: call.query.text(ENV),
         keys: Vec::from_iter(non_empty(call.query.text(OVERRIDING_KEY))),
+        omit_holders: false,
         read: call.query.read_options()?,
     };
     let policy = call.service.effective_policy(&call.context(), request).await?;

@@ -1,19 +1,19 @@
 //! The resolve endpoint, which returns a namespace's effective values after applying environment
 //! fallbacks.
 
-use axum::response::{IntoResponse, Response};
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderValue, header};
 use llm_config_api_types::Resolved;
+use llm_config_proto::v1;
 use llm_config_service::ResolveRequest;
+use llm_config_service::error::Result;
 
 use super::HandlerResult;
 use super::call::Call;
-use super::compression::Revealed;
 use super::headers::Headers;
 use super::params::{CHANGE, ENV, REVEAL, parameters};
 use super::problem::ReadErrors;
-use super::render::{self, ResponseRevision};
-use crate::convert;
+use super::render;
+use crate::shared_body::{Encoder, encoding_error};
 
 parameters! {
     ResolveParameters: [ENV, REVEAL, CHANGE, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
@@ -49,29 +49,33 @@ pub(super) async fn resolve(call: Call<ResolveParameters>, headers: Headers) -> 
         change: call.query.get(CHANGE).map(str::to_owned),
     };
     let reveal = request.reveal;
-    let result = call.service.resolve(&call.context(), request).await?;
+    let context = call.context();
+    let client_has = |digest: &str| headers.matches_etag(&render::weak_etag(digest));
+    let result = call.service.resolve_if_changed(&context, request, client_has).await?;
     // Use a weak ETag because the body also includes the revision, which changes more often than
     // the values.
-    let tag = format!("W/\"{}\"", result.digest);
-    let response = if headers.matches_etag(&tag) {
-        not_modified(result.revision)
+    let tag = render::weak_etag(&result.digest);
+    let (revision, staleness_ms) = (result.revision, result.staleness_ms);
+    let response = if result.resolution.is_none() {
+        render::not_modified(revision)
     } else {
-        let body = Resolved::from(convert::resolved(&result));
-        render::serialized(StatusCode::OK, result.revision, &body)
+        let allow_gzip = !reveal && headers.accepts_gzip();
+        let encoder =
+            Encoder { service: &call.service, context: &context, format: "json", allow_gzip };
+        let body = encoder.encode_resolved(result, write_up_to_revision).await?;
+        render::shared(body, format!("{revision}}}"), revision)
     };
     let mut response = render::tagged(response, &tag);
-    response.headers_mut().insert("x-config-staleness-ms", result.staleness_ms.into());
+    response.headers_mut().insert("x-config-staleness-ms", staleness_ms.into());
     // Clients may cache the response but must revalidate it. Secrets must not be cached.
     let cache_control = if reveal { "no-store" } else { "private, no-cache" };
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static(cache_control));
-    if reveal {
-        response.extensions_mut().insert(Revealed);
-    }
     Ok(response)
 }
 
-fn not_modified(revision: u64) -> Response {
-    let mut response = StatusCode::NOT_MODIFIED.into_response();
-    response.extensions_mut().insert(ResponseRevision(revision));
-    response
+/// Writes the JSON object up to the value of `revision`, which is its last field.
+fn write_up_to_revision(response: v1::ResolveResponse, out: &mut Vec<u8>) -> Result<()> {
+    serde_json::to_writer(&mut *out, &Resolved::from(response)).map_err(encoding_error)?;
+    out.truncate(out.len() - "0}".len());
+    Ok(())
 }

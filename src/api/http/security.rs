@@ -2,15 +2,18 @@
 
 use axum::response::IntoResponse;
 use http::StatusCode;
-use llm_config_api_types::{BanView, KeysView, RoleView, RotateView, TokenView, WhoAmIView};
+use llm_config_api_types::{
+    BanView, KeyStatusView, KeysView, RoleView, RotateView, TokenView, WhoAmIView,
+};
 use llm_config_service::error::Result;
-use llm_config_service::{Context, CreateTokenRequest, PutRoleRequest, Rotation};
+use llm_config_service::{Context, CreateTokenRequest, PageOptions, PutRoleRequest, Rotation};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::body::JsonBody;
 use super::call::Call;
-use super::params::{FORCE, Forceable};
+use super::headers::Headers;
+use super::params::{CURSOR, FORCE, Forceable, IdempotencyKey, LIMIT, PREFIX, parameters};
 use super::problem::{ReadErrors, WriteErrors};
 use super::{HandlerResult, render};
 use crate::convert::security as convert;
@@ -19,12 +22,18 @@ use crate::convert::security as convert;
 #[derive(Serialize, ToSchema)]
 pub(super) struct TokenList {
     items: Vec<TokenView>,
+    /// The cursor for the next page. Omitted on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_cursor: Option<String>,
 }
 
 /// A list of roles.
 #[derive(Serialize, ToSchema)]
 pub(super) struct RoleList {
     items: Vec<RoleView>,
+    /// The cursor for the next page. Omitted on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_cursor: Option<String>,
 }
 
 /// A list of active bans.
@@ -47,6 +56,17 @@ pub(super) fn context(call: &Call<Forceable>) -> Result<Context> {
     Ok(Context { force: call.query.flag(FORCE)?, ..call.context() })
 }
 
+parameters! {
+    OptionalPage: [PREFIX, LIMIT, CURSOR]
+}
+
+/// Returns `None` if the request has no parameters, because released clients expect the whole list.
+fn requested_page(call: &Call<OptionalPage>) -> Result<Option<PageOptions>> {
+    let (limit, cursor) = (call.query.number(LIMIT)?, call.query.get(CURSOR).map(str::to_owned));
+    let is_paged = limit.is_some() || cursor.is_some() || call.query.get(PREFIX).is_some();
+    Ok(is_paged.then(|| PageOptions { limit, cursor, ..PageOptions::default() }))
+}
+
 /// Create a token
 ///
 /// Callers can only grant permissions they already have. The token string is returned in this
@@ -65,14 +85,24 @@ pub(super) async fn create_token(call: Call, body: JsonBody) -> HandlerResult {
 }
 
 /// List tokens
+///
+/// Without parameters, returns all tokens. With any parameter, returns one page, sorted by name.
 #[utoipa::path(
     get, path = "/api/v1/auth/tokens", tag = "access", operation_id = "tokens",
+    params(OptionalPage),
     responses((status = 200, description = "The active tokens known to this node", body = TokenList), ReadErrors)
 )]
-pub(super) async fn tokens(call: Call) -> HandlerResult {
-    let tokens = call.service.tokens(&call.context()).await?;
+pub(super) async fn tokens(call: Call<OptionalPage>) -> HandlerResult {
+    let (context, prefix) = (call.context(), call.query.text(PREFIX));
+    let (tokens, next_cursor) = match requested_page(&call)? {
+        Some(page) => {
+            let page = call.service.token_page(&context, &prefix, page).await?;
+            (page.items, page.next_cursor)
+        }
+        None => (call.service.tokens(&context).await?, None),
+    };
     let items = tokens.into_iter().map(|token| convert::token(token).into()).collect();
-    Ok(call.respond(StatusCode::OK, &TokenList { items }))
+    Ok(call.respond(StatusCode::OK, &TokenList { items, next_cursor }))
 }
 
 /// Revoke a token
@@ -89,14 +119,24 @@ pub(super) async fn revoke_token(call: Call<Forceable>) -> HandlerResult {
 }
 
 /// List roles
+///
+/// Without parameters, returns all roles. With any parameter, returns one page, sorted by name.
 #[utoipa::path(
     get, path = "/api/v1/auth/roles", tag = "access", operation_id = "roles",
+    params(OptionalPage),
     responses((status = 200, description = "All roles, including built-in roles", body = RoleList), ReadErrors)
 )]
-pub(super) async fn roles(call: Call) -> HandlerResult {
-    let roles = call.service.roles(&call.context()).await?;
+pub(super) async fn roles(call: Call<OptionalPage>) -> HandlerResult {
+    let (context, prefix) = (call.context(), call.query.text(PREFIX));
+    let (roles, next_cursor) = match requested_page(&call)? {
+        Some(page) => {
+            let page = call.service.role_page(&context, &prefix, page).await?;
+            (page.items, page.next_cursor)
+        }
+        None => (call.service.roles(&context).await?, None),
+    };
     let items = roles.into_iter().map(|role| convert::role(role).into()).collect();
-    Ok(call.respond(StatusCode::OK, &RoleList { items }))
+    Ok(call.respond(StatusCode::OK, &RoleList { items, next_cursor }))
 }
 
 /// Get a role
@@ -181,20 +221,36 @@ pub(super) async fn keys(call: Call) -> HandlerResult {
     Ok(render::serialized(StatusCode::OK, revision, &view))
 }
 
+/// Get the progress of key rotations
+#[utoipa::path(
+    get, path = "/api/v1/admin/keys/status", tag = "access", operation_id = "keyStatus",
+    responses((status = 200, description = "The number of keys that remain to be rotated", body = KeyStatusView), ReadErrors)
+)]
+pub(super) async fn key_status(call: Call) -> HandlerResult {
+    let status = call.service.key_status(&call.context()).await?;
+    let view = KeyStatusView::from(convert::key_status(&call.service, status));
+    Ok(call.respond(StatusCode::OK, &view))
+}
+
 /// Rotate encryption keys
 ///
 /// New secrets use the new data keys immediately. The leader re-encrypts existing secrets in the
-/// background and deletes old keys once they are no longer in use. Repeat the request to resume an
-/// interrupted rotation. With `force`, secrets whose master key is lost are discarded, and nodes
-/// that don't have the new master key are ignored.
+/// background and deletes old keys once they are no longer in use. For ten minutes, a repeated
+/// request continues an unfinished rotation instead of starting another. With `force`, secrets whose
+/// master key is lost are discarded, and nodes that don't have the new master key are ignored.
 #[utoipa::path(
     post, path = "/api/v1/admin/keys/rotate", tag = "access", operation_id = "rotateKeys",
-    params(Forceable),
+    params(Forceable, IdempotencyKey),
     request_body = RotateBody,
     responses((status = 200, description = "The rotation has started or completed", body = RotateView), WriteErrors)
 )]
-pub(super) async fn rotate_keys(call: Call<Forceable>, body: JsonBody) -> HandlerResult {
+pub(super) async fn rotate_keys(
+    call: Call<Forceable>,
+    headers: Headers,
+    body: JsonBody,
+) -> HandlerResult {
     let RotateBody { target, namespace } = body.required()?;
-    let keys = call.service.rotate_keys(&context(&call)?, target, namespace).await?;
+    let key = headers.idempotency_key()?;
+    let keys = call.service.rotate_keys_once(&context(&call)?, target, namespace, key).await?;
     Ok(call.respond(StatusCode::OK, &RotateView { keys: keys as u64 }))
 }

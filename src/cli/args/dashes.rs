@@ -1,5 +1,4 @@
-//! Allows names and values to start with a dash, as 1 in 64 token IDs does. The only short options
-//! are -h and -V.
+//! Allows names and values to start with a dash, as 1 in 64 token IDs does.
 
 use std::ffi::OsString;
 
@@ -9,6 +8,7 @@ use clap::{Arg, Command, CommandFactory as _, Error, FromArgMatches as _, Parser
 
 use super::command::Cli;
 use super::help;
+use super::shared::POSITIONAL_NAMESPACE;
 
 const LOOKS_LIKE_OPTION: &str = "looks like an option; to pass it as a value, put `--` before it";
 
@@ -23,11 +23,18 @@ impl Cli {
         args: impl IntoIterator<Item = W>,
     ) -> Result<Self, Error> {
         let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
-        let matches = lenient(Self::command()).try_get_matches_from(&args);
-        let error = match matches.and_then(|mut matches| Self::from_arg_matches_mut(&mut matches)) {
+        let parse = |command| {
+            let mut matches = lenient(command).try_get_matches_from(&args)?;
+            Self::from_arg_matches_mut(&mut matches)
+        };
+        let error = match parse(Self::command()) {
             Err(error) => error,
             cli => return cli,
         };
+        // In earlier releases, `-e` and `-o` were ordinary names and values.
+        if let Ok(cli) = parse(Self::command().mut_args(|arg| arg.short(None))) {
+            return Ok(cli);
+        }
         // Only the strict parser suggests corrections for a mistyped option.
         match Self::try_parse_from(&args) {
             Err(strict) if !is_about_long_option(&strict) => Err(with_grouped_help(error, &args)),
@@ -56,7 +63,8 @@ fn is_about_long_option(error: &Error) -> bool {
 fn lenient(command: Command) -> Command {
     let allow_dashes = |arg: Arg| {
         let is_string = arg.get_value_parser().type_id() == ValueParser::string().type_id();
-        if !is_string {
+        // An optional namespace would capture `-ojson`. `--namespace` accepts any name.
+        if !is_string || arg.get_id() == POSITIONAL_NAMESPACE {
             return arg;
         }
         arg.allow_hyphen_values(true).value_parser(|text: &str| {
@@ -99,6 +107,24 @@ mod tests {
         ] {
             let cli = read(line).unwrap_or_else(|error| panic!("{line}: {error}"));
             assert!(cli.contains("JgGUl8XFn\""), "{line}: {cli}");
+        }
+    }
+
+    #[test]
+    fn short_options_do_not_capture_values() {
+        for (line, equivalent) in [
+            ("get n k -e prod -o json", "get n k --env prod --output json"),
+            ("-e prod get -o json n k", "get n k --env prod --output json"),
+            ("get -ojson n k", "get n k --output json"),
+            ("audit list -ojson", "audit list --output json"),
+            ("rollout list -e prod", "rollout list --env prod"),
+            ("set n k --string -e", "set n k --string -- -e"),
+            ("set n -o 1", "set n -- -o 1"),
+            ("set n -e 1 --env prod", "set --env prod n -- -e 1"),
+            ("set n k 1 --comment -e", "set n k 1 --comment=-e"),
+            ("token revoke -euJgGUl8XFn", "token revoke -- -euJgGUl8XFn"),
+        ] {
+            assert_eq!(read(line).unwrap(), read(equivalent).unwrap(), "{line}");
         }
     }
 

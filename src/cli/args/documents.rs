@@ -1,12 +1,13 @@
 //! Arguments for the commands that read or write files.
 
-use std::path::PathBuf;
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::changes::Propose;
 use super::entries::{Delete, List, ReadTarget};
-use super::shared::{Comment, Target, Write};
+use super::shared::{Comment, Namespace, POSITIONAL_NAMESPACE, Target, Write};
 
 pub(super) const EDIT_EXAMPLES: &str = "\
 Examples:
@@ -32,17 +33,18 @@ change.yaml:
 
 pub(super) const IMPORT_EXAMPLES: &str = "\
 Examples:
-  llm-config import models.yaml --namespace shop/assistant --env production --dry-run
-  llm-config import models.yaml --namespace shop/assistant --env production --comment 'May prices'
-  llm-config import .env --namespace shop/assistant --replace
-  llm-config import models.yaml --namespace shop/assistant --replace --prefix bedrock/
-  llm-config import config.yaml --format litellm --namespace gateway --env production";
+  llm-config import shop/assistant models.yaml --env production --dry-run
+  llm-config import shop/assistant models.yaml --env production --comment 'May prices'
+  llm-config import shop/assistant .env --replace
+  llm-config import shop/assistant models.yaml --replace --prefix bedrock/
+  llm-config import gateway config.yaml --format litellm --env production";
 
 pub(super) const EXPORT_EXAMPLES: &str = "\
 Examples:
-  llm-config export --namespace shop/assistant --env production > models.json
-  llm-config export --namespace shop/assistant --output yaml > models.yaml
-  llm-config export --namespace gateway --env production --resolve --format litellm \\
+  llm-config export shop/assistant --env production > models.json
+  llm-config export shop/assistant --output yaml > models.yaml
+  llm-config export app -e production --resolve --format dotenv > .env
+  llm-config export gateway --env production --resolve --format litellm \\
       --follow /etc/litellm/config.yaml --run 'systemctl restart litellm'";
 
 const SCHEMA_EXAMPLES: &str = "\
@@ -52,13 +54,17 @@ Examples:
   llm-config schema put shop/assistant 'prompt/*' --kind prompt";
 
 #[derive(Debug, Args)]
+#[command(override_usage = "llm-config import [OPTIONS] <NS> <FILE>")]
 pub(crate) struct Import {
-    /// JSON, YAML or .env file, or `-` for stdin.
-    #[arg(value_name = "FILE")]
-    pub(crate) file: PathBuf,
     /// Namespace to import into.
-    #[arg(long, value_name = "NS")]
-    pub(crate) namespace: String,
+    #[arg(value_name = "NS")]
+    first: PathBuf,
+    /// JSON, YAML or .env file, or `-` for stdin.
+    #[arg(value_name = "FILE", required_unless_present = "namespace")]
+    second: Option<PathBuf>,
+    /// Alternative to the NS argument.
+    #[arg(long, value_name = "NS", conflicts_with = "second")]
+    namespace: Option<String>,
     /// File format [default: detected from the file name or content].
     #[arg(long, value_enum)]
     pub(crate) format: Option<FileFormat>,
@@ -98,6 +104,22 @@ pub(crate) struct Import {
     pub(crate) include_rollouts: bool,
 }
 
+impl Import {
+    pub(crate) fn namespace(&self) -> Cow<'_, str> {
+        self.namespace.as_deref().map_or_else(|| self.first.to_string_lossy(), Cow::from)
+    }
+
+    pub(crate) fn file(&self) -> &Path {
+        self.second.as_ref().unwrap_or(&self.first)
+    }
+
+    /// Returns true if the arguments look like `FILE NS`.
+    pub(crate) fn is_swapped(&self) -> bool {
+        let is_input = |path: &Path| path == Path::new("-") || (path.exists() && !path.is_dir());
+        is_input(&self.first) && !is_input(self.file())
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum FileFormat {
     Json,
@@ -111,10 +133,13 @@ pub(crate) enum FileFormat {
 }
 
 #[derive(Debug, Args)]
+#[command(mut_arg(POSITIONAL_NAMESPACE, |arg| {
+    arg.required_unless_present("namespace")
+        .help("Namespace to export. With --resolve, also accepts layers such as `acme,shop`")
+}))]
 pub(crate) struct Export {
-    /// Namespace to export. With --resolve, also accepts layers such as `acme,shop`.
-    #[arg(long, value_name = "NS")]
-    pub(crate) namespace: String,
+    #[command(flatten)]
+    pub(crate) namespace: Namespace,
     /// Export in another tool's format instead of a map of keys to values.
     #[arg(long, value_enum)]
     pub(crate) format: Option<ExportFormat>,
@@ -141,6 +166,8 @@ pub(crate) struct Export {
 pub(crate) enum ExportFormat {
     /// LiteLLM config.yaml.
     Litellm,
+    /// Quoted NAME=VALUE lines for sh, python-dotenv and Docker Compose.
+    Dotenv,
 }
 
 #[derive(Debug, Args)]

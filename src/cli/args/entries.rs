@@ -1,10 +1,10 @@
 //! Arguments for the commands that read or write entries.
 
 use clap::Args;
-use llm_config_client::v1;
 
 use super::changes::Propose;
 use super::clients::Wait;
+use super::documents::FileFormat;
 use super::shared::{Read, Target, Write};
 
 pub(super) const GET_EXAMPLES: &str = "\
@@ -19,6 +19,7 @@ Examples:
   llm-config set shop/assistant temperature 0.2
   llm-config set shop/assistant greeting --string 'Hello there'
   llm-config set shop/assistant greeting - --string < greeting.txt
+  llm-config set shop/assistant prompt/greet greet.yaml -e production
   llm-config set shop/assistant temperature 0.3 --expected-version 4
   llm-config set shop/assistant api-key - --string --secret < key.txt";
 
@@ -79,12 +80,15 @@ pub(crate) struct Get {
 pub(crate) struct Set {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// JSON value, or `-` to read it from stdin.
+    /// JSON value, a .json, .yaml or .yml file that contains the value, or `-` for stdin.
     #[arg(value_name = "VALUE", allow_negative_numbers = true)]
     pub(crate) value: String,
     /// Treat VALUE as a plain string instead of JSON.
     #[arg(long)]
     pub(crate) string: bool,
+    /// Format of the file or stdin [default: from the file name, or json for stdin].
+    #[arg(long, value_enum, conflicts_with = "string")]
+    pub(crate) format: Option<FileFormat>,
     /// Store a string as an encrypted secret. Use `--secret=false` to store it in plaintext
     /// [default: the entry's current setting].
     #[arg(
@@ -95,7 +99,7 @@ pub(crate) struct Set {
         default_missing_value = "true"
     )]
     pub(crate) secret: Option<bool>,
-    /// Allow an empty secret.
+    /// Allow an empty secret, and don't warn about empty input.
     #[arg(long)]
     pub(crate) allow_empty: bool,
     #[command(flatten)]
@@ -109,19 +113,21 @@ pub(crate) struct Set {
 /// Entry metadata.
 #[derive(Debug, Args)]
 pub(crate) struct Details {
-    /// Description of the entry.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    description: String,
-    /// Tag to set on the entry. Can be repeated.
+    /// Description of the entry. Pass '' to remove it [default: the current description].
+    #[arg(long)]
+    pub(crate) description: Option<String>,
+    /// Replace the entry's tags. Can be repeated [default: the current tags].
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
+    /// Remove all of the entry's tags.
+    #[arg(long, conflicts_with = "tags")]
+    no_tags: bool,
 }
 
 impl Details {
-    /// Returns a request with only the description and tags set.
-    pub(crate) fn request(self) -> v1::SetRequest {
-        let Self { description, tags } = self;
-        v1::SetRequest { description, tags, ..Default::default() }
+    /// Returns the new tags, or `None` to keep the current tags.
+    pub(crate) fn tags(&self) -> Option<&[String]> {
+        (self.no_tags || !self.tags.is_empty()).then_some(&self.tags)
     }
 }
 

@@ -31,13 +31,13 @@ pub(crate) struct Global {
     /// Environment: base, development (dev), staging (stage), production (prod) or edge. For a
     /// custom environment, use a layer (see `llm-config help resolve`) [default: from the context,
     /// or base; all for `watch`].
-    #[arg(long, global = true, help_heading = GLOBAL, value_name = "ENV")]
+    #[arg(short, long, global = true, help_heading = GLOBAL, value_name = "ENV")]
     pub(crate) env: Option<String>,
     /// The context's default environment.
     #[arg(skip)]
     pub(crate) context_environment: Option<String>,
     /// Output format [default: from the context, or table].
-    #[arg(long, global = true, help_heading = GLOBAL, value_enum)]
+    #[arg(short, long, global = true, help_heading = GLOBAL, value_enum)]
     pub(crate) output: Option<Format>,
     /// When to use color. `auto` enables color on a terminal unless NO_COLOR is set.
     #[arg(help_heading = GLOBAL)]

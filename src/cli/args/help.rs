@@ -128,7 +128,7 @@ mod tests {
             let help = output(line);
             assert_eq!(headings(&help, "    --endpoints"), ["Connection options"], "{help}");
             assert_eq!(headings(&help, "    --token-file"), ["Authentication options"], "{help}");
-            assert_eq!(headings(&help, "    --env"), ["Global options"], "{help}");
+            assert_eq!(headings(&help, "-e, --env"), ["Global options"], "{help}");
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Deserialize;
 
-use super::shared::Read;
+use super::shared::{Namespace, Read};
 use super::units::{age, bytes};
 
 #[derive(Debug, Subcommand)]
@@ -174,9 +174,8 @@ pub(crate) struct AuditFilter {
     /// Filter by exact actor name. A personal token's name is `OWNER via TOKEN`.
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub(crate) actor: String,
-    /// Filter by namespace, without its children.
-    #[arg(long, value_name = "NS", default_value = "", hide_default_value = true)]
-    pub(crate) namespace: String,
+    #[command(flatten)]
+    pub(crate) namespace: Namespace,
     /// Filter by entry key.
     #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
     pub(crate) key: String,
@@ -204,6 +203,12 @@ pub(crate) enum Keys {
     List,
     /// Rotate keys without downtime.
     Rotate(RotateKeys),
+    /// Show the progress of a key rotation.
+    Status {
+        /// Wait until all secrets are re-encrypted.
+        #[arg(long)]
+        wait: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -211,13 +216,15 @@ pub(crate) struct RotateKeys {
     /// Keys to rotate.
     #[arg(value_enum, value_name = "TARGET")]
     pub(crate) target: RotationTarget,
-    /// Only rotate the keys for this namespace.
-    #[arg(long, value_name = "NS", default_value = "", hide_default_value = true)]
-    pub(crate) namespace: String,
+    #[command(flatten)]
+    pub(crate) namespace: Namespace,
     /// For `data`, discard secrets whose master key is lost so that new secrets can be written. For
     /// `master`, proceed even if a node is missing the new key.
     #[arg(long)]
     pub(crate) force: bool,
+    /// Wait until all secrets are re-encrypted.
+    #[arg(long)]
+    pub(crate) wait: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -1,5 +1,6 @@
 //! Arguments shared by several commands.
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use llm_config_client::v1;
 
@@ -42,6 +43,25 @@ pub(crate) struct Target {
     /// Entry key.
     #[arg(value_name = "KEY")]
     pub(crate) key: String,
+}
+
+pub(super) const POSITIONAL_NAMESPACE: &str = "positional_namespace";
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct Namespace {
+    /// Only include this namespace, without its children.
+    #[arg(id = POSITIONAL_NAMESPACE, value_name = "NS", value_parser = NonEmptyStringValueParser::new())]
+    positional: Option<String>,
+    /// Alternative to the NS argument.
+    #[arg(long, value_name = "NS", conflicts_with = POSITIONAL_NAMESPACE)]
+    namespace: Option<String>,
+}
+
+impl Namespace {
+    /// Returns an empty string if no namespace was specified.
+    pub(crate) fn name(&self) -> &str {
+        self.positional.as_deref().or(self.namespace.as_deref()).unwrap_or_default()
+    }
 }
 
 #[derive(Debug, Args)]

@@ -44,6 +44,7 @@ pub(crate) async fn run(session: &Session, command: Audit) -> anyhow::Result<()>
 
 fn request(filter: AuditFilter) -> Result<v1::ListAuditRequest, Usage> {
     let AuditFilter { kind, actor, namespace, key, from, to } = filter;
+    let namespace = namespace.name().to_owned();
     let mut request =
         v1::ListAuditRequest { r#type: kind, actor, namespace, key, ..Default::default() };
     let invalid =
@@ -249,7 +250,7 @@ mod tests {
         AuditFilter {
             kind: "config.set".into(),
             actor: String::new(),
-            namespace: String::new(),
+            namespace: crate::args::Namespace::default(),
             key: String::new(),
             from: from.map(str::to_owned),
             to: None,

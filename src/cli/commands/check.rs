@@ -15,7 +15,7 @@ use crate::commands::import::{Step, parts, parts_beside};
 use crate::error::is_write_denied;
 use crate::output::{self, cell, name, table};
 use crate::session::dry_run::{Finding, findings, set};
-use crate::session::{Session, layers};
+use crate::session::{Session, hints, layers};
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct Problem {
@@ -52,6 +52,9 @@ pub(crate) async fn run(session: &Session, args: Check) -> anyhow::Result<()> {
             [name(&problem.key), name(layer), cell(&problem.path), cell(&problem.message)]
         }),
     })?;
+    if checked + secrets == 0 {
+        hints::explain_empty(session, &args.namespace, None).await;
+    }
     if secrets > 0 {
         say!("skipped {} (secrets are not checked)", output::entries(secrets));
     }

@@ -1,6 +1,5 @@
-//! The commands that read or write entries: `get`, `set`, `delete`, `list`, `history`, `rollback`, `diff` and `resolve`.
+//! The commands that read or write entries: `get`, `delete`, `list`, `history`, `rollback`, `diff` and `resolve`.
 
-use anyhow::Context as _;
 use llm_config_api_types::{Json, NamespaceItem, Resolved, replace_value, set_request};
 use llm_config_client::v1;
 use llm_config_client::v1::txn_op::Op;
@@ -10,13 +9,13 @@ use serde::Serialize;
 
 use crate::args::{self, Format, names};
 use crate::commands::clients::{self, Written};
-use crate::commands::{changes, import, rollouts, value, workflow};
+use crate::commands::{changes, import, rollouts, workflow};
 use crate::error::Usage;
 use crate::output::view::{EntryView, entries_table, history_table, raw, views};
 use crate::output::{self, Output, cell, diff, name, table};
-use crate::session::inheritance::{self, Lookup};
+use crate::session::hints::{self, Lookup};
 use crate::session::pagination::{self, PAGE_LIMIT};
-use crate::session::{Session, dry_run, layers, plaintext_history, stored};
+use crate::session::{Session, dry_run, layers, stored};
 
 const NAMESPACES_PAGE_LIMIT: u32 = 1000;
 
@@ -32,14 +31,11 @@ pub(crate) async fn get(session: &Session, args: args::Get) -> anyhow::Result<()
         version: args.version,
         reveal: args.reveal,
     };
-    let mut result = session.client.get(request.clone()).await.map_err(anyhow::Error::new);
-    if let Err(error) = &mut result
-        && !args.resolve
-        && args.version.is_none()
-    {
-        inheritance::add_hint(&session.client, error, request, Lookup::Value).await;
-    }
-    let entry = EntryView::new(result?)?;
+    let result = session.client.get(request.clone()).await;
+    let lookup = if args.version.is_some() { Lookup::History } else { Lookup::Value };
+    let entry =
+        hints::explain_missing(session, result, (&request.namespace, &request.key), lookup).await?;
+    let entry = EntryView::new(entry)?;
     if args.string {
         let value = entry.raw().as_deref().and_then(Tree::of);
         let Some(Tree::String(text)) = value else {
@@ -57,37 +53,6 @@ pub(crate) async fn get(session: &Session, args: args::Get) -> anyhow::Result<()
         ));
     }
     Ok(())
-}
-
-pub(crate) async fn set(session: &Session, args: args::Set) -> anyhow::Result<()> {
-    let json = value::read(&args)?;
-    let args::Target { namespace, key } = args.target;
-    let address = (namespace, key, session.global.environment());
-    if !args.allow_empty {
-        value::check_secret(&session.client, &address, json.as_bytes(), args.secret).await?;
-    }
-    let (namespace, key, environment) = address;
-    let request = v1::SetRequest {
-        namespace,
-        key,
-        environment,
-        value: json.into(),
-        comment: args.write.comment.text,
-        expected_version: args.write.expected_version,
-        idempotency_key: args.write.idempotency_key,
-        secret: args.secret,
-        ..args.details.request()
-    };
-    if let Some(why) = args.propose.why {
-        return changes::propose(session, changes::txn_from_set(request), why).await;
-    }
-    let response = session.client.set(request).await?;
-    let entry = response.entry.context("the response is missing the entry")?;
-    if args.secret == Some(true) {
-        plaintext_history::warn(&session.client, &entry).await;
-    }
-    rollouts::warn(session, &entry.namespace, |key| key == entry.key).await;
-    print_entry(EntryView::new(entry)?, session.output)
 }
 
 pub(crate) async fn delete(session: &Session, args: args::DeleteEntries) -> anyhow::Result<()> {
@@ -116,7 +81,10 @@ pub(crate) async fn delete(session: &Session, args: args::DeleteEntries) -> anyh
         comment: args.write.comment.text,
         idempotency_key: args.write.idempotency_key,
     };
-    let v1::DeleteResponse { version, revision } = session.client.delete(request).await?;
+    let result = session.client.delete(request.clone()).await;
+    let v1::DeleteResponse { version, revision } =
+        hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
+            .await?;
     let deletion = Deleted { version, revision };
     session.output.print(&deletion, |deletion| {
         let row = [deletion.version, deletion.revision];
@@ -140,6 +108,9 @@ pub(crate) async fn list(session: &Session, args: args::ListEntries) -> anyhow::
         Ok((page.items, page.next_cursor))
     })
     .await?;
+    if entries.is_empty() && args.prefix.is_empty() {
+        hints::explain_empty(session, &args.namespace, Some("run `resolve`")).await;
+    }
     if !all && !workflow::selects_rollouts(&args.prefix) {
         hide_rows(session.output, &mut entries, "rollout", |entry| {
             is_rollout(&entry.key, &entry.value)
@@ -176,7 +147,7 @@ pub(crate) async fn namespaces(session: &Session, args: args::Namespaces) -> any
 
 pub(crate) async fn history(session: &Session, args: args::ReadTarget) -> anyhow::Result<()> {
     let read = args.read.consistency.options();
-    let mut result = pagination::all(async |cursor| {
+    let result = pagination::all(async |cursor| {
         let request = v1::HistoryRequest {
             namespace: args.target.namespace.clone(),
             key: args.target.key.clone(),
@@ -189,16 +160,8 @@ pub(crate) async fn history(session: &Session, args: args::ReadTarget) -> anyhow
         Ok((page.items, page.next_cursor))
     })
     .await;
-    if let Err(error) = &mut result {
-        let request = v1::GetRequest {
-            namespace: args.target.namespace,
-            key: args.target.key,
-            environment: session.global.environment(),
-            read: Some(read),
-            ..Default::default()
-        };
-        inheritance::add_hint(&session.client, error, request, Lookup::History).await;
-    }
+    let args::Target { namespace, key } = &args.target;
+    let result = hints::explain_missing(session, result, (namespace, key), Lookup::History).await;
     session.output.print(&EntryView::all(result?)?, |versions| history_table(versions))
 }
 
@@ -218,7 +181,10 @@ pub(crate) async fn rollback(session: &Session, args: args::Rollback) -> anyhow:
         expected_version: args.write.expected_version,
         idempotency_key: args.write.idempotency_key,
     };
-    let entry = session.client.rollback(request).await?;
+    let result = session.client.rollback(request.clone()).await;
+    let entry =
+        hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
+            .await?;
     rollouts::warn(session, &entry.namespace, |key| key == entry.key).await;
     let written = Written {
         namespace: entry.namespace.clone(),
@@ -347,6 +313,9 @@ pub(crate) async fn resolve(session: &Session, args: args::Resolve) -> anyhow::R
     // The previewed proposal may be the one that starts a rollout.
     let shows_rollouts = args.all || args.change.is_some();
     let mut response = layers::resolve(&session.client, request, args.change).await?;
+    if response.values.is_empty() {
+        hints::explain_empty(session, &response.namespace, None).await;
+    }
     if !shows_rollouts {
         hide_rows(session.output, &mut response.values, "rollout", |resolved| {
             is_rollout(&resolved.key, &resolved.value)
@@ -379,6 +348,6 @@ fn hide_rows<T>(output: Output, rows: &mut Vec<T>, noun: &str, is_hidden: impl F
     }
 }
 
-fn print_entry(entry: EntryView, output: Output) -> anyhow::Result<()> {
+pub(super) fn print_entry(entry: EntryView, output: Output) -> anyhow::Result<()> {
     output.print(&entry, |entry| entries_table(std::slice::from_ref(entry)))
 }

@@ -9,10 +9,10 @@ use serde_json::value::RawValue;
 
 use crate::args::{Consistency, Export, ExportFormat, Format};
 use crate::commands::workflow::Workflow;
-use crate::formats::{litellm, yaml};
+use crate::formats::{dotenv, litellm, yaml};
 use crate::output;
 use crate::output::view::raw;
-use crate::session::{Session, layers};
+use crate::session::{Session, hints, layers};
 
 /// The entries of a namespace in one environment, at one revision.
 #[derive(Debug, Default)]
@@ -29,9 +29,14 @@ pub(crate) struct Current {
 }
 
 pub(crate) async fn run(session: &Session, export: &Export) -> anyhow::Result<()> {
-    let document = document(session, export, &read(session, export).await?)?;
+    let response = read(session, export).await?;
+    let document = document(session, export, &response)?;
     output::write(&document.text)?;
     say!("{}", document.summary);
+    if response.values.is_empty() {
+        let inherited = (!export.resolve).then_some("add `--resolve`");
+        hints::explain_empty(session, export.namespace.name(), inherited).await;
+    }
     Ok(())
 }
 
@@ -42,9 +47,9 @@ pub(crate) struct Document {
 }
 
 impl Document {
-    /// Returns true if nothing was exported. An empty document looks the same in every format.
+    /// Returns true if nothing was exported.
     pub(crate) fn is_empty(&self) -> bool {
-        self.text == "{}\n"
+        matches!(self.text.as_str(), "" | "{}\n")
     }
 }
 
@@ -53,7 +58,8 @@ pub(crate) async fn read(
     session: &Session,
     export: &Export,
 ) -> anyhow::Result<v1::ResolveResponse> {
-    let (namespace, environment) = (export.namespace.clone(), session.global.environment());
+    let (namespace, environment) =
+        (export.namespace.name().to_owned(), session.global.environment());
     let read = Some(Consistency::Linearizable.options());
     if export.resolve {
         let request = v1::ResolveRequest { namespace, environment, read, reveal: false };
@@ -83,7 +89,7 @@ pub(crate) fn document(
     let (mut secrets, mut rollouts, mut proposals) = (0, 0, 0);
     for resolved in &read.values {
         let is_layered = !resolved.namespace.is_empty();
-        let namespace = if is_layered { &resolved.namespace } else { &export.namespace };
+        let namespace = if is_layered { &resolved.namespace } else { export.namespace.name() };
         match Workflow::of(namespace, &resolved.key, &resolved.value) {
             Some(Workflow::Rollout) if !export.include_rollouts => rollouts += 1,
             Some(Workflow::Proposal) => proposals += 1,
@@ -101,13 +107,14 @@ pub(crate) fn document(
             format!("{}\n", serde_json::to_string_pretty(&values)?)
         }
         (None, Format::Yaml) => yaml::of(&values)?,
+        (Some(ExportFormat::Dotenv), _) => dotenv::write(&values)?,
         (Some(ExportFormat::Litellm), Format::Json) => litellm::write(&values)?.pretty() + "\n",
         (Some(ExportFormat::Litellm), _) => yaml::document(&litellm::write(&values)?),
     };
     let mut summary = format!(
         "{} from {:?} ({}) at revision {}",
         output::entries(values.len()),
-        export.namespace,
+        export.namespace.name(),
         session.global.environment(),
         read.revision,
     );

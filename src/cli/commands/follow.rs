@@ -95,7 +95,7 @@ impl Entries {
 pub(crate) async fn run(session: &Session, export: &Export, file: &Path) -> anyhow::Result<()> {
     ensure!(!file.is_dir(), Usage(format!("{} is a directory", file.display())));
     let report = v1::ReportRequest {
-        namespace: export.namespace.clone(),
+        namespace: export.namespace.name().to_owned(),
         environment: session.global.environment(),
         name: export.name.clone().unwrap_or_default(),
         sdk: "export".to_owned(),
@@ -213,7 +213,7 @@ impl FileSync<'_> {
         let environment: Environment = self.session.global.environment().parse()?;
         let without_fallback = !self.export.resolve;
         let watch = self.session.client.watch(v1::WatchRequest {
-            namespace: self.export.namespace.clone(),
+            namespace: self.export.namespace.name().to_owned(),
             environment: if without_fallback { environment.to_string() } else { String::new() },
             from_revision: values.revision + 1,
             ..Default::default()
@@ -237,7 +237,7 @@ impl FileSync<'_> {
         } else if !matches!(existing.trim_ascii(), b"" | b"{}") {
             self.check_emptiness(&document).await?;
         }
-        if existing == document.text.as_bytes() {
+        if existing == document.text.as_bytes() && self.file.exists() {
             return Ok(());
         }
         if self.export.run.is_some() {
@@ -257,7 +257,7 @@ impl FileSync<'_> {
         let cluster_id = self.session.client.status().await?.cluster_id;
         ensure!(
             self.cluster.as_ref() == Some(&cluster_id),
-            "the file would be empty. Check --endpoints, --namespace and --env, or restore the \
+            "the file would be empty. Check the namespace, --endpoints and --env, or restore the \
              entries. If this is intended, delete the file. Cluster {cluster_id} returned {}",
             document.summary
         );

@@ -1,17 +1,22 @@
 //! The `keys` command, which lists and rotates encryption keys. Key material never leaves the
 //! server.
 
-use llm_config_api_types::{KeysView, RotateView};
+use std::time::Duration;
+
+use llm_config_api_types::{KeyStatusView, KeysView, RotateView};
 use llm_config_client::v1;
 
 use crate::args::{Keys, RotateKeys, RotationTarget};
 use crate::output::{cell, name, table, yes_or_no};
 use crate::session::Session;
 
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 pub(crate) async fn run(session: &Session, command: Keys) -> anyhow::Result<()> {
     match command {
         Keys::List => list(session).await,
         Keys::Rotate(args) => rotate(session, args).await,
+        Keys::Status { wait } => status(session, wait).await,
     }
 }
 
@@ -50,24 +55,69 @@ async fn rotate(session: &Session, args: RotateKeys) -> anyhow::Result<()> {
     let (target, hint) = match args.target {
         RotationTarget::Data => (
             v1::RotationTarget::Data,
-            "new secrets use the new keys; existing secrets are being re-encrypted in the background",
+            "new secrets use the new keys; existing secrets are being re-encrypted in the background; check the progress with `llm-config keys status`",
         ),
         RotationTarget::Master => (
             v1::RotationTarget::Master,
             "once `keys list` no longer shows the old master key, remove it from the nodes; keep a copy to restore older backups",
         ),
     };
-    let request = v1::RotateKeysRequest { target: target.into(), namespace: args.namespace };
+    let request = v1::RotateKeysRequest {
+        target: target.into(),
+        namespace: args.namespace.name().to_owned(),
+    };
     let rotation = RotateView::from(session.forced(args.force).rotate_keys(request).await?);
     session.output.print(&rotation, |rotation| {
         table(["KEYS CHANGED"], [rotation.keys], |keys| [keys.to_string()])
     })?;
+    if args.wait {
+        fetch_status(session, true).await?;
+    }
     if target == v1::RotationTarget::Master && rotation.keys == 0 {
         say!(
             "all data keys already use the current master key; if you just updated the key file, retry in a few seconds"
         );
+    } else if args.wait && target == v1::RotationTarget::Data {
+        say!("the rotation is complete");
     } else {
         say!("{hint}");
     }
     Ok(())
+}
+
+async fn status(session: &Session, wait: bool) -> anyhow::Result<()> {
+    session.output.print(&fetch_status(session, wait).await?, |status| {
+        let header = ["ROTATING", "NAMESPACES", "KEYS TO ROTATE", "KEYS TO REWRAP", "UNREADABLE"];
+        table(header, [status], |status| {
+            [
+                yes_or_no(status.rotating),
+                status.namespaces.to_string(),
+                status.keys_to_rotate.to_string(),
+                status.keys_to_rewrap.to_string(),
+                status.unreadable_keys.to_string(),
+            ]
+        })
+    })
+}
+
+/// Fetches the status. With `wait`, reports the progress until the rotation is complete.
+async fn fetch_status(session: &Session, wait: bool) -> anyhow::Result<KeyStatusView> {
+    let (mut remaining, mut has_warned) = (0, false);
+    loop {
+        let status = session.client.get_key_status(v1::GetKeyStatusRequest {}).await?;
+        if status.unreadable_keys > 0 && !std::mem::replace(&mut has_warned, true) {
+            let node = status.node_id;
+            say!(
+                "node {node} is missing a master key, so it cannot re-encrypt some secrets; see `llm-config keys list`"
+            );
+        }
+        if !wait || !status.rotating {
+            return Ok(status.into());
+        }
+        if remaining != status.keys_to_rotate {
+            remaining = status.keys_to_rotate;
+            say!("data keys left to rotate: {remaining}");
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }

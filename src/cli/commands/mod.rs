@@ -21,6 +21,7 @@ pub(crate) mod policies;
 pub(crate) mod roles;
 pub(crate) mod rollouts;
 pub(crate) mod schema;
+pub(crate) mod set;
 pub(crate) mod status;
 pub(crate) mod tokens;
 pub(crate) mod txn;

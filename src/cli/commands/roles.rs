@@ -9,6 +9,7 @@ use serde::Deserialize;
 use crate::args::{Grant, PutRole, Roles};
 use crate::error::Usage;
 use crate::formats::document;
+use crate::formats::size::Layout;
 use crate::output::view::views;
 use crate::output::{Output, cell, or_all, or_dash, table};
 use crate::session::Session;
@@ -70,7 +71,7 @@ fn role(args: PutRole) -> anyhow::Result<v1::Role> {
     let grants = match file {
         Some(file) => {
             let parse = |json: &str| document::typed::<RoleFile>(json);
-            let role = document::read(&file, None, FILE_BYTES_MAX, parse)?;
+            let role = document::read(&file, None, Layout::Value, FILE_BYTES_MAX, parse)?;
             description = role.description;
             role.grants
         }

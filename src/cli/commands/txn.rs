@@ -14,6 +14,7 @@ use crate::args::Txn;
 use crate::commands::{changes, value};
 use crate::error::Usage;
 use crate::formats::document;
+use crate::formats::size::Layout;
 use crate::output::diff::{Preview, State};
 use crate::output::view::{EntryView, raw};
 use crate::output::{self, Output, cell, name, table};
@@ -46,7 +47,9 @@ pub(crate) async fn run(session: &Session, args: Txn) -> anyhow::Result<()> {
     let defaults = Defaults { environment, comment: &args.comment.text };
     let mut request = match &args.file {
         Some(file) => {
-            document::read(file, args.format, FILE_BYTES_MAX, |json| read(json, defaults))?
+            document::read(file, args.format, Layout::Transaction, FILE_BYTES_MAX, |json| {
+                read(json, defaults)
+            })?
         }
         None => from_options(&args, defaults)?,
     };
@@ -301,7 +304,10 @@ mod tests {
 
     fn parse(text: &str) -> anyhow::Result<v1::TxnRequest> {
         let file = std::path::Path::new("-");
-        read(&document::json(text, None, file, &mut Warnings::default())?, DEFAULTS)
+        read(
+            &document::json(text, None, Layout::Transaction, file, &mut Warnings::default())?,
+            DEFAULTS,
+        )
     }
 
     fn fails(text: &str) -> String {

@@ -5,36 +5,79 @@ use std::path::Path;
 use llm_config_client::Client;
 use serde_json::value::RawValue;
 
-use crate::args::Set;
+use crate::args::{FileFormat, Set};
 use crate::error::Usage;
-use crate::formats::input;
+use crate::formats::size::{self, Layout};
+use crate::formats::{document, input};
 use crate::session::dry_run::EntryAddress;
 use crate::session::stored;
 
-/// Larger than the server's limit, so that the server reports oversized values.
+/// Larger than the server's limit, to leave room for whitespace.
 const BYTES_MAX: u64 = 16 << 20;
 
 /// Reads the VALUE argument and returns it as JSON.
 pub(crate) fn read(args: &Set) -> anyhow::Result<String> {
+    let path = Path::new(&args.value);
+    if args.format.is_some() || (!args.string && has_document_extension(path) && path.exists()) {
+        return read_document(path, args.format);
+    }
     let mut text = args.value.clone();
     if text == "-" {
-        text = input::text(Path::new("-"), BYTES_MAX)?;
+        text = input::text(path, BYTES_MAX)?;
+        anyhow::ensure!(
+            args.string || !text.trim().is_empty(),
+            Usage("stdin is empty; check the file or command that provides the value".to_owned())
+        );
         // Strip the trailing newline that editors add. It is never part of a key or password.
         if args.string && args.secret == Some(true) {
             let line = text.strip_suffix('\n').map(|text| text.strip_suffix('\r').unwrap_or(text));
             text = line.unwrap_or(&text).to_owned();
         }
     }
-    if args.string {
+    let json = if args.string {
         if let Some(file) = file(&text) {
             say!(
                 "storing the literal string {text:?}; use `- < {file}` to store the file's contents"
             );
         }
-        return Ok(serde_json::to_string(&text)?);
+        serde_json::to_string(&text)?
+    } else {
+        let hint = match args.value.as_str() {
+            "-" => "add --string to store it as a string, or `--format yaml` to read YAML",
+            _ if path.is_file() => {
+                "add --format to read this file, or use `- --string < FILE` to store its text"
+            }
+            _ if has_document_extension(path) => {
+                "check the path, or add --string to store it as a string"
+            }
+            _ => "add --string to store it as a string",
+        };
+        let json = json(&text, hint);
+        json.map_err(|reason| Usage(format!("VALUE {reason}")))?.get().to_owned()
+    };
+    size::check_json(&json, Layout::Value)?;
+    Ok(json)
+}
+
+/// Other files need `--format`, because a YAML parser accepts most plain text but joins its lines.
+fn has_document_extension(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    ["json", "yaml", "yml"].iter().any(|known| extension.eq_ignore_ascii_case(known))
+}
+
+/// Reads a file that contains one value, and returns the value as JSON.
+pub(crate) fn read_document(path: &Path, format: Option<FileFormat>) -> anyhow::Result<String> {
+    document::read(path, format, Layout::Value, BYTES_MAX, |json| {
+        Ok(serde_json::from_str::<&RawValue>(json)?.get().to_owned())
+    })
+}
+
+/// Warns about a blank string from stdin, which usually comes from an empty file or a failed
+/// command.
+pub(crate) fn warn_if_blank(json: &str) {
+    if is_blank(json.as_bytes()) {
+        say!("warning: stdin is empty, so the new value is a blank string; check your input file");
     }
-    let json = json(&text, "add --string to store it as a string");
-    Ok(json.map_err(|reason| Usage(format!("VALUE {reason}")))?.get().to_owned())
 }
 
 /// Parses `text` as JSON. On failure, the error includes a hint on how to fix the input.

@@ -15,6 +15,7 @@ use serde_json::value::RawValue;
 
 use crate::args::FileFormat;
 use crate::error::Usage;
+use crate::formats::size::{self, Layout, TooLarge};
 use crate::formats::warnings::Warnings;
 use crate::formats::yaml::{self, Reader};
 use crate::formats::{TOML_UNSUPPORTED, dotenv, input, langfuse, litellm};
@@ -26,14 +27,19 @@ pub(crate) type Entries = Vec<(String, Box<RawValue>)>;
 pub(crate) fn read<T>(
     file: &Path,
     format: Option<FileFormat>,
+    layout: Layout,
     limit: u64,
     parse: impl FnOnce(&str) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let text = input::text(file, limit)?;
     let path = file.display();
     let mut warnings = Warnings::default();
-    let result = json(&text, format, file, &mut warnings).and_then(|json| parse(&json));
-    let value = result.map_err(|error| Usage(format!("{path}: {error:#}")))?;
+    let result = json(&text, format, layout, file, &mut warnings).and_then(|json| parse(&json));
+    let value = result.map_err(|error| match error.downcast_ref() {
+        // Use the same exit code as when the server rejects the value.
+        Some(TooLarge::Value(_)) => error.context(path.to_string()),
+        _ => Usage(format!("{path}: {error:#}")).into(),
+    })?;
     for warning in warnings.messages() {
         say!("{path}: {warning}");
     }
@@ -44,6 +50,7 @@ pub(crate) fn read<T>(
 pub(crate) fn json<'a>(
     text: &'a str,
     format: Option<FileFormat>,
+    layout: Layout,
     file: &Path,
     warnings: &mut Warnings,
 ) -> anyhow::Result<Cow<'a, str>> {
@@ -53,20 +60,36 @@ pub(crate) fn json<'a>(
     let compact = |tree: Tree| tree.compact().into();
     let json = match format {
         _ if text.trim().is_empty() => bail!("file is empty; use {{}} for an empty object"),
+        // YAML reads an empty document as null, which would replace the entry's value.
+        FileFormat::Yaml if layout == Layout::Value && has_only_comments(text) => {
+            bail!("file contains no value; use `null` to store null")
+        }
         FileFormat::Json => input::json(text).map(|_| text.into()),
-        FileFormat::Yaml => yaml::read(text, Reader::Any, warnings).map(compact),
+        FileFormat::Yaml => yaml::read(text, Reader::Any, layout, warnings).map(compact),
         FileFormat::Dotenv => dotenv::read(text, warnings).map(compact),
-        FileFormat::Litellm => yaml::read(text, Reader::Python, warnings)
+        FileFormat::Litellm => yaml::read(text, Reader::Python, Layout::Litellm, warnings)
             .and_then(|file| litellm::read(file, warnings))
             .map(compact),
         FileFormat::Langfuse => langfuse::read(text, warnings).map(compact),
     };
     let is_json = matches!(format, FileFormat::Json | FileFormat::Langfuse);
-    json.map_err(|error| match likely_cause(text, is_json) {
-        _ if is_toml => anyhow!(TOML_UNSUPPORTED),
-        Some(cause) => anyhow!("{error:#}; {cause}"),
-        None => error,
-    })
+    let json: Cow<'a, str> = json.map_err(|error| {
+        if error.is::<TooLarge>() {
+            return error;
+        }
+        match likely_cause(text, is_json) {
+            _ if is_toml => anyhow!(TOML_UNSUPPORTED),
+            Some(cause) => anyhow!("{error:#}; {cause}"),
+            None => error,
+        }
+    })?;
+    size::check_json(&json, layout)?;
+    Ok(json)
+}
+
+fn has_only_comments(text: &str) -> bool {
+    let mut lines = text.split(['\r', '\n']).map(|line| line.split('#').next().unwrap_or_default());
+    lines.all(|line| matches!(line.trim(), "" | "---" | "..."))
 }
 
 fn detect_format(text: &str, file: &Path) -> FileFormat {
@@ -120,7 +143,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str, name: &str) -> anyhow::Result<Entries> {
-        entries(&json(text, None, Path::new(name), &mut Warnings::default())?)
+        entries(&json(text, None, Layout::Entries, Path::new(name), &mut Warnings::default())?)
     }
 
     fn texts(text: &str, name: &str) -> Vec<(String, String)> {
@@ -189,7 +212,47 @@ mod tests {
             let aliases = vec![format!("*a{}", i - 1); 10].join(", ");
             bomb.push_str(&format!("a{i}: &a{i} [{aliases}]\n"));
         }
-        assert!(parse(&bomb, "f.yaml").is_err());
+        assert_eq!(
+            parse(&bomb, "f.yaml").unwrap_err().to_string(),
+            "line 6: the value of \"a5\" exceeds the limit of 1 MiB when its YAML aliases are expanded"
+        );
+    }
+
+    fn convert(text: &str, format: FileFormat, layout: Layout) -> anyhow::Result<()> {
+        json(text, Some(format), layout, Path::new("-"), &mut Warnings::default()).map(drop)
+    }
+
+    #[test]
+    fn rejects_oversized_value_in_every_format() {
+        use {FileFormat as F, Layout as L};
+        let large = "x".repeat(3 << 20);
+        for (template, format, layout, subject) in [
+            (r#"{"a": "\",[", "b" : ["@"]}"#, F::Json, L::Entries, "the value of \"b\""),
+            (r#"{"success": [{"value": "@"}]}"#, F::Json, L::Transaction, "a value in \"success\""),
+            (r#"{"a": "@"}"#, F::Json, L::Value, "the value"),
+            // The syntax error on the last line is never reached.
+            ("a: “1”\nb: @\nc: 1\n]", F::Yaml, L::Entries, "line 2: the value of \"b\""),
+            ("model_list:\n- a: @", F::Litellm, L::Entries, "line 2: a value in \"model_list\""),
+            ("A=1\nB=@", F::Dotenv, L::Entries, "the value of \"B\""),
+            (r#"[{"prompt": "@"}]"#, F::Langfuse, L::Entries, "a value"),
+        ] {
+            let error = convert(&template.replace('@', &large), format, layout).unwrap_err();
+            assert_eq!(error.to_string(), format!("{subject} exceeds the limit of 1 MiB"));
+        }
+    }
+
+    #[test]
+    fn reads_exports_of_the_largest_and_deepest_values() {
+        let largest = Tree::String("x".repeat(size::VALUE_BYTES_MAX - 2));
+        let deepest = (0..64).fold(Tree::Plain("1".into()), |inner, _| Tree::Array(vec![inner]));
+        let mut fields = vec![("deep".to_owned(), deepest)];
+        fields.extend((0..4).map(|n| (format!("k{n}"), largest.clone())));
+        let export = Tree::Object(fields);
+        assert_eq!(texts(&export.pretty(), "f.json").len(), 5);
+        assert_eq!(texts(&yaml::document(&export), "f.yaml").len(), 5);
+        let model = |name| format!("- {{model_name: {name}, a: {}}}\n", "x".repeat(700_000));
+        let models = format!("model_list:\n{}{}", model("a"), model("b"));
+        convert(&models, FileFormat::Litellm, Layout::Entries).unwrap();
     }
 
     #[test]

@@ -7,6 +7,7 @@ use llm_config_values::json::Tree;
 use llm_config_values::template;
 
 use crate::formats::input;
+use crate::formats::size::{self, Layout};
 use crate::formats::warnings::Warnings;
 
 pub(crate) const KEY: &str = "prompt/";
@@ -42,7 +43,10 @@ const SKIPPED: &str = "skipped because it is not a request parameter; store it i
 
 /// Converts a single prompt or a list of prompts.
 pub(crate) fn read(text: &str, warnings: &mut Warnings) -> anyhow::Result<Tree> {
-    let file = Tree::of(input::json(text)?).context("JSON is nested too deeply")?;
+    let json = input::json(text)?;
+    let is_list = json.get().starts_with('[');
+    size::check_json(text, if is_list { Layout::Entries } else { Layout::Value })?;
+    let file = Tree::of(json).context("JSON is nested too deeply")?;
     let entries: anyhow::Result<_> = match file {
         Tree::Array(prompts) => {
             let convert = |(index, prompt)| {

@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use crate::formats::warnings::Warnings;
 use crate::formats::yaml;
 
-const MODELS: &str = "model_list";
+pub(crate) const MODELS: &str = "model_list";
 const NAME: &str = "model_name";
 const KEY: &str = "model/";
 /// Field name suffixes that indicate a credential.
@@ -172,11 +172,13 @@ fn normalize_numbers(tree: Tree) -> Tree {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::formats::size::Layout;
     use crate::formats::yaml::Reader;
 
     fn entries(file: &str) -> anyhow::Result<BTreeMap<String, Box<RawValue>>> {
         let warnings = &mut Warnings::default();
-        let Tree::Object(entries) = read(yaml::read(file, Reader::Python, warnings)?, warnings)?
+        let Tree::Object(entries) =
+            read(yaml::read(file, Reader::Python, Layout::Litellm, warnings)?, warnings)?
         else {
             panic!("entries")
         };
@@ -250,7 +252,7 @@ mod tests {
              general_settings: {database_url: 'postgresql://me:SECRET@db/x', a: 'http://db:80/me@x'}\n\
              headers: {Authorization: Bearer SECRET, X-Authorization: Bearer os.environ/KEY}\n";
         let mut warnings = Warnings::default();
-        let tree = yaml::read(file, Reader::Python, &mut warnings).unwrap();
+        let tree = yaml::read(file, Reader::Python, Layout::Litellm, &mut warnings).unwrap();
         read(tree, &mut warnings).unwrap();
         read(Tree::Object(vec![(MODELS.to_owned(), Tree::Array(vec![]))]), &mut warnings).unwrap();
         let mut messages: Vec<String> = warnings.messages().collect();

@@ -2,10 +2,11 @@
 
 pub(crate) mod atomic_file;
 pub(crate) mod document;
-mod dotenv;
+pub(crate) mod dotenv;
 pub(crate) mod input;
 pub(crate) mod langfuse;
 pub(crate) mod litellm;
+pub(crate) mod size;
 pub(crate) mod warnings;
 pub(crate) mod yaml;
 

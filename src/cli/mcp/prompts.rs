@@ -120,8 +120,8 @@ fn read(key: &str, json: &[u8]) -> anyhow::Result<(Prompt, Value)> {
     Ok((prompt, value["variables"].take()))
 }
 
-/// Returns every variable use in order, with a flag for message placeholders. If no schema applies,
-/// a variable may be undeclared.
+/// Returns every variable use in order, with a flag for message placeholders. A variable may be
+/// undeclared.
 fn uses(prompt: &Prompt, is_variable: &dyn Fn(&str) -> bool) -> Vec<(String, bool)> {
     fn texts(content: &Value) -> Vec<&str> {
         match content {
@@ -208,6 +208,15 @@ mod tests {
         for other in ["\"text\"", "[[]]", "{}", "null"] {
             assert!(read("k", other.as_bytes()).is_err(), "{other}");
         }
+    }
+
+    #[test]
+    fn request_keeps_key_order() {
+        let json = br#"{"messages":[],"params":{"z":{"b":1,"a":2}}}"#;
+        assert_eq!(
+            request("k", json, Map::new()).unwrap().to_string(),
+            r#"{"z":{"b":1,"a":2},"messages":[]}"#
+        );
     }
 
     #[test]

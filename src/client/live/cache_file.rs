@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Integers are big-endian. The body is a `ResolveResponse` with the cluster ID appended as field
-//! 1000.
+//! 1000. A multi-tenant config has its own [`Body`].
 //!
 //! If the *sealed* flag is set, the body is encrypted with AES-256-GCM and consists of a 12-byte
 //! nonce, the ciphertext and a 16-byte tag. Everything before the body length is used as associated
@@ -57,8 +57,8 @@ impl std::fmt::Debug for CacheKey {
 }
 
 /// The decoded contents of a cache file.
-pub(super) struct Saved {
-    pub(super) resolution: Resolution,
+pub(super) struct Saved<B = Resolution> {
+    pub(super) values: B,
     pub(super) saved_at: SystemTime,
 }
 
@@ -67,6 +67,33 @@ pub(super) struct Saved {
 struct Origin {
     #[prost(string, tag = "1000")]
     cluster: String,
+}
+
+/// The values that a cache file stores.
+pub(super) trait Body: Sized + Send + Sync + 'static {
+    fn revision(&self) -> u64;
+    fn to_bytes(&self) -> Vec<u8>;
+    fn from_bytes(bytes: &[u8], file: &CacheFile) -> Option<Self>;
+}
+
+impl Body for Resolution {
+    fn revision(&self) -> u64 {
+        self.resolved.revision
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = ResolveResponse::from(&self.resolved).encode_to_vec();
+        bytes.extend(Origin { cluster: self.cluster.clone() }.encode_to_vec());
+        bytes
+    }
+
+    fn from_bytes(bytes: &[u8], file: &CacheFile) -> Option<Self> {
+        let resolved = ResolveResponse::decode(bytes).ok()?;
+        let Origin { cluster } = Origin::decode(bytes).ok()?;
+        (resolved.namespace == file.namespace && resolved.environment == file.environment).then(
+            || Self { resolved: resolved.into(), cluster, revealed: file.revealed, etag: None },
+        )
+    }
 }
 
 /// The reason a cache file cannot be used.
@@ -80,7 +107,7 @@ pub(super) enum Unusable {
 }
 
 impl CacheFile {
-    pub(super) fn load(&self) -> Result<Saved, Unusable> {
+    pub(super) fn load<B: Body>(&self) -> Result<Saved<B>, Unusable> {
         let corrupt = |error: io::Error| Unusable::Corrupt(error.to_string());
         let file = match File::open(&self.path) {
             Ok(file) => file,
@@ -93,7 +120,7 @@ impl CacheFile {
     }
 
     /// Atomically replaces the file. The new file is readable only by its owner.
-    pub(super) fn save(&self, values: &Resolution, confirmed_at: SystemTime) -> Result<(), String> {
+    pub(super) fn save(&self, values: &impl Body, confirmed_at: SystemTime) -> Result<(), String> {
         let bytes = self.encode(values, confirmed_at)?;
         let mut name = self.path.file_name().ok_or("path has no file name")?.to_owned();
         name.push(format!(".{}.tmp", uuid::Uuid::new_v4().simple()));
@@ -117,7 +144,7 @@ impl CacheFile {
         encryption_flag | reveal_flag
     }
 
-    fn encode(&self, values: &Resolution, now: SystemTime) -> Result<Vec<u8>, String> {
+    fn encode(&self, values: &impl Body, now: SystemTime) -> Result<Vec<u8>, String> {
         if self.revealed && self.key.is_none() {
             return Err("caching revealed secrets requires an encryption key".to_owned());
         }
@@ -126,14 +153,13 @@ impl CacheFile {
         bytes.extend(FORMAT.to_be_bytes());
         bytes.push(self.flags());
         bytes.extend(u64::try_from(since).unwrap_or(u64::MAX).to_be_bytes());
-        bytes.extend(values.resolved.revision.to_be_bytes());
+        bytes.extend(values.revision().to_be_bytes());
         for text in [self.namespace.as_str(), self.environment] {
             let length = u16::try_from(text.len()).map_err(|_| "name is too long")?;
             bytes.extend(length.to_be_bytes());
             bytes.extend(text.as_bytes());
         }
-        let mut body = ResolveResponse::from(&values.resolved).encode_to_vec();
-        body.extend(Origin { cluster: values.cluster.clone() }.encode_to_vec());
+        let mut body = values.to_bytes();
         if let Some(key) = &self.key {
             let failure = |_| "failed to encrypt values".to_owned();
             let key = RandomizedNonceKey::new(&AES_256_GCM, &key.0).map_err(failure)?;
@@ -151,7 +177,7 @@ impl CacheFile {
         Ok(bytes)
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<Saved, Unusable> {
+    fn decode<B: Body>(&self, bytes: &[u8]) -> Result<Saved<B>, Unusable> {
         let corrupt = |reason: &str| Unusable::Corrupt(reason.to_owned());
         let foreign = |reason: String| Unusable::Foreign(reason);
         if !bytes.starts_with(MAGIC) {
@@ -197,16 +223,10 @@ impl CacheFile {
             }
             None => body,
         };
-        let decode_error = |_| corrupt("file is corrupt: failed to decode values");
-        let resolved = ResolveResponse::decode(body).map_err(decode_error)?;
-        let Origin { cluster } = Origin::decode(body).map_err(decode_error)?;
-        if resolved.namespace != self.namespace || resolved.environment != self.environment {
-            return Err(corrupt("file contains values from a different namespace"));
-        }
+        let values = B::from_bytes(body, self)
+            .ok_or_else(|| corrupt("file is corrupt: failed to decode values"))?;
         let saved_at = UNIX_EPOCH.checked_add(Duration::from_millis(header.saved_at_ms));
-        let resolution =
-            Resolution { resolved: resolved.into(), cluster, revealed: self.revealed, etag: None };
-        Ok(Saved { resolution, saved_at: saved_at.unwrap_or(UNIX_EPOCH) })
+        Ok(Saved { values, saved_at: saved_at.unwrap_or(UNIX_EPOCH) })
     }
 }
 
@@ -318,8 +338,8 @@ mod tests {
             let file = file(&directory, key);
             let values = Resolution { revealed: key.is_some(), ..values() };
             file.save(&values, SystemTime::now()).unwrap();
-            let contents = file.load().unwrap();
-            assert!(contents.resolution == values);
+            let contents = file.load::<Resolution>().unwrap();
+            assert!(contents.values == values);
             assert!(contents.saved_at.elapsed().unwrap() < Duration::from_secs(60));
             use std::os::unix::fs::PermissionsExt as _;
             assert_eq!(fs::metadata(&file.path).unwrap().permissions().mode() & 0o777, 0o600);
@@ -342,16 +362,16 @@ mod tests {
         for key in [None, Some([7; 32])] {
             let file = file(&directory, key);
             let good = file.encode(&values(), SystemTime::now()).unwrap();
-            assert!(file.decode(&good).is_ok());
+            assert!(file.decode::<Resolution>(&good).is_ok());
             for index in 0..good.len() {
                 for bit in 0..8 {
                     let mut bad = good.clone();
                     bad[index] ^= 1 << bit;
-                    assert!(file.decode(&bad).is_err(), "byte {index}, bit {bit}");
+                    assert!(file.decode::<Resolution>(&bad).is_err(), "byte {index}, bit {bit}");
                 }
-                assert!(file.decode(&good[..index]).is_err(), "cut to {index}");
+                assert!(file.decode::<Resolution>(&good[..index]).is_err(), "cut to {index}");
             }
-            assert!(file.decode(&[&good[..], b"x"].concat()).is_err());
+            assert!(file.decode::<Resolution>(&[&good[..], b"x"].concat()).is_err());
         }
     }
 
@@ -373,7 +393,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let cache = file(&directory, Some([7; 32]));
         let bytes = cache.encode(&values(), SystemTime::now()).unwrap();
-        let decode_error = |file: CacheFile| file.decode(&bytes).err().unwrap();
+        let decode_error = |file: CacheFile| file.decode::<Resolution>(&bytes).err().unwrap();
         assert!(matches!(
             decode_error(CacheFile { namespace: "shop".into(), ..cache.clone() }),
             Unusable::Foreign(_)
@@ -390,8 +410,8 @@ mod tests {
         for file in files {
             assert!(matches!(decode_error(file), Unusable::Corrupt(_)));
         }
-        assert!(matches!(cache.decode(b"#!/bin/sh\n"), Err(Unusable::Foreign(_))));
-        assert_eq!(cache.load().err(), Some(Unusable::Missing));
+        assert!(matches!(cache.decode::<Resolution>(b"#!/bin/sh\n"), Err(Unusable::Foreign(_))));
+        assert_eq!(cache.load::<Resolution>().err(), Some(Unusable::Missing));
     }
 
     #[test]
@@ -402,7 +422,7 @@ mod tests {
         bytes.truncate(bytes.len() - SHA256_OUTPUT_LEN);
         bytes[11] = 2;
         bytes.extend(digest(&SHA256, &bytes.clone()).as_ref());
-        let Err(Unusable::Corrupt(reason)) = file.decode(&bytes) else {
+        let Err(Unusable::Corrupt(reason)) = file.decode::<Resolution>(&bytes) else {
             panic!("expected an error")
         };
         assert!(reason.contains("format 2"), "{reason}");

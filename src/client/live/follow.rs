@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::changes::relevant;
 use super::reader::Reader;
+use super::refresh::Moment;
 use super::state::{Resolution, State, report};
 use super::{Problem, Source};
 use crate::error::{Error, Rejection};
@@ -45,83 +46,49 @@ pub(super) enum Next {
     Watch { after: u64, values: Option<Arc<Resolution>> },
 }
 
-impl<T: DeserializeOwned> Updater<T> {
-    pub(super) async fn run(&self, next: Next) {
-        let Some(reporter) = &self.reporter else { return self.follow(next).await };
-        tokio::select! {
-            () = self.follow(next) => {}
-            _ = reporter.run() => {}
-        }
+/// The values that an [`Updater`] keeps up to date: one namespace, or many tenants.
+pub(super) trait Subscriber: Send + Sync + 'static {
+    type Value: DeserializeOwned + Send + Sync + 'static;
+
+    fn updater(&self) -> &Updater<Self::Value>;
+
+    /// Reloads all values, without retries if `once` is set.
+    fn reload(
+        &self,
+        freshness: Freshness,
+        once: bool,
+    ) -> impl Future<Output = Result<Next, Error>> + Send;
+
+    fn apply(
+        &self,
+        changes: &[WatchResponse],
+        values: Option<Arc<Resolution>>,
+    ) -> impl Future<Output = Next> + Send;
+
+    /// Called at startup and after each step.
+    fn update_report(&self);
+
+    /// Runs alongside the watch and never returns.
+    fn background(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+}
+
+impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Updater<T> {
+    type Value = T;
+
+    fn updater(&self) -> &Self {
+        self
     }
 
-    async fn follow(&self, mut next: Next) {
-        let client = &self.reader.namespace.client;
-        let mut watch = None;
-        let mut failures: u32 = 0;
-        let mut failed_at = Instant::now();
-        loop {
-            if let Some(reporter) = &self.reporter {
-                self.state.borrow().update_report(reporter);
-            }
-            // Reset the backoff based on time rather than on success, because some requests may
-            // keep failing while others succeed.
-            if failed_at.elapsed() > LONG_BACKOFF_MAX * 2 {
-                failures = 0;
-            }
-            let token = client.credential();
-            let result = match next.clone() {
-                Next::Resolve { at_least, newest } => {
-                    // Alternate between read modes. Without a leader, any node that has reached the
-                    // cached revision is good enough.
-                    let retry = Next::Resolve { at_least, newest: !newest };
-                    let result = self.catch_up(at_least, newest, failures > 0).await;
-                    result.map_err(|error| (error, retry))
-                }
-                Next::Watch { after, values } => {
-                    let open = watch.get_or_insert_with(|| self.reader.watch(after));
-                    match self.next_changes(open, after).await {
-                        Ok(changes) => Ok(self.apply(&changes, values).await),
-                        Err(error) => {
-                            watch = None;
-                            let newest = is_gap(&error);
-                            Err((error, Next::Resolve { at_least: after, newest }))
-                        }
-                    }
-                }
-            };
-            match result {
-                Ok(step) => next = step,
-                Err((error, step)) => {
-                    let is_unauthenticated =
-                        error.rejection().is_some_and(Rejection::is_unauthenticated);
-                    if !is_gap(&error) {
-                        self.report_link(error);
-                    }
-                    if is_unauthenticated {
-                        client.wait_for_new_token(token.as_ref(), TOKEN_BACKOFF).await;
-                    } else {
-                        tokio::time::sleep(backoff_within(failures, LONG_BACKOFF_MAX)).await;
-                    }
-                    failures = failures.saturating_add(1);
-                    failed_at = Instant::now();
-                    next = step;
-                }
-            }
-        }
-    }
-
-    /// Reloads the full namespace.
-    async fn catch_up(&self, at_least: u64, newest: bool, once: bool) -> Result<Next, Error> {
-        let freshness = if newest {
-            Freshness { linearizable: Some(true), ..Freshness::default() }
-        } else {
-            Freshness { min_revision: Some(at_least), ..self.reader.namespace.freshness }
-        };
+    async fn reload(&self, freshness: Freshness, once: bool) -> Result<Next, Error> {
         let current = Arc::clone(&self.state.borrow().resolution);
-        tokio::time::sleep(current.resolved.spread()).await;
+        if !self.reader.clock.refresh.has_waiters() {
+            tokio::time::sleep(current.resolved.spread()).await;
+        }
         let latest = self.reader.resolve(freshness, once, Some(&current)).await?;
         let revision = latest.resolved.revision;
-        if revision < at_least && !newest {
+        if let Some(at_least) = freshness.min_revision.filter(|at_least| revision < *at_least) {
             return Err(Error::NotSent {
                 reason: format!("node returned revision {revision}, expected at least {at_least}"),
             });
@@ -146,6 +113,109 @@ impl<T: DeserializeOwned> Updater<T> {
         self.publish_last_valid(states).await;
         let revision = changes.last().map_or(0, |change| change.revision);
         Next::Resolve { at_least: revision, newest: false }
+    }
+
+    fn update_report(&self) {
+        if let Some(reporter) = &self.reporter {
+            self.state.borrow().update_report(reporter);
+        }
+    }
+}
+
+impl<T: DeserializeOwned> Updater<T> {
+    pub(super) async fn run(&self, subscriber: &impl Subscriber, next: Next) {
+        let report = async {
+            if let Some(reporter) = &self.reporter {
+                reporter.run().await;
+            }
+        };
+        tokio::join!(self.follow(subscriber, next), report, subscriber.background());
+    }
+
+    async fn follow(&self, subscriber: &impl Subscriber, mut next: Next) {
+        let client = &self.reader.namespace.client;
+        let refresh = &self.reader.clock.refresh;
+        let mut watch = None;
+        let mut failures: u32 = 0;
+        let mut failed_at = Instant::now();
+        loop {
+            subscriber.update_report();
+            // Reset the backoff based on time rather than on success, because some requests may
+            // keep failing while others succeed.
+            if failed_at.elapsed() > LONG_BACKOFF_MAX * 2 {
+                failures = 0;
+            }
+            let token = client.credential();
+            let result = match next.clone() {
+                Next::Resolve { at_least, newest } => {
+                    // Alternate between read modes. Without a leader, any node that has reached the
+                    // cached revision is good enough.
+                    let retry = Next::Resolve { at_least, newest: !newest };
+                    let result = self.catch_up(subscriber, at_least, newest, failures > 0).await;
+                    result.map_err(|error| (error, retry))
+                }
+                Next::Watch { after, values } => {
+                    let open = watch.get_or_insert_with(|| self.reader.watch(after));
+                    let changes = tokio::select! {
+                        changes = self.next_changes(open, after) => changes,
+                        () = refresh.requested.notified() => {
+                            // The watch may not have survived a freeze.
+                            (watch, next) = (None, Next::Resolve { at_least: after, newest: true });
+                            continue;
+                        }
+                    };
+                    match changes {
+                        Ok(changes) => Ok(subscriber.apply(&changes, values).await),
+                        Err(error) => {
+                            watch = None;
+                            let newest = is_gap(&error);
+                            Err((error, Next::Resolve { at_least: after, newest }))
+                        }
+                    }
+                }
+            };
+            match result {
+                Ok(step) => next = step,
+                Err((error, step)) => {
+                    let is_unauthenticated =
+                        error.rejection().is_some_and(Rejection::is_unauthenticated);
+                    if !is_gap(&error) {
+                        self.report_link(error);
+                    }
+                    if is_unauthenticated {
+                        client.wait_for_new_token(token.as_ref(), TOKEN_BACKOFF).await;
+                    } else {
+                        // Retry sooner for a caller that is waiting.
+                        let exponent =
+                            if refresh.has_waiters() { failures.min(3) } else { failures };
+                        let backoff = backoff_within(exponent, LONG_BACKOFF_MAX);
+                        tokio::time::timeout(backoff, refresh.requested.notified()).await.ok();
+                    }
+                    failures = failures.saturating_add(1);
+                    failed_at = Instant::now();
+                    next = step;
+                }
+            }
+        }
+    }
+
+    /// Reloads all values.
+    async fn catch_up(
+        &self,
+        subscriber: &impl Subscriber,
+        at_least: u64,
+        newest: bool,
+        once: bool,
+    ) -> Result<Next, Error> {
+        let freshness = if newest {
+            Freshness { linearizable: Some(true), ..Freshness::default() }
+        } else {
+            Freshness { min_revision: Some(at_least), ..self.reader.namespace.freshness }
+        };
+        let started_at = Moment::now();
+        let next = subscriber.reload(freshness, once).await?;
+        self.reader.clock.refresh.record_load(newest.then_some(started_at));
+        Ok(next)
     }
 
     /// Publishes new values, unless they fail to deserialize or come from a different, empty
@@ -205,7 +275,7 @@ impl<T: DeserializeOwned> Updater<T> {
         let mut other = State { cache_problem, ..fresh };
         let is_new = {
             let state = self.state.borrow();
-            state.source == Source::File || !state.resolution.has_same_values(&other.resolution)
+            state.source != Source::Node || !state.resolution.has_same_values(&other.resolution)
         };
         if is_new {
             let revision = other.resolution.resolved.revision;
@@ -270,6 +340,7 @@ impl<T: DeserializeOwned> Updater<T> {
             reporter.hear(response);
         }
         self.reader.clock.record_contact(0);
+        self.reader.clock.refresh.record_watch_message();
         self.state.send_if_modified(|state| state.link_problem.take().is_some());
     }
 
@@ -289,6 +360,6 @@ impl<T: DeserializeOwned> Updater<T> {
 }
 
 /// Returns whether the watch missed changes and could not resume.
-fn is_gap(error: &Error) -> bool {
+pub(super) fn is_gap(error: &Error) -> bool {
     error.rejection().is_some_and(|rejection| rejection.code == "REVISION_COMPACTED")
 }

@@ -76,7 +76,10 @@ impl<T: DeserializeOwned> Config<T> {
     }
 }
 
-fn resolution<V: Serialize + ?Sized>(values: &V, revision: u64) -> Result<Resolution, Error> {
+pub(super) fn resolution<V: Serialize + ?Sized>(
+    values: &V,
+    revision: u64,
+) -> Result<Resolution, Error> {
     let json = serde_json::to_string(values).map_err(|error| invalid(&error.to_string()))?;
     let values: BTreeMap<String, Box<RawValue>> = serde_json::from_str(&json)
         .map_err(|_| invalid("must be an object that maps keys to values"))?;

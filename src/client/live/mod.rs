@@ -3,13 +3,17 @@
 
 mod cache_file;
 mod changes;
+mod fallback;
 mod follow;
 mod in_memory;
+mod prompt;
 mod reader;
+mod refresh;
 mod rollouts;
 mod start;
 mod state;
 mod task;
+mod tenants;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,12 +29,19 @@ use tokio::sync::watch;
 
 use self::cache_file::CacheKey;
 pub use self::changes::Values;
+use self::fallback::Fallback;
+pub use self::prompt::LivePrompt;
+use self::refresh::Refresh;
 use self::rollouts::Rollouts;
 use self::state::State;
 use self::task::Task;
+pub use self::tenants::Tenants;
 use crate::error::Error;
 use crate::namespace::Namespace;
 use crate::reads::CallFuture;
+
+/// The source and the variant of a fallback value.
+const FALLBACK: &str = "fallback";
 
 /// A builder for a live config, created by [`Namespace::live`]. Resolves to a [`Config<T>`].
 #[derive(Debug)]
@@ -41,6 +52,7 @@ pub struct Live<T> {
     start_timeout: Option<Duration>,
     cache_file: Option<PathBuf>,
     cache_key: Option<CacheKey>,
+    fallback: Option<Result<Fallback, Error>>,
     name: String,
     report: bool,
     type_: PhantomData<fn() -> T>,
@@ -72,6 +84,8 @@ pub enum Source {
     Node,
     /// The values came from the cache file, because no node has responded since startup.
     File,
+    /// The values came from [`Live::fallback`], because there is no usable cache file either.
+    Fallback,
 }
 
 /// A point-in-time view of a live config's values, with their revision and sources.
@@ -82,7 +96,7 @@ pub struct Snapshot<T> {
     pub value: Arc<T>,
     /// The revision these values were read at.
     pub revision: u64,
-    /// Whether the values came from a node or the cache file.
+    /// Where the values came from.
     pub source: Source,
     /// Maps each key to the environment its value came from.
     pub sources: Arc<BTreeMap<String, String>>,
@@ -99,7 +113,7 @@ pub struct Snapshot<T> {
 pub struct LiveStatus {
     /// The revision of the current values.
     pub revision: u64,
-    /// Whether the values came from a node or the cache file.
+    /// Where the values came from.
     pub source: Source,
     /// Time since the cluster last confirmed that the values are up to date. Responses from a node
     /// without a quorum don't count.
@@ -127,6 +141,7 @@ pub struct Problem {
 struct Clock {
     epoch: Instant,
     last_contact_ms: AtomicI64,
+    refresh: Refresh,
 }
 
 /// Omits the values, which may contain secrets.
@@ -162,6 +177,7 @@ impl Namespace {
             start_timeout: None,
             cache_file: None,
             cache_key: None,
+            fallback: None,
             name: String::new(),
             report: true,
             type_: PhantomData,
@@ -178,7 +194,8 @@ impl<T> Live<T> {
     }
 
     /// Sets how long to wait for a node at startup. Defaults to 5 seconds if there is a usable
-    /// cache file, and to the client's timeout otherwise.
+    /// cache file or a fallback, and to the client's timeout otherwise. With either of them, the wait
+    /// also stops as soon as connecting to every node has failed.
     pub fn start_timeout(mut self, timeout: Duration) -> Self {
         self.start_timeout = Some(timeout);
         self
@@ -233,10 +250,7 @@ impl<T: DeserializeOwned + Send + Sync + 'static> IntoFuture for Live<T> {
     type IntoFuture = CallFuture<Config<T>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            self.check()?;
-            start::start(self).await
-        })
+        Box::pin(start::start(self))
     }
 }
 
@@ -258,15 +272,11 @@ impl<T> Config<T> {
     #[must_use]
     pub fn snapshot(&self) -> Snapshot<T> {
         let state = self.state();
-        Snapshot {
-            value: Arc::clone(&state.value),
-            revision: state.resolution.resolved.revision,
-            source: state.source,
-            sources: Arc::clone(&state.rollouts.sources),
-            namespaces: Arc::clone(&state.rollouts.namespaces),
-            rollouts: Arc::clone(&state.rollouts),
-            selected: Vec::new(),
-        }
+        state.rollouts.snapshot(
+            Arc::clone(&state.value),
+            state.resolution.resolved.revision,
+            state.source,
+        )
     }
 
     /// Returns the config's status, including how stale the values may be and why.
@@ -313,7 +323,11 @@ impl<T> Config<T> {
 
 impl Clock {
     fn new() -> Self {
-        Self { epoch: Instant::now(), last_contact_ms: AtomicI64::new(0) }
+        Self {
+            epoch: Instant::now(),
+            last_contact_ms: AtomicI64::new(0),
+            refresh: Refresh::default(),
+        }
     }
 
     fn unconfirmed() -> Self {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::cache_file::{CacheFile, Saved, Unusable};
+use tonic::metadata::MetadataMap;
+
+use super::cache_file::{Body, CacheFile, Saved, Unusable};
 use super::state::Resolution;
 use super::{Clock, Values};
 use crate::client::cluster;
@@ -12,6 +14,7 @@ use crate::namespace::{Freshness, Namespace};
 use crate::v1::WatchRequest;
 use crate::watch::Watch;
 
+#[derive(Clone)]
 pub(super) struct Reader {
     pub(super) namespace: Namespace,
     pub(super) reveal: bool,
@@ -20,6 +23,16 @@ pub(super) struct Reader {
 }
 
 impl Reader {
+    /// Returns the reader for the first load, which doesn't wait for unreachable nodes if the config
+    /// can start without them.
+    pub(super) fn for_start(&self, can_start_offline: bool) -> Self {
+        let mut reader = self.clone();
+        if can_start_offline {
+            reader.namespace.client = reader.namespace.client.fail_fast();
+        }
+        reader
+    }
+
     /// Resolves the namespace, without retries if `once` is set. The node omits the values if they
     /// match the ETag in `known`.
     pub(super) async fn resolve(
@@ -34,11 +47,7 @@ impl Reader {
         }
         let if_none_match = known.and_then(|known| known.etag.as_ref());
         let response = namespace.resolved(freshness, self.reveal, if_none_match).await?;
-        let staleness_ms = response.metadata().get("x-config-staleness-ms");
-        self.clock.record_contact(
-            staleness_ms.and_then(|ms| ms.to_str().ok()?.parse().ok()).unwrap_or(0),
-        );
-        let cluster = cluster(response.metadata()).unwrap_or_default().to_owned();
+        let cluster = self.record_contact(response.metadata());
         let etag = response.metadata().get("etag").cloned();
         let mut resolved = Values::from(response.into_inner());
         if let Some(known) = known.filter(|known| etag.is_some() && known.etag == etag) {
@@ -52,6 +61,15 @@ impl Reader {
         Ok(Resolution { resolved, cluster, revealed: self.reveal, etag })
     }
 
+    /// Records how current a response is, and returns the ID of its cluster.
+    pub(super) fn record_contact(&self, metadata: &MetadataMap) -> String {
+        let staleness_ms = metadata.get("x-config-staleness-ms");
+        self.clock.record_contact(
+            staleness_ms.and_then(|ms| ms.to_str().ok()?.parse().ok()).unwrap_or(0),
+        );
+        cluster(metadata).unwrap_or_default().to_owned()
+    }
+
     pub(super) fn watch(&self, after: u64) -> Watch {
         self.namespace.client.follow(WatchRequest {
             namespace: self.namespace.name().to_owned(),
@@ -62,7 +80,7 @@ impl Reader {
 
     /// Loads the cache file. If it is a foreign file, caching is disabled so that it is never
     /// overwritten.
-    pub(super) async fn load(&mut self) -> Result<Option<Saved>, Error> {
+    pub(super) async fn load<B: Body>(&mut self) -> Result<Option<Saved<B>>, Error> {
         let Some(file) = self.file.clone() else { return Ok(None) };
         let path = file.path.clone();
         let unusable = match run_blocking(move || file.load()).await? {
@@ -81,11 +99,15 @@ impl Reader {
         Err(Error::CacheFile { path, reason })
     }
 
-    pub(super) async fn save(&self, values: &Arc<Resolution>) -> Option<Error> {
+    pub(super) fn confirmed_at(&self) -> SystemTime {
+        SystemTime::now().checked_sub(self.clock.age()).unwrap_or(UNIX_EPOCH)
+    }
+
+    pub(super) async fn save(&self, values: &Arc<impl Body>) -> Option<Error> {
         let (file, values) = (self.file.clone()?, Arc::clone(values));
         let path = file.path.clone();
-        let confirmed_at = SystemTime::now().checked_sub(self.clock.age()).unwrap_or(UNIX_EPOCH);
-        let result = run_blocking(move || file.save(&values, confirmed_at)).await;
+        let confirmed_at = self.confirmed_at();
+        let result = run_blocking(move || file.save(&*values, confirmed_at)).await;
         let reason = match result {
             Ok(Ok(())) => return None,
             Ok(Err(reason)) => reason,

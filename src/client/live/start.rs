@@ -1,4 +1,4 @@
-//! Starts a live config from the cluster, falling back to the cache file.
+//! Starts a live config from the cluster, falling back to the cache file or to fallback values.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -6,9 +6,11 @@ use std::time::{Duration, SystemTime};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::cache_file::{CacheFile, Saved};
+use super::cache_file::{Body, CacheFile, Saved};
+use super::fallback::{self, Fallback};
 use super::follow::{Next, Updater};
 use super::reader::Reader;
+use super::refresh::Moment;
 use super::state::{Resolution, State};
 use super::task::Task;
 use super::{Clock, Config, Live, Origin, Problem, Source, Values};
@@ -22,11 +24,22 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// back to the cache file.
 const FATAL_CODES: [&str; 3] = ["INVALID_ARGUMENT", "NOT_FOUND", "PERMISSION_DENIED"];
 
-/// Loads the initial state and spawns the task that keeps it up to date.
-pub(super) async fn start<T>(live: Live<T>) -> Result<Config<T>, Error>
-where
-    T: DeserializeOwned + Send + Sync + 'static,
-{
+/// The parts that every kind of live config starts from.
+pub(super) struct Setup<T, B> {
+    pub(super) reader: Reader,
+    pub(super) reporter: Option<Reporter>,
+    pub(super) cache: Result<Option<Saved<B>>, Error>,
+    pub(super) fallback: Option<State<T>>,
+    /// How long to wait for a node.
+    pub(super) timeout: Duration,
+}
+
+pub(super) async fn set_up<T: DeserializeOwned, B: Body>(
+    mut live: Live<T>,
+) -> Result<Setup<T, B>, Error> {
+    live.check()?;
+    let validate = |values: Result<Fallback, Error>| State::of(values?.0, Source::Fallback);
+    let fallback = live.fallback.take().map(validate).transpose().map_err(fallback::invalid)?;
     let Live { namespace, reveal, start_timeout, cache_file, cache_key, name, report, .. } = live;
     let reporter = report.then(|| {
         let report = ReportRequest {
@@ -48,19 +61,49 @@ where
         })
     });
     let clock = Arc::new(Clock::unconfirmed());
-    let mut reader = Reader { namespace, reveal, file, clock: Arc::clone(&clock) };
+    let mut reader = Reader { namespace, reveal, file, clock };
     let cache = reader.load().await;
-    let last_values = cache.as_ref().ok().and_then(Option::as_ref);
-    // Without a cache file, rely on the client's own timeout.
-    let timeout = start_timeout.or(last_values.map(|_| START_TIMEOUT)).unwrap_or(Duration::MAX);
-    let result = reader.resolve(reader.namespace.freshness, false, None);
-    let result = tokio::time::timeout(timeout, result).await.unwrap_or_else(|_| {
+    let has_values = matches!(cache, Ok(Some(_))) || fallback.is_some();
+    // Without other values to start from, rely on the client's own timeout.
+    let timeout = start_timeout.or(has_values.then_some(START_TIMEOUT)).unwrap_or(Duration::MAX);
+    Ok(Setup { reader, reporter, cache, fallback, timeout })
+}
+
+pub(super) async fn within<R>(
+    timeout: Duration,
+    call: impl Future<Output = Result<R, Error>>,
+) -> Result<R, Error> {
+    tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| {
         Err(Error::NotSent { reason: format!("no node responded within {timeout:?}") })
-    });
+    })
+}
+
+/// Loads the initial state and spawns the task that keeps it up to date.
+pub(super) async fn start<T>(live: Live<T>) -> Result<Config<T>, Error>
+where
+    T: DeserializeOwned + Send + Sync + 'static,
+{
+    let Setup { reader, reporter, cache, fallback, timeout } =
+        set_up::<T, Resolution>(live).await?;
+    let clock = Arc::clone(&reader.clock);
+    let last_values = cache.as_ref().ok().and_then(Option::as_ref);
+    let open = |values| State::<T>::of(Arc::new(values), Source::File);
+    let (first, freshness) =
+        (reader.for_start(last_values.is_some() || fallback.is_some()), reader.namespace.freshness);
+    let load = async {
+        let result = first.resolve(freshness, false, None).await;
+        // A new version of the application may reject the cached values, so it has to keep trying.
+        let needs_node = result.as_ref().is_err_and(Error::is_outage)
+            && fallback.is_none()
+            && last_values.is_some_and(|saved| open(saved.values.clone()).is_err());
+        if needs_node { reader.resolve(freshness, false, None).await } else { result }
+    };
+    let result = within(timeout, load).await;
     let cluster_values = result.as_ref().ok().map(|latest| latest.resolved.clone());
     let cluster_revision = cluster_values.as_ref().map(|values| values.revision);
     let (state, next) = match result.and_then(|latest| from_cluster(latest, last_values)) {
         Ok(mut state) => {
+            clock.refresh.record_load(Moment::ago(clock.age()));
             // Overwrite a corrupt cache file, but never a foreign one.
             state.cache_problem = match reader.file {
                 Some(_) => reader.save(&state.resolution).await,
@@ -70,10 +113,17 @@ where
             (state, Next::Watch { after: values.resolved.revision, values: Some(values) })
         }
         Err(error) => {
-            let (mut state, saved_at) = from_file(&error, cache)?;
+            let cache_problem = cache.as_ref().err().cloned();
+            let mut state = match from_file(&error, cache, open) {
+                Ok((state, saved_at)) => {
+                    let revision = state.resolution.resolved.revision;
+                    tracing::warn!(revision, reason = %error, "starting from cache file");
+                    clock.begin_at(saved_at);
+                    state
+                }
+                Err(error) => State { cache_problem, ..from_fallback(error, fallback)? },
+            };
             let revision = state.resolution.resolved.revision;
-            tracing::warn!(revision, reason = %error, "starting from cache file");
-            clock.begin_at(saved_at);
             let invalid_revision =
                 cluster_revision.filter(|_| matches!(error, Error::Deserialize { .. }));
             let problem = Some(Problem { error, revision: invalid_revision.unwrap_or(0) });
@@ -99,7 +149,7 @@ fn from_cluster<T: DeserializeOwned>(
 ) -> Result<State<T>, Error> {
     let is_empty = latest.resolved.values.is_empty();
     if is_empty {
-        if last_values.is_some_and(|last| last.resolution.is_lost_in(&latest)) {
+        if last_values.is_some_and(|last| last.values.is_lost_in(&latest)) {
             return Err(latest.lost());
         }
         let Values { namespace, environment, .. } = &latest.resolved;
@@ -115,14 +165,13 @@ fn from_cluster<T: DeserializeOwned>(
 }
 
 /// Falls back to the cache file after `error`. Returns the cached state and the time it was saved.
-fn from_file<T: DeserializeOwned>(
+pub(super) fn from_file<B, S>(
     error: &Error,
-    cache: Result<Option<Saved>, Error>,
-) -> Result<(State<T>, SystemTime), Error> {
-    let is_fatal =
-        error.rejection().is_some_and(|rejection| FATAL_CODES.contains(&&*rejection.code));
+    cache: Result<Option<Saved<B>>, Error>,
+    open: impl FnOnce(B) -> Result<S, Error>,
+) -> Result<(S, SystemTime), Error> {
     let cache_problem = match cache {
-        Ok(Some(saved)) if !is_fatal => match State::of(Arc::new(saved.resolution), Source::File) {
+        Ok(Some(saved)) if !is_fatal(error) => match open(saved.values) {
             Ok(state) => return Ok((state, saved.saved_at)),
             Err(decode_error) => decode_error,
         },
@@ -135,4 +184,18 @@ fn from_file<T: DeserializeOwned>(
         }
         error => error.clone(),
     })
+}
+
+/// Returns the fallback values if they can be used after `error`.
+pub(super) fn from_fallback<T>(
+    error: Error,
+    fallback: Option<State<T>>,
+) -> Result<State<T>, Error> {
+    let Some(state) = fallback.filter(|_| !is_fatal(&error)) else { return Err(error) };
+    tracing::error!(reason = %error, "starting from fallback values");
+    Ok(state)
+}
+
+fn is_fatal(error: &Error) -> bool {
+    error.rejection().is_some_and(|rejection| FATAL_CODES.contains(&&*rejection.code))
 }

@@ -111,6 +111,9 @@ impl<T: DeserializeOwned> State<T> {
         source: Source,
     ) -> Result<Self, Error> {
         let (value, rollouts) = Rollouts::read(&resolution, before)?;
+        if let Some(Problem { error, .. }) = &rollouts.problem {
+            tracing::warn!(reason = %error, "ignoring rollout with invalid candidate value");
+        }
         Ok(Self {
             value,
             rollouts: Arc::new(rollouts),
@@ -128,12 +131,9 @@ impl<T: DeserializeOwned> State<T> {
     /// that the client is behind.
     pub(super) fn update_report(&self, reporter: &Reporter) {
         let Resolution { resolved, cluster, .. } = &*self.resolution;
-        // Nodes look for a rejected rollout at the start of the text.
         let problem = match (&self.problem, &self.rollouts.problem) {
             (Some(Problem { error, revision }), _) => {
-                let candidate = self.candidate_error.iter().map(describe_candidate);
-                let parts: Vec<_> = candidate.chain([describe(error)]).collect();
-                Some((parts.join("; "), *revision))
+                Some((describe_rejection(error, self.candidate_error.as_ref()), *revision))
             }
             (None, Some(Problem { error, revision })) => {
                 Some((describe_candidate(error), *revision))
@@ -145,6 +145,13 @@ impl<T: DeserializeOwned> State<T> {
     }
 }
 
+/// Describes rejected stable values, and a rejected candidate among them.
+pub(super) fn describe_rejection(error: &Error, candidate_error: Option<&Error>) -> String {
+    // Nodes look for a rejected rollout at the start of the text.
+    let candidate = candidate_error.into_iter().map(describe_candidate);
+    candidate.chain([describe(error)]).collect::<Vec<_>>().join("; ")
+}
+
 /// Describes the reason that stable values were rejected, without including any value.
 fn describe(error: &Error) -> String {
     match error {
@@ -154,7 +161,7 @@ fn describe(error: &Error) -> String {
     }
 }
 
-fn describe_candidate(error: &Error) -> String {
+pub(super) fn describe_candidate(error: &Error) -> String {
     let Error::Deserialize { key, path, reason, .. } = error else { return describe(error) };
     format!("{}: {}", candidate_location(key, path), public_reason(reason))
 }

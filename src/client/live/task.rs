@@ -3,12 +3,11 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use super::follow::{Next, Updater};
+use super::follow::{Next, Subscriber};
 use super::state::State;
 
 /// A task handle that aborts the task on drop.
@@ -27,21 +26,18 @@ impl<T> Drop for StopGuard<T> {
 }
 
 impl Task {
-    pub(super) fn new<T>(follower: Arc<Updater<T>>, first: Next) -> Self
-    where
-        T: DeserializeOwned + Send + Sync + 'static,
-    {
-        let running = Mutex::new(spawn(Arc::clone(&follower), first));
+    pub(super) fn new(subscriber: Arc<impl Subscriber>, first: Next) -> Self {
+        let running = Mutex::new(spawn(Arc::clone(&subscriber), first));
         let start = Box::new(move || {
             Handle::try_current().ok()?;
             let mut was_stopped = false;
-            follower.state.send_if_modified(|state| {
+            subscriber.updater().state.send_if_modified(|state| {
                 was_stopped = std::mem::take(&mut state.stopped);
                 false
             });
             was_stopped.then(|| {
-                let at_least = follower.state.borrow().resolution.resolved.revision;
-                spawn(Arc::clone(&follower), Next::Resolve { at_least, newest: true })
+                let at_least = subscriber.updater().state.borrow().resolution.resolved.revision;
+                spawn(Arc::clone(&subscriber), Next::Resolve { at_least, newest: true })
             })
         });
         Self { start, running }
@@ -61,14 +57,11 @@ impl Drop for Task {
     }
 }
 
-fn spawn<T>(follower: Arc<Updater<T>>, first: Next) -> AbortHandle
-where
-    T: DeserializeOwned + Send + Sync + 'static,
-{
-    let guard = StopGuard(follower.state.clone());
+fn spawn(subscriber: Arc<impl Subscriber>, first: Next) -> AbortHandle {
+    let guard = StopGuard(subscriber.updater().state.clone());
     let task = async move {
         let _guard = guard;
-        follower.run(first).await;
+        subscriber.updater().run(&*subscriber, first).await;
     };
     tokio::spawn(task).abort_handle()
 }

@@ -1,9 +1,7 @@
-// Saves drafts in local storage and updates the preview as the user types. This is a progressive
-// enhancement: every page works without JavaScript.
+// Saves drafts, highlights variables and updates the preview as the user types. Runs after console.js.
 
 /** @typedef {{ author: string, address: string, at: number, fields: string }} Draft */
 
-const PREFIX = "llm-config-draft:";
 const SAMPLE = "sample:";
 const DRAFT_TTL_MS = 14 * 24 * 3600 * 1000;
 const DEBOUNCE_MS = 400;
@@ -42,7 +40,7 @@ function restore(draft) {
 // Each tab stores its draft under a separate key.
 /** @param {HTMLFormElement} form */
 function enableDrafts(form) {
-    const storageKey = PREFIX + fieldsOf(form).get("draft");
+    const storageKey = DRAFT_PREFIX + fieldsOf(form).get("draft");
     const author = form.dataset.author ?? "";
     const failed = notice("Unable to save your draft in this browser. Keep this tab open to avoid losing your changes.");
     const saveDraft = () => {
@@ -69,12 +67,14 @@ function enableDrafts(form) {
     if (stored && type === "reload" && stored.fields !== String(fieldsOf(form))) {
         const [fields, id] = [new URLSearchParams(stored.fields), String(Math.random())];
         fields.set("draft", id);
-        localStorage.setItem(PREFIX + id, JSON.stringify({ ...stored, fields: String(fields) }));
+        localStorage.setItem(DRAFT_PREFIX + id, JSON.stringify({ ...stored, fields: String(fields) }));
         localStorage.removeItem(storageKey);
     }
-    for (const key of Object.keys(localStorage).filter((key) => key.startsWith(PREFIX))) {
-        /** @type {Draft} */
-        const draft = JSON.parse(localStorage[key]);
+    if (!form.querySelector("#preview")) return;
+    const keys = Object.keys(localStorage).filter((key) => key.startsWith(DRAFT_PREFIX));
+    const drafts = keys.map((key) => ({ key, draft: /** @type {Draft} */ (JSON.parse(localStorage[key])) }));
+    // The stylesheet shows one offer at a time.
+    for (const { key, draft } of drafts.sort((one, other) => other.draft.at - one.draft.at)) {
         if (draft.at < Date.now() - DRAFT_TTL_MS) {
             localStorage.removeItem(key);
         } else if (key !== storageKey && draft.author === author && draft.address === form.action) {
@@ -84,6 +84,7 @@ function enableDrafts(form) {
                 offer.remove();
             };
             offer.append(button("Restore draft", () => restore(draft)), button("Discard", discard));
+            offer.classList.add("offer");
             form.before(offer);
             // After back navigation, the browser may already have restored this draft into the
             // form.
@@ -100,18 +101,37 @@ function enableDrafts(form) {
 /** @param {Document} page */
 function showPreview(page) {
     const names = (/** @type {Document} */ doc) => [...doc.querySelectorAll("#samples var")].map((name) => name.textContent).join();
-    page.querySelector("#result details")?.toggleAttribute("open", !!document.querySelector("#result details[open]"));
+    const shown = document.querySelectorAll("#result details");
+    page.querySelectorAll("#result details").forEach((details, index) => details.toggleAttribute("open", !!shown[index]?.hasAttribute("open")));
     for (const part of ["#verdict", "#result", ...(names(page) === names(document) ? [] : ["#samples"])]) {
         document.querySelector(part)?.replaceChildren(...(page.querySelector(part)?.childNodes ?? []));
     }
+    showScriptControls();
+}
+
+// A textarea can't contain markup, so the highlights are drawn on a copy of the text behind it. The
+// copy also sets the height. The server decides which names are valid.
+/** @param {HTMLTextAreaElement} field */
+function highlightVariables(field) {
+    const copy = Object.assign(document.createElement("div"), { className: "highlights", ariaHidden: "true" });
+    const update = () => {
+        const parts = `${field.value}\n`.split(/(\{\{\s*[\p{L}_][^\s{}\\|]*\s*\}\})/u);
+        copy.replaceChildren(...parts.map((text, index) => (index % 2 ? Object.assign(document.createElement("mark"), { textContent: text }) : text)));
+    };
+    field.before(copy);
+    field.addEventListener("input", update);
+    addEventListener("pageshow", () => setTimeout(update));
+    update();
 }
 
 /** @param {HTMLFormElement} form */
 function enableLivePreview(form) {
     let timer = 0;
+    document.getElementById("update")?.remove();
     // Samples are stored per tab and shared by all variables with the same name.
     for (const field of form.querySelectorAll("textarea")) {
         if (field.name.startsWith(SAMPLE)) field.value ||= sessionStorage.getItem(field.name) ?? "";
+        if (field.closest(".template")) highlightVariables(field);
     }
     const update = async () => {
         const [requestTimer, body] = [timer, fieldsOf(form)];
@@ -131,6 +151,7 @@ function enableLivePreview(form) {
             target.removeAttribute("aria-invalid");
             target.parentElement?.querySelectorAll(".error").forEach((error) => error.remove());
         }
+        document.querySelectorAll("#errors, #undo").forEach((outdated) => outdated.remove());
         clearTimeout(timer);
         timer = setTimeout(update, DEBOUNCE_MS);
     });
@@ -141,4 +162,3 @@ function enableLivePreview(form) {
 const form = document.forms.namedItem("draft");
 if (form?.querySelector("#preview")) enableLivePreview(form);
 if (form) enableDrafts(form);
-else localStorage.removeItem(PREFIX + new URLSearchParams(location.search).get("draft"));

@@ -1,4 +1,4 @@
-//! Static assets (the stylesheet and editor script) and their Content Security Policy.
+//! Static assets (the stylesheet and scripts) and their Content Security Policy.
 
 use std::sync::LazyLock;
 
@@ -8,25 +8,52 @@ use base64::engine::general_purpose::STANDARD;
 use http::header;
 use sha2::{Digest as _, Sha256};
 
-use crate::links::STYLE;
-
-const SHEET: &str = include_str!("style.css");
-pub(crate) const SCRIPT: &str = include_str!("editor.js");
+const SHEET: &str = concat!(include_str!("style.css"), include_str!("editor.css"));
+const CONSOLE: &str = include_str!("console.js");
+const EDITOR: &str = concat!(include_str!("console.js"), include_str!("editor.js"));
 
 pub(crate) const POLICY: &str = "default-src 'none'; style-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// The CSP for pages that include the editor script. It allows the script by hash, so no other
-/// script can run, even from the same origin.
-pub(crate) static SCRIPT_POLICY: LazyLock<String> = LazyLock::new(|| {
-    format!(
-        "{POLICY}; script-src 'sha256-{}'; connect-src 'self'",
-        STANDARD.encode(Sha256::digest(SCRIPT))
-    )
-});
+/// The script that a page includes.
+#[derive(Default, Clone, Copy)]
+pub(crate) enum Script {
+    /// For pages where users enter or reveal a secret.
+    None,
+    /// Keyboard shortcuts and copy buttons. This script can't make requests.
+    #[default]
+    Console,
+    /// Adds drafts and the live preview.
+    Editor,
+}
 
-/// The stylesheet URL, including a content hash for cache busting.
-pub(crate) static STYLESHEET_URL: LazyLock<String> =
-    LazyLock::new(|| format!("{STYLE}?v={}", hex::encode(&Sha256::digest(SHEET)[..6])));
+pub(crate) struct InlineScript {
+    pub(crate) source: &'static str,
+    /// Allows the script by hash, so no other script can run, even from the same origin.
+    pub(crate) policy: String,
+}
+
+impl Script {
+    pub(crate) fn inline(self) -> Option<&'static InlineScript> {
+        static SCRIPTS: LazyLock<[InlineScript; 2]> = LazyLock::new(|| {
+            [(CONSOLE, ""), (EDITOR, "; connect-src 'self'")].map(|(source, extra)| {
+                let hash = STANDARD.encode(Sha256::digest(source));
+                InlineScript {
+                    source,
+                    policy: format!("{POLICY}; script-src 'sha256-{hash}'{extra}"),
+                }
+            })
+        });
+        match self {
+            Self::None => None,
+            Self::Console => Some(&SCRIPTS[0]),
+            Self::Editor => Some(&SCRIPTS[1]),
+        }
+    }
+}
+
+/// Part of the stylesheet URL, for cache busting.
+pub(crate) static STYLESHEET_HASH: LazyLock<String> =
+    LazyLock::new(|| hex::encode(&Sha256::digest(SHEET)[..6]));
 
 pub(crate) async fn style() -> Response {
     let headers = [

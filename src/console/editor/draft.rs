@@ -15,15 +15,17 @@ use llm_config_values::schemas::{MODEL, PROMPT};
 use maud::{Markup, html};
 
 use super::inputs::Subschema;
-use super::{fields, review};
+use super::{buttons, fields, review};
 use crate::links::entry_link;
 use crate::request::{ConsoleCall, in_environment};
 use crate::ui::widgets::hidden;
-use crate::ui::{details, value};
+use crate::ui::{details, prompt, value};
 
-const NEW_PROMPT: &str = r#"{"messages": [{"role": "system", "content": ""}, {"role": "user", "content": ""}], "variables": {}}"#;
+const NEW_PROMPT: &str =
+    r#"{"messages": [{"role": "system", "content": ""}, {"role": "user", "content": ""}]}"#;
 const NEW_MODEL: &str = r#"[{"litellm_params": {}}]"#;
 
+#[derive(Clone)]
 pub(crate) struct Draft {
     /// Identifies the draft in the browser's local storage.
     id: String,
@@ -162,6 +164,37 @@ impl Draft {
         }
     }
 
+    /// Returns the draft to save, in which a prompt's `variables` match its messages. The form keeps
+    /// showing the original, so that a typo in a variable doesn't discard its description.
+    pub(crate) async fn with_inferred_variables(&self, call: &ConsoleCall) -> Result<Self> {
+        let mut draft = self.clone();
+        let checks = self.schema.as_ref().filter(|schema| schema.get("x-prompt").is_some());
+        let must_declare = checks.is_some_and(|schema| {
+            schema.get("x-prompt-version").is_none_or(|version| version.compact() == "1")
+        });
+        let used = prompt::used_names(&self.value);
+        let is_declared = self.value.get("variables").is_some() || must_declare && !used.is_empty();
+        if !is_declared || !call.form.pairs().any(|(name, _)| name == "messages") {
+            return Ok(draft);
+        }
+        let before = self.before(call).await?.as_deref().and_then(value::tree);
+        let was_used = before.as_ref().map(prompt::used_names).unwrap_or_default();
+        if let Some(Tree::Object(declared)) =
+            buttons::field(&mut draft.value, "variables", Tree::Object(Vec::new()))
+        {
+            // Without a schema, other declarations may belong to the application's own templates.
+            declared.retain(|(name, _)| {
+                used.contains(name) || checks.is_none() && !was_used.contains(name)
+            });
+            for (name, _) in prompt::variables(&self.value) {
+                if declared.iter().all(|(known, _)| *known != name) {
+                    declared.push((name, Tree::String(String::new())));
+                }
+            }
+        }
+        Ok(draft)
+    }
+
     pub(crate) fn set(&self) -> SetRequest {
         SetRequest {
             target: self.target.clone(),
@@ -199,7 +232,7 @@ impl Draft {
     pub(crate) fn validation_result(&self) -> Markup {
         html! {
             "Type: " strong { (value::kind(&self.value)) } ". "
-            @if self.schema.is_some() { "The value matches the schema and all references resolve." } @else { "No schema is configured for this key." }
+            @if self.schema.is_some() { "The value matches the schema." } @else { "No schema is configured for this key." }
         }
     }
 }

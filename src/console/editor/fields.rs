@@ -1,7 +1,8 @@
 //! Parses a value from the form fields rendered by `inputs`, preserving number formatting and key
 //! order.
 //!
-//! Each field name has the form `TYPE:KEY`, for example `text:model` or `json:temperature`.
+//! Each field name has the form `TYPE:KEY`, for example `text:model` or `json:temperature`. If a form
+//! shows an object's fields in a different order, an `order` field lists the original keys.
 
 use llm_config_domain::JsonValue;
 use llm_config_service::error::Violation;
@@ -9,10 +10,11 @@ use llm_config_service::schemas::below;
 use llm_config_values::json::Tree;
 
 use crate::request::Fields;
-use crate::ui::value::member;
 
 /// Maximum nesting depth of field groups.
 pub(crate) const DEPTH_MAX: usize = 4;
+/// Objects and arrays with more elements than this are edited as JSON.
+pub(crate) const MEMBERS_MAX: usize = 50;
 /// Maximum key length. Objects with longer keys are edited as JSON.
 pub(crate) const NAME_BYTES_MAX: usize = 128;
 
@@ -64,6 +66,7 @@ fn group<'f>(
     errors: &mut Vec<Violation>,
 ) -> Tree {
     let (mut members, mut restore) = (Vec::<(String, Tree)>::new(), "");
+    let mut order: Vec<&str> = Vec::new();
     while let Some((name, text)) = fields.next() {
         let (kind, name) = name.split_once(':').unwrap_or((name, ""));
         let (encoding, index) = (std::mem::take(&mut restore), members.len());
@@ -77,6 +80,7 @@ fn group<'f>(
         };
         match (kind, members.last_mut()) {
             ("end", _) => break,
+            ("order", _) => order = text.split('\n').take(MEMBERS_MAX).collect(),
             ("restore", _) => restore = text,
             ("whole-any", _) if !looks_like_json(text) => return string(),
             ("whole-text", _) => return string(),
@@ -84,11 +88,11 @@ fn group<'f>(
             ("whole-array", _) if path.is_empty() && !is_array => {
                 return group(fields, "", true, errors);
             }
-            ("object" | "optional-object", _)
+            ("object" | "optional-object" | "array", _)
                 if path.matches('/').count() < DEPTH_MAX && name.len() <= NAME_BYTES_MAX =>
             {
-                let object = group(fields, &at(), false, errors);
-                if kind == "object" || !object.members().is_empty() {
+                let object = group(fields, &at(), kind == "array", errors);
+                if kind != "optional-object" || !object.members().is_empty() {
                     members.push((name.to_owned(), object));
                 }
             }
@@ -105,6 +109,11 @@ fn group<'f>(
             ("role", Some((_, Tree::Array(messages)))) => {
                 messages.push(string_object([("role", text)]))
             }
+            ("placeholder", Some((_, Tree::Array(messages)))) => {
+                let mut message = [("type", "placeholder"), ("name", text)];
+                message.sort_by_key(|(field, _)| *field != name);
+                messages.push(string_object(message));
+            }
             ("content" | "content-first", Some((_, Tree::Array(messages)))) => {
                 if let Some(Tree::Object(message)) = messages.last_mut() {
                     message.insert(
@@ -113,6 +122,7 @@ fn group<'f>(
                     );
                 }
             }
+            // Drafts that were saved by older releases have these fields.
             ("variable", Some((_, Tree::Object(variables)))) if !text.is_empty() => {
                 if variables.iter().any(|(name, _)| name == text) {
                     errors.push(Violation {
@@ -129,6 +139,9 @@ fn group<'f>(
     if is_array {
         Tree::Array(members.into_iter().map(|(_, item)| item).collect())
     } else {
+        members.sort_by_key(|(name, _)| {
+            order.iter().position(|known| *known == name.as_str()).unwrap_or(usize::MAX)
+        });
         Tree::Object(members)
     }
 }
@@ -138,6 +151,9 @@ fn json(path: String, text: &str, errors: &mut Vec<Violation>) -> Tree {
         serde_json::from_str::<serde::de::IgnoredAny>(text),
         JsonValue::parse(text.as_bytes()),
     ) {
+        (Err(error), _) if text.trim_start().starts_with(['{', '[']) => {
+            format!("invalid JSON: {error}")
+        }
         (Err(error), _) => {
             format!("expected a number (such as 1000 or 0.5) or valid JSON: {error}")
         }
@@ -149,49 +165,6 @@ fn json(path: String, text: &str, errors: &mut Vec<Violation>) -> Tree {
     };
     errors.push(Violation { path, message: problem });
     Tree::Plain(text.to_owned())
-}
-
-/// Applies a button action that adds, moves or removes a message, list item or variable.
-pub(crate) fn apply_button(value: &mut Tree, button: &str, used_names: &[String]) {
-    let part = if button == "variable" { "variables" } else { "messages" };
-    let list = match value {
-        Tree::Object(members) => {
-            if button == "variable" && !members.iter().any(|(name, _)| name == part) {
-                members.push((part.to_owned(), string_object([])));
-            }
-            members.iter_mut().find(|(name, _)| name == part).map(|(_, list)| list)
-        }
-        list => Some(list),
-    };
-    let (action, index) = button
-        .split_once('-')
-        .map_or((button, None), |(action, index)| (action, index.parse().ok()));
-    match (list, action, index) {
-        (Some(Tree::Array(list)), "drop", Some(index)) if index < list.len() => {
-            drop(list.remove(index))
-        }
-        (Some(Tree::Array(list)), "up", Some(index @ 1..)) if index < list.len() => {
-            list.swap(index - 1, index)
-        }
-        (Some(Tree::Array(list)), "message", _) => {
-            let follows_user = list.last().is_some_and(|last| member(last, "role") == "user");
-            list.push(string_object([
-                ("role", if follows_user { "assistant" } else { "user" }),
-                ("content", ""),
-            ]));
-        }
-        (Some(Tree::Array(list)), "placeholder", _) => {
-            list.push(string_object([("type", "placeholder"), ("name", "history")]))
-        }
-        (Some(Tree::Array(list)), "item", _) => list.push(string_object([])),
-        (Some(Tree::Object(variables)), "variable", _) => {
-            let mut new = used_names.to_vec();
-            new.retain(|name| variables.iter().all(|(known, _)| known != name));
-            new.resize(new.len().max(1), String::new());
-            variables.extend(new.into_iter().map(|name| (name, Tree::String(String::new()))));
-        }
-        _ => {}
-    }
 }
 
 #[cfg(test)]
@@ -210,18 +183,5 @@ mod tests {
     fn limits_nesting_depth() {
         let form = Fields::parse("whole-array&object:a&".repeat(4_000).as_bytes());
         assert_eq!(read(&form).0.compact(), r#"[{"a":{"a":{"a":{}}}}]"#);
-    }
-
-    #[test]
-    fn buttons_add_move_and_remove_messages() {
-        let mut prompt = Tree::parse(r#"{"messages": [1, 2]}"#).unwrap();
-        for button in
-            ["message", "drop-0", "drop-9", "up-1", "up-0", "variable", "variable", "review"]
-        {
-            apply_button(&mut prompt, button, &["shop".to_owned()]);
-        }
-        let expected =
-            r#"{"messages":[{"role":"user","content":""},2],"variables":{"shop":"","":""}}"#;
-        assert_eq!(prompt.compact(), expected);
     }
 }

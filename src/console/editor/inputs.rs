@@ -7,18 +7,16 @@ use llm_config_service::schemas::below;
 use llm_config_values::json::Tree;
 use maud::{Markup, html};
 
-use super::fields::{DEPTH_MAX, NAME_BYTES_MAX, editable, looks_like_json};
+use super::fields::{DEPTH_MAX, MEMBERS_MAX, NAME_BYTES_MAX, editable, looks_like_json};
+use crate::ui::icons::{Icon, icon};
 use crate::ui::value::{self, member};
 use crate::ui::widgets::{hidden, text, truncate};
 
-/// Objects and arrays with more elements than this are edited as JSON.
-const MEMBERS_MAX: usize = 50;
 /// Once a form has this many fields, the remaining objects are edited as JSON.
 const FIELDS_MAX: usize = 1_000;
 /// Strings longer than this are edited in a textarea.
 const LINE_CHARS: usize = 60;
-const ROWS_MAX: usize = 24;
-const ROLES: [&str; 5] = ["system", "developer", "user", "assistant", "tool"];
+const ROWS_MAX: usize = 80;
 
 /// Returns the HTML element ID for the field at `path`.
 pub(crate) fn id(path: &str) -> String {
@@ -60,6 +58,10 @@ impl<'s> Subschema<'s> {
             .collect()
     }
 
+    pub(crate) fn property(self, name: &str) -> Option<Self> {
+        self.get("properties")?.get(name).filter(|schema| matches!(schema.part, Tree::Object(_)))
+    }
+
     /// Returns the `items` schema if it describes objects with properties.
     pub(crate) fn records(self) -> Option<Self> {
         self.get("items").filter(|items| !items.properties().is_empty())
@@ -72,7 +74,7 @@ impl<'s> Subschema<'s> {
         })
     }
 
-    fn options(self) -> Vec<&'s str> {
+    pub(super) fn options(self) -> Vec<&'s str> {
         self.get("enum")
             .into_iter()
             .flat_map(|schema| schema.part.items())
@@ -81,12 +83,14 @@ impl<'s> Subschema<'s> {
     }
 }
 
-enum Control<'c> {
+pub(super) enum Control<'c> {
     Line,
     Lines,
     Code,
     Secret,
     Choice(Vec<&'c str>),
+    /// A text field with a list of suggestions.
+    Suggestions(Vec<&'c str>),
 }
 
 pub(crate) struct Inputs<'w> {
@@ -197,18 +201,11 @@ impl<'w> Inputs<'w> {
             && names.iter().all(|name| is_line(name) && name.len() <= NAME_BYTES_MAX)
             && path.matches('/').count() < DEPTH_MAX
             && self.fields.get() < FIELDS_MAX;
-        let messages =
-            value::messages(value).filter(|list| path.is_empty() && list.len() <= MEMBERS_MAX);
         fits.then(|| html! {
             div.members {
                 @for name in names {
                     @let schema = properties.iter().find(|(known, _)| *known == name).map(|(_, schema)| *schema);
-                    @let special = messages.and_then(|list| match name {
-                        "messages" => Some(self.messages(list)),
-                        "variables" => self.variables(value.get(name)),
-                        _ => None,
-                    });
-                    (special.unwrap_or_else(|| self.member(&below(path, name), name, value.get(name), schema)))
+                    (self.member(&below(path, name), name, value.get(name), schema))
                 }
             }
         })
@@ -216,7 +213,7 @@ impl<'w> Inputs<'w> {
 
     /// Renders the field for one property. An unset property remains unset if its field is left
     /// empty.
-    fn member(
+    pub(super) fn member(
         &self,
         path: &str,
         name: &str,
@@ -275,58 +272,18 @@ impl<'w> Inputs<'w> {
         }
     }
 
-    fn messages(&self, list: &[Tree]) -> Markup {
-        html! {
-            div.messages {
-                (hidden([("messages", "")]))
-                @for (index, message) in list.iter().enumerate() {
-                    @let (path, role) = (format!("/messages/{index}"), member(message, "role"));
-                    @let content = message.get("content").and_then(Tree::as_str).filter(|text| editable(text).is_some());
-                    fieldset.message data-role=(role) id={ "item" (index) } {
-                        legend { "Message " (index + 1) }
-                        @match (content, message.members()) {
-                            (Some(content), [(first, _), _]) if !role.is_empty() && is_line(role) => {
-                                (self.field("role", ["Role", ""], &below(&path, "role"), role, Control::Choice(ROLES.into())))
-                                @let name = if first == "role" { "content" } else { "content-first" };
-                                (self.field(name, ["Text", ""], &below(&path, "content"), content, Control::Lines))
-                            }
-                            _ => (self.field("message", ["JSON", ""], &path, &message.pretty(), Control::Code)),
-                        }
-                        (item_buttons("Message", index))
-                    }
-                }
-                p.actions {
-                    button name="do" value="message" formaction={ "#item" (list.len()) } { "Add message" }
-                    button name="do" value="placeholder" formaction={ "#item" (list.len()) } { "Add placeholder" }
-                }
-            }
-        }
+    /// Returns the errors at or below `path`.
+    pub(super) fn errors_in(&self, path: &str) -> Vec<&Violation> {
+        let is_within = |error: &&Violation| {
+            error
+                .path
+                .strip_prefix(path)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        self.errors.iter().filter(is_within).collect()
     }
 
-    fn variables(&self, variables: Option<&Tree>) -> Option<Markup> {
-        let list = variables.map_or(&[][..], Tree::members);
-        let fits = matches!(variables, None | Some(Tree::Object(_)))
-            && list.len() <= MEMBERS_MAX
-            && list.iter().all(|(name, description)| {
-                is_line(name) && description.as_str().is_some_and(is_line)
-            });
-        fits.then(|| html! {
-            fieldset #variables {
-                legend { "Variables" }
-                p.hint { "Describe each {{name}} and placeholder used in the prompt. To remove a variable, clear its name." }
-                @if variables.is_some() { (hidden([("variables", "")])) }
-                @for (index, (name, description)) in list.iter().enumerate() {
-                    div.halves {
-                        (self.field("variable", ["Name", ""], &below("/variables", name), name, Control::Line))
-                        (self.field("meaning", ["Description", ""], &format!("meaning{index}"), description.as_str().unwrap_or_default(), Control::Line))
-                    }
-                }
-                button name="do" value="variable" formaction="#variables" { "Add variables" }
-            }
-        })
-    }
-
-    fn field(
+    pub(super) fn field(
         &self,
         name: &str,
         [label, hint]: [&str; 2],
@@ -336,13 +293,7 @@ impl<'w> Inputs<'w> {
     ) -> Markup {
         self.fields.update(|fields| fields + 1);
         let (value, restore) = editable(value).unwrap_or_else(|| (value.to_owned(), ""));
-        let is_within = |error: &&Violation| {
-            error
-                .path
-                .strip_prefix(path)
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        let field_errors: Vec<_> = self.errors.iter().filter(is_within).collect();
+        let field_errors = self.errors_in(path);
         let (id, invalid) = (id(path), (!field_errors.is_empty()).then_some("true"));
         let hint_id = format!("{id}-about");
         let rows =
@@ -353,6 +304,10 @@ impl<'w> Inputs<'w> {
                 @if !restore.is_empty() { (hidden([("restore", restore)])) }
                 @match control {
                     Control::Line => { input id=(id) name=(name) value=(value) dir="auto" aria-describedby=(hint_id) aria-invalid=[invalid]; }
+                    Control::Suggestions(options) => {
+                        input id=(id) name=(name) value=(value) list={ (id) "-list" } aria-describedby=(hint_id) aria-invalid=[invalid];
+                        datalist id={ (id) "-list" } { @for option in options { option value=(option) {} } }
+                    }
                     Control::Choice(options) => select id=(id) name=(name) aria-describedby=(hint_id) aria-invalid=[invalid] {
                         @if !options.contains(&value.as_str()) { option value=(value) selected { (value) } }
                         @for option in options { option value=(option) selected[option == value] { (option) } }
@@ -371,19 +326,19 @@ impl<'w> Inputs<'w> {
     }
 }
 
-fn is_line(text: &str) -> bool {
+pub(super) fn is_line(text: &str) -> bool {
     !text.contains(char::is_control)
 }
 
-fn item_buttons(noun: &str, index: usize) -> Markup {
+pub(super) fn item_buttons(noun: &str, index: usize) -> Markup {
     let (item, anchor) = (
         format!("{} {}", noun.to_lowercase(), index + 1),
         format!("#item{}", index.saturating_sub(1)),
     );
     html! {
         div.actions {
-            @if index > 0 { button name="do" value={ "up-" (index) } formaction=(anchor) aria-label={ "Move up " (item) } { "Move up" } }
-            button name="do" value={ "drop-" (index) } formaction=(anchor) aria-label={ "Remove " (item) } { "Remove" }
+            @if index > 0 { button.quiet name="do" value={ "up-" (index) } formaction=(anchor) title="Move up" aria-label={ "Move up " (item) } { (icon(Icon::Up)) } }
+            button.quiet name="do" value={ "drop-" (index) } formaction=(anchor) title="Remove" aria-label={ "Remove " (item) } { (icon(Icon::Trash)) }
         }
     }
 }

@@ -1,28 +1,37 @@
 //! The entry editor. Handles creating entries, rendering the edit form and processing its actions.
 //! The user's input is preserved if a concurrent write causes a conflict.
 
+mod buttons;
 pub(crate) mod draft;
 pub(crate) mod fields;
 pub(crate) mod inputs;
+mod models;
 pub(crate) mod preview;
+mod prompt;
 pub(crate) mod review;
 
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::Action;
 use llm_config_service::Target;
 use llm_config_service::error::{Result, ServiceError, Violation};
+use llm_config_values::json::Tree;
 use maud::{Markup, html};
 
+use crate::assets::Script;
 use crate::links::{entry_link, redirect};
 use crate::parts::policy::{self, Protection};
-use crate::parts::{history, rollouts};
+use crate::parts::{confirmation, history, rollouts};
 use crate::request::ConsoleCall;
 use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
-use crate::ui::widgets::{comment_input, idempotency_input, input, select, text, updated_by};
+use crate::ui::widgets::{
+    comment_input, hidden, idempotency_input, input, select, text, updated_by,
+};
 use crate::ui::{details, value};
 use draft::{Draft, into_violations};
 use inputs::{Inputs, Subschema};
+use models::Models;
+use prompt::PromptForm;
 
 const KINDS: [(&str, &str); 5] = [
     ("", "auto-detect"),
@@ -86,7 +95,8 @@ pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
         action @ ("review" | "save" | "roll-out" | "propose" | "propose-rollout")
             if errors.is_empty() =>
         {
-            match review::act(&call, &draft, action).await.map_err(|failure| failure.0) {
+            let inferred = draft.with_inferred_variables(&call).await?;
+            match review::act(&call, &inferred, action).await.map_err(|failure| failure.0) {
                 Ok(page) => return Ok(page),
                 Err(ServiceError::VersionConflict { .. }) => {
                     notice = conflict(&call, &mut draft).await?
@@ -96,10 +106,17 @@ pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
         }
         "as-json" => draft.as_json = true,
         "as-fields" if errors.is_empty() => (draft.as_json, draft.any_kind) = (false, false),
+        "undo" => draft.value = Tree::parse(call.form.text("previous")).unwrap_or(draft.value),
         button => {
-            let names: Vec<_> =
-                preview::variables(&draft.value).into_iter().map(|(name, _)| name).collect();
-            fields::apply_button(&mut draft.value, button, &names);
+            if button.starts_with("drop") && errors.is_empty() {
+                notice = html! {
+                    div.notice #undo role="status" {
+                        div { "Removed from your draft." }
+                        div.actions { (hidden([("previous", &*draft.value.compact())])) button name="do" value="undo" { "Undo" } }
+                    }
+                };
+            }
+            buttons::apply(&mut draft.value, button);
         }
     }
     form(&call, &draft, &errors, notice).await
@@ -148,36 +165,28 @@ async fn form(
     let is_new_secret =
         draft.secret && !call.entry(target, None).await?.is_some_and(|entry| entry.is_secret());
     let protection = if is_new_secret { Protection::of(call, &at) } else { Protection::None };
-    let value = match Inputs::new(errors) {
-        inputs if draft.secret => inputs.secret(&draft.value),
-        inputs if draft.as_json => inputs.json(&draft.value),
-        inputs if draft.any_kind => inputs.any(&draft.value),
-        inputs => inputs.value(&draft.value, draft.layout().as_ref().map(Subschema::of)),
-    };
     let (submit_action, submit_label) =
         if draft.secret { ("save", "Save secret") } else { ("review", "Review changes") };
     let content = html! {
         // Pressing Enter activates the first button in the form.
         button hidden name="do" value=(if can_write { submit_action } else { "try" }) { (submit_label) }
-        div.halves {
-            div {
-                (value)
-                p {
-                    @if draft.secret { (idempotency_input()) label { input type="checkbox" name="as_typed" value="1"; " Save exactly as typed" } }
-                    @else if draft.as_json { button name="do" value="as-fields" { "Edit as fields" } }
-                    @else { button name="do" value="as-json" { "Edit as JSON" } }
-                }
+        (notice)
+        @if draft.secret {
+            div.card.narrow {
+                (Inputs::new(errors).secret(&draft.value)) (idempotency_input())
+                p { label { input type="checkbox" name="as_typed" value="1"; " Save exactly as typed" } }
                 (details::inputs(&draft.details))
+                @if protection == Protection::Bypassable { (policy::reason_input()) }
+                // A confirmation page would have to contain the secret.
+                @if confirmation::reaches_production(at.environment) {
+                    p.notice.warn { label { input type="checkbox" required; " " strong { "Apply to production. " } (confirmation::effect(at.environment)) } }
+                }
             }
-            @if !draft.secret { (preview::panel(call, draft, errors, can_write).await) }
-        }
-        @if protection == Protection::Bypassable { (policy::reason_input()) }
-        @if can_write && protection != Protection::Enforced { div.row.bar { (comment_input(&draft.comment)) button.main name="do" value=(submit_action) { (submit_label) } } }
+        } @else { (workspace(call, draft, errors, can_write).await) }
+        @if can_write && protection != Protection::Enforced { div.row.bar.narrow[draft.secret] { (comment_input(&draft.comment)) button.main name="do" value=(submit_action) { (submit_label) } } }
     };
     let main = html! {
-        (notice)
-        @if !errors.is_empty() { div.notice.bad role="alert" { strong { "Fix the following errors" } (preview::list(errors)) } }
-        @if !draft.secret { (policy::notice(call, &at)) }
+        @if !errors.is_empty() { div.notice.bad #errors role="alert" { strong { "Fix the following errors" } (preview::list(errors)) } }
         @if !protection.is_none() { p.notice.warn { "Secrets can't be proposed, so adding one to a protected environment requires the bypass permission." } }
         @if can_write { (rollouts::warning(call, target).await?) }
         @if draft.is_behind {
@@ -188,16 +197,64 @@ async fn form(
         } @else if call.query.has("like") && call.form.0.is_empty() {
             p.notice { "Prefilled from " (text(call.query.text("like"))) @if call.query.has("like_version") { ", version " (text(call.query.text("like_version"))) } ". Saving will replace the value in " (target.environment) "." }
         }
-        p.hint {
+        (draft.form(call, review::FIELDS, &content))
+    };
+    let source = html! {
+        span.hint {
             @if !can_write { "You have read-only access. You can preview changes but not save them." }
             @else if draft.version > 0 { "Based on version " (draft.version) "." }
             @else {
                 @if let Some(entry) = draft.before(call).await? { "This value is currently inherited from " (entry.address.environment) ". " }
-                "Saving will set the value in " (target.environment) "."
+                "This draft is for " (target.environment) "."
             }
         }
-        (draft.form(call, review::FIELDS, &content))
+        @if !draft.secret { (policy::notice(call, &at)) }
     };
-    let page = Page::new(if can_write { "Edit" } else { "Playground" }).for_entry(target);
-    Ok(page.script(!draft.secret).preserve_input(!draft.secret).render(call, &main))
+    let page =
+        Page::new(if can_write { "Edit" } else { "Preview" }).for_entry(target).actions(source);
+    let script = if draft.secret { Script::None } else { Script::Editor };
+    Ok(page.script(script).preserve_input(!draft.secret).render(call, &main))
+}
+
+/// Renders the value and its preview side by side. A prompt has a third pane for its settings.
+async fn workspace(
+    call: &ConsoleCall,
+    draft: &Draft,
+    errors: &[Violation],
+    can_write: bool,
+) -> Markup {
+    let (layout, inputs) = (draft.layout(), Inputs::new(errors));
+    let (value, settings) = match layout.as_ref().map(Subschema::of) {
+        _ if draft.as_json => (inputs.json(&draft.value), None),
+        _ if draft.any_kind => (inputs.any(&draft.value), None),
+        Some(schema) if prompt::fits(&draft.value) => {
+            // The editor must open without a quorum, when a node can't confirm that a list is empty.
+            let models = Models::read(call, &draft.target).await.unwrap_or_default();
+            let form =
+                PromptForm { inputs, prompt: &draft.value, schema, button: call.form.text("do") };
+            (form.messages(), Some(form.settings(&models)))
+        }
+        schema => (inputs.value(&draft.value, schema), None),
+    };
+    let inferred = draft.with_inferred_variables(call).await;
+    html! {
+        div.workspace {
+            div.pane {
+                div.heading {
+                    @if settings.is_some() { h2 { "Messages" } span.hint { "Type " var { "{{name}}" } " to add a variable." } }
+                    @else { h2 { "Entry" } }
+                    div.actions {
+                        @if draft.as_json { button.quiet name="do" value="as-fields" { "Edit as fields" } }
+                        @else { button.quiet name="do" value="as-json" { "Edit as JSON" } }
+                    }
+                }
+                (value)
+                @if settings.is_none() { (details::inputs(&draft.details)) }
+            }
+            (preview::panel(call, inferred.as_ref().unwrap_or(draft), errors, can_write).await)
+            @if let Some(settings) = settings {
+                section.pane #settings aria-label="Settings" { div.heading { h2 { "Settings" } } (settings) (details::inputs(&draft.details)) }
+            }
+        }
+    }
 }

@@ -1,24 +1,22 @@
 //! The editor's preview panel. Shows validation results and the rendered model request, without
 //! calling a model.
 
-use std::collections::HashSet;
-
 use llm_config_service::error::{ServiceError, Violation};
 use llm_config_values::json::Tree;
 use llm_config_values::template::Prompt;
 use maud::{Markup, html};
-use serde_json::Value;
+use serde_json::json;
 
 use super::draft::{Draft, into_violations};
 use super::inputs;
 use crate::request::ConsoleCall;
 use crate::ui::advice::{label, schema_warnings};
+use crate::ui::prompt::{self, new_variable_warning, occurrences, variables};
 use crate::ui::value;
-use crate::ui::widgets::{listing, text};
+use crate::ui::widgets::{copyable, text};
 
 /// Name prefix of the form fields that contain sample values.
 pub(crate) const FIELDS: &str = "sample:";
-const VARIABLES_MAX: usize = 100;
 /// Maximum size of a previewed value, and of the samples substituted into a prompt.
 const SHOWN_BYTES_MAX: usize = 256 << 10;
 
@@ -31,10 +29,10 @@ pub(crate) async fn panel(
     let json = draft.value.compact();
     let is_prompt = value::messages(&draft.value).is_some();
     html! {
-        section #preview tabindex="0" aria-label="Preview" {
+        section.pane #preview tabindex="0" aria-label="Preview" {
             div.heading {
                 h2 { "Preview" }
-                div.actions { button name="do" value="try" formaction="#preview" { "Update preview" } }
+                div.actions { button #update name="do" value="try" formaction="#preview" { "Update preview" } }
             }
             div #verdict role="status" {
                 @if !errors.is_empty() { div.notice.bad { (list(errors)) } }
@@ -42,14 +40,18 @@ pub(crate) async fn panel(
                 @else if call.form.text("do") == "try" {
                     @if can_write { (validation_result(call, draft).await) }
                     (schema_warnings(call, &draft.target, &draft.value).await)
+                    (prompt::likely_mistakes(&draft.value))
+                    @let before = draft.before(call).await.ok().flatten().as_deref().and_then(value::tree);
+                    @let advice = "Update them first, or start a gradual rollout on the review page.";
+                    (new_variable_warning(before.as_ref(), &draft.value, advice).unwrap_or_default())
                 }
             }
             div #samples {
                 @for (index, (name, is_list)) in variables(&draft.value).iter().enumerate() {
-                    div.field {
-                        label for={ "sample" (index) } { "Sample for " var { (text(name)) } }
+                    div.field.wide[*is_list] {
+                        label for={ "sample" (index) } { span.sr-only { "Sample for " } var { (text(name)) } }
                         textarea id={ "sample" (index) } name={ (FIELDS) (name) } rows="1" dir="auto"
-                            placeholder=[is_list.then_some(r#"[{"role": "user", "content": "Hello"}]"#)] { "\n" (sample(call, name)) }
+                            placeholder=(if *is_list { r#"[{"role": "user", "content": "Hi"}]"# } else { "Sample value" }) { "\n" (sample(call, name)) }
                     }
                 }
             }
@@ -58,9 +60,8 @@ pub(crate) async fn panel(
                 @else if is_prompt {
                     @match render_request(call, &draft.value, &json) {
                         Ok(request) => {
-                            (value::conversation(value::messages(&request).unwrap_or_default(), None))
-                            (value::settings("Model and parameters", &value::without(&request, &["messages"])))
-                            details { summary { "Request JSON" } (listing("Request", &request.pretty())) }
+                            (prompt::render(&request, false))
+                            details { summary { "Request JSON" } (copyable("request", &request.pretty())) }
                         }
                         Err(reason) => p.notice.warn { "Unable to render the request: " (text(reason)) },
                     }
@@ -92,34 +93,6 @@ pub(crate) fn list(errors: &[Violation]) -> Markup {
     }
 }
 
-/// Returns every variable occurrence in a prompt, with a flag that is true for message
-/// placeholders.
-fn occurrences(prompt: &Tree) -> Vec<(String, bool)> {
-    let mut occurrences = Vec::new();
-    for message in value::messages(prompt).unwrap_or_default() {
-        occurrences.extend(value::placeholder(message).map(|name| (name.to_owned(), true)));
-        let mut parts: Vec<&Tree> = message.get("content").into_iter().collect();
-        while let Some(part) = parts.pop() {
-            parts.extend(
-                part.items().iter().chain(part.members().iter().map(|(_, part)| part)).rev(),
-            );
-            let names = value::names(part.as_str().unwrap_or_default(), prompt);
-            occurrences.extend(names.into_iter().map(|(_, name)| (name, false)));
-        }
-    }
-    occurrences
-}
-
-/// Returns the distinct variables in a prompt, in order of first use.
-pub(crate) fn variables(prompt: &Tree) -> Vec<(String, bool)> {
-    let mut seen = HashSet::new();
-    occurrences(prompt)
-        .into_iter()
-        .filter(|(name, _)| seen.insert(name.clone()))
-        .take(VARIABLES_MAX)
-        .collect()
-}
-
 fn sample<'a>(call: &'a ConsoleCall, name: &str) -> &'a str {
     call.form.text(&format!("{FIELDS}{name}"))
 }
@@ -135,7 +108,7 @@ fn render_request(call: &ConsoleCall, prompt: &Tree, json: &str) -> Result<Tree,
             _ if bytes > SHOWN_BYTES_MAX => {
                 return Err("sample values are too large to preview".into());
             }
-            ("", true) => Value::Array(Vec::new()),
+            ("", true) => json!([{"type": "placeholder", "name": name}]),
             (list, true) => serde_json::from_str(list)
                 .map_err(|_| format!("{name} must be a JSON array of messages"))?,
             ("", false) => format!("{{{{{name}}}}}").into(),

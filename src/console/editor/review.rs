@@ -12,12 +12,14 @@ use serde_json::Number;
 
 use super::draft::Draft;
 use super::preview;
+use crate::assets::Script;
 use crate::parts::policy::{self, Protection};
-use crate::parts::{history, proposals, rollouts};
+use crate::parts::{confirmation, history, proposals, rollouts};
 use crate::request::ConsoleCall;
 use crate::ui::advice::schema_warnings;
 use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
+use crate::ui::prompt::{likely_mistakes, new_variable_warning};
 use crate::ui::widgets::{comment_input, hidden, idempotency_input, input, text};
 use crate::ui::{details, value};
 
@@ -138,6 +140,14 @@ async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> Handler
         (call.can(Action::Write, &at.namespace, at.environment), Protection::of(call, &at));
     let can_write = has_write && protection.is_none();
     let overrides = policy::effective(call, &at, vec![target.key.clone()]).await?.overrides;
+    let old_value = before.as_deref().and_then(value::tree);
+    let advice = if can_roll_out {
+        "Update them first, or roll out gradually to limit the impact."
+    } else {
+        "Update them first."
+    };
+    let warning = new_variable_warning(old_value.as_ref(), &draft.value, advice);
+    let prefer_rollout = can_roll_out && warning.is_some();
     let content = html! {
         // Disable implicit submission, so that pressing Enter in a rollout field doesn't save the
         // value for all users.
@@ -145,49 +155,59 @@ async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> Handler
         (hidden([("whole-json", &*draft.value.compact())])) (idempotency_input())
         (hidden(details::fields(&draft.details).iter().map(|(_, name, text)| (*name, text.as_str()))))
         (comment_input(&draft.comment))
-        div.halves {
-            div.card {
-                h2 { "Apply to all users" }
-                p {
-                    @if can_write { "Saved changes take effect immediately and can be rolled back. " }
-                    "Proposals take effect once approved."
-                }
-                div.actions {
-                    @if can_write { button.main name="do" value="save" { "Save to " (target.environment) } }
-                    button.main[!can_write] name="do" value="propose" { "Propose" }
-                    button name="do" value="edit" { "Back to editing" }
-                }
-                @if has_write { (protection.bypass(&html! { button.danger name="do" value="save" { "Save without approval" } })) }
+        div.card {
+            h2 { "Apply to all users" }
+            p {
+                @if can_write { (confirmation::effect(at.environment)) " To get a review first, propose the change." }
+                @else { "The change takes effect in " (at.environment) " once it's approved. The comment is required, and becomes the proposal's title." }
             }
-            @if can_roll_out { (rollout_fields(call, can_write)) }
+            div.actions {
+                @if can_write { button.main[!prefer_rollout] name="do" value="save" { "Save to " (target.environment) } }
+                button.main[!can_write && !prefer_rollout] name="do" value="propose" { "Propose" }
+            }
+            @if has_write { (protection.bypass(&html! { button.danger name="do" value="save" { "Save without approval" } })) }
         }
+        @if can_roll_out { (rollout_fields(call, can_write, prefer_rollout)) }
+        button name="do" value="edit" { "Back to editing" }
     };
     let main = html! {
-        @if let Some(error) = error { p.notice.bad role="alert" { (text(error)) } }
-        p.notice { "This draft has not been saved yet. " (draft.validation_result()) }
-        (policy::notice(call, &at)) (policy::override_warnings(&overrides))
-        (schema_warnings(call, target, &draft.value).await)
-        (rollouts::warning(call, target).await?)
-        (diff_view.values([before.as_deref().and_then(value::tree).as_ref(), Some(&draft.value)]))
-        (details::render_diff(diff_view, [&before.map(|entry| entry.details.clone()).unwrap_or_default(), &draft.details]))
-        (draft.form(call, preview::FIELDS, &content))
+        div.columns {
+            div {
+                @if let Some(error) = error { p.notice.bad role="alert" { (text(error)) } }
+                (warning.unwrap_or_default()) (likely_mistakes(&draft.value))
+                (policy::notice(call, &at)) (policy::override_warnings(&overrides))
+                (schema_warnings(call, target, &draft.value).await)
+                (rollouts::warning(call, target).await?)
+                (diff_view.values([old_value.as_ref(), Some(&draft.value)]))
+                (details::render_diff(diff_view, [&before.map(|entry| entry.details.clone()).unwrap_or_default(), &draft.details]))
+                p.hint { "This draft has not been saved yet. " (draft.validation_result()) }
+            }
+            div.sticky { (draft.form(call, preview::FIELDS, &content)) }
+        }
     };
     Ok(Page::new("Review changes")
         .for_entry(target)
-        .script(true)
+        .script(Script::Editor)
         .preserve_input(true)
         .render(call, &main))
 }
 
-fn rollout_fields(call: &ConsoleCall, can_write: bool) -> Markup {
+fn rollout_fields(call: &ConsoleCall, can_write: bool, is_recommended: bool) -> Markup {
+    let field = |field: [&str; 3]| input(field[1], field[0], field_value(call, field));
     html! {
         div.card {
-            h2 { "Roll out gradually" }
-            @for field in [STEPS, EVERY, BAKE, ALERT] { (input(field[1], field[0], field_value(call, field))) }
-            p.hint { "For example, " code { "alertname=LlmErrorRateHigh,app=assistant" } ". Separate multiple alerts with " code { ";" } ". Leave blank to ignore alerts." }
-            div.actions {
-                @if can_write { button name="do" value="roll-out" { "Start rollout" } }
-                button name="do" value="propose-rollout" { "Propose rollout" }
+            h2 { "Roll out gradually" @if is_recommended { " " span.badge.good { "Recommended" } } }
+            (field(STEPS))
+            // A timer would take a prompt that fails to render to all users.
+            (field(if is_recommended { [EVERY[0], EVERY[1], ""] } else { EVERY }))
+            details open[call.form.has(BAKE[0]) || call.form.has(ALERT[0])] {
+                summary { "Promotion and automatic abort" }
+                (field(BAKE)) (field(ALERT))
+                p.hint { "For example, " code { "alertname=LlmErrorRateHigh,app=assistant" } ". Separate multiple alerts with " code { ";" } "." }
+            }
+            p.actions {
+                @if can_write { button.main[is_recommended] name="do" value="roll-out" { "Start rollout" } }
+                button.main[is_recommended && !can_write] name="do" value="propose-rollout" { "Propose rollout" }
             }
         }
     }

@@ -1,20 +1,15 @@
-//! Pages for namespaces and their entries.
+//! The list of namespaces.
 
 use llm_config_api::http::HandlerResult;
-use llm_config_domain::query::parent_prefix;
-use llm_config_domain::rollouts::rollout;
-use llm_config_domain::{Action, Entry, KeyFilter};
-use llm_config_service::error::Result;
-use llm_config_service::{ListRequest, NamespacesRequest, Target};
+use llm_config_domain::Action;
+use llm_config_service::NamespacesRequest;
 use maud::{Markup, html};
 
-use super::check;
-use crate::links::{entry_link, link, policy_link};
-use crate::parts::{policy, proposals, rollouts};
-use crate::request::{ConsoleCall, from_cursor, in_environment};
+use crate::links::link;
+use crate::request::{ConsoleCall, from_cursor};
+use crate::ui::icons::{Icon, icon};
 use crate::ui::page::Page;
-use crate::ui::value;
-use crate::ui::widgets::{checkbox, hidden, input, next_page, table, text, truncate, updated_by};
+use crate::ui::widgets::{checkbox, empty_state, input, next_page, table, text};
 
 pub(crate) async fn namespaces(call: ConsoleCall) -> HandlerResult {
     let (prefix, all) = (call.query.text("prefix"), call.query.text("all"));
@@ -43,7 +38,7 @@ pub(crate) async fn namespaces(call: ConsoleCall) -> HandlerResult {
         ["Namespace"].into_iter().chain(environments.iter().map(|env| env.as_str())).collect();
     let main = html! {
         form.row {
-            (input("Name prefix", "prefix", prefix)) (checkbox("Include .changes namespaces", "all", !all.is_empty()))
+            (input("Name prefix", "prefix", prefix)) (checkbox("Include internal namespaces", "all", !all.is_empty()))
             button { "Filter" }
         }
         @if !names.is_empty() {
@@ -51,140 +46,20 @@ pub(crate) async fn namespaces(call: ConsoleCall) -> HandlerResult {
         } @else if listing.next_cursor.is_some() || call.query.has("cursor") {
             p.card { "No namespaces on this page." }
         } @else {
-            p.card { "No namespaces" @if !prefix.is_empty() { " match this prefix" } ". Namespaces are created automatically when you add an entry." }
+            @let title = if prefix.is_empty() { "No namespaces yet" } else { "No namespaces match this prefix" };
+            (empty_state(title, &html! { "A namespace contains one application's prompts, models and settings. To create one, add its first entry." }, "concepts/data-model"))
         }
         (next_page("Next page", listing.next_cursor.map(|cursor| link(&["namespaces"], &[("prefix", prefix), ("all", all), ("cursor", &cursor)]))))
     };
-    let actions = html! { a.button href=(link(&["search"], &[("deleted", "1")])) { "Deleted entries" } (new_entry(&call)) };
+    let actions = html! {
+        @if call.can_cluster_wide(Action::Bypass) { a.button href=(link(&["policy", "*"], &[("env", "production")])) { "Approval policy" } }
+        a.button href=(link(&["layers"], &[])) { (icon(Icon::Layers)) "Resolve layers" }
+        a.button href=(link(&["search"], &[("deleted", "1")])) { "Deleted entries" }
+        (new_entry(&call))
+    };
     Ok(Page::new("Namespaces").actions(actions).render(&call, &main))
 }
 
 pub(crate) fn new_entry(call: &ConsoleCall) -> Markup {
-    html! { @if call.caller.rights.allow_anywhere(Action::Propose, None) { a.button.main href=(link(&["new"], &[])) { "New entry" } } }
-}
-
-pub(crate) async fn entries(call: ConsoleCall) -> HandlerResult {
-    let namespace = call.namespace()?;
-    let counts = call.service.counts(&call.context(), vec![namespace.clone()]).await?.concat();
-    let environment = match counts.iter().find(|(_, entries)| *entries > 0) {
-        Some((first, _)) if !call.query.has("env") => *first,
-        _ => call.environment()?,
-    };
-    let (name, env) = (namespace.as_str(), environment.as_str());
-    let (filter, prefix, cursor) =
-        (call.query.text("contains"), call.query.text("in"), call.query.non_empty("cursor"));
-    let list = async |pick, cursor| {
-        let request = ListRequest {
-            namespace: name.to_owned(),
-            environment: env.to_owned(),
-            prefix: prefix.to_owned(),
-            pick,
-            resolve: true,
-            page: from_cursor(cursor, 100),
-        };
-        call.service.list(&call.context(), request).await
-    };
-    // Show all entries if they fit on one page. Otherwise, group them by key prefix.
-    let (listing, is_grouped) = match (filter, &cursor) {
-        ("", None) => match list(KeyFilter::All, None).await? {
-            all if all.next_cursor.is_none() => (all, false),
-            _ => (list(KeyFilter::Level, None).await?, true),
-        },
-        ("", Some(_)) => (list(KeyFilter::Level, cursor).await?, true),
-        _ => (list(KeyFilter::Containing(filter.to_owned()), cursor).await?, false),
-    };
-    let can_propose = call.can(Action::Propose, &namespace, environment);
-    let page_url = |fields: &[(&str, &str)]| link(&["ns", name], fields);
-    let directory_link = |directory| page_url(&[("env", env), ("in", directory)]);
-    let mut listed = Vec::new();
-    for entry in &listing.items {
-        let directory = parent_prefix(&entry.address.key, prefix).filter(|_| is_grouped);
-        if is_listed(&call, entry, env, directory).await? {
-            listed.push((entry, directory));
-        }
-    }
-    let rows = listed.into_iter().map(|(entry, directory)| {
-        if let Some(directory) = directory {
-            return [html! { a href=(directory_link(directory)) { (text(directory)) } }, html! { span.hint { "directory" } }, html! {}, html! {}];
-        }
-        let (target, from) = (in_environment(&Target::of(&entry.address), env), entry.address.environment);
-        [
-            html! { a href=(entry_link("e", &target, &[])) { (text(&target.key)) } small { (text(truncate(&entry.details.description, 80))) } },
-            value::summary(entry),
-            html! { (entry.version) @if from != environment { small.word { "from " (from) } } },
-            updated_by(entry),
-        ]
-    });
-    let rows: Vec<_> = rows.collect();
-    let main = html! {
-        nav.tabs aria-label="Environment" {
-            @for (other, entries) in &counts {
-                a href=(page_url(&[("env", other.as_str()), ("in", prefix), ("contains", filter)])) aria-current=[(*other == environment).then_some("true")] {
-                    (other) @if *entries > 0 { " " span.badge title="Entries defined in this environment" { (entries) } }
-                }
-            }
-        }
-        @if call.query.has("check") { (check::report(&call, name, env).await?) }
-        (policy::notice(&call, &namespace.any_key(environment)))
-        (proposals::pending(&call, name, env, None).await?)
-        (rollouts::for_namespace(&call, name, env).await?)
-        form.row {
-            (hidden([("env", env), ("in", prefix)])) (input("Key, description or tag", "contains", filter))
-            button { "Filter" }
-        }
-        @if rows.is_empty() {
-            p.card { "No entries" @if !filter.is_empty() { " match this filter" } " in " (env) "." }
-        } @else {
-            (table("Entries", ["Key", "Value", "Version", "Updated"], rows))
-        }
-        @if !filter.is_empty() { p { a href=(link(&["search"], &[("q", filter), ("namespace", name)])) { "Search in values" } } }
-        (next_page("Next page", listing.next_cursor.as_ref().map(|cursor| {
-            page_url(&[("env", env), ("in", prefix), ("contains", filter), ("cursor", cursor)])
-        })))
-    };
-    let actions = html! {
-        @if counts.len() > 1 { a.button href=(link(&["compare", name], &[("in", prefix)])) { "Compare environments" } }
-        a.button href=(policy_link(&namespace, environment)) { "Approval policy" }
-        a.button href=(link(&["clients"], &[("namespace", name), ("env", env)])) { "Clients" }
-        a.button href=(link(&["search"], &[("namespace", name), ("deleted", "1")])) { "Deleted entries" }
-        @if call.can_cluster_wide(Action::Audit) { a.button href=(link(&["audit"], &[("namespace", name)])) { "Audit log" } }
-        @if can_propose {
-            a.button href=(page_url(&[("env", env), ("check", "1")])) { "Validate" }
-            a.button.main href=(link(&["new"], &[("namespace", name), ("env", env), ("in", prefix)])) { "New entry" }
-        }
-    };
-    let mut page = match prefix {
-        "" => Page::new(name).under_namespaces(),
-        directory => Page::new(directory).in_namespace(name, env),
-    };
-    for parent in
-        prefix.match_indices('/').map(|(at, _)| &prefix[..=at]).filter(|parent| *parent != prefix)
-    {
-        page = page.breadcrumb(parent, directory_link(parent));
-    }
-    Ok(page.actions(actions).render(&call, &main))
-}
-
-/// Returns whether the entries table has a row for `entry`, or for the `directory` that starts with
-/// it. Rollouts have their own table.
-async fn is_listed(
-    call: &ConsoleCall,
-    entry: &Entry,
-    environment: &str,
-    directory: Option<&str>,
-) -> Result<bool> {
-    let is_ordinary = |entry: &Entry| rollout(entry).is_none();
-    let Some(directory) = directory.filter(|_| !is_ordinary(entry)) else {
-        return Ok(is_ordinary(entry));
-    };
-    let request = ListRequest {
-        namespace: entry.address.namespace.to_string(),
-        environment: environment.to_owned(),
-        prefix: directory.to_owned(),
-        pick: KeyFilter::All,
-        resolve: true,
-        page: from_cursor(None, 100),
-    };
-    let contents = call.service.list(&call.context(), request).await?;
-    Ok(contents.next_cursor.is_some() || contents.items.iter().any(is_ordinary))
+    html! { @if call.caller.rights.allow_anywhere(Action::Propose, None) { a.button.main href=(link(&["new"], &[])) { (icon(Icon::Plus)) "New entry" } } }
 }

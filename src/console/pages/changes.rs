@@ -1,29 +1,33 @@
 //! Pages for listing, reviewing, approving and declining proposals.
 
 use llm_config_api::http::HandlerResult;
+use llm_config_domain::approvals::Approvals;
 use llm_config_domain::rollouts::rollout as stored_rollout;
 use llm_config_domain::{Action, Details, Environment};
 use llm_config_service::error::Result;
 use llm_config_service::{Change, ChangeState, DecideRequest, Edit, ReadOptions, Target};
 use llm_config_values::json::Tree;
-use llm_config_values::rollout::{PREFIX, Rollout};
+use llm_config_values::rollout::{PREFIX, Rollout, percent};
 use maud::{Markup, html};
 
 use crate::links::{entry_link, link, policy_link, revision_link};
 use crate::parts::proposals::{all_pending, list, open, state, target};
-use crate::parts::{policy, rollouts};
+use crate::parts::{confirmation, policy, rollouts};
 use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::advice::schema_warnings;
 use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
+use crate::ui::prompt::new_variable_warning;
 use crate::ui::widgets::{
-    absolute_time, badge, idempotency_input, input, next_page, relative_time, table, text,
+    badge, empty_state, idempotency_input, input, next_page, relative_time, text, truncate,
     updated_by,
 };
 use crate::ui::{details, value};
 
 /// Maximum number of operations shown per page.
 const SHOWN_MAX: usize = 50;
+const TITLE_CHARS: usize = 120;
+const APPROVERS_SHOWN: usize = 10;
 const CLOSED_SHOWN: u64 = 20;
 
 pub(crate) async fn all(call: ConsoleCall) -> HandlerResult {
@@ -33,7 +37,8 @@ pub(crate) async fn all(call: ConsoleCall) -> HandlerResult {
     let page_url = |field, cursor: String| link(&["changes"], &[(field, &cursor)]);
     let main = html! {
         @if pending.items.is_empty() && pending.next_cursor.is_none() && !call.query.has("cursor") {
-            p.card { "No pending proposals. To create one, edit an entry and select “Propose” on the review page." }
+            @let next_step = html! { "A proposal is a change that awaits approval. Edit an entry and select “Propose” on the review page." };
+            (empty_state("No pending proposals", &next_step, "guides/approvals"))
         }
         (list("Pending proposals", &pending.items))
         (next_page("Next page", pending.next_cursor.map(|cursor| page_url("cursor", cursor))))
@@ -48,27 +53,13 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let change = call.service.get_change(&call.context(), &target, &ReadOptions::default()).await?;
     let start = usize::try_from(call.query.number("start")?.unwrap_or(0)).unwrap_or(usize::MAX);
     let (proposal, end) = (&change.proposal, start.saturating_add(SHOWN_MAX));
-    let approvals = proposal.approvals.iter().map(|approval| {
-        let lapsed = html! { @if approval.lapsed { " " (badge("bad", "lapsed")) small { "No longer has permission to approve" } } };
-        [html! { (text(&approval.by.name)) (lapsed) }, absolute_time(approval.time_ms), text(&approval.comment)]
-    });
     let sets =
         proposal.operations.iter().filter(|edit| edit.value.is_some() && !change.entry.deleted());
     let keys = sets.map(|edit| edit.key.clone()).collect();
     let policy =
         policy::effective(&call, &change.namespace.any_key(change.environment()), keys).await?;
-    let main = html! {
-        dl.card {
-            dt { "Comment" } dd { (text(&proposal.comment)) }
-            dt { "Proposed" } dd { (relative_time(change.entry.created_at_ms)) " by " (text(&proposal.by.name)) }
-            dt { "Status" } dd { (state(&change)) }
-            @if change.entry.deleted() {
-                dt { "Closed" } dd { (updated_by(&change.entry)) ", in " a href=(revision_link(change.entry.revision)) { "revision " (change.entry.revision) } }
-            } @else {
-                dt { "Policy" } dd { a href=(policy_link(&policy.namespace, policy.environment)) { "Requires " (text(policy.required.items().join(" and "))) } }
-            }
-            @for condition in &proposal.compare { dt { "Precondition" } dd { (text(&condition.key)) " is at version " (condition.version) } }
-        }
+    let diffs = html! {
+        @if proposal.comment.chars().count() > TITLE_CHARS { p.card { (text(&proposal.comment)) } }
         @if change.environment() == Environment::Base && !change.entry.deleted() {
             p.notice { "This proposal targets base. It affects every environment that inherits from base, including production." }
         }
@@ -79,19 +70,86 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
                 " was updated after this proposal was created, so the proposal can no longer be approved. Decline it and create a new proposal."
             }
         }
-        @if !change.entry.deleted() && !proposal.approvals.is_empty() { (table("Approvals", ["Approver", "Time", "Comment"], approvals)) }
         @if proposal.operations.len() > SHOWN_MAX {
             p.notice.warn { "This proposal modifies " (proposal.operations.len()) " entries, shown " (SHOWN_MAX) " per page. Your decision applies to all of them." }
         }
         @for (index, edit) in proposal.operations.iter().enumerate().take(end).skip(start) { (operation_diff(&call, &change, index, edit).await?) }
         (next_page("Next page", (proposal.operations.len() > end).then(|| entry_link("change", &target, &[("start", &end.to_string())]))))
-        @if !change.entry.deleted() { (decisions(&call, &change)) }
     };
-    Ok(Page::new(format!("Proposal {}", change.id()))
+    let main = html! {
+        div.columns {
+            div { (diffs) }
+            div.sticky {
+                (summary(&change))
+                @if !change.entry.deleted() { (reviewers(&call, &change).await?) (decisions(&call, &change)) }
+            }
+        }
+    };
+    Ok(Page::new(truncate(&proposal.comment, TITLE_CHARS))
         .in_namespace(&target.namespace, &target.environment)
-        .script(call.query.has("draft"))
         .preserve_input(true)
         .render(&call, &main))
+}
+
+fn summary(change: &Change) -> Markup {
+    html! {
+        dl.card {
+            dt { "Status" } dd { (state(change)) }
+            dt { "Proposed" } dd { (relative_time(change.entry.created_at_ms)) " by " (text(&change.proposal.by.name)) }
+            @if change.entry.deleted() {
+                dt { "Closed" } dd { (updated_by(&change.entry)) ", in " a href=(revision_link(change.entry.revision)) { "revision " (change.entry.revision) } }
+            }
+            @for condition in &change.proposal.compare { dt { "Precondition" } dd { (text(&condition.key)) " is at version " (condition.version) } }
+            dt { "ID" } dd { code { (text(change.id())) } }
+        }
+    }
+}
+
+/// Renders the policy, the approvals so far, and who can provide the missing ones.
+async fn reviewers(call: &ConsoleCall, change: &Change) -> Result<Markup> {
+    let policy =
+        policy::effective(call, &change.namespace.any_key(change.environment()), Vec::new())
+            .await?;
+    let (proposal, checks) = (&change.proposal, &policy.required.checks);
+    let approvers = proposal.approvals.iter().map(|approval| &approval.by.name);
+    let excluded: Vec<&String> = approvers.chain([&proposal.by.name]).chain(checks).collect();
+    let candidates: Vec<&str> = policy
+        .can_approve
+        .iter()
+        .filter_map(|holder| match holder.split_once(' ') {
+            Some(("workload", _)) => None,
+            Some(("token" | "user", name)) => {
+                excluded.iter().all(|other| *other != name).then_some(name)
+            }
+            _ => Some(holder.as_str()),
+        })
+        .collect();
+    let (shown, others) = candidates.split_at(candidates.len().min(APPROVERS_SHOWN));
+    Ok(html! {
+        div.card #reviewers {
+            h2 { "Approvals" }
+            p { "Policy: " a href=(policy_link(&policy.namespace, policy.environment)) { "Requires " (text(policy.required.items().join(" and "))) } }
+            ul.timeline {
+                @for approval in &proposal.approvals {
+                    li {
+                        @if approval.lapsed { (badge("bad", "lapsed")) } @else { (badge("good", "approved")) } " " (text(&approval.by.name))
+                        small { (relative_time(approval.time_ms)) @if !approval.comment.is_empty() { ": " (text(&approval.comment)) } }
+                        @if approval.lapsed { small { "No longer has permission to approve" } }
+                    }
+                }
+                @for missing in &change.waits_for {
+                    li {
+                        (badge("warn", "waiting")) " " (text(missing))
+                        small {
+                            @if checks.contains(missing) { "Required check" }
+                            @else if shown.is_empty() { "From anyone else who has the approve permission" }
+                            @else { "Can approve: " (text(shown.join(", "))) @if !others.is_empty() { " and " (others.len()) " more" } }
+                        }
+                    }
+                }
+            }
+        }
+    })
 }
 
 /// Renders the diff between an operation and the value in effect when it was proposed.
@@ -159,7 +217,10 @@ async fn operation_diff(
             }
             @if !change.entry.deleted() {
                 @if rollout.is_none() && !ends_rollout { (rollouts::warning(call, &target).await?) }
-                @if let Some(after) = &after { (schema_warnings(call, &target, after).await) }
+                @if let Some(after) = &after {
+                    (schema_warnings(call, &target, after).await)
+                    (new_variable_warning(before.as_deref().and_then(value::tree).as_ref(), after, "").unwrap_or_default())
+                }
             }
             @if let Some(entry) = &fallback { p.notice.warn { "This key will fall back to the value in " (entry.address.environment) "." } }
             @if before.as_ref().is_some_and(|entry| entry.is_secret()) { p { "The current value is a secret." } }
@@ -186,14 +247,16 @@ fn decisions(call: &ConsoleCall, change: &Change) -> Markup {
                 @if !change.outdated.is_empty() { "This proposal is outdated." }
                 @else if is_own { "You can't approve your own proposal. Share this page with a reviewer." }
                 @else if has_approved { "You approved this proposal." }
+                @else if change.waits_for.is_empty() { "The policy has changed, and this proposal now meets it. Approve to apply it." }
                 @else if can_approve { "This proposal will be applied to " (change.environment()) " as soon as it has all required approvals." }
                 @if !is_own { " Declining closes the proposal for all reviewers." }
             }
             // Disable implicit submission, so that pressing Enter doesn't approve or decline.
             button hidden disabled { "Select an action" }
             (idempotency_input())
-            div.row {
-                (input("Comment", "comment", ""))
+            (confirmation::request(change.environment()))
+            (input("Comment", "comment", ""))
+            div.actions {
                 @if can_approve { button.main name="do" value="approve" { "Approve" } }
                 button.danger name="do" value="decline" { (if is_own { "Withdraw" } else { "Decline" }) }
             }
@@ -208,5 +271,42 @@ pub(crate) async fn decide(call: ConsoleCall) -> HandlerResult {
         comment: call.form.text("comment").to_owned(),
         idempotency_key: call.form.non_empty("once"),
     };
+    if request.decision == "approve" && confirmation::is_requested(&call) {
+        let target = &request.change;
+        let change =
+            call.service.get_change(&call.context(), target, &ReadOptions::default()).await?;
+        let edits = &change.proposal.operations;
+        let last_approval = Approvals { people: 1, checks: Vec::new() }.items();
+        let is_last = change.waits_for.is_empty() || change.waits_for == last_approval;
+        if change.state() == ChangeState::Waits && is_last && edits.iter().any(affects_all_users) {
+            let summary = html! {
+                p { "Yours is the last approval that “" (text(&change.proposal.comment)) "” needs. It will change:" }
+                ul {
+                    @for edit in edits.iter().take(SHOWN_MAX) { li { code { (text(&edit.key)) } } }
+                    @if edits.len() > SHOWN_MAX { li { "and " (edits.len() - SHOWN_MAX) " more" } }
+                }
+            };
+            let url = entry_link("change", target, &[]);
+            let main = confirmation::form(
+                &call,
+                &url,
+                change.environment(),
+                &summary,
+                "Approve and apply",
+            );
+            return Ok(Page::new("Apply this proposal?")
+                .in_namespace(&target.namespace, &target.environment)
+                .render(&call, &main));
+        }
+    }
     open(&call, &call.service.decide(&call.context(), request).await?)
+}
+
+/// Returns false for an operation that ends a rollout or moves it to less than 100%.
+fn affects_all_users(edit: &Edit) -> bool {
+    !edit.key.starts_with(PREFIX)
+        || edit.value.as_ref().is_some_and(|value| {
+            Rollout::read(value.get().as_bytes())
+                .is_none_or(|rollout| percent(&rollout.share) >= 100.0)
+        })
 }

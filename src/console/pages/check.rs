@@ -54,9 +54,9 @@ pub(crate) async fn report(
     });
     Ok(html! {
         @if errors.is_empty() {
-            p.notice.good role="status" { "Validated " (count(checked, "value")) " in " (environment) " with no errors. Secrets were skipped." }
+            p.notice.good role="status" { "Validated " (count(checked, "value")) " in " (environment) " with no errors. Secrets and inherited values were skipped." }
         } @else {
-            (table("Schema violations", ["Key", "Path", "Error"], rows))
+            (table(&format!("Schema violations in {environment}"), ["Key", "Path", "Error"], rows))
         }
     })
 }

@@ -1,72 +1,129 @@
 //! The page listing connected clients and their sync status.
 
 use llm_config_api::http::HandlerResult;
-use llm_config_api_types::ClientList;
-use llm_config_domain::Environment;
-use llm_config_service::clients::State;
+use llm_config_api_types::{ClientList, ClientView};
+use llm_config_domain::{Environment, Namespace};
+use llm_config_service::clients::{ProblemFilter, State};
 use llm_config_service::{ListClientsRequest, ReadOptions};
 use maud::html;
 
 use crate::links::link;
+use crate::parts::attention;
 use crate::request::ConsoleCall;
 use crate::ui::page::Page;
-use crate::ui::widgets::{badge, input, select, table, text};
+use crate::ui::widgets::{badge, empty_state, input, next_page, select, table, text};
 
-/// Maximum number of clients shown. Clients that need attention are sorted first.
-const ROWS_MAX: usize = 500;
+/// The page size. Clients that need attention are sorted first.
+const ROWS_MAX: usize = 100;
+const BANNERS: usize = 10;
+/// The values and labels of the status filter. Except for `stale`, the values are the API's states.
+const STATES: [(&str, &str); 5] = [
+    ("", "all"),
+    ("refused", "rejecting"),
+    ("stale", "stale"),
+    ("behind", "behind or stale"),
+    ("current", "current"),
+];
 
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let [namespace, environment, state] =
         ["namespace", "env", "state"].map(|name| call.query.text(name));
+    let start = usize::try_from(call.query.number("start")?.unwrap_or(0)).unwrap_or(usize::MAX);
     let request = ListClientsRequest {
         namespace: namespace.trim().to_owned(),
         environment: environment.to_owned(),
-        state: state.to_owned(),
+        state: if state == "stale" { State::Behind.as_str() } else { state }.to_owned(),
         read: ReadOptions::default(),
     };
     let list = call.service.clients(&call.context(), request).await?;
-    let list = ClientList::from(list);
-    let rows = list.items.iter().take(ROWS_MAX).map(|client| {
-        let tone = match State::parse(&client.state) {
-            Ok(State::Current) => "good",
-            Ok(State::Refused) => "bad",
-            _ => "warn",
-        };
+    let filter = Namespace::parse(namespace.trim()).map_or(ProblemFilter::All, |namespace| {
+        ProblemFilter::Namespace(namespace, Environment::parse(environment).ok())
+    });
+    let problems = call.service.client_problems(&call.context(), filter).await?;
+    let mut list = ClientList::from(list);
+    list.items.retain(|client| state != "stale" || Status::of(client) == Status::Stale);
+    list.items.sort_by_cached_key(Status::of);
+    // Clients come and go, so a link can point past the last page.
+    let start = start.min(list.items.len().saturating_sub(1)) / ROWS_MAX * ROWS_MAX;
+    let end = list.items.len().min(start + ROWS_MAX);
+    let rows = list.items[start..end].iter().map(|client| {
+        let (tone, label) = Status::of(client).badge();
         [
             html! { (text(&client.name)) small { (text(&client.sdk)) ", " (text(&client.principal)) " at " (text(&client.address)) } },
             html! {
                 @for layer in client.namespace.split(',') {
-                    a href=(link(&["ns", layer], &[("env", &client.environment)])) { (text(layer)) } " "
+                    @if layer.ends_with('*') { (text(layer)) " " } @else {
+                        a href=(link(&["ns", layer], &[("env", &client.environment)])) { (text(layer)) } " "
+                    }
                 }
                 (badge(&client.environment, &client.environment))
             },
-            html! { (badge(tone, &client.state)) small.word { "for " (client.duration()) } },
+            html! { (badge(tone, label)) small.word { "for " (client.duration()) } },
             html! { (client.revision) @if client.revision < client.wanted_revision { small.word { "of " (client.wanted_revision) } } },
             text(list.problem(client)),
         ]
     });
-    let choices = |names: Vec<&'static str>| {
-        [("", "all")].into_iter().chain(names.into_iter().map(|name| (name, name)))
-    };
+    let groups = list.items.chunk_by(|one, other| Status::of(one) == Status::of(other));
+    let summary: Vec<_> = groups
+        .map(|group| format!("{} {}", group.len(), Status::of(&group[0]).badge().1))
+        .collect();
+    let filters = [("namespace", namespace), ("env", environment), ("state", state)];
+    let is_filtered = filters.iter().any(|(_, value)| !value.is_empty());
+    let next = link(&["clients"], &[&filters[..], &[("start", end.to_string().as_str())]].concat());
+    let environments =
+        Environment::ALL.map(|environment| (environment.as_str(), environment.as_str()));
     let main = html! {
+        @for banner in attention::clients(&call, &problems.items, BANNERS).iter().take(BANNERS) { (banner) }
         form.row {
             (input("Namespace", "namespace", namespace))
-            (select("Environment", "env", environment, choices(Environment::ALL.map(Environment::as_str).into())))
-            (select("Status", "state", state, choices(State::ALL.map(State::as_str).into())))
+            (select("Environment", "env", environment, [("", "all")].into_iter().chain(environments)))
+            (select("Status", "state", state, STATES))
             button { "Filter" }
         }
         @for gap in &list.unanswered {
             p.notice.warn { "Clients connected to node " (gap.node) " may be missing: " (text(&gap.reason)) "." }
         }
-        @if list.items.is_empty() {
-            p.card {
-                @if [namespace, environment, state].iter().all(|filter| filter.is_empty()) { "No clients are connected." } @else { "No clients match these filters." }
-                " Live configs and file syncs appear here automatically, except those using an older release."
-            }
+        @if !list.items.is_empty() {
+            (table(&summary.join(", "), ["Client", "Namespaces", "Status", "Revision", "Problem"], rows))
+        } @else if is_filtered {
+            (empty_state("No clients match these filters", &html! { a href=(link(&["clients"], &[])) { "Show all clients" } }, "guides/client-status"))
         } @else {
-            (table(&list.summary(), ["Client", "Namespaces", "Status", "Revision", "Error"], rows))
+            (empty_state("No clients are connected", &html! {
+                "Start an SDK live config or run " code { "llm-config export --follow" } " to see whether your changes are applied. "
+                "Applications that only use " code { "get" } ", OpenFeature or an older SDK are not listed."
+            }, "guides/client-status"))
         }
-        @if list.items.len() > ROWS_MAX { p { "Showing the first " (ROWS_MAX) " clients. Run " code { "llm-config clients" } " for the full list." } }
+        @if list.items.len() > ROWS_MAX { p.hint { "Showing " (start + 1) " to " (end) " of " (list.items.len()) " clients." } }
+        (next_page("Next page", (end < list.items.len()).then_some(next)))
     };
     Ok(Page::new("Clients").render(&call, &main))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Status {
+    Rejecting,
+    Stale,
+    Behind,
+    Current,
+}
+
+impl Status {
+    fn of(client: &ClientView) -> Self {
+        match State::parse(&client.state) {
+            Ok(State::Refused) => Self::Rejecting,
+            Ok(State::Current) => Self::Current,
+            Ok(state) if state.is_stale(client.state_ms) => Self::Stale,
+            _ => Self::Behind,
+        }
+    }
+
+    /// Returns the badge's tone and label.
+    fn badge(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Rejecting => ("bad", "rejecting"),
+            Self::Stale => ("warn", "stale"),
+            Self::Behind => ("", "behind"),
+            Self::Current => ("good", "current"),
+        }
+    }
 }

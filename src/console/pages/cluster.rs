@@ -1,76 +1,51 @@
 //! The cluster status page.
 
-use llm_config_api::health;
 use llm_config_api::http::HandlerResult;
-use llm_config_replica::{Member, Role, Status};
-use llm_config_service::error::{Result, ServiceError};
+use llm_config_service::{NodeHealth, Usage};
 use maud::{Markup, html};
 
 use crate::links::link;
+use crate::parts::health::{Health, tolerance};
 use crate::request::ConsoleCall;
 use crate::ui::page::Page;
-use crate::ui::widgets::{badge, table, text};
+use crate::ui::widgets::{absolute_time, badge, meter, relative_time, size, table, text};
 
 /// Auto-refresh interval in seconds. Auto-refresh is off by default because it makes the page
 /// harder to read.
 const REFRESH: &str = "5";
 
-/// This node's view of the cluster, and the health of its local components.
-pub(crate) struct Health {
-    status: Status,
-    parts: [(&'static str, String); 5],
-}
-
-impl Health {
-    pub(crate) async fn read(call: &ConsoleCall) -> Result<Self> {
-        let (status, service) =
-            (call.service.cluster(&call.context()).await?, call.service.clone());
-        // The health check can block on a slow disk.
-        let parts = tokio::task::spawn_blocking(move || health::parts(&service)).await;
-        Ok(Self {
-            status,
-            parts: parts.map_err(|error| ServiceError::internal(error.to_string()))?,
-        })
-    }
-
-    pub(crate) fn notice(&self) -> Markup {
-        let Self { status, parts } = self;
-        let unhealthy: Vec<_> = parts.iter().filter(|(_, state)| state != "healthy").collect();
-        let down: Vec<_> = status.members.iter().filter(|member| !member.reachable).collect();
-        let (tone, summary) = match status.has_quorum {
-            false => ("bad", "No quorum."),
-            true if unhealthy.is_empty() && down.is_empty() => ("good", "Cluster healthy."),
-            true => ("warn", "Cluster degraded."),
-        };
-        html! {
-            p class={ "notice " (tone) } {
-                strong { (summary) } " " (tolerance(status))
-                @if let Some(leader) = status.leader_id.filter(|_| status.has_quorum) { " Leader: node " (leader) ", term " (status.term) "." }
-                @for member in down { " Node " (member.id) " is unreachable." }
-                @for (component, state) in unhealthy { br; "This node's " (component) " is " (state) "." }
-            }
-        }
-    }
-}
-
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let (health, refreshes) = (Health::read(&call).await?, call.query.has("refresh"));
-    let status = &health.status;
-    let rows = status.members.iter().map(|member| {
-        let http = &member.addresses.http;
+    let (status, nodes, problems) =
+        (&health.cluster.status, &health.cluster.nodes, health.problems());
+    let rows = nodes.iter().map(|node| {
+        let member = &node.member;
         [
-            html! { (member.id) @if member.id == status.node_id { " (this node)" } },
+            html! { (member.id) @if member.id == status.node_id { " (this node)" } small { (text(&member.addresses.http)) } },
             text(member.role.as_str()),
             if member.reachable { badge("good", "reachable") } else { badge("bad", "unreachable") },
-            text(lag(status, member)),
-            text(if http.is_empty() { "unknown" } else { http }),
+            match node.lag_entries {
+                Some(1) => text("1 entry"),
+                Some(lag) => html! { (lag) " entries" },
+                None => text("unknown"),
+            },
+            usage(&format!("Disk usage of node {}", member.id), node.disk.filter(|disk| disk.total_bytes > 0)),
+            usage(&format!("Quota usage of node {}", member.id), node.quota),
             text(&member.version),
         ]
     });
     let main = html! {
-        (health.notice())
-        (table("Members", ["Node", "Role", "Status", "Lag", "HTTP address", "Version"], rows))
-        (table("Node health", ["Component", "Status"], health.parts.iter().map(|(component, state)| [text(component), text(state)])))
+        @if problems.is_empty() { (health.no_problems("Cluster healthy.", "All nodes are reachable and have enough space.")) }
+        @for problem in &problems { (problem) }
+        p {
+            (tolerance(status))
+            @if let Some(leader) = status.leader_id { " Leader: node " (leader) ", term " (status.term) "." }
+        }
+        (table("Members", ["Node", "Role", "Status", "Lag", "Disk", "Storage quota", "Version"], rows))
+        @if health.cluster.includes_backups {
+            (table("Backups", ["Node", "Latest backup", "Size", "Last attempt", "Last download"], nodes.iter().map(backup_row)))
+        }
+        (table("This node's health checks", ["Component", "Status"], health.components.iter().map(|(component, state)| [text(component), text(state)])))
     };
     let actions = html! {
         @if refreshes { a.button href=(link(&["cluster"], &[])) { "Stop refreshing" } }
@@ -83,50 +58,36 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     Ok(page)
 }
 
-fn lag(status: &Status, member: &Member) -> String {
-    let match_index = match member.id == status.node_id {
-        true => Some(status.applied_index),
-        false => member.matched_index,
+fn usage(label: &str, usage: Option<Usage>) -> Markup {
+    html! {
+        @match usage {
+            None => "unknown",
+            Some(usage) if usage.total_bytes == 0 => { (size(usage.used_bytes)) ", no limit" }
+            Some(usage) => {
+                (meter(label, usage.used_bytes, usage.total_bytes))
+                small { (size(usage.used_bytes)) " of " (size(usage.total_bytes)) " (" (usage.percent()) "%)" }
+            }
+        }
+    }
+}
+
+fn backup_row(node: &NodeHealth) -> [Markup; 5] {
+    let Some(backups) = &node.backups else {
+        return [text(node.member.id), text("unknown"), html! {}, html! {}, html! {}];
     };
-    match match_index {
-        Some(index) => format!("{} entries", status.last_log_index.saturating_sub(index)),
-        None => "available on the leader".to_owned(),
-    }
-}
-
-fn tolerance(status: &Status) -> String {
-    let voters = || status.members.iter().filter(|member| member.role != Role::Learner);
-    let (all, reachable) = (voters().count(), voters().filter(|member| member.reachable).count());
-    match reachable.checked_sub(all / 2 + 1).filter(|_| status.has_quorum) {
-        Some(spare) => {
-            format!("Voters reachable: {reachable} of {all}. Failure tolerance: {spare}.")
-        }
-        None => format!("Voters reachable: {reachable} of {all}. Quorum requires {}.", all / 2 + 1),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use llm_config_service::testing::status;
-
-    #[test]
-    fn failure_tolerance_counts_reachable_voters() {
-        let cluster = |voters: u64, reached: u64| {
-            let any = &status().members[1];
-            let member = |id| Member { id, reachable: id <= reached, ..any.clone() };
-            let members = (1..=voters).map(member).collect();
-            Status { has_quorum: reached > voters / 2, members, ..status() }
-        };
-        for (voters, reached, expected) in [
-            (3, 3, "tolerance: 1"),
-            (3, 2, "tolerance: 0"),
-            (5, 5, "tolerance: 2"),
-            (3, 1, "Quorum requires 2"),
-            (1, 1, "tolerance: 0"),
-        ] {
-            let text = tolerance(&cluster(voters, reached));
-            assert!(text.contains(expected), "{voters} {reached}: {text}");
-        }
-    }
+    let time = |at_s: u64, otherwise: &str| match at_s * 1_000 {
+        0 => text(otherwise),
+        at_ms => html! { (relative_time(at_ms)) small { (absolute_time(at_ms)) } },
+    };
+    let has_backup = backups.created_at_s > 0;
+    [
+        text(node.member.id),
+        time(backups.created_at_s, "none"),
+        html! { @if has_backup { (size(backups.bytes)) } },
+        html! {
+            @if !backups.failure.is_empty() { (badge("bad", "failed")) small { (text(&backups.failure)) } }
+            @else if has_backup { (badge("good", "succeeded")) }
+        },
+        time(backups.downloaded_at_s, "none since startup"),
+    ]
 }

@@ -1,16 +1,15 @@
-//! Handlers for comparing an entry across versions or environments, and for rolling it back.
+//! Handlers for comparing an entry across versions or environments.
 
 use std::sync::Arc;
 
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::{Action, Entry};
-use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{RollbackRequest, Target};
+use llm_config_service::Target;
+use llm_config_service::error::Result;
 use maud::{Markup, html};
 
 use crate::links::{entry_link, link};
-use crate::parts::history::{self, roll_back_form};
-use crate::parts::rollouts;
+use crate::parts::history;
 use crate::request::{ConsoleCall, in_environment};
 use crate::ui::details;
 use crate::ui::difference::DiffView;
@@ -120,31 +119,8 @@ async fn copy_action(call: &ConsoleCall, from: &Side, to: &Side) -> Result<Marku
                 @let query = [("like", source.address.environment.as_str()), ("like_version", &version)];
                 p { a.button href=(entry_link("edit", &to.target, &query)) { "Promote from " (from.target.environment) " to " (at.environment) "…" } }
             }
-        } @else if (can(Action::Rollback) || can(Action::Propose)) && source.version != current {
-            @if to.version.is_none_or(|shown_version| shown_version == current) {
-                (rollouts::warning(call, &to.target).await?)
-                (roll_back_form(call, source, current))
-            } @else {
-                p { a href=(entry_link("difference", &to.target, &[("from", &version)])) { "Compare version " (version) " with the current version to roll back" } }
-            }
+        } @else if history::can_roll_back(call, &at) && source.version != current {
+            p { a.button href=(history::rollback_link(source)) { "Preview rollback to version " (version) "…" } }
         }
     })
-}
-
-pub(crate) async fn roll_back(call: ConsoleCall) -> HandlerResult {
-    let version = call
-        .form
-        .number("version")?
-        .ok_or_else(|| ServiceError::invalid("version", "is required"))?;
-    let request = RollbackRequest {
-        target: call.target()?,
-        version,
-        expected_version: call.form.number("expected")?,
-        comment: call
-            .form
-            .non_empty("comment")
-            .unwrap_or_else(|| format!("rolled back to version {version}")),
-        idempotency_key: call.form.non_empty("once"),
-    };
-    history::saved(&call, &call.service.rollback(&call.context(), request).await?.entry)
 }

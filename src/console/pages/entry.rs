@@ -3,26 +3,23 @@
 use http::StatusCode;
 use llm_config_api::http::HandlerResult;
 use llm_config_api::http::path::entry_url;
-use llm_config_domain::{Action, Address, Entry};
+use llm_config_domain::{Action, Address, Entry, Environment};
 use llm_config_service::error::Result;
-use llm_config_service::{DeleteRequest, GetRequest, Target, TxnOpRequest};
+use llm_config_service::{GetRequest, Target};
 use llm_config_values::json::Tree;
 use llm_config_values::yaml;
 use maud::{Markup, html};
 
 use super::search;
-use crate::links::{entry_link, link, proposal_link, redirect, rollout_link, version_diff_link};
-use crate::parts::history::{roll_back_form, versions};
-use crate::parts::policy::{self, Protection};
-use crate::parts::{proposals, rollouts};
+use crate::assets::Script;
+use crate::links::{entry_link, link, proposal_link, redirect};
+use crate::parts::{attention, history, proposals, rollouts};
 use crate::request::{ConsoleCall, in_environment};
 use crate::ui::advice::schema_warnings;
+use crate::ui::icons::{Icon, icon};
 use crate::ui::page::Page;
-use crate::ui::widgets::{
-    absolute_time, badge, button, comment_input, hidden, idempotency_input, listing, next_page,
-    table, text, updated_by,
-};
-use crate::ui::{details, value};
+use crate::ui::widgets::{button, copyable, listing, next_page, table, tabs, text, updated_by};
+use crate::ui::{details, snippets, value};
 
 /// Values larger than this are truncated until the user asks to see the full value.
 const FULL_VALUE_BYTES_MAX: usize = 256 << 10;
@@ -62,35 +59,64 @@ async fn render_page(
     let can = |action| call.can(action, &at.namespace, at.environment);
     let value = json.and_then(Tree::parse);
     let inherited = entry.map(|entry| &entry.address).filter(|from| **from != at);
-    let (versions, older) = versions(call, &at).await?;
+    let (versions, older) = history::versions(call, &at).await?;
+    let mut others = call.service.everywhere(&call.context(), &target).await?;
+    others.retain(|other| other.address != at);
+    // Rolling back the first version of an override returns to the inherited value.
+    let has_previous = match entry {
+        Some(entry) => {
+            entry.version > 1 || call.inherited(&Target::of(&entry.address)).await?.is_some()
+        }
+        None => false,
+    };
+    let revertible = entry.filter(|entry| history::can_roll_back(call, &entry.address));
     let actions = html! {
         @if !version.is_empty() {
             a.button href=(entry_link("difference", &target, &[("from", version)])) { "Compare with current" }
-        } @else {
-            @if value.as_ref().and_then(value::messages).is_some() && !entry.is_some_and(Entry::is_secret) {
-                a.button href={ (page_url("edit")) "#preview" } { "Playground" }
+            @if let Some(old) = revertible.filter(|old| versions.first().is_some_and(|latest| latest.version != old.version)) {
+                a.button href=(history::rollback_link(old)) { (icon(Icon::Undo)) "Roll back to this version" }
             }
-            @if (can(Action::Delete) || can(Action::Propose)) && entry.is_some() && inherited.is_none() { a.button href=(page_url("delete")) { "Delete" } }
+        } @else {
+            @if entry.is_some() { a.button href="#code" { "Use in code" } }
+            @if let Some(url) = entry.and_then(|entry| promotion_link(call, entry, Environment::Production)) { a.button href=(url) { "Promote to production…" } }
+            @if (can(Action::Delete) || can(Action::Propose)) && entry.is_some() && inherited.is_none() { a.button href=(page_url("delete")) { (icon(Icon::Trash)) "Delete" } }
+            @if let Some(entry) = revertible.filter(|_| has_previous) {
+                a.button href=(entry_link("rollback", &Target::of(&entry.address), &[])) {
+                    (icon(Icon::Undo)) "Roll back" @if let Some(from) = inherited { " in " (from.environment) }
+                }
+            }
             @if can(if entry.is_some_and(Entry::is_secret) { Action::Write } else { Action::Propose }) {
                 a.button.main href=(entry_link("edit", &target, &[("kind", call.query.text("kind"))])) {
-                    @if entry.is_none() { "Create" } @else if inherited.is_some() { "Override" } @else { "Edit" }
+                    (icon(Icon::Edit)) @if entry.is_none() { "Create" } @else if inherited.is_some() { "Override" } @else { "Edit" }
                 }
+            } @else if entry.and_then(value::tree).as_ref().and_then(value::messages).is_some() {
+                a.button href=(page_url("edit")) { "Preview" }
             }
         }
     };
+    let environments = tabs(
+        "Environment",
+        call.readable().into_iter().map(|environment| {
+            (
+                text(environment),
+                entry_link("e", &in_environment(&target, environment), &[]),
+                environment == at.environment,
+            )
+        }),
+    );
     let main = html! {
-        nav.tabs aria-label="Environment" {
-            @for environment in call.readable() {
-                a href=(entry_link("e", &in_environment(&target, environment), &[])) aria-current=[(environment == at.environment).then_some("true")] { (environment) }
-            }
-        }
+        (environments)
         @if let Some(saved) = call.query.number("saved")? { p.notice.good role="status" { "Saved version " (saved) "." } }
         @if !version.is_empty() {
             p.notice { "You are viewing version " (version) ". " a href=(page_url("e")) { "View current version" } }
         } @else if let [deletion, rest @ ..] = versions.as_slice() {
             @if deletion.deleted() && !call.query.has("cursor") {
-                p.notice.warn role="status" { "Deleted in " (at.environment) " " (updated_by(deletion)) ". " (text(&deletion.comment)) }
-                @if let Some(last) = rest.first() { (roll_back_form(call, last, 0)) }
+                div.notice.warn role="status" {
+                    div { "Deleted in " (at.environment) " " (updated_by(deletion)) ". " (text(&deletion.comment)) }
+                    @if let Some(last) = rest.first().filter(|_| history::can_roll_back(call, &at)) {
+                        div.actions { a.button href=(history::rollback_link(last)) { (icon(Icon::Undo)) "Restore…" } }
+                    }
+                }
             }
         }
         @if let Some(from) = inherited {
@@ -99,35 +125,61 @@ async fn render_page(
                 "No override is set in " (at.environment) "."
             }
         }
+        (attention::for_entry(call, &at).await?)
         (proposals::pending(call, &target.namespace, &target.environment, Some(&target.key)).await?)
         (rollouts::for_entry(call, &at, inherited).await?)
         div.columns {
             div {
                 @match (entry, &value) {
-                    (None, _) => p.card { "No value is set in " (at.environment) "." },
+                    (None, _) => p.card.actions {
+                        "No value is set in " (at.environment) "."
+                        @for other in &others {
+                            @if let Some(url) = promotion_link(call, other, at.environment) { a.button href=(url) { "Copy from " (other.address.environment) "…" } }
+                        }
+                    },
                     (Some(entry), None) => (secret(call, &entry.address)),
                     (Some(entry), Some(value)) if entry.is_secret() => (value::render(value)),
                     (Some(_), Some(value)) => { (schema_warnings(call, &target, value).await) (value_panel(call, &target, value, json.map_or(0, str::len))) }
                 }
+                @if let Some(entry) = entry.filter(|_| version.is_empty()) { (snippets::render(&at, entry, call.query.text("sdk"))) }
             }
             div {
                 @if let Some(entry) = entry { (metadata(call, &target, entry, value.as_ref()).await?) }
-                (other_environments(call, &at).await?)
+                (other_environments(&at, &others))
+                @if !versions.is_empty() {
+                    div.card #versions {
+                        h2 { "History" }
+                        (history::list(call, &versions))
+                        (next_page("Older versions", older.map(|cursor| entry_link("e", &target, &[("cursor", &cursor)]) + "#versions")))
+                    }
+                }
             }
         }
-        @if !versions.is_empty() { (history(&target, &versions)) }
-        (next_page("Older versions", older.map(|cursor| entry_link("e", &target, &[("cursor", &cursor)]) + "#versions")))
     };
-    let page = Page::new(&target.key).in_namespace(&target.namespace, &target.environment);
-    let mut page = page
+    let is_revealed = entry.is_some_and(Entry::is_secret) && value.is_some();
+    let mut page = Page::new(&target.key)
+        .in_namespace(&target.namespace, &target.environment)
         .actions(actions)
-        .script(call.query.has("draft"))
+        .script(if is_revealed { Script::None } else { Script::Console })
         .preserve_input(entry.is_none())
         .render(call, &main);
     if entry.is_none() {
         *page.status_mut() = StatusCode::NOT_FOUND;
     }
     Ok(page)
+}
+
+/// Returns the URL that opens an entry's value in another environment's editor, unless one of the
+/// two environments inherits from the other.
+fn promotion_link(call: &ConsoleCall, source: &Entry, to: Environment) -> Option<String> {
+    let (at, from) = (&source.address, source.address.environment);
+    let is_related = to.lookup_order().contains(&from) || from.lookup_order().contains(&to);
+    (!is_related && !source.is_secret() && call.can(Action::Propose, &at.namespace, to)).then(
+        || {
+            let query = [("like", from.as_str()), ("like_version", &source.version.to_string())];
+            entry_link("edit", &in_environment(&Target::of(at), to), &query)
+        },
+    )
 }
 
 fn secret(call: &ConsoleCall, at: &Address) -> Markup {
@@ -147,7 +199,7 @@ fn value_panel(call: &ConsoleCall, target: &Target, value: &Tree, bytes: usize) 
         |field| entry_link("e", target, &[("version", call.query.text("version")), (field, "1")]);
     html! {
         @if call.query.has("json") {
-            (listing("Value", &value.pretty()))
+            (copyable("value", &value.pretty()))
         } @else if bytes > FULL_VALUE_BYTES_MAX && !call.query.has("whole") {
             @let lines = value.as_str().map_or_else(|| yaml::shown(value), str::to_owned);
             (listing("Value", &lines[..lines.floor_char_boundary(TRUNCATED_BYTES)]))
@@ -168,14 +220,12 @@ async fn metadata(
     let schema = call.service.schema_for(&call.context(), target).await?;
     let source = Target::of(&entry.address);
     let is_local = source.environment == target.environment;
-    let history =
-        if is_local { String::new() } else { entry_link("e", &source, &[]) } + "#versions";
     Ok(html! {
         dl.card {
             dt { "Type" } dd { (value.map_or("secret", value::kind)) }
             dt { "Version" }
-            dd { (entry.version) ", revision " (entry.revision) br; a href=(version_diff_link(entry)) { "Diff" } " · " a href=(history) { "History" } }
-            dt { "Updated" } dd { (updated_by(entry)) (source_rollout(entry)) }
+            dd { (entry.version) ", revision " (entry.revision) @if !is_local { " · " a href={ (entry_link("e", &source, &[])) "#versions" } { "History" } } }
+            dt { "Updated" } dd { (updated_by(entry)) }
             @if !entry.comment.is_empty() { dt { "Comment" } dd { (text(&entry.comment)) } }
             (details::render(&entry.details))
             @if let Some(name) = search::reference(target) {
@@ -190,9 +240,7 @@ async fn metadata(
 }
 
 /// Renders the other environments in which this key is set.
-async fn other_environments(call: &ConsoleCall, at: &Address) -> Result<Markup> {
-    let mut entries = call.service.everywhere(&call.context(), &Target::of(at)).await?;
-    entries.retain(|entry| entry.address != *at);
+fn other_environments(at: &Address, entries: &[Entry]) -> Markup {
     let rows = entries.iter().map(|entry| {
         let environment = entry.address.environment;
         let diff_url = entry_link("difference", &Target::of(at), &[("env_from", environment.as_str())]);
@@ -201,94 +249,16 @@ async fn other_environments(call: &ConsoleCall, at: &Address) -> Result<Markup> 
             html! { a href=(diff_url) aria-label={ "Compare with " (environment) } { "Compare" } },
         ]
     });
-    Ok(
-        html! { @if !entries.is_empty() { (table("Other environments", ["Environment", "Action"], rows)) } },
-    )
+    html! { @if !entries.is_empty() { (table("Other environments", ["Environment", "Action"], rows)) } }
 }
 
-/// Renders a link to the rollout that wrote this version, if any.
-fn source_rollout(entry: &Entry) -> Markup {
-    html! {
-        @if let Some(id) = entry.rollout_id() {
-            small { "From " a href=(rollout_link(&entry.address, Some(id))) { "rollout " (id) } }
-        }
-    }
-}
-
-fn history(target: &Target, versions: &[Entry]) -> Markup {
-    let rows = versions.iter().map(|entry| {
-        let version = entry.version.to_string();
-        [
-            html! {
-                @if entry.deleted() { "Version " (version) " " (badge("bad", "deleted")) }
-                @else { a.word href=(entry_link("e", target, &[("version", &version)])) { "Version " (version) } }
-            },
-            absolute_time(entry.updated_at_ms),
-            text(&entry.updated_by),
-            html! { (text(&entry.comment)) (source_rollout(entry)) },
-            text(entry.revision),
-            html! {
-                a href=(version_diff_link(entry)) aria-label={ "Diff for version " (version) } { "Diff" } " · "
-                a.word href=(entry_link("difference", target, &[("from", &version)])) aria-label={ "Compare with current: version " (version) } { "Compare with current" }
-            },
-        ]
-    });
-    html! { div #versions { (table("History", ["Version", "Time", "Author", "Comment", "Revision", "Actions"], rows)) } }
-}
-
+/// Redirects to the schema that applies to an entry.
 pub(crate) async fn schema(call: ConsoleCall) -> HandlerResult {
     let target = call.target()?;
-    let main = html! {
-        @if let Some(schema) = call.service.schema_for(&call.context(), &target).await? {
-            p { "New values are validated against schema " code { (text(&schema.key)) } " (version " (schema.version) ")." }
-            (listing("Schema", &Tree::parse(schema.schema.as_str()).as_ref().map(yaml::shown).unwrap_or_default()))
-        } @else {
-            p.card { "No schema is configured for this key. Run " code { "llm-config schema put" } " to add one." }
+    redirect(&match call.service.schema_for(&call.context(), &target).await? {
+        Some(schema) => {
+            link(&["schemas", schema.namespace.as_str()], &[("key", schema.key.as_str())])
         }
-    };
-    Ok(Page::new("Schema").for_entry(&target).render(&call, &main))
-}
-
-pub(crate) async fn confirm_delete(call: ConsoleCall) -> HandlerResult {
-    let target = call.target()?;
-    let request = GetRequest { target: target.clone(), ..GetRequest::default() };
-    let entry = call.service.get(&call.context(), request).await?.entry;
-    let can = |action| call.can(action, &entry.address.namespace, entry.address.environment);
-    let protection = Protection::of(&call, &entry.address);
-    let main = html! {
-        (policy::notice(&call, &entry.address))
-        (rollouts::warning(&call, &target).await?)
-        (search::referrers(&call, &target).await?)
-        form.card method="post" action=(entry_link("delete", &target, &[])) {
-            p {
-                "This will delete version " (entry.version) " in " (target.environment) ". "
-                @if let Some(next) = entry.address.environment.lookup_order().get(1) { "Applications will fall back to the value in " (next) ", if set. " }
-                "You can restore it from “Deleted entries”."
-            }
-            p { (value::summary(&entry)) }
-            (hidden([("expected", &*entry.version.to_string())])) (idempotency_input())
-            (comment_input(""))
-            div.actions {
-                @if can(Action::Delete) && protection.is_none() { button.danger { "Delete" } }
-                @if can(Action::Propose) { button name="do" value="propose" { "Propose deletion" } }
-            }
-            @if can(Action::Delete) { (protection.bypass(&html! { button.danger { "Delete without approval" } })) }
-        }
-    };
-    Ok(Page::new("Delete").for_entry(&target).preserve_input(true).render(&call, &main))
-}
-
-pub(crate) async fn delete(call: ConsoleCall) -> HandlerResult {
-    let target = call.target()?;
-    let request = DeleteRequest {
-        target: target.clone(),
-        expected_version: call.form.number("expected")?,
-        comment: call.form.text("comment").to_owned(),
-        idempotency_key: call.form.non_empty("once"),
-    };
-    if call.form.text("do") == "propose" {
-        return proposals::propose(&call, &target, vec![TxnOpRequest::Delete(request)]).await;
-    }
-    let revision = call.service.delete(&call.context(), request).await?.revision;
-    redirect(&entry_link("e", &target, &[("revision", &revision.to_string())]))
+        None => link(&["schemas", &target.namespace], &[]),
+    })
 }

@@ -13,11 +13,12 @@ use maud::{Markup, html};
 use super::check::locate_violation;
 use crate::links::{entry_link, link, redirect, revision_link};
 use crate::parts::policy::{self, Protection};
-use crate::parts::{proposals, rollouts};
+use crate::parts::{confirmation, proposals, rollouts};
 use crate::request::{ConsoleCall, from_cursor, in_environment};
 use crate::ui::advice::schema_warnings;
 use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
+use crate::ui::prompt::new_variable_warning;
 use crate::ui::value;
 use crate::ui::widgets::{comment_input, idempotency_input, input, next_page, select, text};
 
@@ -100,12 +101,15 @@ async fn render_page(call: ConsoleCall, errors: &[String]) -> HandlerResult {
                     (rollouts::warning(&call, &target).await?)
                     @if let Some(source) = pair[0].as_ref().and_then(value::tree) {
                         (schema_warnings(&call, &target, &source).await)
+                        (new_variable_warning(pair[1].as_ref().and_then(value::tree).as_ref(), &source, "").unwrap_or_default())
                     }
                 }
             }
             @if can_propose && !pairs.is_empty() {
                 div.card {
-                    (idempotency_input()) (comment_input(call.form.text("comment")))
+                    // Pressing Enter in the bypass reason must not create a proposal.
+                    button hidden disabled { "Select an action" }
+                    (confirmation::request(to)) (idempotency_input()) (comment_input(call.form.text("comment")))
                     div.actions {
                         @if can_write { button.main { "Promote selected to " (to) } }
                         button.main[!can_write] name="do" value="propose" { "Propose selected" }
@@ -223,16 +227,21 @@ pub(crate) async fn promote(call: ConsoleCall) -> HandlerResult {
         if call.form.text("do") == "propose" {
             return proposals::propose(&call, &targets[0], success).await;
         }
+        let query = [("from", from.as_str()), ("to", to.as_str()), ("in", call.query.text("in"))];
+        let url = link(&["compare", namespace.as_str()], &query);
+        if confirmation::is_requested(&call) {
+            let label = format!("Promote to {to}");
+            let summary = html! {
+                p { "These entries in " (to) " will get their values from " (from) ":" }
+                ul { @for target in &targets { li { code { (text(&target.key)) } } } }
+            };
+            let page = Page::new(format!("{label}?")).in_namespace(namespace.as_str(), to.as_str());
+            return Ok(page.render(&call, &confirmation::form(&call, &url, to, &summary, &label)));
+        }
         let idempotency_key = call.form.non_empty("once");
         let request = TxnRequest { success, idempotency_key, ..TxnRequest::default() };
-        let revision = call.service.txn(&call.context(), request).await?.revision.to_string();
-        let query = [
-            ("from", from.as_str()),
-            ("to", to.as_str()),
-            ("in", call.query.text("in")),
-            ("revision", &revision),
-        ];
-        redirect(&link(&["compare", namespace.as_str()], &query))
+        let revision = call.service.txn(&call.context(), request).await?.revision;
+        redirect(&format!("{url}&revision={revision}"))
     };
     let errors = match promoted.await.map_err(|failure| failure.0) {
         Err(ServiceError::SchemaViolation { violations, .. }) => {

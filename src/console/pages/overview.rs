@@ -1,52 +1,167 @@
-//! The overview page: cluster health, items that need attention, rollouts and recent changes.
+//! The overview page, which shows whether anything is wrong and what changed.
 
 use llm_config_api::http::HandlerResult;
-use llm_config_domain::rollouts::rollout;
+use llm_config_domain::rollouts::{rollout, subject};
 use llm_config_domain::{Action, Entry};
-use llm_config_replica::wall_clock_ms;
-use llm_config_service::error::Result;
+use llm_config_service::clients::{ClientProblems, ProblemFilter};
+use llm_config_service::error::{Result, ServiceError};
+use llm_config_service::{
+    ClusterHealth, HistoryRequest, ListRolloutsRequest, RolloutState, RolloutStatus, Target,
+};
 use maud::{Markup, html};
 
-use super::{browse, cluster, sample_data};
-use crate::links::{link, proposal_link, revision_link, version_diff_link};
-use crate::parts::{proposals, rollouts};
-use crate::request::ConsoleCall;
+use super::{browse, sample_data};
+use crate::links::{
+    entry_link, link, proposal_link, revision_link, rollout_link, version_diff_link,
+};
+use crate::parts::attention::{self, Banner, SHOWN, alert_runbook};
+use crate::parts::health::Health;
+use crate::parts::{history, proposals, rollouts};
+use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::page::Page;
 use crate::ui::widgets::{
-    badge, count, entry_location, next_page, table, text, truncate, updated_by,
+    badge, count, empty_state, entry_location, next_page, relative_time, table, text, truncate,
+    updated_by,
 };
 
-const REVISIONS: usize = 20;
+const REVISIONS: usize = 8;
+const REVISIONS_EXPANDED: usize = 50;
+/// The number of proposals and of rollouts to list.
+const LISTED: usize = 5;
+const ROLLOUTS_CHECKED: u64 = 1_000;
 const CHANGES_MAX: usize = 1_000;
-const COLUMNS: [&str; 5] = ["Entry", "Change", "Comment", "Updated", "Revision"];
+const COLUMNS: [&str; 6] = ["Entry", "Change", "Comment", "Updated", "Revision", "Action"];
 
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
-    let active = rollouts::all_active(&call, None).await?;
-    let (needs_attention, running): (Vec<_>, Vec<_>) =
-        active.items.into_iter().partition(rollouts::needs_attention);
-    let pending = proposals::all_pending(&call, None).await?;
-    let mut recent = Vec::new();
-    for (entry, others) in call.service.recent(&call.context(), REVISIONS).await? {
-        recent.push(change(&call, &entry, others).await?);
+    let service = &call.service;
+    let clients = service.client_problems(&call.context(), ProblemFilter::All).await?;
+    let health = Health::read(&call).await?;
+    let request = ListRolloutsRequest {
+        page: from_cursor(None, ROLLOUTS_CHECKED),
+        ..ListRolloutsRequest::default()
+    };
+    let active = service.list_rollouts(&call.context(), request).await?;
+    let (paused, mut running): (Vec<_>, Vec<_>) =
+        active.items.into_iter().partition(|status| status.state == RolloutState::Paused);
+    running.sort_by_key(|status| !rollouts::needs_attention(status));
+    let pending = service
+        .changes(&call.context(), "", String::new(), from_cursor(None, LISTED as u64))
+        .await?;
+
+    let mut problems = health.problems();
+    for problem in &mut problems {
+        problem.actions = html! { a.button href=(link(&["cluster"], &[])) { "View cluster" } };
     }
-    let page_url = |page, cursor: String| link(&[page], &[("cursor", &cursor)]);
+    problems.extend(attention::clients(&call, &clients.items, SHOWN));
+    problems.extend(paused_rollouts(&paused, active.next_cursor.is_some()));
+    problems.extend(attention::unknown_clients(&clients));
+    problems.extend(expiring_tokens(&call).await?);
+    problems.sort_by_key(|problem| !problem.is_critical);
+
+    let recent = recent_changes(&call).await?;
     let main = html! {
-        (cluster::Health::read(&call).await?.notice())
-        (expiring(&call).await?)
-        (proposals::list("Pending proposals", &pending.items))
-        (next_page("More proposals", pending.next_cursor.map(|cursor| page_url("changes", cursor))))
-        @if needs_attention.is_empty() && running.is_empty() && active.next_cursor.is_none() { p.hint { "No active rollouts." } }
-        (rollouts::list("Needs attention", &needs_attention))
-        (rollouts::list("Active rollouts", &running))
-        (next_page("More rollouts", active.next_cursor.map(|cursor| page_url("rollouts", cursor))))
-        @if recent.is_empty() {
-            p.card { "No recent changes to show. Create an entry, or import a file with " code { "llm-config import" } "." }
-            (sample_data::offer(&call))
+        @if problems.is_empty() {
+            (health.no_problems("No problems found.", "The cluster is healthy. In the namespaces that you can read, no client is rejecting or stale, and no rollout is paused."))
         } @else {
-            (table("Recent changes", COLUMNS, recent))
+            section aria-label="Needs attention" { @for problem in &problems { (problem) } }
         }
+        (stats(&health.cluster, &clients))
+        (recent)
+        (proposals::list("Pending proposals", &pending.items))
+        (next_page("All proposals", pending.next_cursor.map(|_| link(&["changes"], &[]))))
+        (rollouts::list("Active rollouts", &running[..running.len().min(LISTED)]))
+        (next_page("All rollouts", (running.len() > LISTED).then(|| link(&["rollouts"], &[]))))
     };
     Ok(Page::new("Overview").actions(browse::new_entry(&call)).render(&call, &main))
+}
+
+fn paused_rollouts(paused: &[RolloutStatus], is_incomplete: bool) -> Vec<Banner> {
+    let banner = |title, explanation, label: &str, url: String| Banner {
+        is_critical: false,
+        title,
+        explanation,
+        actions: html! { a.button href=(url) { (label) } },
+        runbook: "guides/rollouts#pause-and-resume".into(),
+    };
+    let shown = paused.iter().take(SHOWN).map(|status| {
+        let (at, url) = (&status.address, rollout_link(&status.address, status.step.rollout_id()));
+        let title = html! {
+            "Paused: " a href=(url) { "Rollout " (status.id) " of " (text(truncate(at.key.as_str(), 100))) }
+            " in " (text(&at.namespace)) " " (badge(at.environment.as_str(), at.environment))
+        };
+        let explanation = html! {
+            "Reason: " (text(truncate(&status.reason, 200)))
+            small { (status.percent) "% of users keep receiving the candidate value, unless their application rejects it." }
+        };
+        banner(title, explanation, "View rollout", url)
+    });
+    let rest = [
+        (paused.len() > SHOWN).then(|| count(paused.len() - SHOWN, "more paused rollout")),
+        is_incomplete.then(|| "There are too many rollouts to check them all here".to_owned()),
+    ];
+    let summary =
+        |title: String| banner(text(title), html! {}, "View rollouts", link(&["rollouts"], &[]));
+    shown.chain(rest.into_iter().flatten().map(summary)).collect()
+}
+
+fn stats(cluster: &ClusterHealth, clients: &ClientProblems) -> Markup {
+    let tile = |page: &str, label: &str, value: Markup, detail: &str| {
+        html! { a.card href=(link(&[page], &[])) { small { (label) } strong { (value) } small { (detail) } } }
+    };
+    let nodes = &cluster.nodes;
+    let reachable = nodes.iter().filter(|node| node.member.reachable).count();
+    let leader = cluster
+        .status
+        .leader_id
+        .map_or("No leader".into(), |id| format!("Node {id} is the leader"));
+    let usages = nodes.iter().flat_map(|node| {
+        [("Disk", node.disk), ("Quota", node.quota)]
+            .map(|(name, usage)| Some((usage?.percent(), name, node.member.id)))
+    });
+    let coverage =
+        |is_complete| if is_complete { "Across all nodes" } else { "Some nodes are missing" };
+    html! {
+        div.stats {
+            (tile("clients", "Rejecting or stale", text(count(clients.client_count, "client")), coverage(clients.gaps.is_empty())))
+            (tile("cluster", "Reachable nodes", html! { (reachable) " of " (nodes.len()) }, &leader))
+            @if let Some((percent, name, id)) = usages.flatten().max() {
+                (tile("cluster", "Highest storage usage", html! { (percent) "%" }, &format!("{name} of node {id}")))
+            }
+            @if cluster.includes_backups {
+                @let latest = cluster.latest_backup_s.map_or(text("None yet"), |at_s| relative_time(at_s * 1_000));
+                (tile("cluster", "Latest backup", latest, coverage(nodes.iter().all(|node| node.backups.is_some()))))
+            }
+        }
+    }
+}
+
+async fn recent_changes(call: &ConsoleCall) -> Result<Markup> {
+    let limit = if call.query.has("more") { REVISIONS_EXPANDED } else { REVISIONS };
+    let recent = call.service.recent(&call.context(), limit + 1).await?;
+    let mut rows = Vec::new();
+    for (entry, others) in recent.iter().take(limit) {
+        // A promotion ends a rollout and saves a version. Show the version, which can be rolled back.
+        let promoted = match subject(&entry.address).filter(|_| entry.deleted() && *others == 1) {
+            Some(at) => call.entry(&Target::of(&at), None).await?,
+            None => None,
+        };
+        rows.push(match promoted.filter(|saved| saved.revision == entry.revision) {
+            Some(saved) => change(call, &saved, 0).await?,
+            None => change(call, entry, *others).await?,
+        });
+    }
+    let has_more = limit == REVISIONS && recent.len() > limit;
+    Ok(html! {
+        @if rows.is_empty() {
+            (empty_state("No recent changes", &html! {
+                p { "Changes to the entries that you can read appear here. Create an entry, or import a file with " code { "llm-config import" } "." }
+                (sample_data::offer(call))
+            }, "get-started/quickstart"))
+        } @else {
+            (table("Recent changes", COLUMNS, rows))
+            (next_page("More changes", has_more.then(|| link(&[""], &[("more", "1")]))))
+        }
+    })
 }
 
 /// Lists all changes made in a revision.
@@ -66,7 +181,7 @@ pub(crate) async fn revision(call: ConsoleCall) -> HandlerResult {
         .render(&call, &main))
 }
 
-async fn change(call: &ConsoleCall, entry: &Entry, others: usize) -> Result<[Markup; 5]> {
+async fn change(call: &ConsoleCall, entry: &Entry, others: usize) -> Result<[Markup; 6]> {
     let is_rollout = rollouts::is_rollout(call, entry).await?;
     let summary = html! {
         @if proposal_link(&entry.address).is_some() { (badge("", "proposal")) }
@@ -80,24 +195,48 @@ async fn change(call: &ConsoleCall, entry: &Entry, others: usize) -> Result<[Mar
         true => rollouts::name(&entry.address, entry.rollout_id()),
         false => entry_location(&entry.address),
     };
+    // Rolling back one entry would undo only part of a transaction, so the revision page has those links.
+    let rollback = if is_rollout || others > 0 { None } else { rollback_link(call, entry).await? };
     Ok([
         name,
         summary,
         text(truncate(&entry.comment, 200)),
         updated_by(entry),
         text(entry.revision),
+        html! { @if let Some(url) = rollback { a.word href=(url) aria-label={ "Roll back " (entry.address.key) } { "Roll back" } } },
     ])
 }
 
-async fn expiring(call: &ConsoleCall) -> Result<Markup> {
-    if !call.can_cluster_wide(Action::Auth) {
-        return Ok(html! {});
+/// Returns the URL of the page that undoes a change, unless a later change has replaced it.
+async fn rollback_link(call: &ConsoleCall, entry: &Entry) -> Result<Option<String>> {
+    let (at, target) = (&entry.address, Target::of(&entry.address));
+    if at.namespace.proposal_target().is_some() || !history::can_roll_back(call, at) {
+        return Ok(None);
     }
-    let (mut tokens, now_ms) = (call.service.tokens(&call.context()).await?, wall_clock_ms());
-    tokens.retain(|token| {
-        !token.is_expired(now_ms) && token.warn_from_ms().is_some_and(|from_ms| from_ms <= now_ms)
-    });
-    Ok(html! {
-        @if !tokens.is_empty() { p.notice.warn { a href=(link(&["access"], &[])) { (count(tokens.len(), "token")) } " will expire within a week." } }
-    })
+    let request = HistoryRequest { target: target.clone(), page: from_cursor(None, 2) };
+    let versions = match call.service.history(&call.context(), request).await {
+        Err(ServiceError::NotFound { .. }) => return Ok(None),
+        result => result?.items,
+    };
+    let version = match &versions[..] {
+        [latest, ..] if latest.version != entry.version => return Ok(None),
+        [_, previous] if !previous.deleted() => previous.version,
+        _ if !entry.deleted() && entry.created_at_ms == entry.updated_at_ms => 0,
+        _ => return Ok(None),
+    };
+    Ok(Some(entry_link("rollback", &target, &[("version", &version.to_string())])))
+}
+
+async fn expiring_tokens(call: &ConsoleCall) -> Result<Option<Banner>> {
+    if !call.can_cluster_wide(Action::Auth) {
+        return Ok(None);
+    }
+    let tokens = call.service.expiring_token_count(&call.context()).await?;
+    Ok((tokens > 0).then(|| Banner {
+        is_critical: false,
+        title: html! { (count(tokens, "token")) " will expire within a week" },
+        explanation: text("An application with an expired token stops receiving changes."),
+        actions: html! { a.button href=(link(&["access"], &[])) { "View tokens" } },
+        runbook: alert_runbook("TokensExpireSoon"),
+    }))
 }

@@ -7,13 +7,17 @@ use llm_config_service::error::ServiceError;
 use llm_config_service::{
     RolloutAction, RolloutState, RolloutStatus, Target, UpdateRolloutRequest,
 };
+use llm_config_values::json::Tree;
+use llm_config_values::rollout::percent;
 use maud::{Markup, html};
 
 use crate::links::entry_link;
 use crate::parts::policy::Protection;
-use crate::parts::{proposals, rollouts};
+use crate::parts::{confirmation, proposals, rollouts};
 use crate::request::ConsoleCall;
+use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
+use crate::ui::value;
 use crate::ui::widgets::{comment_input, hidden, idempotency_input, text};
 
 /// Renders the actions that the rollout's state and the caller's permissions allow.
@@ -30,20 +34,22 @@ pub(crate) fn form(call: &ConsoleCall, status: &RolloutStatus) -> Markup {
     let protection = step.map_or(Protection::Enforced, |step| Protection::of(call, &step));
     let content = html! {
         p {
-            @if can_propose { "Promote to serve the candidate value to all users, or abort" } @else { "Abort" }
-            " to return all users to the stable value."
-            @if is_paused && allows(RolloutAction::Resume) { " Resume to continue the rollout on top of the current stable value." }
+            "Abort to return all users to the stable value."
+            @if is_paused && allows(RolloutAction::Resume) { " Resume only after you have fixed the reason for the pause." }
+            @if can_propose && !is_paused { " Promote to serve the candidate value to all users." }
         }
+        // Promoting a paused rollout has its own confirmation.
+        @if !is_paused { (confirmation::request(status.address.environment)) }
         div.row {
             (comment_input(""))
             @if let Some(next) = status.next_percent.as_ref().filter(|_| !is_paused) {
-                @if allows(RolloutAction::Advance) && protection.is_none() { button name="do" value="advance" { "Advance to " (next) "%" } }
+                @if allows(RolloutAction::Advance) && protection.is_none() { button.main name="do" value="advance" { "Advance to " (next) "%" } }
                 @else if can_propose { button name="do" value="propose-step" { "Propose " (next) "%" } }
             }
-            @if is_paused && allows(RolloutAction::Resume) { button.main name="do" value="resume" { "Resume" } }
+            @if is_paused && allows(RolloutAction::Resume) { button name="do" value="resume" { "Resume" } }
             @if !is_paused && allows(RolloutAction::Pause) { button name="do" value="pause" { "Pause" } }
-            @if allows(RolloutAction::Promote) && protection.is_none() { button.main[!is_paused] name="do" value="promote" { "Promote" @if is_paused { "…" } } }
-            @else if can_propose { button.main[!is_paused] name="do" value="propose-promotion" { "Propose promotion" @if is_paused { "…" } } }
+            @if allows(RolloutAction::Promote) && protection.is_none() { button name="do" value="promote" { "Promote" @if is_paused || confirmation::reaches_production(status.address.environment) { "…" } } }
+            @else if can_propose { button name="do" value="propose-promotion" { "Propose promotion" @if is_paused { "…" } } }
             @if allows(RolloutAction::Abort) { button.danger name="do" value="abort" { "Abort" } }
             @else { button name="do" value="propose-abort" { "Propose abort" } }
         }
@@ -100,6 +106,16 @@ pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
         // The buttons share a form, and a user who navigates back can select another one.
         idempotency_key: call.form.non_empty("once").map(|once| format!("{once}-{button}")),
     };
+    if is_step
+        && request.propose.is_none()
+        && confirmation::is_requested(&call)
+        && let Some(status) = rollouts::active(&call, &request.target).await?
+        // The service rejects a step from an outdated page.
+        && request.expected_version >= Some(status.version)
+        && (action == RolloutAction::Promote || status.next_percent.as_ref().is_some_and(|next| percent(next) >= 100.0))
+    {
+        return confirm_all_users(&call, &status, action).await;
+    }
     match call.service.update_rollout(&call.context(), action, request.clone()).await {
         Err(ServiceError::RolloutConflict { reason }) if action == RolloutAction::Promote => {
             // Forcing can't promote a rollout that has ended or was replaced.
@@ -111,6 +127,29 @@ pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
         }
         response => rollouts::open(&call, response?),
     }
+}
+
+/// Asks the user to confirm a step that serves the candidate value to all users.
+async fn confirm_all_users(
+    call: &ConsoleCall,
+    status: &RolloutStatus,
+    action: RolloutAction,
+) -> HandlerResult {
+    let target = Target::of(&status.address);
+    let current = call.effective(&target).await?.as_deref().and_then(value::tree);
+    let (label, outcome) = match action {
+        RolloutAction::Promote => (
+            "Promote to all users",
+            "The rollout will end, and the candidate will be saved as a new version. To undo that, roll back the entry.",
+        ),
+        _ => ("Advance to 100%", "You can still abort the rollout until it's promoted."),
+    };
+    let summary = html! { p { "The candidate value will go from " (status.percent) "% to 100% of users. " (outcome) } };
+    let main = html! {
+        (confirmation::form(call, &entry_link("rollout", &target, &[]), status.address.environment, &summary, label))
+        (DiffView(["Current value", "Candidate value"], false).values([current.as_ref(), Tree::of(&status.value).as_ref()]))
+    };
+    Ok(Page::new(format!("{label}?")).for_entry(&target).render(call, &main))
 }
 
 /// Asks the user to confirm a promotion that the service rejected for `reason`.

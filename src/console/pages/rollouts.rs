@@ -16,7 +16,9 @@ use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
 use crate::ui::value;
-use crate::ui::widgets::{absolute_time, badge, next_page, relative_time, table, text, truncate};
+use crate::ui::widgets::{
+    absolute_time, badge, empty_state, next_page, relative_time, table, text, truncate,
+};
 
 const ENDED_SHOWN: u64 = 20;
 
@@ -36,7 +38,8 @@ pub(crate) async fn all(call: ConsoleCall) -> HandlerResult {
     let page_url = |field, cursor: String| link(&["rollouts"], &[(field, &cursor)]);
     let main = html! {
         @if active.items.is_empty() && active.next_cursor.is_none() && !call.query.has("cursor") {
-            p.card { "No active rollouts. To start one, edit an entry and select “Start rollout” on the review page." }
+            @let next_step = html! { "A rollout serves a new value to a growing percentage of users. Edit an entry and select “Start rollout” on the review page." };
+            (empty_state("No active rollouts", &next_step, "guides/rollouts"))
         }
         (list("Active rollouts", &active.items))
         (next_page("Next page", active.next_cursor.map(|cursor| page_url("cursor", cursor))))
@@ -73,11 +76,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         (next_page("Older steps", older))
     };
     let title = status.as_ref().map_or("Rollout".into(), |status| format!("Rollout {}", status.id));
-    let mut page = Page::new(title)
-        .for_entry(&target)
-        .script(call.query.has("draft"))
-        .preserve_input(true)
-        .render(&call, &main);
+    let mut page = Page::new(title).for_entry(&target).preserve_input(true).render(&call, &main);
     if status.is_none() && id.is_some() {
         *page.status_mut() = StatusCode::NOT_FOUND;
     }

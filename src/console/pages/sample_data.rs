@@ -5,7 +5,7 @@ use llm_config_service::error::ServiceError;
 use llm_config_service::sample_data::{NAMESPACE, Outcome};
 use maud::{Markup, html};
 
-use crate::links::{ROOT, SAMPLE_DATA, link, redirect};
+use crate::links::{link, redirect};
 use crate::request::ConsoleCall;
 use crate::ui::page::Page;
 
@@ -13,9 +13,9 @@ use crate::ui::page::Page;
 pub(crate) fn offer(call: &ConsoleCall) -> Markup {
     html! {
         @if call.service.sample_data_enabled() {
-            form.card method="post" action=(SAMPLE_DATA) {
+            form method="post" action=(link(&["sample-data"], &[])) {
                 p { "To explore the console, load sample prompts, models, a secret, a proposal and a rollout into " code { (NAMESPACE) } "." }
-                button { "Load sample data" }
+                button.main { "Load sample data" }
             }
         }
     }
@@ -27,13 +27,13 @@ pub(crate) async fn load(call: ConsoleCall) -> HandlerResult {
     let task = tokio::spawn(async move { service.load_sample_data(&caller).await });
     let failed = |error| ServiceError::internal(format!("failed to load sample data: {error}"));
     match task.await.map_err(failed)?? {
-        Outcome::Loaded => redirect(ROOT),
+        Outcome::Loaded => redirect(&link(&[], &[])),
         outcome @ (Outcome::AlreadyLoaded | Outcome::NamespaceInUse) => {
             let main = html! {
                 p.notice { (outcome) }
                 p { a href=(link(&["ns", NAMESPACE], &[])) { "View " (NAMESPACE) } }
             };
-            Ok(Page::new("Sample data").breadcrumb("Overview", ROOT.into()).render(&call, &main))
+            Ok(Page::new("Sample data").breadcrumb("Overview", link(&[], &[])).render(&call, &main))
         }
     }
 }

@@ -15,8 +15,8 @@ use crate::request::ConsoleCall;
 use crate::ui::page::Page;
 use crate::ui::value;
 use crate::ui::widgets::{
-    badge, checkbox, count, entry_location, input, select, table, text, truncate, updated_by,
-    visible,
+    badge, checkbox, count, empty_state, entry_location, input, select, table, text, truncate,
+    updated_by, visible,
 };
 
 const RESULTS: usize = 100;
@@ -45,7 +45,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             button.main { "Search" }
         }
         @if term.is_empty() && !deleted {
-            p.card { "Search all entries you have access to. Search is case-insensitive and excludes secret values." }
+            (empty_state("Search all entries", &html! { "Search is case-insensitive and excludes secret values. Press " code { "/" } " to search from any page." }, "guides/console"))
         } @else {
             @let results = call.service.search(&call.context(), search, term).await?;
             @let entries = listed(&call, &results.entries).await?;
@@ -79,7 +79,7 @@ async fn listed<'e>(call: &ConsoleCall, entries: &'e [Entry]) -> Result<Vec<&'e 
 
 fn deletion(entry: &Entry) -> [Markup; 4] {
     let target = Target::of(&entry.address);
-    let open = html! { a href=(entry_link("e", &target, &[])) aria-label={ "Restore " (target.key) } { "Restore" } };
+    let open = html! { a href=(entry_link("rollback", &target, &[])) aria-label={ "Restore " (target.key) } { "Restore" } };
     [entry_location(&entry.address), updated_by(entry), text(&entry.comment), open]
 }
 

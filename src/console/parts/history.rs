@@ -6,12 +6,11 @@ use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{HistoryRequest, Target};
 use maud::{Markup, html};
 
-use crate::links::{entry_link, redirect};
-use crate::parts::policy::{self, Protection};
+use crate::links::{entry_link, redirect, rollout_link, version_diff_link};
 use crate::request::{ConsoleCall, from_cursor};
-use crate::ui::widgets::{comment_input, hidden, idempotency_input};
+use crate::ui::widgets::{absolute_time, badge, text};
 
-const VERSIONS: u64 = 20;
+const VERSIONS: u64 = 10;
 
 /// Returns a page of an entry's versions and the cursor for the next page.
 pub(crate) async fn versions(
@@ -36,25 +35,43 @@ pub(crate) fn saved(call: &ConsoleCall, entry: &Entry) -> HandlerResult {
     redirect(&entry_link("e", &Target::of(&entry.address), &query))
 }
 
-/// Renders the ways in which the caller can roll back to `old`: directly, with a proposal or with a
-/// bypass. `current` is 0 if the entry is deleted.
-pub(crate) fn roll_back_form(call: &ConsoleCall, old: &Entry, current: u64) -> Markup {
-    let (at, target, version) = (&old.address, Target::of(&old.address), old.version.to_string());
-    let can = |action| call.can(action, &at.namespace, at.environment);
-    let protection =
-        if can(Action::Rollback) { Protection::of(call, at) } else { Protection::Enforced };
+/// Returns whether the caller can roll back an entry, or propose to.
+pub(crate) fn can_roll_back(call: &ConsoleCall, at: &Address) -> bool {
+    [Action::Rollback, Action::Propose]
+        .into_iter()
+        .any(|action| call.can(action, &at.namespace, at.environment))
+}
+
+/// Returns the URL of the page that rolls back to this version.
+pub(crate) fn rollback_link(entry: &Entry) -> String {
+    entry_link("rollback", &Target::of(&entry.address), &[("version", &entry.version.to_string())])
+}
+
+/// Renders a page of an entry's versions, newest first.
+pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Markup {
     html! {
-        @if !protection.is_none() && can(Action::Propose) && !old.is_secret() {
-            @let query = [("like", at.environment.as_str()), ("like_version", &version)];
-            p { a.button href=(entry_link("edit", &target, &query)) { "Propose rollback to version " (version) "…" } }
-        }
-        @if protection != Protection::Enforced {
-            form.card method="post" action=(entry_link("difference", &target, &[])) {
-                (hidden([("version", &*version), ("expected", &current.to_string())])) (idempotency_input())
-                p { "The value from version " (version) " will be saved as a new version in " (at.environment) "." }
-                (comment_input(""))
-                @if protection == Protection::Bypassable { (policy::reason_input()) }
-                button.main { (if current == 0 { "Restore" } else { "Roll back to" }) " version " (version) }
+        ol.timeline {
+            @for (index, entry) in versions.iter().enumerate() {
+                @let (version, is_current) = (entry.version.to_string(), index == 0 && !call.query.has("cursor"));
+                li {
+                    div.heading {
+                        @if entry.deleted() { "Version " (version) (badge("bad", "deleted")) } @else {
+                            a href=(entry_link("e", &Target::of(&entry.address), &[("version", &version)])) { "Version " (version) }
+                            @if is_current { (badge("good", "current")) }
+                        }
+                        div.actions {
+                            @if !is_current && !entry.deleted() && can_roll_back(call, &entry.address) {
+                                a href=(rollback_link(entry)) aria-label={ "Roll back: version " (version) } { "Roll back" }
+                            }
+                            a href=(version_diff_link(entry)) aria-label={ "Diff for version " (version) } { "Diff" }
+                        }
+                    }
+                    (text(&entry.comment))
+                    small {
+                        (absolute_time(entry.updated_at_ms)) " by " (text(&entry.updated_by))
+                        @if let Some(id) = entry.rollout_id() { ", from " a href=(rollout_link(&entry.address, Some(id))) { "rollout " (id) } }
+                    }
+                }
             }
         }
     }

@@ -1,5 +1,9 @@
 //! Sections and actions shared by multiple pages.
 
+pub(crate) mod attention;
+pub(crate) mod confirmation;
+pub(crate) mod errors;
+pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod paging;
 pub(crate) mod policy;

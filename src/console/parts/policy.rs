@@ -9,6 +9,8 @@ use crate::links::policy_link;
 use crate::request::ConsoleCall;
 use crate::ui::widgets::{input, text};
 
+const REASON: &str = "Reason for bypassing approval (recorded in the audit log)";
+
 /// Whether the caller can write to an entry without approval.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Protection {
@@ -38,7 +40,7 @@ impl Protection {
             @if self == Self::Bypassable && !buttons.0.is_empty() {
                 details {
                     summary { "Bypass approval" }
-                    (reason_input())
+                    (input(REASON, "bypass", ""))
                     div.actions { (buttons) }
                 }
             }
@@ -46,8 +48,9 @@ impl Protection {
     }
 }
 
+/// Renders the reason field for a form whose main action is a bypass.
 pub(crate) fn reason_input() -> Markup {
-    input("Reason for bypassing approval (recorded in the audit log)", "bypass", "")
+    html! { div.field { label for="bypass" { (REASON) } input #bypass name="bypass" dir="auto" required; } }
 }
 
 pub(crate) fn notice(call: &ConsoleCall, address: &Address) -> Markup {
@@ -59,13 +62,20 @@ pub(crate) fn notice(call: &ConsoleCall, address: &Address) -> Markup {
 }
 
 /// Returns the policy for the namespace and environment of `address`, with the overrides for `keys`.
+/// Approvers are only listed if there are no keys, because only the policy page shows them.
 pub(crate) async fn effective(
     call: &ConsoleCall,
     address: &Address,
     keys: Vec<String>,
 ) -> Result<EffectivePolicy> {
     let (namespace, environment) = (address.namespace.to_string(), address.environment.to_string());
-    let request = GetPolicyRequest { namespace, environment, keys, ..Default::default() };
+    let request = GetPolicyRequest {
+        namespace,
+        environment,
+        omit_holders: !keys.is_empty(),
+        keys,
+        ..Default::default()
+    };
     call.service.effective_policy(&call.context(), request).await
 }
 

@@ -93,13 +93,14 @@ pub(crate) fn state(change: &Change) -> Markup {
             ChangeState::Done => { (badge("good", "Applied")) small { (text(decision)) } }
             ChangeState::Declined => { (badge("", "Declined")) small { (text(decision)) } }
             ChangeState::Waits if !change.outdated.is_empty() => { (badge("bad", "Outdated")) small { "An entry was updated after this was proposed" } }
-            ChangeState::Waits if change.waits_for.is_empty() => { (badge("warn", "Pending")) small { "All approvals received. Approve again to apply." } }
+            ChangeState::Waits if change.waits_for.is_empty() => { (badge("warn", "Pending")) small { "All approvals received. A reviewer must approve again to apply it." } }
             ChangeState::Waits => { (badge("warn", "Pending")) small { "Waiting for " (text(change.waits_for.join(", "))) } }
         }
     }
 }
 
 /// Renders the pending proposals that affect a namespace and environment, optionally filtered by key.
+/// An empty environment selects all of them.
 pub(crate) async fn pending(
     call: &ConsoleCall,
     namespace: &str,
@@ -107,9 +108,11 @@ pub(crate) async fn pending(
     key: Option<&str>,
 ) -> Result<Markup> {
     let (mut changes, readable) = (Vec::new(), call.readable());
-    for source in
-        Environment::parse(environment)?.lookup_order().iter().filter(|at| readable.contains(at))
-    {
+    let sources = match environment {
+        "" => &Environment::ALL[..],
+        name => Environment::parse(name)?.lookup_order(),
+    };
+    for source in sources.iter().filter(|at| readable.contains(at)) {
         let page = from_cursor(None, LISTED);
         match call.service.changes(&call.context(), namespace, source.to_string(), page).await {
             // This namespace does not support proposals.

@@ -14,7 +14,7 @@ use serde_json::Number;
 use super::proposals;
 use crate::links::{entry_link, link, redirect, rollout_link};
 use crate::request::{ConsoleCall, from_cursor};
-use crate::ui::widgets::{badge, relative_time, table, text, truncate};
+use crate::ui::widgets::{badge, duration, relative_time, table, text, truncate};
 
 const LISTED: u64 = 100;
 
@@ -116,7 +116,7 @@ pub(crate) fn state(status: &RolloutStatus) -> Markup {
             RolloutState::Paused => {
                 (badge("bad", "Paused"))
                 small { "Reason: " (text(&status.reason)) }
-                small { (status.percent) "% of users keep receiving the candidate value." }
+                small { (status.percent) "% of users keep receiving the candidate value, unless their application rejects it." }
             }
             RolloutState::Promoted => {
                 (badge("good", "Promoted"))
@@ -154,12 +154,12 @@ pub(crate) fn plan(rollout: &Rollout<'_>) -> Markup {
         p.hint {
             @if rollout.next_share().is_some() {
                 @match rollout.every {
-                    Some(seconds) => { "Once approved, the rollout advances automatically every " (seconds) "s. " }
+                    Some(seconds) => { "Once approved, the rollout advances automatically every " (duration(seconds)) ". " }
                     None => "Each step must be advanced manually. ",
                 }
             }
             @match rollout.bake.or(rollout.every).filter(|_| last >= 100.0) {
-                Some(seconds) => { "The candidate value is promoted automatically after " (seconds) "s at 100%." }
+                Some(seconds) => { "The candidate value is promoted automatically after " (duration(seconds)) " at 100%." }
                 None => { "The rollout stays at " (last) "% until it is promoted manually." }
             }
         }

@@ -5,7 +5,7 @@ use llm_config_api::http::HandlerResult;
 use llm_config_service::error::ServiceError;
 use maud::html;
 
-use crate::links::{ROOT, link, redirect};
+use crate::links::{link, redirect};
 use crate::request::ConsoleCall;
 use crate::ui::page::Page;
 use crate::ui::widgets::{hidden, listing, relative_time, text};
@@ -25,7 +25,7 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
                 @if let Some(at_ms) = call.caller.expires_at_ms() { " The login expires " (relative_time(at_ms)) "." }
             }
             p { "Continue only if you just ran " code { "llm-config login" } " and that address belongs to this cluster." }
-            div.actions { button.main { "Authorize" } a.button href=(ROOT) { "Cancel" } }
+            div.actions { button.main { "Authorize" } a.button href=(link(&[], &[])) { "Cancel" } }
         }
     };
     Ok(Page::new("Authorize the CLI").render(&call, &main))

@@ -7,22 +7,30 @@ use axum::response::Response;
 use http::{HeaderMap, HeaderValue, header};
 use llm_config_service::settings::is_loopback;
 
-const ATTRIBUTES: &str = "Path=/; HttpOnly; SameSite=Lax";
+use crate::prefix;
+
 /// The total size of earlier sign-in attempts to keep. Proxies often limit a header to 8 KiB.
 const ATTEMPTS_BYTES_MAX: usize = 4_000;
 
 pub(crate) struct Cookie {
-    /// The cookie name. The `__Host-` prefix guarantees that no other host could have set it.
-    name: Cow<'static, str>,
-    /// A fallback name, accepted only on loopback. Safari drops `Secure` cookies on
-    /// `http://localhost`.
-    local_name: Cow<'static, str>,
+    /// Appended to the [`base_names`].
+    suffix: Cow<'static, str>,
 }
 
 /// The session cookie, which contains a session token or the token that the user entered.
-pub(crate) const SESSION: Cookie = Cookie::new("__Host-llm-config", "llm-config-local");
+pub(crate) const SESSION: Cookie = Cookie { suffix: Cow::Borrowed("") };
 /// The state of the latest OIDC sign-in. Nodes of older releases read only this cookie.
-pub(crate) const SSO_FLOW: Cookie = Cookie::new("__Host-llm-config-go", "llm-config-local-go");
+pub(crate) const SSO_FLOW: Cookie = Cookie { suffix: Cow::Borrowed("-go") };
+
+/// Returns the cookie name, and a fallback that is accepted only on loopback, because Safari drops
+/// `Secure` cookies on `http://localhost`. `__Host-` guarantees that no other host could have set the
+/// cookie, but browsers only allow it with `Path=/`.
+fn base_names() -> [&'static str; 2] {
+    match prefix::is_set() {
+        true => ["__Secure-llm-config", "llm-config-prefixed"],
+        false => ["__Host-llm-config", "llm-config-local"],
+    }
+}
 
 fn pairs(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
     let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
@@ -30,23 +38,21 @@ fn pairs(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
 }
 
 impl Cookie {
-    const fn new(name: &'static str, local_name: &'static str) -> Self {
-        Self { name: Cow::Borrowed(name), local_name: Cow::Borrowed(local_name) }
+    fn names(&self) -> [String; 2] {
+        base_names().map(|name| format!("{name}{}", self.suffix))
     }
 
     /// Returns the cookie for one sign-in attempt, so that several tabs can sign in concurrently.
     pub(crate) fn for_attempt(state: &str) -> Self {
         let id: String = state.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
-        let [name, local_name] =
-            [SSO_FLOW.name, SSO_FLOW.local_name].map(|name| format!("{name}-{id}").into());
-        Self { name, local_name }
+        Self { suffix: format!("{}-{id}", SSO_FLOW.suffix).into() }
     }
 
     /// Returns the attempt cookies and their sizes. Browsers send the oldest cookie first.
     fn attempts(headers: &HeaderMap) -> Vec<(Self, usize)> {
+        let flow_names = SSO_FLOW.names();
         let attempt = |(name, value): (&str, &str)| {
-            let id =
-                name.strip_prefix(&*SSO_FLOW.name).or(name.strip_prefix(&*SSO_FLOW.local_name));
+            let id = flow_names.iter().find_map(|flow| name.strip_prefix(flow.as_str()));
             Some((Self::for_attempt(id?.strip_prefix('-')?), name.len() + value.len()))
         };
         pairs(headers).filter_map(attempt).collect()
@@ -70,8 +76,8 @@ impl Cookie {
         let cookie =
             |wanted: &str| pairs(headers).find(|(name, _)| *name == wanted).map(|(_, value)| value);
         let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        cookie(&self.name)
-            .or_else(|| cookie(&self.local_name).filter(|_| host.is_some_and(is_loopback)))
+        let [name, local_name] = self.names();
+        cookie(&name).or_else(|| cookie(&local_name).filter(|_| host.is_some_and(is_loopback)))
     }
 
     /// Sets the cookie. If `seconds` is `None`, it expires when the browser closes.
@@ -83,8 +89,12 @@ impl Cookie {
         is_local: bool,
     ) -> Response {
         let max_age = seconds.map_or_else(String::new, |seconds| format!("; Max-Age={seconds}"));
-        let secure = format!("{}={value}; Secure; {ATTRIBUTES}{max_age}", self.name);
-        let local = is_local.then(|| format!("{}={value}; {ATTRIBUTES}{max_age}", self.local_name));
+        // Don't send the token to other applications or clusters on a shared host.
+        let path = if prefix::is_set() { prefix::add("/console") } else { "/".to_owned() };
+        let attributes = format!("Path={path}; HttpOnly; SameSite=Lax{max_age}");
+        let [name, local_name] = self.names();
+        let secure = format!("{name}={value}; Secure; {attributes}");
+        let local = is_local.then(|| format!("{local_name}={value}; {attributes}"));
         for cookie in [secure].into_iter().chain(local).flat_map(HeaderValue::try_from) {
             response.headers_mut().append(header::SET_COOKIE, cookie);
         }

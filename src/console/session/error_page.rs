@@ -13,20 +13,22 @@ use llm_config_service::auth::access::Caller;
 use llm_config_service::error::{Effect, Result, ServiceError};
 use maud::{Markup, html};
 
+use super::cookies::SESSION;
 use super::issuer;
 use crate::assets::POLICY;
 use crate::editor::fields;
 use crate::links::{ROOT, SIGN_IN, is_console_path, link, requires_sign_in};
 use crate::request::{ConsoleCall, Fields};
-use crate::session;
 use crate::ui::page::Page;
 use crate::ui::widgets::{hidden, listing, text};
+use crate::{prefix, session};
 
 /// Request state captured before the handler runs, for use on the error page.
 #[derive(Default)]
 pub(crate) struct RequestSnapshot {
     caller: Option<Caller>,
     form: Bytes,
+    has_cookie: bool,
     /// Whether the session can be renewed through the identity provider.
     is_renewable: bool,
     /// Whether the cookie contains an ID token that was not accepted.
@@ -50,6 +52,7 @@ impl Frontend for RequestSnapshot {
 
     async fn capture(&mut self, service: &Service, request: &mut Request) -> Result<()> {
         self.caller = request.extensions().get::<Caller>().cloned();
+        self.has_cookie = SESSION.read(request.headers()).is_some();
         self.is_renewable = issuer::renewable(service, request.headers()).is_some();
         self.has_rejected_id_token =
             self.caller.is_none() && session::has_id_token(request.headers());
@@ -74,7 +77,7 @@ impl Frontend for RequestSnapshot {
         uri: &Uri,
     ) -> Response {
         let form = Fields::parse(&self.form);
-        let address = uri.path_and_query().map_or(ROOT, |uri| uri.as_str());
+        let address = &prefix::add(uri.path_and_query().map_or(ROOT, |uri| uri.as_str()));
         if uri.path() == SIGN_IN {
             return (error.status(), session::failure_page(service, &form, &error.to_string()))
                 .into_response();
@@ -83,7 +86,9 @@ impl Frontend for RequestSnapshot {
         let is_unverifiable =
             self.has_rejected_id_token && matches!(error, ServiceError::NotReady { .. });
         if error.status() == StatusCode::UNAUTHORIZED || is_unverifiable {
-            return session::expired(service, address, &form, self.is_renewable);
+            let response = session::expired(service, address, &form, self.is_renewable);
+            let is_invalid = self.has_cookie && !self.is_renewable;
+            return if is_invalid { SESSION.remove(response) } else { response };
         }
         let main = html! {
             p.notice.bad role="alert" { (text(user_message(error))) }
@@ -138,7 +143,7 @@ fn user_message(error: &ServiceError) -> String {
 
 /// Renders a button that resubmits the form.
 pub(crate) fn resubmit_form(address: &str, form: &Fields, label: &str) -> Markup {
-    let is_editor = address.starts_with("/console/edit/");
+    let is_editor = prefix::strip(address).starts_with("/console/edit/");
     html! {
         p { "Your input has been preserved on this page." }
         form.actions method="post" action=(address) {

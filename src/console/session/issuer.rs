@@ -19,9 +19,9 @@ use super::cookies::{Cookie, SESSION, SSO_FLOW};
 use super::{failure_page, next};
 use crate::links::{link, redirect};
 use crate::request::Fields;
-use crate::session;
 use crate::ui::page::Page;
 use crate::ui::widgets::truncate;
+use crate::{prefix, session};
 
 const ATTEMPT_SECONDS: u32 = 600;
 /// Marker stored in the cookie briefly after sign-in. It prevents a renewal loop when a node with a
@@ -67,7 +67,7 @@ pub(crate) async fn start(State(service): State<Service>, request: Request) -> H
     let (parts, _) = request.into_parts();
     let sign_in = configured(&service)?;
     let query = Fields::parse(parts.uri.query().unwrap_or_default().as_bytes());
-    let next = Some(next(&query)).filter(|next| next.len() <= NEXT_BYTES_MAX).unwrap_or_default();
+    let next = &Some(next(&query)).filter(|next| next.len() <= NEXT_BYTES_MAX).unwrap_or_default();
     // The cookie must be set on the host that receives the callback. Redirect there at most once,
     // since a proxy may rewrite the host.
     if !query.has("moved") && !is_same_host(&parts, sign_in.console_url()) {
@@ -75,14 +75,14 @@ pub(crate) async fn start(State(service): State<Service>, request: Request) -> H
             &["sign-in", "go"],
             &[("next", next), ("renew", query.text("renew")), ("moved", "1")],
         );
-        return redirect(&format!("{}{path}", sign_in.console_url()));
+        return redirect(&format!("{}{}", sign_in.console_url(), prefix::strip(&path)));
     }
     let expired = renewable(&service, &parts.headers).filter(|_| query.has("renew"));
     let secret = hex::encode(new_token()?.hash);
     match sign_in.address(&Attempt(&secret), expired).await {
         Ok(address) => {
             let mut cookie = form_urlencoded::Serializer::new(String::new());
-            cookie.extend_pairs([("secret", secret.as_str()), ("next", next)]);
+            cookie.extend_pairs([("secret", &secret), ("next", next)]);
             cookie.extend_pairs(expired.map(|_| ("renew", "1")));
             let value = cookie.finish();
             let mut cookies = vec![Cookie::for_attempt(&Attempt(&secret).state())];
@@ -164,7 +164,7 @@ pub(crate) async fn callback(State(service): State<Service>, request: Request) -
     };
     match signed_in.await {
         Ok(token) => {
-            let response = SESSION.set(redirect(next(&flow))?, &token, None, is_local(sign_in));
+            let response = SESSION.set(redirect(&next(&flow))?, &token, None, is_local(sign_in));
             let response = cookie.remove(response);
             if is_session_token(&token) {
                 return Ok(response);

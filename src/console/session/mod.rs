@@ -22,7 +22,8 @@ use llm_config_service::settings::is_loopback;
 use llm_config_service::{AuthRequest, Service};
 use maud::{Markup, html};
 
-use crate::links::{ROOT, SIGN_IN, is_console_path, link, redirect};
+use crate::links::{ROOT, is_console_path, link, redirect};
+use crate::prefix;
 use crate::request::Fields;
 use crate::ui::page::Page;
 use crate::ui::widgets::{hidden, text};
@@ -60,7 +61,7 @@ pub(crate) fn expired(
     form: &Fields,
     is_renewable: bool,
 ) -> Response {
-    let response = match (form.0.is_empty(), is_renewable) {
+    match (form.0.is_empty(), is_renewable) {
         (true, true) => issuer::renewal(next),
         (true, false) => redirect(&link(&["sign-in"], &[("next", next)])).into_response(),
         (false, _) => {
@@ -68,30 +69,38 @@ pub(crate) fn expired(
             (StatusCode::UNAUTHORIZED, sign_in_page(service, next, form, Some(notice)))
                 .into_response()
         }
-    };
-    if is_renewable { response } else { SESSION.remove(response) }
+    }
 }
 
 pub(crate) async fn form(State(service): State<Service>, request: Request) -> HandlerResult {
     let query = Fields::parse(request.uri().query().unwrap_or_default().as_bytes());
     let error = match (query.has("done"), SESSION.read(request.headers())) {
+        // A signed-in user arrives here from a URL without the prefix, which gets no cookie.
+        (false, Some(_)) if prefix::is_set() && query.has("next") => {
+            return redirect(&next(&query));
+        }
         (false, _) => None,
         (true, Some(_)) if query.has("tab") => {
             let main = html! { p { "Close this tab and select “Continue” in the original tab." } };
             return Ok(Page::new("Signed in").render_standalone(&main));
         }
-        (true, Some(_)) => return redirect(next(&query)),
+        (true, Some(_)) => return redirect(&next(&query)),
         (true, None) => Some(
             "Your browser blocked the session cookie. Allow cookies for this site and try again.",
         ),
     };
-    Ok(sign_in_page(&service, next(&query), &Fields::default(), error))
+    Ok(sign_in_page(&service, &next(&query), &Fields::default(), error))
 }
 
-pub(crate) fn next(fields: &Fields) -> &str {
-    let is_page =
-        |next: &&str| is_console_path(next) && next.bytes().all(|byte| byte.is_ascii_graphic());
-    Some(fields.text("next")).filter(is_page).unwrap_or(ROOT)
+/// Returns the page to open after sign-in. Any URL outside the console is replaced by the overview.
+pub(crate) fn next(fields: &Fields) -> String {
+    let next = prefix::strip(fields.text("next"));
+    // Browsers resolve `..`, even if it is encoded, which could lead to another application.
+    let path = next.split(['?', '#']).next().unwrap_or_default().to_lowercase().replace("%2e", ".");
+    let is_page = is_console_path(next)
+        && next.bytes().all(|byte| byte.is_ascii_graphic())
+        && !path.split(['/', '\\']).any(|segment| segment == "..");
+    prefix::add(if is_page { next } else { ROOT })
 }
 
 fn preserved(form: &Fields) -> Fields {
@@ -106,7 +115,7 @@ fn preserved(form: &Fields) -> Fields {
 
 /// Renders the sign-in page after a failed attempt.
 pub(crate) fn failure_page(service: &Service, form: &Fields, reason: &str) -> Response {
-    sign_in_page(service, next(form), &preserved(form), Some(reason))
+    sign_in_page(service, &next(form), &preserved(form), Some(reason))
 }
 
 /// Renders the single sign-on button. It is a link rather than a form because the CSP blocks
@@ -139,7 +148,7 @@ fn sign_in_page(
     Page::new("Sign in").render_standalone(&html! {
         @if let Some(error) = error { p.notice.bad role="alert" id="wrong" { (text(error)) } }
         @if has_issuer { (sso_button(next, preserved)) }
-        form.card method="post" action=(SIGN_IN) {
+        form.card method="post" action=(link(&["sign-in"], &[])) {
             (hidden([("next", next)]))
             @for (name, text) in preserved.pairs() { input type="hidden" name={ (PRESERVED_PREFIX) (name) } value=(text); }
             div.field {
@@ -169,10 +178,10 @@ pub(crate) async fn sign_in(State(service): State<Service>, request: Request) ->
     let response = match preserved(&form) {
         // The redirect target verifies that the browser stored the cookie.
         preserved if preserved.0.is_empty() => {
-            redirect(&link(&["sign-in"], &[("next", next(&form)), ("done", "1")]))?
+            redirect(&link(&["sign-in"], &[("next", &next(&form)), ("done", "1")]))?
         }
         preserved => Page::new("Signed in").render_standalone(&resubmit_form(
-            next(&form),
+            &next(&form),
             &preserved,
             "Continue",
         )),
@@ -257,7 +266,7 @@ pub(crate) async fn sign_out(State(service): State<Service>, request: Request) -
         service.sign_out(&service.context(caller, None), token).await
     };
     let mut response = SESSION.remove(match revoke.await {
-        Ok(()) => redirect(SIGN_IN)?,
+        Ok(()) => redirect(&link(&["sign-in"], &[]))?,
         Err(error) => {
             let notice = format!(
                 "This browser is signed out, but the session could not be revoked: {error}."

@@ -3,16 +3,17 @@
 
 use std::sync::LazyLock;
 
-use llm_config_service::Target;
 use llm_config_service::error::Violation;
 use llm_config_service::schemas::Contract;
+use llm_config_service::{ListRequest, Target};
 use llm_config_values::json::Tree;
 use llm_config_values::schemas::{MODEL, PROMPT};
 use maud::{Markup, html};
 
 use super::value;
 use super::widgets::text;
-use crate::request::ConsoleCall;
+use crate::links::link;
+use crate::request::{ConsoleCall, from_cursor};
 
 const VALUE_BYTES_MAX: usize = 256 << 10;
 
@@ -45,7 +46,10 @@ pub(crate) async fn schema_warnings(call: &ConsoleCall, target: &Target, value: 
                 .iter()
                 .all(|environment| call.readable().contains(environment))
         });
-        if can_read_fallbacks && call.effective(&model).await == Ok(None) {
+        if can_read_fallbacks
+            && call.effective(&model).await == Ok(None)
+            && has_models(call, target).await
+        {
             let message = format!("entry {} not found in {}", model.key, model.environment);
             warnings.push(Violation { path: "/model".into(), message });
         }
@@ -55,10 +59,32 @@ pub(crate) async fn schema_warnings(call: &ConsoleCall, target: &Target, value: 
             div.notice.warn {
                 "Possible problems with this " (kind) ":"
                 ul { @for warning in &warnings { li { (text(label(&warning.path))) ": " (text(&warning.message)) } } }
-                small { "To enforce these checks, add a schema: " code { "llm-config schema put " (text(&target.namespace)) " '" (kind) "/*' --kind " (kind) } }
+                small { "To enforce these checks, " a href=(link(&["schemas", &target.namespace], &[])) { "add a schema" } " that matches the key " code { (text(&target.key)) } "." }
             }
         }
     }
+}
+
+/// Returns whether the namespace has model entries. If it doesn't, any model name is valid.
+async fn has_models(call: &ConsoleCall, target: &Target) -> bool {
+    for environment in call.readable() {
+        let request = ListRequest {
+            namespace: target.namespace.clone(),
+            environment: environment.to_string(),
+            prefix: "model/".to_owned(),
+            page: from_cursor(None, 1),
+            ..ListRequest::default()
+        };
+        if call
+            .service
+            .list(&call.context(), request)
+            .await
+            .is_ok_and(|page| !page.items.is_empty())
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Converts a JSON pointer to a field label. Indexes are 1-based to match the form.

@@ -5,7 +5,7 @@ use llm_config_values::diff::{self, Line, Row};
 use llm_config_values::json::Tree;
 use maud::{Markup, html};
 
-use super::value::{kind, member, messages, tree, without};
+use super::value::{self, kind, member, messages, tree, without};
 use super::widgets::{count, text, visible};
 
 const ROWS_MAX: usize = 2_000;
@@ -28,16 +28,18 @@ impl DiffView<'_> {
     pub(crate) fn values(self, values: [Option<&Tree>; 2]) -> Markup {
         // Diffing two large values is CPU-intensive.
         tokio::task::block_in_place(|| match values {
+            [None, Some(after)] if kind(after) == "prompt" => html! {
+                p.notice.good { "This prompt is new." } (value::render(after))
+                details { summary { "View as JSON" } (self.documents("Value", values)) }
+            },
             [Some(before), Some(after)] if before.same(after) => {
                 html! { p.card { "The values are identical." } }
             }
             [Some(before), Some(after)] if kind(before) != kind(after) => html! {
                 p.notice.warn { "The type changes from " (kind(before)) " to " (kind(after)) "." }
-                (self.strings("Value", &diff::texts(values)))
+                (self.documents("Value", values))
             },
-            _ => {
-                self.prompts(values).unwrap_or_else(|| self.strings("Value", &diff::texts(values)))
-            }
+            _ => self.prompts(values).unwrap_or_else(|| self.documents("Value", values)),
         })
     }
 
@@ -46,10 +48,13 @@ impl DiffView<'_> {
     fn prompts(self, [before, after]: [Option<&Tree>; 2]) -> Option<Markup> {
         let (old, new) = (messages(before?)?, messages(after?)?);
         let has_text = |message: &Tree| message.get("content").and_then(Tree::as_str).is_some();
+        let position =
+            |object: &Tree, name: &str| object.members().iter().position(|field| field.0 == name);
         let are_alike = |(old, new): (&Tree, &Tree)| {
             old.same(new)
                 || has_text(old)
                     && has_text(new)
+                    && position(old, "content") == position(new, "content")
                     && without(old, &["content"]).same(&without(new, &["content"]))
         };
         if old.len() != new.len() || new.len() > MESSAGES_MAX || !old.iter().zip(new).all(are_alike)
@@ -57,13 +62,22 @@ impl DiffView<'_> {
             return None;
         }
         let rest = [before?, after?].map(|prompt| without(prompt, &["messages"]));
+        if rest[0].same(&rest[1]) && position(before?, "messages") != position(after?, "messages") {
+            return None;
+        }
         Some(html! {
             @for (index, (old, new)) in old.iter().zip(new).enumerate() {
                 @let caption = format!("Message {} ({})", index + 1, member(new, "role"));
                 (self.strings(&caption, &[old, new].map(|message| member(message, "content").to_owned())))
             }
-            (self.strings("Model, parameters and variables", &diff::texts(rest.each_ref().map(Some))))
+            (self.documents("Model, parameters and variables", rest.each_ref().map(Some)))
         })
+    }
+
+    /// Diffs two whole values. Anything other than plain text is shown in a monospace font.
+    fn documents(self, caption: &str, values: [Option<&Tree>; 2]) -> Markup {
+        let is_code = values.iter().flatten().any(|value| value.as_str().is_none());
+        html! { div.structured[is_code] { (self.strings(caption, &diff::texts(values))) } }
     }
 
     /// Renders a diff of two strings. The result is empty if they are equal.
@@ -104,6 +118,26 @@ fn cell(class: &str, line: Option<&Line>) -> Markup {
                     @else { del { (visible(words)) } }
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shows_reordered_keys() {
+        let before =
+            Tree::parse(r#"{"messages":[{"role":"user","content":""}],"params":{"a":1,"b":2}}"#);
+        for after in [
+            r#"{"messages":[{"role":"user","content":""}],"params":{"b":2,"a":1}}"#,
+            r#"{"messages":[{"content":"","role":"user"}],"params":{"a":1,"b":2}}"#,
+            r#"{"params":{"a":1,"b":2},"messages":[{"role":"user","content":""}]}"#,
+        ] {
+            let diff =
+                DiffView(["", ""], false).values([before.as_ref(), Tree::parse(after).as_ref()]);
+            assert!(diff.into_string().contains(r#"class="added""#), "{after}");
         }
     }
 }

@@ -3,6 +3,11 @@
 pub(crate) mod advice;
 pub(crate) mod details;
 pub(crate) mod difference;
+pub(crate) mod icons;
+pub(crate) mod markdown;
+mod navigation;
 pub(crate) mod page;
+pub(crate) mod prompt;
+pub(crate) mod snippets;
 pub(crate) mod value;
 pub(crate) mod widgets;

@@ -2,13 +2,15 @@
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, header};
-use llm_config_domain::{Action, Environment};
+use llm_config_domain::Environment;
 use llm_config_service::Target;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
+use super::icons::{Icon, icon};
+use super::navigation::navigation;
 use super::widgets::{badge, text};
-use crate::assets::{SCRIPT, SCRIPT_POLICY, STYLESHEET_URL};
-use crate::links::{ROOT, entry_link, link};
+use crate::assets::{STYLESHEET_HASH, Script};
+use crate::links::{entry_link, link};
 use crate::request::ConsoleCall;
 
 #[derive(Default)]
@@ -20,7 +22,7 @@ pub(crate) struct Page {
     /// staging.
     environment: String,
     actions: Markup,
-    has_script: bool,
+    script: Script,
     preserve_input: bool,
 }
 
@@ -53,8 +55,8 @@ impl Page {
         Self { actions, ..self }
     }
 
-    pub(crate) fn script(self, has_script: bool) -> Self {
-        Self { has_script, ..self }
+    pub(crate) fn script(self, script: Script) -> Self {
+        Self { script, ..self }
     }
 
     /// Lets the browser cache the page privately, because Firefox discards form input on back
@@ -90,10 +92,11 @@ impl Page {
 
     /// Renders the page without navigation, for users who are not signed in.
     pub(crate) fn render_standalone(self, main: &Markup) -> Response {
-        self.document(None, main, &html! {})
+        self.script(Script::None).document(None, main, &html! {})
     }
 
     fn document(self, navigation: Option<Markup>, main: &Markup, footer: &Markup) -> Response {
+        let script = self.script.inline();
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -104,11 +107,11 @@ impl Page {
                         (self.title) @for (name, _) in self.breadcrumbs.iter().skip(1).rev() { " – " (name) }
                         " " (self.environment) " – LLM Config Manager"
                     }
-                    link rel="stylesheet" href=(*STYLESHEET_URL);
+                    link rel="stylesheet" href=(link(&["style.css"], &[("v", STYLESHEET_HASH.as_str())]));
                 }
                 body.alone[navigation.is_none()] {
                     a.skip href="#main" { "Skip to content" }
-                    header { div { a.brand href=(ROOT) { "LLM Config Manager" } (navigation.unwrap_or_default()) } }
+                    header { div { a.brand href=(link(&[""], &[])) title="LLM Config Manager" { (icon(Icon::Layers)) span.label { "LLM Config Manager" } } (navigation.unwrap_or_default()) } }
                     main #main tabindex="-1" {
                         @if !self.breadcrumbs.is_empty() {
                             nav.above aria-label="Breadcrumb" {
@@ -123,7 +126,7 @@ impl Page {
                         (main)
                     }
                     footer { (footer) }
-                    @if self.has_script { script type="module" { (PreEscaped(SCRIPT)) } }
+                    @if let Some(script) = script { script type="module" { (PreEscaped(script.source)) } }
                 }
             }
         };
@@ -131,9 +134,9 @@ impl Page {
             ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], page.into_string())
                 .into_response();
         let headers = response.headers_mut();
-        if self.has_script {
+        if let Some(script) = script {
             headers
-                .insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(&SCRIPT_POLICY));
+                .insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(&script.policy));
         }
         if self.preserve_input {
             headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
@@ -148,42 +151,4 @@ fn hidden_fallback(call: &ConsoleCall) -> Option<(Environment, Environment)> {
     let (environment, readable) = (call.namespace().and(call.environment()).ok()?, call.readable());
     let hidden = environment.lookup_order().iter().find(|other| !readable.contains(other))?;
     (*hidden != environment).then_some((environment, *hidden))
-}
-
-fn navigation(call: &ConsoleCall) -> Markup {
-    let mut pages = vec![
-        ("Overview", ""),
-        ("Namespaces", "namespaces"),
-        ("Proposals", "changes"),
-        ("Rollouts", "rollouts"),
-        ("Clients", "clients"),
-        ("Search", "search"),
-        ("Cluster", "cluster"),
-    ];
-    pages.extend(call.can_cluster_wide(Action::Audit).then_some(("Audit log", "audit")));
-    let has_access = call.can_cluster_wide(Action::Auth) || call.caller.signed_in_user().is_some();
-    pages.extend(has_access.then_some(("Access", "access")));
-    let current = match call.uri.path().split('/').nth(2).unwrap_or_default() {
-        "rollout" => "rollouts",
-        "change" => "changes",
-        "revision" => "",
-        "new" => "namespaces",
-        _ if call.namespace().is_ok() => "namespaces",
-        page => page,
-    };
-    html! {
-        form role="search" aria-label="All entries" action=(link(&["search"], &[])) {
-            input type="search" name="q" aria-label="Search all entries" placeholder="Search entries";
-        }
-        nav aria-label="Main" {
-            @for (name, page) in pages {
-                a href=(link(&[page], &[])) aria-current=[(current == page).then_some("true")] { (name) }
-            }
-        }
-        @if call.caller.method() == "none" {
-            p.caller { "Authentication disabled" }
-        } @else {
-            form.caller method="post" action="/console/sign-out" { span { (text(&call.caller.name)) } button { "Sign out" } }
-        }
-    }
 }

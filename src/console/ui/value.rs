@@ -4,9 +4,10 @@ use std::collections::HashMap;
 
 use llm_config_domain::{Entry, Value};
 use llm_config_values::json::Tree;
-use llm_config_values::{template, yaml};
+use llm_config_values::yaml;
 use maud::{Markup, html};
 
+use super::prompt;
 use super::widgets::{badge, count, listing, table, text, truncate, visible};
 
 /// Values larger than this are not parsed for list views, which show only their size.
@@ -74,13 +75,16 @@ pub(crate) fn kind(value: &Tree) -> &'static str {
 
 /// Renders a value's type and a short excerpt for list views.
 pub(crate) fn summary(entry: &Entry) -> Markup {
-    let value = match &entry.value {
-        None => return badge("bad", "deleted"),
-        Some(Value::Sealed(_)) => return badge("", "secret"),
-        Some(value) if value.size() > SUMMARY_BYTES_MAX => {
+    entry.value.as_ref().map_or_else(|| badge("bad", "deleted"), excerpt)
+}
+
+pub(crate) fn excerpt(value: &Value) -> Markup {
+    let value = match value.json() {
+        None => return badge("", "secret"),
+        Some(_) if value.size() > SUMMARY_BYTES_MAX => {
             return badge("", format!("{} KiB", value.size() >> 10));
         }
-        Some(_) => tree(entry),
+        Some(json) => Tree::parse(json.as_str()),
     };
     let Some(value) = value else { return html! {} };
     let model = |item: &'_ Tree| {
@@ -99,7 +103,14 @@ pub(crate) fn summary(entry: &Entry) -> Markup {
         _ => value.pretty(),
     };
     let line = excerpt.split_whitespace().take(SUMMARY_CHARS).collect::<Vec<_>>().join(" ");
-    html! { (badge("", kind(&value))) " " (text(truncate(&line, SUMMARY_CHARS))) }
+    let line = text(truncate(&line, SUMMARY_CHARS));
+    html! {
+        @match kind(&value) {
+            "text" => (line),
+            kind @ ("prompt" | "model") => { (badge("", kind)) " " (line) }
+            _ => code { (line) },
+        }
+    }
 }
 
 pub(crate) fn render(value: &Tree) -> Markup {
@@ -114,9 +125,8 @@ pub(crate) fn render(value: &Tree) -> Markup {
     let first = if matches!(value, Tree::Array(_)) { "#" } else { "Name" };
     match messages(value) {
         Some(messages) if messages.len() <= ROWS_MAX => html! {
-            (conversation(messages, Some(value)))
-            (settings("Model and parameters", &without(value, &["messages", "variables"])))
-            @if let Some(variables) = value.get("variables") { (settings("Variables", variables)) }
+            (prompt::render(value, true))
+            @if let Some(variables) = value.get("variables") { (descriptions(variables)) }
         },
         _ if rows.is_empty() || rows.len() > ROWS_MAX => listing("Value", &yaml::shown(value)),
         _ if rows.iter().all(|(_, row)| !row.members().is_empty()) => {
@@ -131,59 +141,15 @@ pub(crate) fn render(value: &Tree) -> Markup {
     }
 }
 
-/// Renders messages as a conversation. If `prompt` is provided, its variables are highlighted.
-pub(crate) fn conversation(messages: &[Tree], prompt: Option<&Tree>) -> Markup {
-    let content = |part: &Tree| {
-        let is_text = member(part, "type") == "text" && part.members().len() == 2;
-        match part.as_str().or_else(|| part.get("text")?.as_str().filter(|_| is_text)) {
-            Some(lines) => html! { div.prose { (highlight_variables(lines, prompt)) } },
-            None => listing("Message part", &yaml::shown(part)),
-        }
-    };
-    html! {
-        @for message in messages {
-            div.card.message data-role=(member(message, "role")) {
-                @if let Some(name) = placeholder(message) {
-                    p.role { "placeholder" }
-                    "Messages from " var { (text(name)) }
-                } @else if let Some(body) = message.get("content") {
-                    p.role { (text(member(message, "role"))) }
-                    @if body.items().is_empty() { (content(body)) }
-                    @for part in body.items() { (content(part)) }
-                    @if message.members().len() > 2 { (content(&without(message, &["role", "content"]))) }
-                } @else {
-                    (content(message))
-                }
-            }
-        }
-    }
-}
-
-/// Finds the `{{name}}` variables in a prompt string, with their byte ranges.
-pub(crate) fn names(lines: &str, prompt: &Tree) -> Vec<(std::ops::Range<usize>, String)> {
-    template::names(lines, |name| {
-        prompt.get("variables").is_some_and(|all| all.get(name).is_some())
-    })
-}
-
-fn highlight_variables(lines: &str, prompt: Option<&Tree>) -> Markup {
-    let mut end = 0;
-    html! {
-        @for (at, _) in prompt.map(|prompt| names(lines, prompt)).unwrap_or_default() {
-            (visible(&lines[std::mem::replace(&mut end, at.end)..at.start])) var { (visible(&lines[at])) }
-        }
-        (visible(&lines[end..]))
-    }
-}
-
-pub(crate) fn settings(caption: &str, value: &Tree) -> Markup {
+fn descriptions(variables: &Tree) -> Markup {
+    let described = variables.members().iter().filter(|(_, text)| text.as_str() != Some(""));
     let rows: Vec<_> =
-        cells(value).into_iter().map(|(name, value)| [text(name), scalar(value)]).collect();
-    html! { @if !rows.is_empty() { (table(caption, ["Name", "Value"], rows)) } }
+        described.map(|(name, description)| [text(name), scalar(description)]).collect();
+    html! { @if !rows.is_empty() { (table("Variables", ["Name", "Description"], rows)) } }
 }
 
 /// Returns an object's properties, flattening nested objects by one level.
-fn cells(value: &Tree) -> Vec<(String, &Tree)> {
+pub(super) fn cells(value: &Tree) -> Vec<(String, &Tree)> {
     let mut cells = Vec::new();
     for (name, value) in value.members() {
         let prefix = match name.as_str() {
@@ -232,7 +198,7 @@ fn records(caption: &str, first: &str, rows: &[(String, &Tree)]) -> Markup {
 }
 
 /// Renders a value for a table cell. Strings that look like other JSON values are quoted.
-fn scalar(value: &Tree) -> Markup {
+pub(super) fn scalar(value: &Tree) -> Markup {
     match value {
         Tree::Plain(literal) if literal == "true" => badge("good", "on (true)"),
         Tree::Plain(literal) if literal == "false" => badge("", "off (false)"),

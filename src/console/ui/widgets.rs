@@ -7,7 +7,8 @@ use llm_config_service::Target;
 use llm_config_values::signs;
 use maud::{Markup, Render as _, html};
 
-use crate::links::{entry_link, proposal_link};
+use super::icons::{Icon, icon};
+use crate::links::{entry_link, manual_link, proposal_link};
 
 /// Words longer than this can wrap at any character. Shorter words widen their column instead.
 const WORD_BYTES: usize = 28;
@@ -116,6 +117,17 @@ pub(crate) fn input(label: &str, name: &str, value: &str) -> Markup {
     html! { div.field { label for=(name) { (label) } input id=(name) name=(name) value=(value) dir="auto"; } }
 }
 
+/// Renders a multi-line field for JSON or other code.
+pub(crate) fn code_input(label: &str, name: &str, text: &str) -> Markup {
+    html! {
+        div.field {
+            label for=(name) { (label) }
+            // Browsers strip the first newline in a textarea.
+            textarea.code id=(name) name=(name) rows=(text.lines().count().clamp(6, 24)) spellcheck="false" { "\n" (text) }
+        }
+    }
+}
+
 pub(crate) fn checkbox(label: &str, name: &str, is_checked: bool) -> Markup {
     html! { label { input type="checkbox" name=(name) value="1" checked[is_checked]; " " (label) } }
 }
@@ -138,7 +150,12 @@ pub(crate) fn select<'o>(
 }
 
 pub(crate) fn comment_input(comment: &str) -> Markup {
-    input("Comment", "comment", comment)
+    html! {
+        div.field {
+            label for="comment" { "Comment" }
+            input #comment name="comment" value=(comment) dir="auto" placeholder="Why are you making this change?";
+        }
+    }
 }
 
 pub(crate) fn next_page(label: &str, address: Option<String>) -> Markup {
@@ -148,6 +165,50 @@ pub(crate) fn next_page(label: &str, address: Option<String>) -> Markup {
 /// Renders preformatted text. The block is focusable so that it can be scrolled with the keyboard.
 pub(crate) fn listing(label: &str, lines: &str) -> Markup {
     html! { pre tabindex="0" role="group" aria-label=(label) { (visible(lines)) } }
+}
+
+/// Renders a listing with a copy button, which only appears if JavaScript is enabled.
+pub(crate) fn copyable(label: &str, lines: &str) -> Markup {
+    // The listing shows invisible characters as symbols, which must not be copied.
+    let original = lines.chars().any(|char| signs::of(char).is_some()).then_some(lines);
+    html! {
+        div.copyable {
+            (listing(label, lines))
+            button.copy type="button" hidden data-text=[original] aria-label={ "Copy " (label) } { (icon(Icon::Copy)) span role="status" { "Copy" } }
+        }
+    }
+}
+
+/// Renders links as tabs. Each item is a label, a URL and whether the tab is selected.
+pub(crate) fn tabs(label: &str, items: impl IntoIterator<Item = (Markup, String, bool)>) -> Markup {
+    html! {
+        nav.tabs aria-label=(label) {
+            @for (name, url, is_current) in items { a href=(url) aria-current=[is_current.then_some("true")] { (name) } }
+        }
+    }
+}
+
+/// Explains why a list is empty and what to do next, and links to a page in the manual.
+pub(crate) fn empty_state(title: &str, next_step: &Markup, manual_page: &str) -> Markup {
+    html! {
+        div.card.empty {
+            h2 { (title) }
+            div { (next_step) }
+            a href=(manual_link(manual_page)) { (icon(Icon::Book)) "Read the guide" }
+        }
+    }
+}
+
+/// Renders a usage bar, which changes color as it fills up.
+pub(crate) fn meter(label: &str, used: u64, total: u64) -> Markup {
+    html! { meter aria-label=(label) value=(used) max=(total) low=(total / 10 * 8) high=(total / 10 * 9) optimum="0" {} }
+}
+
+/// Formats a size, such as "1.5 GiB".
+pub(crate) fn size(bytes: u64) -> String {
+    let power = (bytes.max(1).ilog2() / 10).min(4) as usize;
+    let number = bytes as f64 / (1_u64 << (10 * power)) as f64;
+    format!("{number:.*} {}", power.min(1), ["B", "KiB", "MiB", "GiB", "TiB"][power])
 }
 
 pub(crate) fn updated_by(entry: &Entry) -> Markup {
@@ -167,17 +228,27 @@ pub(crate) fn absolute_time(at_ms: u64) -> Markup {
 }
 
 fn format_relative(at_ms: u64, now_ms: u64) -> String {
-    let seconds = at_ms.abs_diff(now_ms) / 1_000;
-    let (count, unit) = match seconds {
-        0..60 => (seconds, "s"),
-        60..3_600 => (seconds / 60, "min"),
-        3_600..86_400 => (seconds / 3_600, "h"),
-        _ => (seconds / 86_400, if seconds < 172_800 { "day" } else { "days" }),
-    };
-    match (count, at_ms > now_ms) {
+    match (at_ms.abs_diff(now_ms) / 1_000, at_ms > now_ms) {
         (0, _) => "just now".to_owned(),
-        (_, true) => format!("in {count} {unit}"),
-        (_, false) => format!("{count} {unit} ago"),
+        (seconds, true) => format!("in {}", duration(seconds)),
+        (seconds @ ..60, false) => format!("{seconds} s ago"),
+        (seconds, false) => format!("{} ago", duration(seconds / 60 * 60)),
+    }
+}
+
+/// Formats a duration in its two largest units, such as "1 h 59 min".
+pub(crate) fn duration(seconds: u64) -> String {
+    let days = if seconds < 172_800 { "day" } else { "days" };
+    let (first, unit, second, subunit) = match seconds {
+        0..60 => (seconds, "s", 0, ""),
+        60..3_600 => (seconds / 60, "min", seconds % 60, "s"),
+        3_600..86_400 => (seconds / 3_600, "h", seconds / 60 % 60, "min"),
+        _ => (seconds / 86_400, days, seconds / 3_600 % 24, "h"),
+    };
+    if second == 0 {
+        format!("{first} {unit}")
+    } else {
+        format!("{first} {unit} {second} {subunit}")
     }
 }
 
@@ -193,8 +264,9 @@ mod tests {
             (now - 59_999, "59 s ago"),
             (now - 60_000, "1 min ago"),
             (now + 7_200_000, "in 2 h"),
+            (now + 7_140_000, "in 1 h 59 min"),
             (now - 86_400_000, "1 day ago"),
-            (now - 400_000_000, "4 days ago"),
+            (now - 400_000_000, "4 days 15 h ago"),
         ] {
             assert_eq!(format_relative(at, now), text);
         }

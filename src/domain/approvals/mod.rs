@@ -20,7 +20,7 @@ use crate::limits;
 use crate::names::{Environment, InvalidArgument, Namespace, check_line};
 
 pub use guard::bypass_needs;
-pub use table::{above, all, is_check};
+pub use table::{above, all, first, is_check, within};
 
 /// The command and record format that introduced enforced policies.
 pub const FORMAT: u8 = 6;

@@ -99,8 +99,36 @@ pub fn above<R: Reader + ?Sized>(
 
 /// Returns all policies, sorted by namespace. There are at most [`limits::APPROVAL_POLICIES_MAX`].
 pub fn all<R: Reader + ?Sized>(reader: &R) -> Result<Vec<ApprovalPolicy>, StoreError> {
-    let records: Vec<Vec<_>> = store::all(reader, keys::approval_policy_range(), Policies::read)?;
+    first(reader, "", usize::MAX)
+}
+
+/// Returns the policies of the first `limit` protected namespaces that start with `prefix`.
+pub fn first<R: Reader + ?Sized>(
+    reader: &R,
+    prefix: &str,
+    limit: usize,
+) -> Result<Vec<ApprovalPolicy>, StoreError> {
+    let range = keys::approval_policy_range(prefix);
+    let records: Vec<Vec<_>> =
+        store::first(reader, range, limit, |_, bytes| Policies::read(bytes))?;
     Ok(records.into_iter().flatten().collect())
+}
+
+/// Returns the policies for all namespaces, for `roots` and for their descendants, sorted by
+/// namespace.
+pub fn within<R: Reader + ?Sized>(
+    reader: &R,
+    roots: &[Namespace],
+) -> Result<Vec<ApprovalPolicy>, StoreError> {
+    let mut policies: Vec<ApprovalPolicy> = Vec::new();
+    for name in roots.iter().map(Namespace::as_str).chain([ALL_NAMESPACES]) {
+        if let Some(bytes) = reader.get(&keys::approval_policies(name))? {
+            policies.append(&mut Policies::read(bytes)?);
+        }
+        policies.extend(first(reader, &format!("{name}/"), usize::MAX)?);
+    }
+    policies.sort_by(|a, b| a.scope.name().cmp(b.scope.name()));
+    Ok(policies)
 }
 
 /// Returns whether any policy has ever required a check with this name. Names are kept, so that

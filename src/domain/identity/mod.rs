@@ -20,8 +20,8 @@ use crate::access::Scope;
 pub use evaluate::{Denial, UserAccess, evaluate, evaluate_personal_token};
 pub use operation::{IdentityOperation, PutUser, UserSession};
 pub use tables::{
-    binding, bindings, block, blocks, has_had_bindings, has_pending_bindings, is_bound_group,
-    snapshot, user, users, users_named, users_with_subject,
+    binding, bindings, block, has_had_bindings, has_pending_bindings, is_bound_group,
+    subject_token, user, users, users_named, users_with_subject,
 };
 
 /// The command and record format that introduced the types in this module.

@@ -13,6 +13,8 @@ use crate::names::{InvalidArgument, check_line, check_text};
 pub enum IdentityOperation {
     /// Creates a binding. Creating an identical binding again has no effect.
     CreateBinding(Binding),
+    /// Replaces the roles, scope and expiration of the binding with this name and creation time.
+    UpdateBinding(Binding),
     /// Deletes a binding by name.
     DeleteBinding(String),
     /// Blocks a user and closes the user's sessions.
@@ -54,7 +56,11 @@ pub struct UserSession {
 impl IdentityOperation {
     pub(crate) fn needs(&self) -> Vec<Need> {
         match self {
-            Self::CreateBinding(_) | Self::DeleteBinding(_) | Self::Block(_) | Self::Unblock(_) => {
+            Self::CreateBinding(_)
+            | Self::UpdateBinding(_)
+            | Self::DeleteBinding(_)
+            | Self::Block(_)
+            | Self::Unblock(_) => {
                 vec![Need::Everywhere(Action::Auth)]
             }
             Self::PutUser(_)
@@ -64,7 +70,7 @@ impl IdentityOperation {
         }
     }
 
-    /// Returns whether nodes must reload the access policy.
+    /// Returns whether the operation increments the policy revision.
     pub(crate) fn changes_policy(&self) -> bool {
         !matches!(self, Self::OpenSession(_) | Self::CloseSession(_))
     }
@@ -72,7 +78,7 @@ impl IdentityOperation {
     pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
         let check_token_id = |id| check_line("id", id, limits::TOKEN_ID_BYTES_MAX);
         match self {
-            Self::CreateBinding(binding) => binding.validate(),
+            Self::CreateBinding(binding) | Self::UpdateBinding(binding) => binding.validate(),
             Self::DeleteBinding(name) => check_role_name("name", name),
             Self::Block(block) => {
                 check_text("reason", &block.reason, limits::BLOCK_REASON_BYTES_MAX)?;
@@ -107,6 +113,10 @@ impl IdentityOperation {
                     format!("binding {name} for {grantee} of {issuer}, roles {roles}"),
                 )
             }
+            Self::UpdateBinding(Binding { name, roles, .. }) => (
+                AuditKind::AuthBindingCreate,
+                format!("binding {name} updated, roles {}", roles.join(", ")),
+            ),
             Self::DeleteBinding(name) => (AuditKind::AuthBindingDelete, format!("binding {name}")),
             Self::Block(block) => (AuditKind::AuthUserBlock, describe(&block.user)),
             Self::Unblock(user) => (AuditKind::AuthUserUnblock, describe(user)),

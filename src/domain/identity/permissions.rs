@@ -1,7 +1,9 @@
 //! Combines the permissions of several bindings and tokens.
 
+use std::collections::BTreeSet;
+
 use crate::access::{Action, Grant, Permissions, Scope, intersection};
-use crate::names::Environment;
+use crate::names::{Environment, Namespace};
 
 impl Scope {
     /// Returns the environments that the scope inherits from but doesn't include.
@@ -32,7 +34,7 @@ impl Scope {
 }
 
 impl Grant {
-    fn includes(&self, action: Action) -> bool {
+    pub(crate) fn includes(&self, action: Action) -> bool {
         self.actions.iter().any(|own| *own == action || Some(*own) == action.implied_by())
     }
 
@@ -46,7 +48,7 @@ impl Grant {
 
 impl Permissions {
     /// Returns the grants with the principal's scope applied to each one.
-    fn scoped_grants(&self) -> Vec<Grant> {
+    pub fn scoped_grants(&self) -> Vec<Grant> {
         let restrict = |grant: &Grant| {
             Some(Grant {
                 actions: grant.actions.clone(),
@@ -54,6 +56,22 @@ impl Permissions {
             })
         };
         self.grants.iter().filter_map(restrict).collect()
+    }
+
+    /// Returns the namespaces that contain everything that is readable, without those that are
+    /// descendants of another. Returns `None` if a grant applies to all namespaces.
+    pub fn readable_roots(&self) -> Option<Vec<Namespace>> {
+        let mut roots = BTreeSet::new();
+        for grant in self.scoped_grants().into_iter().filter(|grant| grant.includes(Action::Read)) {
+            if grant.scope.namespaces.is_empty() {
+                return None;
+            }
+            roots.extend(grant.scope.namespaces);
+        }
+        let names: BTreeSet<_> = roots.iter().map(Namespace::as_str).collect();
+        let is_root =
+            |root: &&Namespace| !root.ancestors().skip(1).any(|name| names.contains(name));
+        Some(roots.iter().filter(is_root).cloned().collect())
     }
 
     /// Adds `read` in the environments that the principal's environments inherit from. Also adds

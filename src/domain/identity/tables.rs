@@ -8,9 +8,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::{Binding, BindingKind, Block, FORMAT, Profile, User, UserId, UserKey, normalize_name};
 use crate::access::{Credential, Token};
+use crate::query::{self, QueryResult};
 use crate::record::Record;
-use crate::store::{self, MemoryStore, Order, Reader, StoreError, Writes};
-use crate::{keys, wire};
+use crate::store::{self, Order, Reader, StoreError};
+use crate::{keys, policy, wire};
 
 /// The kind of value that an index row is filed under. The numbers are part of the stored keys.
 #[derive(Clone, Copy)]
@@ -19,7 +20,7 @@ pub(super) enum Term {
     Subject = 1,
     /// A group, which refers to its bindings.
     Group,
-    /// A user name, which refers to users or to bindings that aren't pinned yet.
+    /// A user name, which refers to users, subject tokens or bindings that aren't pinned yet.
     Name,
     /// A subject, which refers to the subject tokens that are pinned to it.
     Pin,
@@ -138,11 +139,6 @@ pub fn block<R: Reader + ?Sized>(reader: &R, key: &UserKey) -> Result<Option<Blo
     reader.get(&keys::block(key))?.map(Block::from_bytes).transpose()
 }
 
-/// Returns all blocks.
-pub fn blocks<R: Reader + ?Sized>(reader: &R) -> Result<Vec<Block>, StoreError> {
-    store::all(reader, keys::all(keys::BLOCKS), Block::from_bytes)
-}
-
 /// Looks up a user.
 pub fn user<R: Reader + ?Sized>(reader: &R, key: &UserKey) -> Result<Option<User>, StoreError> {
     reader.get(&keys::user(key))?.map(User::from_bytes).transpose()
@@ -181,30 +177,12 @@ pub fn users_with_subject<R: Reader + ?Sized>(
     lookup(reader, keys::USER_INDEX, Term::Subject.hash("", subject), User::from_bytes)
 }
 
-/// Copies the records that [`super::evaluate()`] and [`super::evaluate_personal_token`] read, so that
-/// requests can be authorized from memory. `tokens` contains all tokens.
-pub fn snapshot<R: Reader + ?Sized>(
-    reader: &R,
-    tokens: &[Token],
-) -> Result<MemoryStore, StoreError> {
-    let mut rows = Writes::new();
-    for table in [keys::ROLES, keys::BINDINGS, keys::GRANT_INDEX, keys::BLOCKS] {
-        let (from, to) = keys::all(table);
-        reader.scan(&from, &to, Order::Ascending, &mut |key, value| {
-            rows.insert(key.to_vec(), Some(Bytes::copy_from_slice(value)));
-            Ok(ControlFlow::Continue(()))
-        })?;
-    }
-    for token in tokens {
-        let key = match (&token.credential, token.personal_owner()) {
-            (Credential::Subject(_), _) => keys::token(&token.id),
-            (_, Some(owner)) => keys::user(&owner.key()),
-            (_, None) => continue,
-        };
-        let value = reader.get(&key)?;
-        rows.insert(key, value);
-    }
-    let mut copy = MemoryStore::default();
-    copy.apply_writes(rows);
-    Ok(copy)
+/// Returns the subject token that was created for a user's name.
+pub fn subject_token<R: Reader + ?Sized>(reader: &R, name: &str) -> QueryResult<Option<Token>> {
+    let tokens = match query::meta(reader)?.active_format {
+        ..FORMAT => policy::tokens(reader)?,
+        _ => lookup(reader, keys::SUBJECT_TOKENS, Term::Name.hash("", name), wire::Token::read)?,
+    };
+    let credential = Credential::Subject(normalize_name(name));
+    Ok(tokens.into_iter().find(|token| token.credential == credential))
 }

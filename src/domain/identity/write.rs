@@ -25,6 +25,13 @@ pub(crate) fn apply<R: Reader + ?Sized>(
         IdentityOperation::CreateBinding(binding) => {
             create_binding(store, meta, Binding { created_at_ms, created_by, ..binding.clone() })?;
         }
+        IdentityOperation::UpdateBinding(update) => {
+            let existing = tables::binding(store, &update.name)?
+                .filter(|existing| existing.created_at_ms == update.created_at_ms)
+                .ok_or(Rejection::NotFound)?;
+            let Binding { roles, scope, expires_at_ms, .. } = update.clone();
+            store_binding(store, &Binding { roles, scope, expires_at_ms, ..existing });
+        }
         IdentityOperation::DeleteBinding(name) => {
             let binding = tables::binding(store, name)?.ok_or(Rejection::NotFound)?;
             remove_binding(store, &binding);
@@ -165,8 +172,17 @@ pub(crate) fn store_token<R: Reader + ?Sized>(store: &mut Overlay<'_, R>, token:
     }
 }
 
+pub(crate) fn index_subject_token<R: Reader + ?Sized>(store: &mut Overlay<'_, R>, token: &Token) {
+    if let Credential::Subject(name) = &token.credential {
+        index(store, keys::SUBJECT_TOKENS, Term::Name.hash("", name), keys::token(&token.id));
+    }
+}
+
 pub(crate) fn remove_token<R: Reader + ?Sized>(store: &mut Overlay<'_, R>, token: &Token) {
     let key = keys::token(&token.id);
+    if let Credential::Subject(name) = &token.credential {
+        store.delete(keys::index(keys::SUBJECT_TOKENS, &Term::Name.hash("", name), &key));
+    }
     if let Some(term) = pin(token) {
         store.delete(keys::index(keys::GRANT_INDEX, &term, &key));
     }

@@ -82,7 +82,7 @@ impl TryFrom<Binding> for identity::Binding {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Identity {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     kind: Option<Kind>,
 }
 
@@ -104,12 +104,15 @@ enum Kind {
     CloseSession(UserSession),
     #[prost(string, tag = "8")]
     RevokeOwnToken(String),
+    #[prost(message, tag = "9")]
+    UpdateBinding(Binding),
 }
 
 impl From<&IdentityOperation> for Identity {
     fn from(operation: &IdentityOperation) -> Self {
         let kind = match operation.clone() {
             IdentityOperation::CreateBinding(binding) => Kind::CreateBinding((&binding).into()),
+            IdentityOperation::UpdateBinding(binding) => Kind::UpdateBinding((&binding).into()),
             IdentityOperation::DeleteBinding(value) => Kind::DeleteBinding(value),
             IdentityOperation::Block(value) => Kind::Block(value),
             IdentityOperation::Unblock(value) => Kind::Unblock(value),
@@ -128,6 +131,7 @@ impl TryFrom<Identity> for IdentityOperation {
     fn try_from(identity: Identity) -> Result<Self, DecodeError> {
         Ok(match required(identity.kind, "identity operation")? {
             Kind::CreateBinding(binding) => Self::CreateBinding(binding.try_into()?),
+            Kind::UpdateBinding(binding) => Self::UpdateBinding(binding.try_into()?),
             Kind::DeleteBinding(value) => Self::DeleteBinding(value),
             Kind::Block(value) => Self::Block(value),
             Kind::Unblock(value) => Self::Unblock(value),

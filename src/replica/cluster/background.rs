@@ -19,7 +19,7 @@ use uuid::Uuid;
 use crate::cluster::ping::{PingError, ping_node};
 use crate::cluster::{
     bootstrap, comparison, confirmed, disk_stall, election, leader_failure, leader_transfer,
-    log_retention, membership,
+    log_retention, membership, sweep,
 };
 use crate::error::StartError;
 use crate::node::{Counters, Node};
@@ -81,6 +81,7 @@ impl BackgroundTasks {
             () = self.watch_core() => {}
             () = self.watch_corruption() => {}
             () = log_retention::watch(&self.node) => {}
+            () = sweep::watch(&self.node) => {}
             () = comparison::watch(&self.node) => {}
             () = confirmed::watch(&self.node) => {}
             () = election::watch(&self.node) => {}

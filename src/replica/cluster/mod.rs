@@ -43,4 +43,6 @@ pub(crate) mod leader_transfer;
 pub(crate) mod log_retention;
 pub(crate) mod membership;
 pub(crate) mod ping;
+pub(crate) mod reports;
 pub(crate) mod safe_stop;
+mod sweep;

@@ -7,7 +7,7 @@ use llm_config_proto::internal as pb;
 use thiserror::Error;
 use tonic::Status;
 
-use crate::cluster::confirmed;
+use crate::cluster::{confirmed, reports};
 use crate::error::StartError;
 use crate::network::connections::{PeerClient, Purpose};
 use crate::network::peer_identity;
@@ -141,6 +141,7 @@ fn record(
         confirmed::check(node, id, &reply);
         confirmed::learn(node, reply.disks.take().unwrap_or_default());
     }
+    reports::record(node, id, sent_at, reply.report.take());
     node.space.record_peer(id, reply.storage_full);
     node.local.comparison.record(id, std::mem::take(&mut reply.checksums));
     reply

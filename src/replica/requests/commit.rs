@@ -81,7 +81,7 @@ mod tests {
         let permit = || Arc::clone(&slots).try_acquire_owned().unwrap();
         let permits = Arc::new((permit(), permit()));
         let (command, deadline) = (Bytes::from_static(b"command"), Instant::now());
-        let batcher = Batcher::<Write, Attempt>::new(1, 8);
+        let batcher = Batcher::<Write, Attempt>::new(1);
         drop(batcher.submit(Write { command, deadline, admitted: permits }, || async {}));
         assert_eq!(slots.available_permits(), 0);
         batcher.run(|_| async {}).await;

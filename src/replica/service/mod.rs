@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::cluster::confirmed;
 use crate::cluster::leader_failure::StreamEnd;
-use crate::cluster::{membership, safe_stop};
+use crate::cluster::{membership, reports, safe_stop};
 use crate::error::is_corruption;
 use crate::failpoint::crash_point;
 use crate::format::codec::{
@@ -542,12 +542,13 @@ impl Replication for Service {
     ) -> Result<Response<pb::IdentifyReply>, Status> {
         let local = &self.node.local;
         peer_identity::check_certificate(local, &request)?;
-        let mut master_keys = Vec::new();
+        let (mut master_keys, mut report) = (Vec::new(), None);
         match peer_identity::check(local, &request) {
             Ok(caller) => {
                 local.addresses.claim(caller.source, request.get_ref().address.clone());
                 peer_identity::record_ping_source(local, &request);
                 master_keys = local.state.observer().master_keys();
+                report = Some(reports::own(&self.node));
             }
             // Respond even if the check fails, because the peer uses this response to find out why
             // it is being rejected.
@@ -572,6 +573,8 @@ impl Replication for Service {
             release: local.release.clone(),
             command_format: COMMAND_FORMAT.into(),
             storage_full: self.node.full().is_some(),
+            quota_bytes: local.tuning.storage_quota_bytes,
+            quota_full: self.node.space.stats().quota_full,
             awaits: local.awaits_cluster(),
             incarnation: local.identity.incarnation.clone(),
             wants: local.join.as_ref().and_then(|join| join.cluster_id.clone()).unwrap_or_default(),
@@ -586,6 +589,7 @@ impl Replication for Service {
             stop_state: local.stop_state().into(),
             lagging: safe_stop::is_lagging(&self.node),
             unreachable: safe_stop::unreachable(&self.node),
+            report,
         }))
     }
 }

@@ -12,11 +12,19 @@ use crate::status::EngineStats;
 
 /// A single operation in a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Op {
+pub enum Op {
     Put(Bytes, Bytes),
     Delete(Bytes),
     /// Deletes `from..to`.
     DeleteRange(Bytes, Bytes),
+}
+
+impl Op {
+    /// Returns the key that is written or deleted, or the start of a deleted range.
+    pub fn key(&self) -> &[u8] {
+        let (Self::Put(key, _) | Self::Delete(key) | Self::DeleteRange(key, _)) = self;
+        key
+    }
 }
 
 /// A scan callback, invoked for each key-value pair.

@@ -60,6 +60,9 @@ fn with_named_options(mut options: Options) -> Options {
         // Keys for changes, audit records, and singletons arrive in order, so this avoids most of
         // the search.
         "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.1",
+        // Every SDK write looks up an idempotency key that doesn't exist yet. A Bloom filter avoids
+        // searching the memtable for it.
+        "memtable_whole_key_filtering=true;memtable_prefix_bloom_size_ratio=0.02",
         // Write tables to disk incrementally in small chunks. A log fsync has to wait for all
         // outstanding disk writes, and a compacted table is about 50 MB.
         "writable_file_max_buffer_size=256k;bytes_per_sync=256k;strict_bytes_per_sync=true",
@@ -119,7 +122,13 @@ pub(crate) fn key_ranges(db: &DB) -> io::Result<Vec<KeyRange>> {
 }
 
 pub(crate) fn write_batch(ops: &[Op]) -> WriteBatch {
-    let mut batch = WriteBatch::default();
+    const RECORD_HEADER_BYTES: usize = 12;
+    let size = |op: &Op| match op {
+        Op::Put(key, value) | Op::DeleteRange(key, value) => key.len() + value.len(),
+        Op::Delete(key) => key.len(),
+    };
+    let capacity = ops.iter().map(|op| RECORD_HEADER_BYTES + size(op)).sum();
+    let mut batch = WriteBatch::with_capacity_bytes(capacity);
     for op in ops {
         match op {
             Op::Put(key, value) => batch.put(key, value),
@@ -185,7 +194,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         drop(open(&state_options(&Cache::new_lru_cache(512 << 10)), dir.path()).unwrap());
         let log = std::fs::read_to_string(dir.path().join("LOG")).unwrap();
-        for option in ["Options.bytes_per_sync: 262144", "Options.strict_bytes_per_sync: 1"] {
+        for option in [
+            "Options.bytes_per_sync: 262144",
+            "Options.strict_bytes_per_sync: 1",
+            "Options.memtable_whole_key_filtering: 1",
+        ] {
             assert!(log.contains(option), "{option}");
         }
     }

@@ -450,7 +450,7 @@ impl StateMachine {
         }
         // Notify the observer before any change in this batch becomes visible.
         if access_changed {
-            self.shared.observer.access_changed(state.as_ref());
+            self.shared.observer.access_changed(state.as_ref(), Some(&ops));
         }
         for (revision, changes) in &revisions {
             self.shared.observer.applied(*revision, changes);
@@ -511,7 +511,7 @@ impl StateMachine {
         self.period = period_of(&state, self.period_length)?;
         shared.reload_registry(&state, &self.applied)?;
         let revision = query::revision(state.as_ref()).map_err(query_error)?;
-        shared.observer.access_changed(state.as_ref());
+        shared.observer.access_changed(state.as_ref(), None);
         shared.observer.reset(revision);
         shared.publish(state.as_ref(), self.applied.last_log_id.map_or(0, |id| id.index))?;
         Ok(())

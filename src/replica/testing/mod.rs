@@ -27,6 +27,7 @@ use rocksdb::Cache;
 use crate::config::{Advertise, Config, Tuning};
 use crate::observer::Observer;
 use crate::storage::directory::Directory;
+use crate::storage::engine::Op;
 use crate::storage::state::StateMachine;
 
 /// An observer that ignores all notifications.
@@ -34,7 +35,7 @@ pub(crate) struct NoopObserver;
 
 impl Observer for NoopObserver {
     fn applied(&self, _revision: u64, _changes: &[Change]) {}
-    fn access_changed(&self, _: &dyn Reader) {}
+    fn access_changed(&self, _: &dyn Reader, _: Option<&[Op]>) {}
 
     fn reset(&self, _revision: u64) {}
 }

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use llm_config_api::{grpc, health, http};
-use llm_config_domain::query;
+use llm_config_domain::{audit, query};
 use llm_config_net::tls::TlsError;
 use llm_config_replica::{Advertise, Config, Replica, StartError, Tuning};
 use llm_config_service::auth::access::Bootstrap;
@@ -182,11 +182,8 @@ impl Node {
         running.spawn(|closing| measure(service.clone(), latest, closing));
         let (gateway, health) = grpc::gateway(&service);
         register_routes(&metrics);
-        let router = llm_config_console::router(
-            service.clone(),
-            &browser(settings),
-            settings.security.console,
-        );
+        let router =
+            llm_config_console::router(service.clone(), &browser(settings), &settings.security);
         // Serve both protocols on both ports, since the two are easy to mix up.
         let both = HttpOrGrpc { http: router, grpc: gateway };
         for (name, socket) in [("http", http), ("grpc", grpc)] {
@@ -368,6 +365,7 @@ const PAUSE_WARNING_THRESHOLD: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Copy, Default)]
 struct Sample {
     active: Option<[u64; 5]>,
+    audit: Option<audit::AuditUsage>,
     health: Option<HealthSample>,
 }
 
@@ -378,8 +376,9 @@ async fn measure(service: Service, latest: Arc<Mutex<Sample>>, closing: Cancella
         let source = service.clone();
         let task = tokio::task::spawn_blocking(move || {
             let active = query::meta(&source.replica().view()).ok().map(|meta| meta.active);
+            let audit = audit::usage(&source.replica().view()).ok();
             let (health, problems) = health::look(&source);
-            (Sample { active, health: Some(health) }, problems)
+            (Sample { active, audit, health: Some(health) }, problems)
         });
         match task.await {
             Ok((new_sample, problems)) => {
@@ -411,6 +410,7 @@ fn sample(service: &Service, latest: Sample) -> NodeSample {
         ready: service.ready(),
         leader_contact_age: replica.leader_contact_age(),
         active: latest.active,
+        audit: latest.audit,
         health: latest.health,
         admitted: service.admission().usage(),
         watchers_max: service.watches_max(),

@@ -98,6 +98,19 @@ impl Service {
         Ok(Admitted { caller, rate_limit })
     }
 
+    /// Like [`Self::authenticate`], but doesn't record missing credentials as a failure, because
+    /// every console user arrives signed out.
+    pub async fn authenticate_visitor(&self, request: AuthRequest<'_>) -> Result<Admitted, Denied> {
+        let has_credentials = request.headers.contains_key(http::header::AUTHORIZATION)
+            || request.certificate.is_some();
+        if has_credentials || !self.inner.guards.access.is_required() {
+            return self.authenticate(request).await;
+        }
+        let rate_limit = self.admit_anonymous(&request).await?.rate_limit;
+        let error = ServiceError::Unauthenticated { reason: "sign in to continue".into() };
+        Err(Denied { error, rate_limit })
+    }
+
     async fn identify(
         &self,
         credentials: &Credentials<'_>,

@@ -1,6 +1,6 @@
 //! Manages role bindings.
 
-use llm_config_domain::identity::{Binding, BindingKind, IdentityOperation, normalize_name};
+use llm_config_domain::identity::{self, Binding, BindingKind, IdentityOperation, normalize_name};
 use llm_config_domain::{AuditKind, Operation};
 use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
@@ -36,6 +36,18 @@ pub struct CreateBindingRequest {
     pub environments: Vec<String>,
     /// The binding's lifetime in seconds. If omitted, the binding never expires.
     pub expires_in_seconds: Option<u64>,
+}
+
+#[derive(Debug, Clone)]
+pub struct UpdateBindingRequest {
+    pub name: String,
+    /// Distinguishes the binding from a later one with the same name.
+    pub created_at_ms: u64,
+    pub roles: Vec<String>,
+    pub namespaces: Vec<String>,
+    pub environments: Vec<String>,
+    /// `None` keeps the expiration, and `Some(None)` removes it.
+    pub expires_in_seconds: Option<Option<u64>>,
 }
 
 impl Service {
@@ -75,9 +87,10 @@ impl Service {
             };
             self.valid_command(context, create(&binding), None)?;
             self.catch_up(context.deadline).await?;
-            let (access, policy) = (&self.inner.guards.access, self.inner.guards.access.policy());
+            let access = &self.inner.guards.access;
             self.check_roles_exist(&binding.roles)?;
-            self.check_can_grant(context, &policy.binding_rights(&binding)).await?;
+            let granted = access.policy().binding_rights(&binding);
+            self.check_can_grant(context, &granted).await?;
 
             let mut notes = Vec::new();
             if kind == BindingKind::User {
@@ -87,7 +100,7 @@ impl Service {
                 notes.push("`*` is not a wildcard; the claim must match exactly".into());
             }
             if access.is_default_issuer(&binding.issuer)
-                && !policy.has_had_bindings(&binding.issuer)
+                && !access.policy().has_had_bindings(&binding.issuer)
             {
                 notes.push("groups that are named after a role no longer grant that role; create a binding for each group that needs access".into());
             }
@@ -119,10 +132,40 @@ impl Service {
         })
     }
 
-    pub async fn bindings(&self, context: &Context) -> Result<Vec<Binding>> {
-        let authorization = self.authorize(context, &[AUTH]).await;
-        let result = authorization.map(|()| self.inner.guards.access.policy().bindings.clone());
-        self.count(context, "bindings", result)
+    pub async fn binding(&self, context: &Context, name: &str) -> Result<Binding> {
+        self.authorize(context, &[AUTH]).await?;
+        identity::binding(&self.inner.guards.access.policy().index, name)?.ok_or_else(|| {
+            ServiceError::NotFound { what: format!("binding {name} not found"), revision: None }
+        })
+    }
+
+    /// Changes a binding in one step, so that its users never lose the access that they keep.
+    pub async fn update_binding(
+        &self,
+        context: &Context,
+        request: UpdateBindingRequest,
+    ) -> Result<()> {
+        let work = async {
+            self.catch_up(context.deadline).await?;
+            let existing = self.binding(context, &request.name).await?;
+            let binding = Binding {
+                roles: request.roles,
+                scope: scope(&request.namespaces, &request.environments)?,
+                expires_at_ms: request
+                    .expires_in_seconds
+                    .map_or(Ok(existing.expires_at_ms), expiration)?,
+                created_at_ms: request.created_at_ms,
+                ..existing
+            };
+            let operation = Operation::Identity(IdentityOperation::UpdateBinding(binding.clone()));
+            self.valid_command(context, operation.clone(), None)?;
+            self.check_roles_exist(&binding.roles)?;
+            self.check_can_grant(context, &self.binding_permissions(&binding)).await?;
+            self.prevent_lockout(context, &operation).await?;
+            let what = format!("binding {} was deleted or replaced", binding.name);
+            self.administer(context, operation, AuditKind::AuthBindingCreate, &what).await
+        };
+        self.counted(context, "binding_create", work).await
     }
 
     pub async fn delete_binding(&self, context: &Context, name: &str) -> Result<()> {

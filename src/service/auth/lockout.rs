@@ -3,7 +3,9 @@
 
 use std::collections::hash_map::{Entry, HashMap};
 
-use llm_config_domain::identity::{self, Denial, IdentityOperation, Owner, Profile, UserAccess};
+use llm_config_domain::identity::{
+    self, Binding, BindingKind, Denial, IdentityOperation, Owner, Profile, UserAccess, UserId,
+};
 use llm_config_domain::{
     Action, Command, Credential, Operation, Overlay, Permissions, Reader, Token, apply,
 };
@@ -27,8 +29,8 @@ impl Service {
             return Ok(());
         }
         self.catch_up(context.deadline).await?;
-        let (policy, now_ms) = (self.inner.guards.access.policy(), wall_clock_ms());
-        if policy.leaves_no_administrator(operation, now_ms) {
+        let (access, now_ms) = (&self.inner.guards.access, wall_clock_ms());
+        if access.policy().index.leaves_no_administrator(operation, now_ms) {
             return at_risk(
                 "this would leave no token that can manage tokens; create another admin token \
                  first with `llm-config token create NAME --role admin` (add `--service` if you \
@@ -43,26 +45,56 @@ impl Service {
             }
             Operation::Identity(_) => None,
             Operation::RevokeToken(id)
-                if let Some(principal) = policy.by_id(id)
-                    && matches!(principal.token.credential, Credential::Subject(_))
+                if let Some(token) = self.stored_token(id)
+                    && matches!(token.credential, Credential::Subject(_))
                     && self.issuer().is_some() =>
             {
-                Some(principal)
+                Some(token)
             }
             _ => return Ok(()),
         };
         let caller = context.caller.claims().map(|claims| claims.profile.clone());
+        let tokens = self.tokens_at_risk(operation);
         let command = Command::new("system", operation.clone());
         self.on_view(context, move |view, _| {
             let mut after = Overlay::new(view);
             // A rejected command changes nothing, and reports its own error when it is submitted.
             apply(&mut after, now_ms, &command)?;
             let preview = Preview { states: [view, &after], now_ms };
-            revoked.map_or(Ok(()), |principal| preview.check_subject_token(&principal.token))?;
+            revoked.map_or(Ok(()), |token| preview.check_subject_token(&token))?;
             caller.map_or(Ok(()), |profile| preview.check_caller(&profile))?;
-            preview.check_personal_tokens(policy.tokens())
+            preview.check_personal_tokens(tokens.into_iter().flatten())
         })
         .await
+    }
+
+    /// Returns the personal tokens whose owners can lose access through the operation.
+    fn tokens_at_risk(&self, operation: &Operation) -> Option<impl Iterator<Item = Token> + use<>> {
+        let policy = self.inner.guards.access.policy();
+        let only_owner = match operation {
+            Operation::RevokeToken(id) => match policy.index.token(id)?.owner {
+                Owner::User(user) => Some(user),
+                Owner::Unowned | Owner::Service => return None,
+            },
+            Operation::Identity(IdentityOperation::Block(block)) => Some(block.user.clone()),
+            Operation::Identity(
+                IdentityOperation::DeleteBinding(name)
+                | IdentityOperation::UpdateBinding(Binding { name, .. }),
+            ) => {
+                let Binding { kind, issuer, subject, .. } =
+                    identity::binding(&policy.index, name).ok()??;
+                (kind != BindingKind::Group).then_some(UserId { issuer, subject })
+            }
+            // An issuer's first binding turns off the groups that are named after roles.
+            Operation::Identity(IdentityOperation::CreateBinding(binding))
+                if !policy.has_had_bindings(&binding.issuer) =>
+            {
+                None
+            }
+            _ => return None,
+        };
+        drop(policy);
+        Some(self.personal_tokens(only_owner.as_ref()))
     }
 }
 
@@ -116,20 +148,20 @@ impl Preview<'_> {
     }
 
     /// Administrators create tokens for applications, and might have omitted `--service`.
-    fn check_personal_tokens<'t>(&self, tokens: impl Iterator<Item = &'t Token>) -> Result<()> {
+    fn check_personal_tokens(&self, tokens: impl Iterator<Item = Token>) -> Result<()> {
         let (mut names, mut is_demoted) = (Vec::new(), HashMap::new());
-        for token in tokens.filter(|token| !token.is_expired(self.now_ms)) {
+        for token in tokens {
             let Some(owner) = token.personal_owner() else { continue };
             if let Entry::Vacant(entry) = is_demoted.entry(owner.key()) {
-                let [before, after] = self.owner_permissions(token)?.unwrap_or_default();
+                let [before, after] = self.owner_permissions(&token)?.unwrap_or_default();
                 entry.insert(before.allow_everywhere(Action::Auth) && before != after);
             }
             if is_demoted[&owner.key()] && names.len() < NAMES_MAX {
                 let [before, after] = self.states.map(|state| {
-                    identity::evaluate_personal_token(state, token, owner, self.now_ms)
+                    identity::evaluate_personal_token(state, &token, owner, self.now_ms)
                 });
                 let lost = permissions(after?).first_missing(&permissions(before?));
-                names.extend(lost.map(|_| token.name.as_str()));
+                names.extend(lost.map(|_| token.name.clone()));
             }
         }
         if names.is_empty() {

@@ -1,9 +1,10 @@
 //! Role and ban management, and the requests and checks for granting access.
 //! Callers can only grant permissions that they have themselves.
 
+use llm_config_domain::access_index::PageQuery;
 use llm_config_domain::{
-    Action, AuditKind, Ban, Environment, Grant, Namespace, Need, Operation, Permissions, Role,
-    Scope, Token, bans,
+    Action, AuditKind, Environment, Grant, Namespace, Need, Operation, Permissions, Role, Scope,
+    Token,
 };
 use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
@@ -15,6 +16,8 @@ use crate::{Context, Service};
 
 /// The maximum lifetime of an expiring token (100 years).
 const EXPIRY_SECONDS_MAX: u64 = 100 * 366 * 24 * 3_600;
+/// The maximum number of role names in an error message.
+const NAMES_MAX: usize = 20;
 
 /// A request to create a token.
 #[derive(Debug, Clone, Default, Deserialize, ToSchema)]
@@ -97,33 +100,10 @@ impl Service {
         self.counted(context, "role_put", work).await
     }
 
-    pub async fn roles(&self, context: &Context) -> Result<Vec<Role>> {
-        let authorization = self.authorize(context, &[AUTH]).await;
-        let result =
-            authorization.map(|()| self.inner.guards.access.policy().roles().cloned().collect());
-        self.count(context, "roles", result)
-    }
-
-    /// Returns the names of the roles whose actions the caller has, at least in some namespace.
-    pub fn grantable_roles(&self, context: &Context) -> Vec<String> {
-        let is_grantable = |role: &&Role| {
-            let mut actions = role.grants.iter().flat_map(|grant| &grant.actions);
-            actions.all(|action| context.caller.rights.allow_anywhere(*action, None))
-        };
-        self.inner
-            .guards
-            .access
-            .policy()
-            .roles()
-            .filter(is_grantable)
-            .map(|role| role.name.clone())
-            .collect()
-    }
-
     pub async fn role(&self, context: &Context, name: &str) -> Result<Role> {
         let authorization = self.authorize(context, &[AUTH]).await;
         let result = authorization.and_then(|()| {
-            self.inner.guards.access.policy().role(name).cloned().ok_or_else(|| {
+            self.inner.guards.access.policy().index.role(name).ok_or_else(|| {
                 ServiceError::NotFound { what: format!("role {name} not found"), revision: None }
             })
         });
@@ -143,19 +123,6 @@ impl Service {
     pub async fn who_am_i(&self, context: &Context) -> Result<Caller> {
         let authorization = self.authorize(context, &[]).await;
         self.count(context, "whoami", authorization.map(|()| context.caller.clone()))
-    }
-
-    pub async fn bans(&self, context: &Context) -> Result<Vec<Ban>> {
-        let work = async {
-            self.authorize(context, &[AUTH]).await?;
-            let now_ms = wall_clock_ms();
-            self.on_view(context, move |view, _| {
-                let all = bans::all(view)?;
-                Ok(all.into_iter().filter(|ban| ban.until_ms > now_ms).collect())
-            })
-            .await
-        };
-        self.counted(context, "bans", work).await
     }
 
     pub async fn lift_ban(&self, context: &Context, address: &str) -> Result<()> {
@@ -185,9 +152,15 @@ impl Service {
 
     pub(super) fn check_roles_exist(&self, roles: &[String]) -> Result<()> {
         let policy = self.inner.guards.access.policy();
-        let Some(unknown) = roles.iter().find(|role| !policy.has_role(role)) else { return Ok(()) };
-        let names: Vec<_> = policy.roles().map(|role| role.name.clone()).collect();
-        let reason = format!("unknown role {unknown:?}; expected one of: {}", names.join(", "));
+        let Some(unknown) = roles.iter().find(|role| !policy.index.has_role(role)) else {
+            return Ok(());
+        };
+        let known = policy.index.role_page("", PageQuery { after: None, limit: NAMES_MAX });
+        let names: Vec<_> = known.items.into_iter().map(|role| role.name).collect();
+        let reason = match known.next {
+            None => format!("unknown role {unknown:?}; expected one of: {}", names.join(", ")),
+            Some(_) => format!("unknown role {unknown:?}; see `llm-config role list`"),
+        };
         Err(ServiceError::invalid("roles", reason))
     }
 

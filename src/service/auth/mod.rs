@@ -6,6 +6,7 @@ pub(crate) mod authenticate;
 pub use llm_config_oidc as jwt;
 pub mod bindings;
 pub mod limits;
+mod list;
 mod lockout;
 pub(crate) mod manage;
 pub mod peer;

@@ -48,7 +48,7 @@ fn challenge_for(verifier: &str) -> String {
 impl Service {
     /// Returns whether every member has been upgraded to a release that has sessions.
     pub fn supports_sessions(&self) -> bool {
-        self.inner.guards.access.policy().supports_users
+        self.inner.guards.access.policy().supports_users()
     }
 
     /// Returns the console page that authorizes a CLI login.

@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 use llm_config_domain::identity::{self, IdentityOperation, Owner, UserId, normalize_name};
-use llm_config_domain::{AuditKind, Credential, Operation, Scope, Token, limits};
+use llm_config_domain::{AuditKind, Credential, Operation, Token, policy, query};
 use llm_config_replica::wall_clock_ms;
 
 use super::access::{CallerKind, NewToken, new_token};
@@ -49,7 +49,7 @@ impl Service {
                 None => request.expires_in_seconds,
             })?;
             let owner = self.new_token_owner(context, &request).await?;
-            let policy = self.inner.guards.access.policy();
+            let access = &self.inner.guards.access;
             let NewToken { id, prefix, text, hash } = new_token()?;
             let bound = match (request.certificate, request.subject) {
                 (None, None) => None,
@@ -64,14 +64,9 @@ impl Service {
             let (credential, prefix, text) = match bound {
                 None => (Credential::Hash(hash), prefix, Some(text)),
                 Some((field, credential)) => {
-                    let mut all = policy.principals().into_iter();
-                    if let Some(existing) =
-                        all.find(|principal| principal.token.credential == credential)
-                    {
-                        let reason = format!(
-                            "already bound to token {}; revoke that token first",
-                            existing.token.id
-                        );
+                    if let Some(id) = access.policy().index.token_id(&credential) {
+                        let reason =
+                            format!("already bound to token {id}; revoke that token first");
                         return Err(ServiceError::invalid(field, reason));
                     }
                     (credential, String::new(), None)
@@ -83,7 +78,7 @@ impl Service {
                 prefix,
                 credential,
                 roles: request.roles,
-                inherits: policy.supports_users && !scope.inherited_environments().is_empty(),
+                inherits: self.supports_sessions() && !scope.inherited_environments().is_empty(),
                 scope,
                 created_at_ms: 0,
                 created_by: context.caller.name.to_string(),
@@ -91,12 +86,12 @@ impl Service {
                 owner,
             };
             self.valid_command(context, Operation::CreateToken(token.clone()), None)?;
-            let grants = policy.rights(&token.roles, Scope::default()).grants;
-            self.check_can_grant(context, &token.permissions(grants)).await?;
+            let granted = access.policy().token_rights(&token);
+            self.check_can_grant(context, &granted).await?;
             let operation = Operation::CreateToken(token.clone());
             self.administer(context, operation, AuditKind::AuthTokenCreate, "").await?;
-            match self.inner.guards.access.policy().by_id(&token.id) {
-                Some(principal) => token = principal.token.clone(),
+            match self.stored_token(&token.id) {
+                Some(stored) => token = stored,
                 // The token was created, but this node has not applied the command yet.
                 None => token.created_at_ms = wall_clock_ms(),
             }
@@ -106,7 +101,10 @@ impl Service {
     }
 
     /// Returns the user if the caller is only allowed to manage their own tokens.
-    async fn authorize_tokens<'c>(&self, context: &'c Context) -> Result<Option<&'c UserId>> {
+    pub(super) async fn authorize_tokens<'c>(
+        &self,
+        context: &'c Context,
+    ) -> Result<Option<&'c UserId>> {
         let caller = &context.caller;
         let user = caller.signed_in_user().filter(|_| !caller.rights.satisfies(&AUTH));
         self.authorize(context, if user.is_some() { &[] } else { &[AUTH] }).await?;
@@ -115,9 +113,8 @@ impl Service {
 
     /// Returns the lifetime of a new personal token, in seconds.
     fn check_personal_limits(&self, user: &UserId, requested_seconds: Option<u64>) -> Result<u64> {
-        let (mut tokens, seconds_max) = (self.personal_tokens(user), PERSONAL_TOKEN_DAYS * 86_400);
-        tokens.retain(|token| !token.is_expired(wall_clock_ms()));
-        if tokens.len() >= PERSONAL_TOKENS_MAX {
+        let seconds_max = PERSONAL_TOKEN_DAYS * 86_400;
+        if self.personal_tokens(Some(user)).count() >= PERSONAL_TOKENS_MAX {
             let reason =
                 format!("you already have {PERSONAL_TOKENS_MAX} personal tokens; revoke one first");
             return Err(ServiceError::invalid("name", reason));
@@ -172,22 +169,24 @@ impl Service {
     /// token bound to a subject or certificate, because the caller would then fall back to the
     /// issuer's roles or to another name in the certificate.
     async fn make_room_for_token(&self, context: &Context) -> Result<()> {
-        let limit = limits::TOKENS_MAX - TOKEN_RESERVE;
+        let access = &self.inner.guards.access;
         let system = Context { deadline: context.deadline, ..self.as_system() };
         loop {
             self.catch_up(context.deadline).await?;
-            let principals = self.inner.guards.access.policy().principals();
-            let is_full = principals.len() as u64 >= limit;
+            let meta = query::meta(&self.replica().view())?;
+            let limit = policy::tokens_max(&meta) - TOKEN_RESERVE;
+            let is_full = meta.tokens >= limit;
             let retention_ms = if is_full { 0 } else { EXPIRED_RETENTION_MS };
             let cutoff_ms = wall_clock_ms().saturating_sub(retention_ms);
-            let (mut unbound, bound): (Vec<&Token>, Vec<&Token>) = principals
-                .iter()
-                .map(|principal| &principal.token)
-                .partition(|token| matches!(token.credential, Credential::Hash(_)));
-            unbound.retain(|token| token.is_expired(cutoff_ms));
-            unbound.sort_by_key(|token| token.expires_at_ms);
-            let revocations = unbound.iter().take(REVOCATIONS_MAX).map(|token| {
-                let operation = Operation::RevokeToken(token.id.clone());
+            let expired: Vec<_> = access
+                .policy()
+                .index
+                .removable_token_ids(cutoff_ms)
+                .take(REVOCATIONS_MAX)
+                .map(str::to_owned)
+                .collect();
+            let revocations = expired.iter().map(|id| {
+                let operation = Operation::RevokeToken(id.clone());
                 self.administer(&system, operation, AuditKind::AuthTokenRevoke, "")
             });
             for result in join_all(revocations).await {
@@ -197,10 +196,13 @@ impl Service {
                     Err(error) => return Err(error),
                 }
             }
-            if is_full && !unbound.is_empty() {
+            if is_full && !expired.is_empty() {
                 continue;
             }
-            if is_full && bound.iter().any(|token| token.expires_at_ms != 0) {
+            if is_full
+                && meta.active_format < identity::FORMAT
+                && access.policy().index.bound_tokens().any(|token| token.expires_at_ms != 0)
+            {
                 return Err(ServiceError::LimitReached {
                     what: "the table of tokens".into(),
                     limit,
@@ -210,21 +212,19 @@ impl Service {
         }
     }
 
-    pub(super) fn personal_tokens(&self, user: &UserId) -> Vec<Token> {
-        let policy = self.inner.guards.access.policy();
-        policy.tokens().filter(|token| token.personal_owner() == Some(user)).cloned().collect()
+    pub(super) fn stored_token(&self, id: &str) -> Option<Token> {
+        self.inner.guards.access.policy().index.token(id)
     }
 
-    pub async fn tokens(&self, context: &Context) -> Result<Vec<Token>> {
-        let result = self.authorize_tokens(context).await.map(|user| {
-            let mut tokens = match user {
-                Some(user) => self.personal_tokens(user),
-                None => self.inner.guards.access.policy().tokens().cloned().collect(),
-            };
-            tokens.sort_by(|a, b| a.id.cmp(&b.id));
-            tokens
-        });
-        self.count(context, "tokens", result)
+    /// Returns the unexpired personal tokens of one user, or of all users.
+    pub(super) fn personal_tokens(
+        &self,
+        owner: Option<&UserId>,
+    ) -> impl Iterator<Item = Token> + use<> {
+        let (access, now_ms) = (self.inner.guards.access.clone(), wall_clock_ms());
+        let ids = access.policy().index.personal_token_ids(owner);
+        let tokens = ids.into_iter().filter_map(move |id| access.policy().index.token(&id));
+        tokens.filter(move |token| !token.is_expired(now_ms))
     }
 
     pub async fn revoke_token(&self, context: &Context, id: &str) -> Result<()> {
@@ -232,7 +232,7 @@ impl Service {
             let what = format!("token {id} not found");
             let operation = if let Some(user) = self.authorize_tokens(context).await? {
                 self.catch_up(context.deadline).await?;
-                if !self.personal_tokens(user).iter().any(|token| token.id == id) {
+                if self.stored_token(id).as_ref().and_then(Token::personal_owner) != Some(user) {
                     return Err(ServiceError::NotFound { what, revision: None });
                 }
                 Operation::Identity(IdentityOperation::RevokeOwnToken(id.to_owned()))

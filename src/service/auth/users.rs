@@ -97,18 +97,6 @@ impl Service {
         self.counted(context, "users", work).await
     }
 
-    pub async fn blocked_users(&self, context: &Context) -> Result<Vec<UserStatus>> {
-        self.authorize(context, &[AUTH]).await?;
-        let work = self.on_view(context, |view, _| {
-            let status = |block: Block| {
-                let profile = identity::user(view, &block.user.key())?.unwrap_or_default().profile;
-                Ok(UserStatus { profile, block: Some(block) })
-            };
-            identity::blocks(view)?.into_iter().map(status).collect()
-        });
-        self.counted(context, "users", work).await
-    }
-
     /// Blocks a user. Also returns the names of the personal tokens that stop working.
     pub async fn block_user(
         &self,
@@ -126,9 +114,7 @@ impl Service {
             let operation = Operation::Identity(IdentityOperation::Block(block.clone()));
             self.prevent_lockout(context, &operation).await?;
             self.administer(context, operation, AuditKind::AuthUserBlock, "").await?;
-            let tokens = self.personal_tokens(&profile.id).into_iter();
-            let tokens = tokens.filter(|token| !token.is_expired(block.created_at_ms));
-            let names = tokens.map(|token| token.name).collect();
+            let names = self.personal_tokens(Some(&profile.id)).map(|token| token.name).collect();
             Ok((UserStatus { profile, block: Some(block) }, names))
         };
         self.counted(context, "user_block", work).await
@@ -220,13 +206,13 @@ impl Service {
     /// access tokens often omit groups.
     async fn store_user(&self, claims: &Claims, is_sign_in: bool) -> Result<()> {
         let (access, profile) = (&self.inner.guards.access, &claims.profile);
-        let policy = access.policy();
-        let token = access.named_token(&policy, profile);
+        let token = access.named_token(&access.policy(), profile);
+        let token = token.as_ref();
         let unpinned = token.filter(|token| token.owner == Owner::Unowned);
         let is_pinned =
             token.is_some_and(|token| matches!(&token.owner, Owner::User(id) if *id == profile.id));
         let must_pin =
-            unpinned.is_some() || identity::has_pending_bindings(&policy.identities, profile)?;
+            unpinned.is_some() || identity::has_pending_bindings(&access.policy().index, profile)?;
         let has_name =
             profile.name != profile.id.subject && access.is_default_issuer(&profile.id.issuer);
         if !(is_sign_in || must_pin || is_pinned || has_name) {

@@ -39,7 +39,10 @@ impl Backups {
                     this.inner.metrics.backup_made(file.created_at_s, file.bytes, start.elapsed());
                     tracing::info!(name = file.name, bytes = file.bytes, "created backup");
                 }
-                Err(_) => this.inner.metrics.backup_failed(),
+                Err(error) => {
+                    this.inner.metrics.backup_failed();
+                    this.inner.metrics.backup_error(error.to_string());
+                }
             }
             drop(permit);
             outcome

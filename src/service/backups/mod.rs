@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use llm_config_replica::{BackupError, Replica};
+use llm_config_replica::{BackupError, Replica, wall_clock_ms};
 use tokio::sync::Semaphore;
 
 use crate::error::{Result, ServiceError};
@@ -66,6 +66,7 @@ struct Inner {
 
 impl Backups {
     pub fn new(replica: Replica, metrics: Arc<Metrics>, limits: BackupLimits) -> Self {
+        metrics.backups_started(wall_clock_ms() / 1_000);
         let inner = Inner {
             dir: replica.data_dir().join(BACKUP_DIR),
             replica,

@@ -41,6 +41,7 @@ impl Backups {
             Ok(backups) => backups,
             Err(error) => {
                 tracing::warn!(reason = %error, "failed to list backups");
+                self.inner.metrics.backup_error(error.to_string());
                 return RETRY_INTERVAL.min(interval);
             }
         };

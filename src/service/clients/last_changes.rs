@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use llm_config_domain::{Change, Environment, Namespace, Reader, query};
+use llm_config_domain::{Change, Environment, Namespace, Reader, query, tenants};
 use parking_lot::Mutex;
 
 use super::ClientScope;
@@ -19,35 +19,52 @@ struct NamespaceState {
     is_used: bool,
 }
 
+/// Whether a name stands for one namespace or for all tenants below it.
+#[derive(Clone, Copy)]
+enum Kind {
+    Layer,
+    Parent,
+}
+
+/// The maps are indexed by [`Kind`].
 #[derive(Default)]
-pub(crate) struct LastChanges(Mutex<HashMap<Namespace, NamespaceState>>);
+pub(crate) struct LastChanges(Mutex<[HashMap<String, NamespaceState>; 2]>);
 
 impl LastChanges {
     pub(crate) fn applied(&self, revision: u64, changes: &[Change]) {
         let mut namespaces = self.0.lock();
         for address in changes.iter().map(|change| &change.entry.address) {
-            if let Some(state) = namespaces.get_mut(&address.namespace) {
-                let last = &mut state.revisions[address.environment.index()];
-                *last = revision.max(*last);
+            let namespace = &address.namespace;
+            let is_tenant = namespace.proposal_target().is_none();
+            let parents = namespace.ancestors().skip(1).filter(|_| is_tenant);
+            let parents = parents.map(|name| (Kind::Parent, name));
+            for (kind, name) in parents.chain([(Kind::Layer, namespace.as_str())]) {
+                if let Some(state) = namespaces[kind as usize].get_mut(name) {
+                    let last = &mut state.revisions[address.environment.index()];
+                    *last = revision.max(*last);
+                }
             }
         }
     }
 
     pub(crate) fn reset(&self) {
-        self.0.lock().clear();
+        *self.0.lock() = Default::default();
     }
 
     /// Evicts namespaces that have not been queried since the previous call.
     pub(crate) fn evict_unused(&self) {
-        self.0.lock().retain(|_, state| std::mem::take(&mut state.is_used));
+        for namespaces in self.0.lock().iter_mut() {
+            namespaces.retain(|_, state| std::mem::take(&mut state.is_used));
+        }
     }
 
     /// Returns the revision of the latest change visible in `scope`, or `None` if
     /// [`LastChanges::read`] has not loaded it yet.
     pub(crate) fn known(&self, scope: &ClientScope) -> Option<u64> {
         let mut namespaces = self.0.lock();
-        scope.layers.iter().try_fold(0, |last, namespace| {
-            let state = namespaces.get_mut(namespace).filter(|state| state.is_loaded)?;
+        names(scope).try_fold(0, |last, (kind, namespace)| {
+            let state = namespaces[kind as usize].get_mut(namespace.as_str());
+            let state = state.filter(|state| state.is_loaded)?;
             state.is_used = true;
             Some(last.max(newest(&state.revisions, scope)))
         })
@@ -57,18 +74,21 @@ impl LastChanges {
     /// necessary.
     pub(crate) fn read<R: Reader>(&self, scope: &ClientScope, view: impl Fn() -> R) -> Result<u64> {
         let mut last = 0;
-        for namespace in scope.layers.iter() {
+        for (kind, namespace) in names(scope) {
             let (mut revisions, is_loaded) = {
                 let mut namespaces = self.0.lock();
-                let state = namespaces.entry(namespace.clone()).or_default();
+                let state = namespaces[kind as usize].entry(namespace.to_string()).or_default();
                 state.is_used = true;
                 (state.revisions, state.is_loaded)
             };
             if !is_loaded {
                 // Take the view after inserting the map entry. A concurrent change is then either
                 // in the view or recorded by `applied`.
-                revisions = query::last_changes(&view(), namespace)?;
-                if let Some(state) = self.0.lock().get_mut(namespace) {
+                revisions = match kind {
+                    Kind::Layer => query::last_changes(&view(), namespace)?,
+                    Kind::Parent => tenants::last_changes(&view(), namespace)?,
+                };
+                if let Some(state) = self.0.lock()[kind as usize].get_mut(namespace.as_str()) {
                     revisions = std::array::from_fn(|at| revisions[at].max(state.revisions[at]));
                     (state.revisions, state.is_loaded) = (revisions, true);
                 }
@@ -77,6 +97,11 @@ impl LastChanges {
         }
         Ok(last)
     }
+}
+
+fn names(scope: &ClientScope) -> impl Iterator<Item = (Kind, &Namespace)> {
+    let layers = scope.layers.iter().map(|layer| (Kind::Layer, layer));
+    layers.chain(scope.parent.iter().map(|parent| (Kind::Parent, parent)))
 }
 
 fn newest(revisions: &[u64], scope: &ClientScope) -> u64 {

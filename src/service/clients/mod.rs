@@ -1,13 +1,18 @@
 //! Status reports from the clients connected to this node. Reports are kept in memory and never
 //! written to the Raft log.
 
+mod causes;
 mod last_changes;
+mod problems;
 pub(crate) mod reports;
+mod snapshot;
+mod tenants;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use llm_config_domain::tenants::{TenantPattern, tenant};
 use llm_config_domain::{Environment, Layers, Namespace};
 use llm_config_proto::v1::{ReportRequest, ReportedClient};
 use parking_lot::Mutex;
@@ -15,9 +20,14 @@ use parking_lot::Mutex;
 use crate::error::{Result, ServiceError};
 use crate::metrics::CLIENT_STATES;
 
+pub use causes::{Cause, Fix};
 pub(crate) use last_changes::LastChanges;
+pub use problems::{ClientProblem, ClientProblems, ProblemFilter};
+pub(crate) use snapshot::SnapshotCache;
+pub use tenants::{REJECTIONS_MAX, TenantRejection};
 
 pub const CLIENTS_MAX: usize = 10_000;
+pub const REPORT_BYTES_MAX: usize = 128 << 10;
 /// The report interval while the node has at most `BASE_INTERVAL_CLIENTS_MAX` clients.
 pub const INTERVAL: Duration = Duration::from_secs(30);
 const BASE_INTERVAL_CLIENTS_MAX: u32 = 2_500;
@@ -26,6 +36,8 @@ const BASE_INTERVAL_CLIENTS_MAX: u32 = 2_500;
 const PACE: Duration = Duration::from_millis(24);
 /// Grace period for an overdue report before the client is dropped.
 const GRACE: Duration = Duration::from_secs(60);
+/// A client that has been behind for this long is stale. A healthy client reports sooner.
+const STALE_AFTER: Duration = Duration::from_secs(35);
 
 /// A client's sync state. Client listings are sorted in variant order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +59,11 @@ impl State {
         state.ok_or_else(|| ServiceError::invalid("state", "must be current, behind or refused"))
     }
 
+    /// Returns whether a client is stale after `state_ms` in this state.
+    pub fn is_stale(self, state_ms: u64) -> bool {
+        self == Self::Behind && state_ms >= milliseconds(STALE_AFTER)
+    }
+
     /// Computes a client's state from its report. Revisions are only comparable within one cluster,
     /// and a restored cluster has a new ID.
     pub(crate) fn of(report: &ReportRequest, cluster: &str, wanted_revision: u64) -> Self {
@@ -63,6 +80,8 @@ impl State {
 /// The layers and environments that a client reads.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientScope {
+    /// For a multi-tenant client, the namespace above its tenants.
+    pub(crate) parent: Option<Namespace>,
     pub(crate) layers: Layers,
     /// The client's environment, followed by its fallbacks.
     pub(crate) environments: &'static [Environment],
@@ -73,7 +92,12 @@ impl ClientScope {
         let name = if report.environment.is_empty() { "base" } else { &report.environment };
         let order = Environment::parse(name)?.lookup_order();
         let environments = if report.without_fallback { &order[..1] } else { order };
-        Ok(Self { layers: Layers::parse(&report.namespace)?, environments })
+        let (parent, layers) = TenantPattern::or_layers(&report.namespace)?;
+        Ok(Self { parent, layers, environments })
+    }
+
+    fn tenant<'n>(&self, namespace: &'n Namespace) -> Option<&'n str> {
+        tenant(self.parent.as_ref()?, namespace)
     }
 
     pub(crate) fn environment(&self) -> Environment {
@@ -87,7 +111,7 @@ impl ClientScope {
         namespace: Option<&Namespace>,
         environment: Option<Environment>,
     ) -> bool {
-        namespace.is_none_or(|namespace| self.layers.contains(namespace))
+        namespace.is_none_or(|name| self.layers.contains(name) || self.tenant(name).is_some())
             && environment.is_none_or(|environment| self.environments.contains(&environment))
     }
 }
@@ -96,17 +120,58 @@ struct Client {
     /// The latest report, along with the client's principal and address.
     message: ReportedClient,
     scope: ClientScope,
+    rejections: Vec<TenantRejection>,
     state: State,
     since: Instant,
     reported_at: Instant,
     expires_at: Instant,
 }
 
+/// A property by which clients are looked up.
+#[derive(PartialEq, Eq, Hash)]
+enum Topic {
+    Layer(Namespace),
+    TenantsBelow(String),
+    Rejecting,
+}
+
+impl Client {
+    fn items(&self, now: Instant, namespace: Option<&Namespace>) -> Vec<ReportedClient> {
+        let Self { message, scope, rejections, .. } = self;
+        let Some(report) = message.report.as_ref().filter(|_| now < self.expires_at) else {
+            return Vec::new();
+        };
+        let item = |report| ReportedClient {
+            report: Some(report),
+            state: self.state.as_str().to_owned(),
+            state_ms: milliseconds(now - self.since),
+            silent_ms: milliseconds(now - self.reported_at),
+            principal: message.principal.clone(),
+            address: message.address.clone(),
+            ..*message
+        };
+        tenants::expand(report, scope, rejections, namespace).into_iter().map(item).collect()
+    }
+
+    fn topics(&self) -> impl Iterator<Item = Topic> {
+        let layers = self.scope.layers.iter().cloned().map(Topic::Layer);
+        let parent = self.scope.parent.iter().map(|parent| Topic::TenantsBelow(parent.to_string()));
+        // Only a new report moves a client into or out of this state.
+        layers.chain(parent).chain((self.state == State::Refused).then_some(Topic::Rejecting))
+    }
+}
+
+/// A principal ID and a client ID.
+type ClientKey = (Arc<str>, String);
+
 #[derive(Default)]
 struct Table {
     /// Keyed by principal ID and then by client ID, so a principal cannot overwrite another
     /// principal's reports.
-    clients: HashMap<Arc<str>, HashMap<String, Box<Client>>>,
+    clients: HashMap<Arc<str>, BTreeMap<String, Box<Client>>>,
+    index: HashMap<Topic, BTreeSet<ClientKey>>,
+    /// The principals, ordered by their number of clients.
+    sizes: BTreeSet<(usize, Arc<str>)>,
     count: usize,
     /// The node's revision at the last two counts. Changes after the older revision may still be in
     /// transit to clients.
@@ -124,12 +189,53 @@ impl Table {
     /// Evicts a client of the principal with the most clients, unless that is `principal`. Returns
     /// whether a slot was freed.
     fn make_room(&mut self, principal: &str) -> bool {
-        let own = self.clients.get(principal).map_or(0, HashMap::len);
-        let largest = self.clients.values_mut().max_by_key(|clients| clients.len());
-        let largest = largest.filter(|clients| clients.len() > own + 1);
-        let has_room = largest.and_then(|clients| clients.extract_if(|_, _| true).next()).is_some();
-        self.count -= usize::from(has_room);
-        has_room
+        let own = self.clients.get(principal).map_or(0, BTreeMap::len);
+        let largest = self.sizes.last().filter(|(size, _)| *size > own + 1);
+        let evicted = largest.and_then(|(_, largest)| {
+            Some((Arc::clone(largest), self.clients.get(largest)?.keys().next()?.clone()))
+        });
+        evicted.map(|key| self.set(key, None)).is_some()
+    }
+
+    /// Adds, replaces or removes a client.
+    fn set(&mut self, key: ClientKey, client: Option<Client>) {
+        let (principal, id) = key.clone();
+        let clients = self.clients.entry(Arc::clone(&principal)).or_default();
+        self.sizes.remove(&(clients.len(), Arc::clone(&principal)));
+        self.count -= clients.len();
+        for topic in clients.remove(&id).iter().flat_map(|before| before.topics()) {
+            if self.index.get_mut(&topic).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
+                self.index.remove(&topic);
+            }
+        }
+        if let Some(client) = client {
+            for topic in client.topics() {
+                self.index.entry(topic).or_default().insert(key.clone());
+            }
+            clients.insert(id, Box::new(client));
+        }
+        self.count += clients.len();
+        if clients.is_empty() {
+            self.clients.remove(&principal);
+        } else {
+            self.sizes.insert((clients.len(), principal));
+        }
+    }
+
+    /// Returns the clients that a listing has to look at.
+    fn candidates(&self, namespace: Option<&Namespace>, only_rejections: bool) -> Vec<&Client> {
+        let topics = match namespace {
+            _ if only_rejections => vec![Topic::Rejecting],
+            Some(namespace) => {
+                let parents = namespace.ancestors().skip(1).map(str::to_owned);
+                parents.map(Topic::TenantsBelow).chain([Topic::Layer(namespace.clone())]).collect()
+            }
+            None => {
+                return self.clients.values().flat_map(BTreeMap::values).map(Box::as_ref).collect();
+            }
+        };
+        let keys = topics.iter().filter_map(|topic| self.index.get(topic)).flatten();
+        keys.filter_map(|(principal, id)| Some(&**self.clients.get(principal)?.get(id)?)).collect()
     }
 }
 
@@ -143,6 +249,7 @@ impl Clients {
         principal: &Arc<str>,
         mut message: ReportedClient,
         scope: ClientScope,
+        rejections: Vec<TenantRejection>,
         now: Instant,
     ) -> Duration {
         let mut table = self.0.lock();
@@ -151,10 +258,12 @@ impl Clients {
         let expires_at = now + interval + GRACE;
         let Some(report) = &message.report else { return interval };
         let before = table.clients.get(principal).and_then(|clients| clients.get(&report.id));
-        let has_problem = !report.problem.is_empty();
+        let has_problem = !report.problem.is_empty() || !rejections.is_empty();
         let keeps_state = |before: &&Client| match before.state {
             State::Refused => has_problem,
-            State::Behind | State::Current => before.message.report.as_ref() == Some(report),
+            State::Behind | State::Current => {
+                !has_problem && before.message.report.as_ref() == Some(report)
+            }
         };
         // Assume that the client is current. `refresh_states` detects clients that are behind.
         let presumed = if has_problem { State::Refused } else { State::Current };
@@ -162,21 +271,19 @@ impl Clients {
             .map(Box::as_ref)
             .filter(keeps_state)
             .map_or((presumed, now), |before| (before.state, before.since));
-        if before.is_none() {
-            if table.count == CLIENTS_MAX {
-                table.gap = Some((
-                    "the client table is full; some clients of the token with the most clients were dropped",
-                    expires_at,
-                ));
-                if !table.make_room(principal) {
-                    return interval;
-                }
+        if before.is_none() && table.count == CLIENTS_MAX {
+            table.gap = Some((
+                "the client table is full; some clients of the token with the most clients were dropped",
+                expires_at,
+            ));
+            if !table.make_room(principal) {
+                return interval;
             }
-            table.count += 1;
         }
-        let id = report.id.clone();
-        let client = Client { message, scope, state, since, reported_at: now, expires_at };
-        table.clients.entry(Arc::clone(principal)).or_default().insert(id, Box::new(client));
+        let key = (Arc::clone(principal), report.id.clone());
+        let client =
+            Client { message, scope, rejections, state, since, reported_at: now, expires_at };
+        table.set(key, Some(client));
         interval
     }
 
@@ -186,9 +293,7 @@ impl Clients {
     }
 
     pub(crate) fn remove(&self, principal: &str, id: &str) {
-        let mut table = self.0.lock();
-        let client = table.clients.get_mut(principal).and_then(|clients| clients.remove(id));
-        table.count -= usize::from(client.is_some());
+        self.0.lock().set((principal.into(), id.to_owned()), None);
     }
 
     /// Records the node's revision at the start of a count.
@@ -210,10 +315,13 @@ impl Clients {
         mut last_change: impl FnMut(&ClientScope) -> Option<u64>,
     ) -> [usize; 3] {
         let (mut table, mut counts) = (self.0.lock(), [0; 3]);
-        table.clients.retain(|_, clients| {
-            clients.retain(|_, client| now < client.expires_at);
-            clients.shrink_to(clients.len() * 2);
-            for client in clients.values_mut() {
+        let mut expired = Vec::new();
+        for (principal, clients) in &mut table.clients {
+            for (id, client) in clients {
+                if now >= client.expires_at {
+                    expired.push((Arc::clone(principal), id.clone()));
+                    continue;
+                }
                 let ReportedClient { report, wanted_revision, .. } = &mut client.message;
                 let is_overdue = now + GRACE > client.expires_at;
                 let last = last_change(&client.scope);
@@ -221,33 +329,42 @@ impl Clients {
                 *wanted_revision = last.unwrap_or(0).max(*wanted_revision);
                 let state =
                     report.as_ref().map(|report| State::of(report, cluster, *wanted_revision));
-                if let Some(state) = state.filter(|state| *state != client.state) {
+                if let Some(state) = state.filter(|state| *state != client.state)
+                    && client.rejections.is_empty()
+                {
                     (client.state, client.since) = (state, now);
                 }
                 counts[client.state as usize] += 1;
             }
-            !clients.is_empty()
-        });
-        table.count = counts.iter().sum();
+        }
+        expired.into_iter().for_each(|key| table.set(key, None));
         counts
     }
 
+    /// Lists the matching clients. A multi-tenant client can have [several items](tenants::expand).
     pub(crate) fn list(
         &self,
         now: Instant,
-        is_wanted: impl Fn(&ClientScope, State) -> bool,
+        namespace: Option<&Namespace>,
+        environment: Option<Environment>,
+        only_rejections: bool,
     ) -> Vec<ReportedClient> {
         let table = self.0.lock();
-        let clients = table.clients.values().flat_map(HashMap::values);
-        let clients = clients
-            .filter(|client| now < client.expires_at && is_wanted(&client.scope, client.state));
-        let message = |client: &Client| ReportedClient {
-            state: client.state.as_str().to_owned(),
-            state_ms: milliseconds(now - client.since),
-            silent_ms: milliseconds(now - client.reported_at),
-            ..client.message.clone()
-        };
-        clients.map(|client| message(client)).collect()
+        let clients = table.candidates(namespace, only_rejections).into_iter();
+        let clients = clients.filter(|client| client.scope.has(namespace, environment));
+        clients.flat_map(|client| client.items(now, namespace)).collect()
+    }
+
+    /// Lists the rejecting and stale clients, and the clients that have one of these IDs.
+    fn problems(&self, now: Instant, ids: &[String]) -> Vec<ReportedClient> {
+        let ids: HashSet<_> = ids.iter().collect();
+        let table = self.0.lock();
+        let clients = table.clients.values().flatten().filter(|(id, client)| {
+            client.state == State::Refused
+                || client.state.is_stale(milliseconds(now - client.since))
+                || ids.contains(id)
+        });
+        clients.flat_map(|(_, client)| client.items(now, None)).collect()
     }
 
     /// Marks the table as incomplete after a restart, until existing clients have had time to
@@ -270,121 +387,4 @@ pub fn milliseconds(time: Duration) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    fn report(id: impl ToString, revision: u64, problem: &str) -> ReportRequest {
-        ReportRequest {
-            namespace: "app".into(),
-            id: id.to_string(),
-            cluster: "one".into(),
-            revision,
-            problem: problem.into(),
-            ..Default::default()
-        }
-    }
-
-    fn record(clients: &Clients, principal: &str, report: ReportRequest, now: Instant) -> Duration {
-        let scope = ClientScope::of(&report).unwrap();
-        let message = ReportedClient {
-            report: Some(report),
-            principal: principal.into(),
-            ..Default::default()
-        };
-        clients.record(&principal.into(), message, scope, now)
-    }
-
-    fn refresh_states(clients: &Clients, wanted_revision: u64, now: Instant) -> [usize; 3] {
-        clients.refresh_states(now, "one", wanted_revision, |_| Some(wanted_revision))
-    }
-
-    #[test]
-    fn revisions_compare_only_within_cluster() {
-        assert_eq!(State::of(&report(1, 7, ""), "one", 7), State::Current);
-        assert_eq!(State::of(&report(1, 7, ""), "one", 8), State::Behind);
-        assert_eq!(State::of(&report(1, 7, ""), "restored", 3), State::Behind);
-        assert_eq!(State::of(&report(1, 7, "not a number"), "one", 7), State::Refused);
-    }
-
-    #[test]
-    fn silent_client_expires_after_90_seconds() {
-        let (clients, start) = (Clients::default(), Instant::now());
-        assert_eq!(record(&clients, "a", report(1, 1, ""), start), SECOND * 30);
-        assert_eq!(clients.list(start + SECOND * 89, |_, _| true)[0].silent_ms, 89_000);
-        assert_eq!(clients.list(start + SECOND * 90, |_, _| true), []);
-        assert_eq!(refresh_states(&clients, 1, start + SECOND * 90), [0; 3]);
-        assert!(clients.0.lock().clients.is_empty());
-    }
-
-    #[test]
-    fn state_persists_across_reports() {
-        let (clients, start) = (Clients::default(), Instant::now());
-        let steps = [
-            (report(1, 1, ""), 1, "current", 0),
-            (report(1, 1, ""), 1, "current", 1),
-            (report(1, 1, ""), 2, "behind", 0),
-            (report(1, 1, ""), 3, "behind", 1),
-            (report(1, 1, "not a number"), 3, "refused", 0),
-            (report(1, 1, "not a list"), 4, "refused", 1),
-            (report(1, 5, ""), 5, "current", 0),
-            (report(1, 6, ""), 6, "current", 0),
-        ];
-        for (second, (report, wanted_revision, state, seconds)) in (0..).zip(steps) {
-            let now = start + SECOND * second;
-            record(&clients, "a", report, now);
-            refresh_states(&clients, wanted_revision, now);
-            let [client] = &clients.list(now, |_, _| true)[..] else {
-                panic!("expected exactly one client")
-            };
-            assert_eq!((&*client.state, client.state_ms), (state, seconds * 1000), "{second}");
-        }
-    }
-
-    #[test]
-    fn client_is_not_behind_until_report_is_due() {
-        let (clients, now) = (Clients::default(), Instant::now());
-        record(&clients, "a", report(1, 1, ""), now);
-        let late = report(2, 1, "");
-        let scope = ClientScope::of(&late).unwrap();
-        let late = ReportedClient { report: Some(late), wanted_revision: 2, ..Default::default() };
-        let count =
-            |requested, last, now| clients.refresh_states(now, "one", requested, |_| Some(last));
-        for expected in [[0, 0, 2], [0, 1, 1]] {
-            clients.count_at(2);
-            clients.record(&"a".into(), late.clone(), scope.clone(), now);
-            assert_eq!(count(1, 2, now), expected);
-        }
-        assert_eq!([count(2, 2, now), count(2, 3, now)], [[0, 2, 0]; 2]);
-        record(&clients, "a", report(1, 3, ""), now);
-        assert_eq!(count(2, 4, now + INTERVAL), [0, 1, 1]);
-        assert_eq!(count(2, 4, now + INTERVAL + SECOND), [0, 2, 0]);
-    }
-
-    #[test]
-    fn reports_are_isolated_by_principal() {
-        let (clients, now) = (Clients::default(), Instant::now());
-        record(&clients, "a", report(1, 1, "not a number"), now);
-        record(&clients, "b", report(1, 1, ""), now);
-        assert_eq!(refresh_states(&clients, 1, now), [1, 0, 1]);
-        clients.remove("b", "1");
-        clients.remove("b", "1");
-        assert_eq!(refresh_states(&clients, 1, now), [1, 0, 0]);
-    }
-
-    #[test]
-    fn full_table_evicts_from_largest_principal() {
-        let (clients, now) = (Clients::default(), Instant::now());
-        for id in 0..CLIENTS_MAX {
-            record(&clients, "many", report(id, 1, ""), now);
-        }
-        assert_eq!(clients.gap(now), None);
-        assert_eq!(record(&clients, "few", report(0, 1, "not a number"), now), SECOND * 240);
-        for id in 0..CLIENTS_MAX + 10 {
-            record(&clients, "many", report(id, 1, ""), now);
-        }
-        assert_eq!(refresh_states(&clients, 1, now), [1, 0, CLIENTS_MAX - 1]);
-        assert!(clients.gap(now).is_some() && clients.gap(now + SECOND * 300).is_none());
-    }
-}
+mod tests;

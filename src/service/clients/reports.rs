@@ -10,7 +10,7 @@ use prost::Message as _;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::{ClientScope, State};
+use super::{ClientScope, REJECTIONS_MAX, State, TenantRejection};
 use crate::entries::read;
 use crate::error::{Result, ServiceError};
 use crate::request::{ReadOptions, environment};
@@ -45,6 +45,7 @@ pub struct ReportRequest {
     pub problem: String,
     pub refused_revision: u64,
     pub without_fallback: bool,
+    pub rejections: Vec<TenantRejection>,
 }
 
 /// The reports that the nodes hold.
@@ -92,9 +93,13 @@ impl Service {
                 format!("must be between 1 and {ID_BYTES_MAX} bytes long"),
             ));
         }
+        let rejections = checked_rejections(request.rejections, &scope)?;
         self.authorize(context, &needs(&scope)).await?;
+        if scope.parent.is_some() {
+            self.check_tenant_support()?;
+        }
         report.environment = scope.environment().as_str().to_owned();
-        let has_problem = !report.problem.is_empty();
+        let has_problem = !report.problem.is_empty() || !rejections.is_empty();
         let message = ReportedClient {
             report: Some(report),
             principal: single_line(&context.caller.name, ID_BYTES_MAX),
@@ -104,7 +109,8 @@ impl Service {
             ..Default::default()
         };
         let Context { caller, begun, .. } = context;
-        let interval = self.inner.shared.clients.record(&caller.principal, message, scope, *begun);
+        let interval =
+            self.inner.shared.clients.record(&caller.principal, message, scope, rejections, *begun);
         // The leader can't see this report if this node is cut off, so send the client elsewhere.
         if has_problem && !self.replica().ready() {
             return Err(ServiceError::not_ready("it is not in contact with the leader"));
@@ -191,7 +197,7 @@ impl Service {
             let mut list = service.with_others(own, others);
             (list.revision, list.cluster) = (revision, service.cluster_id());
             list.items = service.visible_clients(
-                list.items,
+                one_per_client(list.items),
                 &list.cluster,
                 &permissions,
                 namespace.as_ref(),
@@ -220,7 +226,7 @@ impl Service {
         }
     }
 
-    fn with_others(
+    pub(super) fn with_others(
         &self,
         own: ListClientsResponse,
         others: Vec<(u64, Result<Bytes, String>)>,
@@ -302,7 +308,7 @@ impl Service {
         self.inner.shared.last_changes.read(scope, || self.replica().view())
     }
 
-    fn cluster_id(&self) -> String {
+    pub(super) fn cluster_id(&self) -> String {
         self.replica().cluster_id().unwrap_or_default()
     }
 }
@@ -327,14 +333,17 @@ impl Shared {
         only_rejections: bool,
     ) -> ListClientsResponse {
         let now = Instant::now();
+        self.client_list(now, self.clients.list(now, namespace, environment, only_rejections))
+    }
+
+    /// Wraps this node's clients in a response that says whether any may be missing.
+    pub(super) fn client_list(
+        &self,
+        now: Instant,
+        items: Vec<ReportedClient>,
+    ) -> ListClientsResponse {
         let gap = self.clients.gap(now).map(|reason| Unanswered { node: 0, reason: reason.into() });
-        ListClientsResponse {
-            items: self.clients.list(now, |scope, state| {
-                (state == State::Refused || !only_rejections) && scope.has(namespace, environment)
-            }),
-            unanswered: gap.into_iter().collect(),
-            ..Default::default()
-        }
+        ListClientsResponse { items, unanswered: gap.into_iter().collect(), ..Default::default() }
     }
 }
 
@@ -348,18 +357,52 @@ fn filter(request: &v1::ListClientsRequest) -> Result<(Option<Namespace>, Option
     Ok((namespace.transpose()?, environment.transpose()?))
 }
 
-fn needs(scope: &ClientScope) -> Vec<Need> {
-    read::needs(&scope.layers, &[scope.environment()], false)
+pub(super) fn needs(scope: &ClientScope) -> Vec<Need> {
+    let layers: Vec<_> = scope.parent.iter().chain(scope.layers.iter()).cloned().collect();
+    read::needs(&layers, &[scope.environment()], false)
 }
 
-/// Merges the lists from all nodes. A client that moved between nodes appears once, with its latest
-/// report.
+fn checked_rejections(
+    mut rejections: Vec<TenantRejection>,
+    scope: &ClientScope,
+) -> Result<Vec<TenantRejection>> {
+    let invalid = |reason: &str| ServiceError::invalid("rejections", reason);
+    if rejections.len() > REJECTIONS_MAX {
+        return Err(invalid(&format!("must have at most {REJECTIONS_MAX} items")));
+    }
+    for TenantRejection { tenant, problem, .. } in &mut rejections {
+        let parent = scope.parent.as_ref().ok_or_else(|| invalid("requires a tenant pattern"))?;
+        let namespace = Namespace::parse(&format!("{parent}/{tenant}"));
+        let is_tenant = namespace.is_ok_and(|namespace| scope.tenant(&namespace).is_some());
+        if problem.is_empty() || !(is_tenant || tenant.is_empty()) {
+            return Err(invalid("each item needs a valid tenant name and a problem"));
+        }
+        *problem = single_line(problem, PROBLEM_BYTES_MAX);
+    }
+    Ok(rejections)
+}
+
+pub(super) fn identity(client: &ReportedClient) -> (&str, Option<&str>) {
+    (&client.principal, client.report.as_ref().map(|report| &*report.id))
+}
+
+/// Represents each multi-tenant client in a merged list by the rejection that is furthest behind.
+fn one_per_client(mut clients: Vec<ReportedClient>) -> Vec<ReportedClient> {
+    let progress = |client: &ReportedClient| {
+        client.report.as_ref().map(|report| (report.problem.is_empty(), report.revision))
+    };
+    for items in clients.chunk_by_mut(|one, other| identity(one) == identity(other)) {
+        items.sort_by_key(progress);
+    }
+    clients.dedup_by(|one, other| identity(one) == identity(other));
+    clients
+}
+
+/// Merges the lists from all nodes. If a client moved between nodes, only its latest report is
+/// kept.
 fn merged(
     lists: impl Iterator<Item = (u64, Result<ListClientsResponse, String>)>,
 ) -> ListClientsResponse {
-    fn identity(client: &ReportedClient) -> (&str, Option<&str>) {
-        (&client.principal, client.report.as_ref().map(|report| &*report.id))
-    }
     let mut all = ListClientsResponse::default();
     for (node, list) in lists {
         match list {
@@ -374,7 +417,8 @@ fn merged(
     all.items.sort_by(|one, other| {
         (identity(one), one.silent_ms).cmp(&(identity(other), other.silent_ms))
     });
-    all.items.dedup_by(|older, newer| identity(older) == identity(newer));
+    all.items
+        .dedup_by(|older, newer| identity(older) == identity(newer) && older.node != newer.node);
     all
 }
 

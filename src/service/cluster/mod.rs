@@ -1,5 +1,6 @@
-//! Membership changes and maintenance.
+//! Cluster health, membership changes and maintenance.
 
+pub(crate) mod health;
 pub(crate) mod join;
 pub(crate) mod maintenance;
 pub(crate) mod members;

@@ -8,10 +8,15 @@ use llm_config_domain::{
     Address, Entry, Environment, JsonValue, Key, Layers, Namespace, ResolvedValue,
 };
 use llm_config_values::rollout::{PREFIX, Rollout, in_share, is_rollout};
+use serde_json::Number;
+use sha2::{Digest as _, Sha256};
 
 use super::requests::{GetRequest, ResolveRequest};
+use super::resolve::Resolution;
+use super::summaries::Scope;
 use crate::error::Result;
-use crate::request::{Target, environment};
+use crate::request::{Target, named};
+use crate::util::single_flight::Lease;
 use crate::{Context, Service};
 
 #[derive(Debug)]
@@ -34,6 +39,12 @@ impl Flag {
         }
         Flag { variant: format!("{}:{}", self.namespace, self.variant), ..self }
     }
+
+    fn digest(&self) -> [u8; 32] {
+        let header = format!("{}\0{}\0{}", self.key, self.variant, self.choice as u8);
+        let value = self.value.as_deref().unwrap_or_default();
+        Sha256::new().chain_update(header).chain_update(value).finalize().into()
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,11 +64,95 @@ pub struct FlagAnswer {
     pub revision: u64,
 }
 
-#[derive(Debug)]
 pub struct FlagsAnswer {
-    /// The flags, sorted by key. Secrets are omitted.
-    pub flags: Vec<Flag>,
+    /// The flags, or `None` if the client already has them.
+    pub flags: Option<Flags>,
+    /// A hash that changes if and only if the evaluated flags change.
+    pub digest: String,
     pub revision: u64,
+}
+
+/// The flags of one user. They are evaluated on demand, because users often share a response.
+pub struct Flags {
+    service: Service,
+    scope: Scope,
+    target: Option<String>,
+    pub resolution: Lease<Resolution>,
+}
+
+impl Flags {
+    /// Returns the flags, sorted by key. Secrets are omitted.
+    pub fn evaluate(&self) -> Result<Vec<Flag>> {
+        let evaluate = |entry| self.flag(entry, &mut selection(self.target.as_deref()));
+        self.entries().map(evaluate).collect()
+    }
+
+    /// Returns each flag's stable value and rollout.
+    fn entries(&self) -> impl Iterator<Item = (FlagValue<'_>, Option<FlagValue<'_>>)> {
+        let values = &self.resolution.values;
+        let rollout_of = move |key: &Key| {
+            let key = rollout_key(key.as_str())?;
+            let at = values.binary_search_by(|value| value.key.cmp(&key)).ok()?;
+            values.get(at).map(FlagValue::from)
+        };
+        let entries = values.iter().map(FlagValue::from);
+        let entries = entries.filter(|item| item.json.is_some() && !item.is_rollout());
+        entries.map(move |item| (item, rollout_of(item.key)))
+    }
+
+    fn flag(
+        &self,
+        (stable, rollout): (FlagValue<'_>, Option<FlagValue<'_>>),
+        select: &mut dyn FnMut(&Key, &Number) -> Choice,
+    ) -> Result<Flag> {
+        let flag = choose(stable, rollout, self.scope.environment, select);
+        self.service.typed(&self.scope.layers, flag.with_layer(&self.scope.layers))
+    }
+
+    fn digests(&self, schemas_generation: u64) -> Result<FlagDigests> {
+        let mut digests = FlagDigests { schemas_generation, ..FlagDigests::default() };
+        for entry in self.entries() {
+            let mut percentage = None;
+            let candidate = self.flag(entry, &mut |_, share| {
+                percentage = Some(share.clone());
+                Choice::Candidate
+            })?;
+            let Some(percentage) = percentage else {
+                xor(&mut digests.common, &candidate.digest());
+                continue;
+            };
+            let digest = |choice| self.flag(entry, &mut |_, _| choice).map(|flag| flag.digest());
+            let by_choice =
+                [digest(Choice::Everybody)?, digest(Choice::Stable)?, candidate.digest()];
+            digests.rollouts.push((candidate.key, percentage, by_choice));
+        }
+        Ok(digests)
+    }
+}
+
+/// Computes the digest of any user's flags without their values. The digests of single flags are
+/// combined with XOR, so the flags without a rollout can be combined in advance.
+#[derive(Debug, Default)]
+pub(super) struct FlagDigests {
+    /// Schemas determine how integers are written.
+    schemas_generation: u64,
+    common: [u8; 32],
+    /// Each rollout's key, percentage, and digest for each [`Choice`].
+    rollouts: Vec<(Key, Number, [[u8; 32]; 3])>,
+}
+
+impl FlagDigests {
+    fn for_user(&self, target: Option<&str>) -> String {
+        let mut digest = self.common;
+        for (key, percentage, by_choice) in &self.rollouts {
+            xor(&mut digest, &by_choice[selection(target)(key, percentage) as usize]);
+        }
+        hex::encode(digest)
+    }
+}
+
+fn xor(digest: &mut [u8; 32], other: &[u8; 32]) {
+    digest.iter_mut().zip(other).for_each(|(byte, other)| *byte ^= other);
 }
 
 impl Service {
@@ -80,45 +175,52 @@ impl Service {
         let request = GetRequest { target: entry, resolve: true, ..GetRequest::default() };
         let response = self.get(context, request).await?;
         let item = FlagValue::of(&response.entry);
-        let flag = choose(item, rollout.as_deref().map(FlagValue::of), env, target);
+        let flag = choose(item, rollout.as_deref().map(FlagValue::of), env, &mut selection(target));
         let flag = self.typed(&layers, flag.with_layer(&layers))?;
         let entry = rollout.filter(|_| flag.choice == Choice::Candidate).unwrap_or(response.entry);
         Ok(FlagAnswer { flag, entry, revision: response.revision })
     }
 
-    /// Evaluates all entries in a namespace at a single revision.
+    /// Evaluates all entries in a namespace at a single revision. Omits the flags if `client_has`
+    /// returns true for their digest.
     pub async fn flags(
         &self,
         context: &Context,
-        namespace: String,
-        environment_name: String,
-        target: Option<&str>,
+        request: ResolveRequest,
+        target: Option<String>,
+        client_has: impl Fn(&str) -> bool,
     ) -> Result<FlagsAnswer> {
-        let env = environment(&environment_name)?;
-        let request = ResolveRequest {
-            namespace,
-            environment: environment_name,
-            ..ResolveRequest::default()
+        let env_label = named(&request.environment);
+        let work = async {
+            let lookup = self.look_up(context, request).await?;
+            let generation = self.inner.guards.schemas.generation();
+            if let Some(summary) = &lookup.summary
+                && let Some(digests) = &*summary.flags.read().await
+                && digests.schemas_generation == generation
+                && let digest = digests.for_user(target.as_deref())
+                && client_has(&digest)
+            {
+                let revision = lookup.revision(summary);
+                self.await_published(context, revision).await?;
+                return Ok(FlagsAnswer { flags: None, digest, revision });
+            }
+            let resolution = Box::pin(self.resolution(context, &lookup)).await?;
+            let summary = Arc::clone(&resolution.summary);
+            let revision = lookup.revision(&summary);
+            let flags = Flags { service: self.clone(), scope: lookup.scope, target, resolution };
+            // Concurrent requests wait for this lock instead of hashing the same values.
+            let mut cached = summary.flags.write().await;
+            let (digests, flags) = match cached.take() {
+                Some(digests) if digests.schemas_generation == generation => (digests, flags),
+                _ => {
+                    self.on_view(context, move |_, _| Ok((flags.digests(generation)?, flags)))
+                        .await?
+                }
+            };
+            let digest = cached.insert(digests).for_user(flags.target.as_deref());
+            Ok(FlagsAnswer { flags: (!client_has(&digest)).then_some(flags), digest, revision })
         };
-        let response = self.resolve(context, request).await?;
-        let rollout_of = |key: &Key| {
-            let key = target.and_then(|_| rollout_key(key.as_str()))?;
-            let at = response.values.binary_search_by(|value| value.key.cmp(&key)).ok()?;
-            response.values.get(at).map(FlagValue::from)
-        };
-        let entries = response.values.iter().map(FlagValue::from).filter(|item| !item.is_rollout());
-        let flags = entries.map(|item| {
-            choose(item, rollout_of(item.key), env, target).with_layer(&response.layers)
-        });
-        let mut flags: Vec<Flag> = flags.filter(|flag| flag.value.is_some()).collect();
-        if flags.iter().any(|flag| flag.value.as_ref().is_some_and(is_integer)) {
-            let (service, layers) = (self.clone(), response.layers);
-            let typed = self.on_view(context, move |_, _| {
-                flags.into_iter().map(|flag| service.typed(&layers, flag)).collect()
-            });
-            flags = typed.await?;
-        }
-        Ok(FlagsAnswer { flags, revision: response.revision })
+        self.counted_in(context, "resolve", env_label, work).await
     }
 
     /// Appends `.0` to an integer if the schema allows fractions, because OpenFeature providers
@@ -192,11 +294,21 @@ impl<'a> From<&'a ResolvedValue> for FlagValue<'a> {
     }
 }
 
+/// Returns a function that assigns the user `target` to one side of a rollout.
+fn selection(target: Option<&str>) -> impl Fn(&Key, &Number) -> Choice {
+    move |key, percentage| match target {
+        None => Choice::Everybody,
+        Some(target) if in_share(percentage, key.as_str(), target) => Choice::Candidate,
+        Some(_) => Choice::Stable,
+    }
+}
+
+/// Evaluates one flag. `select` is called only if a rollout applies.
 fn choose(
     stable: FlagValue<'_>,
     candidate: Option<FlagValue<'_>>,
     env: Environment,
-    target: Option<&str>,
+    select: &mut dyn FnMut(&Key, &Number) -> Choice,
 ) -> Flag {
     let default_flag = Flag {
         key: stable.key.clone(),
@@ -205,21 +317,21 @@ fn choose(
         variant: format!("{}@{}", stable.environment.as_str(), stable.version),
         namespace: stable.namespace.clone(),
     };
-    let (Some(target), Some(_), Some(candidate)) = (target, stable.json, candidate) else {
+    let (Some(_), Some(candidate)) = (stable.json, candidate) else {
         return default_flag;
     };
     // A rollout does not apply if a higher-priority environment overrides the value.
     let distance = |from| env.lookup_order().iter().position(|other| *other == from);
     let applies = distance(candidate.environment) <= distance(stable.environment);
-    match candidate.rollout().filter(|_| applies) {
-        None => default_flag,
-        Some(rollout) if in_share(&rollout.share, stable.key.as_str(), target) => Flag {
+    let Some(rollout) = candidate.rollout().filter(|_| applies) else { return default_flag };
+    match select(stable.key, &rollout.share) {
+        Choice::Candidate => Flag {
             value: Some(Bytes::copy_from_slice(rollout.value.get().as_bytes())),
             choice: Choice::Candidate,
             variant: format!("rollout@{}", candidate.rollout_id.unwrap_or(candidate.version)),
             namespace: candidate.namespace.clone(),
             ..default_flag
         },
-        Some(_) => Flag { choice: Choice::Stable, ..default_flag },
+        choice => Flag { choice, ..default_flag },
     }
 }

@@ -6,7 +6,7 @@
 use llm_config_domain::query::{self, parent_prefix};
 use llm_config_domain::{
     Action, Entry, Environment, Key, KeyFilter, ListQuery, Namespace, NamespaceSummary, Need, Page,
-    Permissions, limits,
+    limits, search,
 };
 use llm_config_replica::View;
 
@@ -16,9 +16,6 @@ use crate::request::cursor::Listing;
 use crate::request::paging::{check_prefix, collect, page_limit};
 use crate::request::{ListRequest, Listed, environment, named, query_error};
 use crate::{Context, Service};
-
-/// Maximum number of namespaces scanned per page, including those the caller cannot read.
-const SCANNED_MAX: usize = 10_000;
 
 impl Service {
     pub async fn list(&self, context: &Context, request: ListRequest) -> Result<Listed<Entry>> {
@@ -45,9 +42,13 @@ impl Service {
             };
             self.fresh(context, &request.page.read, &[need(environment)]).await?;
             let mut environments = vec![environment];
-            if request.resolve {
+            if request.resolve || request.all_environments {
                 let permissions = self.rights(context)?;
-                let others = environment.lookup_order().iter().skip(1).copied();
+                let candidates = match request.all_environments {
+                    true => &Environment::ALL[..],
+                    false => environment.lookup_order(),
+                };
+                let others = candidates.iter().copied().filter(|other| *other != environment);
                 environments.extend(others.filter(|other| permissions.satisfies(&need(*other))));
             }
             let listing = self.on_view(context, move |view, revision| {
@@ -89,9 +90,8 @@ impl Service {
             self.fresh(context, &request.page.read, &[]).await?;
             let permissions = self.rights(context)?;
             self.on_view(context, move |view, revision| {
-                let (items, last) = readable(view, &prefix, after, limit, &permissions)?;
-                let next_cursor = last.map(|last| listing.cursor(&last));
-                Ok(Listed { items, next_cursor, revision })
+                let page = search::namespaces(view, &permissions, &prefix, after, limit)?;
+                Ok(listing.listed(page, revision, |item| item.namespace.clone()))
             })
             .await
         };
@@ -152,30 +152,4 @@ fn list_merged(view: &View, environments: &[Environment], part: &ListQuery) -> R
     more |= items.len() > part.limit;
     items.truncate(part.limit);
     Ok(Page { items, more })
-}
-
-/// Returns the namespaces that the caller can read, and the position at which the next page starts.
-fn readable(
-    view: &View,
-    prefix: &str,
-    mut after: Option<Namespace>,
-    limit: usize,
-    permissions: &Permissions,
-) -> Result<(Vec<NamespaceSummary>, Option<Namespace>)> {
-    let mut items = Vec::new();
-    let mut scanned = 0;
-    loop {
-        let page = query::namespaces(view, prefix, after, limit - items.len())?;
-        scanned += page.items.len();
-        after = page.items.last().map(|item| item.namespace.clone());
-        let can_read =
-            |item: &NamespaceSummary| permissions.allow_in_some(Action::Read, &item.namespace);
-        items.extend(page.items.into_iter().filter(can_read));
-        if !page.more || after.is_none() {
-            return Ok((items, None));
-        }
-        if items.len() >= limit || scanned >= SCANNED_MAX {
-            return Ok((items, after));
-        }
-    }
 }

@@ -1,23 +1,19 @@
-//! Reads single entries and resolves namespaces at the requested consistency level.
+//! Reads single entries at the requested consistency level.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
 use llm_config_domain::{
-    Action, Address, Entry, Environment, Layers, Namespace, Need, QueryError, Rejection, Value,
-    query,
+    Action, Address, Entry, Environment, Layers, Namespace, Need, QueryError, Rejection, query,
 };
 use llm_config_replica::{ReadError, Replay};
-use sha2::{Digest, Sha256};
 
 use super::layers;
-use super::requests::{GetAnswer, GetRequest, ResolveAnswer, ResolveRequest};
+use super::requests::{GetAnswer, GetRequest};
 use crate::cache::{Lookup, Slot, Ticket};
 use crate::error::{Result, ServiceError};
-use crate::request::{Consistency, ReadOptions, Target, environment, named};
-use crate::watch::open;
-use crate::{Context, Service, proposals};
+use crate::request::{Consistency, ReadOptions, Target, named};
+use crate::{Context, Service};
 
 type EntryAtRevision = (Option<Arc<Entry>>, u64);
 
@@ -275,61 +271,6 @@ impl Service {
         self.inner.metrics.storage_read("get", started_at.elapsed());
         Ok((None, revision))
     }
-
-    pub async fn resolve(
-        &self,
-        context: &Context,
-        request: ResolveRequest,
-    ) -> Result<ResolveAnswer> {
-        let env_label = named(&request.environment);
-        let work = async {
-            let layers = Layers::parse(&request.namespace)?;
-            let environment = environment(&request.environment)?;
-            let needs = needs(&layers, environment.lookup_order(), request.reveal);
-            self.fresh(context, &request.read, &needs).await?;
-            let staleness_ms = open::staleness(self.replica())?.as_millis();
-            let resolving = self.on_view(context, move |view, revision| {
-                let resolution = match &request.change {
-                    Some(id) => {
-                        let copy = proposals::preview(view, &layers, environment, id)?;
-                        layers::resolve(&copy, &layers, environment)?
-                    }
-                    None => layers::resolve(view, &layers, environment)?,
-                };
-                let mut response = ResolveAnswer {
-                    layers,
-                    environment,
-                    values: resolution.values,
-                    revealed: BTreeMap::new(),
-                    revision,
-                    digest: String::new(),
-                    staleness_ms: staleness_ms.try_into().unwrap_or(u64::MAX),
-                };
-                response.digest = digest(&response, request.reveal);
-                Ok(response)
-            });
-            let mut response = resolving.await?;
-            if response.values.is_empty() {
-                self.check_absence()?;
-            }
-            if request.reveal {
-                let secrets = response.values.iter().filter_map(|item| {
-                    let address = Address {
-                        namespace: item.namespace.clone(),
-                        key: item.key.clone(),
-                        environment: item.environment,
-                    };
-                    item.value.sealed().map(|sealed| (address, sealed.clone()))
-                });
-                let secrets: Vec<_> = secrets.collect();
-                let plaintexts = self.reveal(context, &secrets).await?;
-                let keys = secrets.into_iter().map(|(address, _)| address.key);
-                response.revealed = keys.zip(plaintexts).collect();
-            }
-            Ok(response)
-        };
-        self.counted_in(context, "resolve", env_label, work).await
-    }
 }
 
 /// Returns the permissions required to read every namespace and environment that the response may
@@ -349,34 +290,6 @@ pub(crate) fn needs(layers: &[Namespace], environments: &[Environment], reveal: 
     needs
 }
 
-/// Hashes the resolved content, excluding the revision. Secrets are hashed in encrypted form, so
-/// the digest cannot be used to guess them.
-fn digest(response: &ResolveAnswer, reveal: bool) -> String {
-    let mut hash = Sha256::new();
-    let mut part = |bytes: &[u8]| {
-        hash.update((bytes.len() as u64).to_be_bytes());
-        hash.update(bytes);
-    };
-    part(response.layers.to_string().as_bytes());
-    part(response.environment.as_str().as_bytes());
-    for resolved in &response.values {
-        part(resolved.key.as_str().as_bytes());
-        match &resolved.value {
-            Value::Json(json) => part(json.as_bytes()),
-            Value::Sealed(sealed) => {
-                part(if reveal { b"revealed" } else { b"masked" });
-                part(&sealed.bytes);
-            }
-        }
-        part(resolved.environment.as_str().as_bytes());
-        part(&resolved.version.to_be_bytes());
-        if response.layers.len() > 1 {
-            part(resolved.namespace.as_str().as_bytes());
-        }
-    }
-    hex::encode(hash.finalize())
-}
-
 pub(crate) fn read_error(error: ReadError) -> ServiceError {
     match error {
         ReadError::NoLeader => ServiceError::NoLeader,
@@ -394,51 +307,7 @@ pub(crate) fn read_error(error: ReadError) -> ServiceError {
 
 #[cfg(test)]
 mod tests {
-    use llm_config_domain::{JsonValue, Key, ResolvedValue};
-
     use super::*;
-
-    fn response(values: &[(&str, &str, Environment)], revision: u64) -> ResolveAnswer {
-        ResolveAnswer {
-            layers: Layers::parse("app").unwrap(),
-            environment: Environment::Production,
-            values: values
-                .iter()
-                .map(|(key, value, environment)| ResolvedValue {
-                    namespace: Namespace::parse("app").unwrap(),
-                    key: Key::parse(key).unwrap(),
-                    value: JsonValue::parse(value.as_bytes()).unwrap().into(),
-                    environment: *environment,
-                    version: 1,
-                    rollout_id: None,
-                })
-                .collect(),
-            revealed: BTreeMap::new(),
-            revision,
-            digest: String::new(),
-            staleness_ms: 0,
-        }
-    }
-
-    #[test]
-    fn digest_depends_on_content_not_revision() {
-        let base = [("a", "1", Environment::Base), ("b", "2", Environment::Base)];
-        let same = digest(&response(&base, 9), false);
-        assert_eq!(digest(&response(&base, 7), false), same);
-        let others = [
-            vec![("a", "1", Environment::Base)],
-            vec![("a", "1", Environment::Base), ("b", "3", Environment::Base)],
-            vec![("a", "1", Environment::Base), ("b", "2", Environment::Production)],
-            vec![("a", "1", Environment::Base), ("c", "2", Environment::Base)],
-            vec![],
-        ];
-        for other in others {
-            assert_ne!(digest(&response(&other, 7), false), same, "{other:?}");
-        }
-        let mut rewritten = response(&base, 9);
-        rewritten.values[0].version = 2;
-        assert_ne!(digest(&rewritten, false), same);
-    }
 
     #[test]
     fn read_errors_are_retryable() {

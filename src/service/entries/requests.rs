@@ -1,9 +1,8 @@
 //! Request and response types for reads.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use llm_config_domain::{Entry, Environment, Key, Layers, ResolvedValue};
+use llm_config_domain::Entry;
 
 use crate::request::{PageOptions, ReadOptions, Target};
 use crate::secrets::Plaintext;
@@ -67,22 +66,6 @@ pub struct ResolveRequest {
     /// The ID of a pending proposal. If set, values are resolved as if the proposal had been
     /// applied.
     pub change: Option<String>,
-}
-
-#[derive(Debug)]
-pub struct ResolveAnswer {
-    pub layers: Layers,
-    pub environment: Environment,
-    /// The resolved values, sorted by key.
-    pub values: Vec<ResolvedValue>,
-    /// The decrypted secrets, if requested.
-    pub revealed: BTreeMap<Key, Plaintext>,
-    pub revision: u64,
-    /// A hash that changes if and only if the resolved content changes.
-    pub digest: String,
-    /// Upper bound on staleness. The values include every change committed more than this many
-    /// milliseconds ago.
-    pub staleness_ms: u64,
 }
 
 #[derive(Debug, Clone, Default)]

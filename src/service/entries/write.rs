@@ -4,6 +4,7 @@
 //! The state machine checks again when it applies the command, because the policy may have changed
 //! in between.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use llm_config_domain::{
@@ -36,7 +37,8 @@ impl Service {
             self.changed(AuditKind::ConfigSet, &commit);
             set_response(commit)
         };
-        self.counted_in(context, "set", env_label, work).await
+        // Passing the future by value would double the size of this one, which every write copies.
+        self.counted_in(context, "set", env_label, pin!(work)).await
     }
 
     pub async fn delete(&self, context: &Context, request: DeleteRequest) -> Result<DeleteAnswer> {

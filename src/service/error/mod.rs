@@ -11,9 +11,11 @@ use llm_config_domain::{
     limits,
 };
 use llm_config_replica::ProposeError;
+use llm_config_schema::with_path;
 use tonic::Code as GrpcCode;
 
 use codes::Code;
+pub use llm_config_schema::Violation;
 
 pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
 
@@ -98,7 +100,8 @@ pub enum ServiceError {
     )]
     MembershipUnknown { reason: String },
     #[error(
-        "storage is full: {reason}; reads and deletes still work, but you must free up space before writing"
+        "storage is full: {reason}; reads and deletes still work, but you must free up space before writing: \
+         delete entries, add storage, or lower `llm-config audit retention --max-bytes`"
     )]
     StorageFull { reason: String },
     /// The caller could not be authenticated. `reason` never contains credentials.
@@ -121,21 +124,6 @@ pub enum ServiceError {
     SecretsUnavailable { reason: String },
     #[error("internal error: {reason}")]
     Internal { reason: String, effect: Effect },
-}
-
-/// A validation error in a value.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, utoipa::ToSchema)]
-pub struct Violation {
-    /// JSON Pointer (RFC 6901) to the invalid part of the value, or empty for the value itself. In
-    /// a transaction, the pointer is relative to the request body.
-    pub path: String,
-    /// A description of the error. It never includes the value.
-    pub message: String,
-}
-
-/// Prefixes a message with a JSON Pointer, unless the pointer is empty.
-pub(crate) fn with_path(path: &str, message: &str) -> String {
-    if path.is_empty() { message.to_owned() } else { format!("{path}: {message}") }
 }
 
 const CANNOT_DELETE: &str = "cannot delete ";

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use llm_config_proto::internal::BackupReport;
+use parking_lot::Mutex;
 use prometheus::proto::MetricFamily;
 
 use super::family::{counter, gauge};
@@ -14,6 +16,8 @@ pub(super) struct BackupMetrics {
     size_bytes: AtomicU64,
     failures: AtomicU64,
     last_taken_s: AtomicU64,
+    node_started_s: AtomicU64,
+    last_error: Mutex<String>,
 }
 
 impl BackupMetrics {
@@ -30,6 +34,26 @@ impl BackupMetrics {
 }
 
 impl super::Metrics {
+    pub(crate) fn backup_report(&self) -> BackupReport {
+        let load = |number: &AtomicU64| number.load(Ordering::Relaxed);
+        BackupReport {
+            created_at_s: load(&self.backup.last_success_s),
+            bytes: load(&self.backup.size_bytes),
+            downloaded_at_s: load(&self.backup.last_taken_s),
+            failure: self.backup.last_error.lock().clone(),
+            node_started_at_s: load(&self.backup.node_started_s),
+        }
+    }
+
+    pub(crate) fn backups_started(&self, at_s: u64) {
+        self.backup.node_started_s.store(at_s, Ordering::Relaxed);
+    }
+
+    /// Records why backups to the data directory fail, until the next one succeeds.
+    pub(crate) fn backup_error(&self, error: String) {
+        *self.backup.last_error.lock() = error;
+    }
+
     pub fn backup_found(&self, created_at_s: u64, bytes: u64) {
         self.backup.last_success_s.store(created_at_s, Ordering::Relaxed);
         self.backup.size_bytes.store(bytes, Ordering::Relaxed);
@@ -37,6 +61,7 @@ impl super::Metrics {
 
     pub fn backup_made(&self, created_at_s: u64, bytes: u64, elapsed: Duration) {
         self.backup_found(created_at_s, bytes);
+        self.backup.last_error.lock().clear();
         let ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
         self.backup.duration_ms.store(ms, Ordering::Relaxed);
     }

@@ -122,16 +122,17 @@ const ENVIRONMENT_OPERATIONS: [&str; 10] = [
 ];
 
 /// The limits that can reject a request; see `crate::admission`.
-const BOUNDS: [&str; 6] =
-    ["requests", "request_bytes", "watches", "watch_bytes", "backups", "exports"];
+const BOUNDS: [&str; 7] =
+    ["requests", "request_bytes", "large_reads", "watches", "watch_bytes", "backups", "exports"];
 
 /// Values of the `state` label, in the order that [`Metrics::clients`] expects its counts.
 pub(crate) const CLIENT_STATES: [&str; 3] = ["refused", "behind", "current"];
 
-const REPORTS: [&str; 3] = [
+const REPORTS: [&str; 4] = [
     "/api/v1/clients/{ns}/{id}",
     "/llmconfig.v1.ClientService/Report",
     "/llmconfig.v1.ClientService/Leave",
+    "/llmconfig.v1.TenantService/ReportTenants",
 ];
 
 const STORAGE_READS: [&str; 2] = ["get", "scan"];

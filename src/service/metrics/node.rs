@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use llm_config_domain::Environment;
-use llm_config_replica::{EngineStats, Readings, Role, Stats, Status};
+use llm_config_domain::audit::AuditUsage;
+use llm_config_replica::{EngineStats, Readings, Role, Stats, Status, wall_clock_ms};
 use prometheus::proto::MetricFamily;
 
 use super::family::{counter, counters, counters_of, gauge, gauges, histogram, histograms_of};
@@ -19,6 +20,7 @@ pub struct NodeSample {
     pub leader_contact_age: Option<Duration>,
     /// Entry counts, indexed like [`Environment::ALL`], or `None` if storage could not be read.
     pub active: Option<[u64; 5]>,
+    pub audit: Option<AuditUsage>,
     pub health: Option<HealthSample>,
     /// `(current, limit)` for in-flight requests and for in-flight bytes.
     pub admitted: [(usize, usize); 2],
@@ -38,6 +40,7 @@ impl NodeSample {
         let mut families = self.raft();
         families.extend(self.log());
         families.extend(self.storage());
+        families.extend(self.audit());
         families.extend(self.peers());
         families.extend(self.messages());
         families.extend(self.engines());
@@ -147,6 +150,19 @@ impl NodeSample {
             counter("llm_config_storage_refused_total", space.rejected as f64),
             gauge("storage_capacity_bytes", space.disk_capacity_bytes as f64),
             gauge("llm_config_storage_free_bytes", space.disk_free_bytes as f64),
+        ]
+    }
+
+    fn audit(&self) -> Vec<MetricFamily> {
+        let Some(AuditUsage { bytes, oldest_ms, retention }) = self.audit else {
+            return Vec::new();
+        };
+        let age_ms = oldest_ms.map_or(0, |time_ms| wall_clock_ms().saturating_sub(time_ms));
+        vec![
+            gauge("audit_oldest_record_age_seconds", (age_ms / 1000) as f64),
+            gauge("audit_retention_seconds", (retention.max_age_ms / 1000) as f64),
+            gauge("audit_size_bytes", bytes as f64),
+            gauge("audit_capacity_bytes", retention.max_bytes as f64),
         ]
     }
 

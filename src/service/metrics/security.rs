@@ -1,5 +1,6 @@
 //! Metrics for authentication, bans and the audit log.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use llm_config_domain::{Ban, Token};
@@ -63,13 +64,18 @@ const OTHER: &str = "other";
 
 const REFRESH_RESULTS: [&str; 2] = ["ok", "failed"];
 
+/// A map that a scrape reads without holding the lock. An update only copies the map if a scrape is
+/// reading it at that moment.
+type SharedMap<K, V> = Mutex<Arc<BTreeMap<K, V>>>;
+
 pub(super) struct SecurityMetrics {
     rate_limited: IntCounterVec,
     auth_failures: IntCounterVec,
     bans: IntCounter,
-    current_bans: Mutex<Arc<[Ban]>>,
-    /// The warning start time and expiry time of each token.
-    expiring_tokens: Mutex<Arc<[(u64, u64)]>>,
+    /// The reason for each ban, by expiry time and address.
+    current_bans: SharedMap<(u64, String), String>,
+    /// The number of tokens with each expiry time and warning start time.
+    expiring_tokens: SharedMap<(u64, u64), usize>,
     jwt_refreshes: IntCounterVec,
     denials: IntCounter,
     audit_events: IntCounterVec,
@@ -92,8 +98,8 @@ impl SecurityMetrics {
             rate_limited: counters("rate_limited_total", "scope", &LIMIT_SCOPES),
             auth_failures: counters("auth_failures_total", "reason", &AUTH_FAILURES),
             bans: counter(registry, "bans_total"),
-            current_bans: Mutex::new(Arc::new([])),
-            expiring_tokens: Mutex::new(Arc::new([])),
+            current_bans: Mutex::default(),
+            expiring_tokens: Mutex::default(),
             jwt_refreshes: counters("jwt_keys_refresh_total", "result", &REFRESH_RESULTS),
             denials: counter(registry, "rbac_permission_denials_total"),
             audit_events: counters("audit_events_total", "type", &AUDIT_TYPES),
@@ -102,35 +108,34 @@ impl SecurityMetrics {
         }
     }
 
-    /// Returns the active bans. No event fires when a ban expires, so this is evaluated at scrape
-    /// time.
-    fn active(&self) -> Vec<Ban> {
-        let now_ms = wall_clock_ms();
-        let bans = Arc::clone(&self.current_bans.lock());
-        bans.iter().filter(|ban| ban.until_ms > now_ms).cloned().collect()
-    }
-
+    /// No event fires when a ban expires, so the active bans are counted at scrape time.
     pub(super) fn bans(&self) -> MetricFamily {
-        gauge("bans_active", self.active().len() as f64)
+        let bans = Arc::clone(&self.current_bans.lock());
+        gauge("bans_active", bans.range((wall_clock_ms() + 1, String::new())..).count() as f64)
     }
 
     /// Exports expiry times for only the longest bans, to limit cardinality during an attack.
     pub(super) fn ban_expiries(&self) -> MetricFamily {
-        let bans = self.active().into_iter().take(BANS_SHOWN_MAX);
+        let bans = Arc::clone(&self.current_bans.lock());
+        let active = bans.range((wall_clock_ms() + 1, String::new())..);
         gauges_of(
             "ban_expiry_timestamp_seconds",
-            bans.map(|ban| {
-                let labels = vec![("address", ban.address), ("reason", ban.reason)];
-                (labels, ban.until_ms as f64 / 1e3)
+            active.rev().take(BANS_SHOWN_MAX).map(|((until_ms, address), reason)| {
+                let labels = vec![("address", address.clone()), ("reason", reason.clone())];
+                (labels, *until_ms as f64 / 1e3)
             }),
         )
     }
 
+    fn expiring_token_count(&self) -> usize {
+        let (tokens, now_ms) = (Arc::clone(&self.expiring_tokens.lock()), wall_clock_ms());
+        let unexpired = tokens.range((now_ms + 1, 0)..);
+        let soon = unexpired.take_while(|((_, warn_from_ms), _)| *warn_from_ms <= now_ms);
+        soon.map(|(_, count)| count).sum()
+    }
+
     pub(super) fn expiring_tokens(&self) -> MetricFamily {
-        let now_ms = wall_clock_ms();
-        let tokens = Arc::clone(&self.expiring_tokens.lock());
-        let soon = tokens.iter().filter(|(warn_from, end)| (*warn_from..*end).contains(&now_ms));
-        gauge("llm_config_tokens_expiring", soon.count() as f64)
+        gauge("llm_config_tokens_expiring", self.expiring_token_count() as f64)
     }
 }
 
@@ -156,15 +161,37 @@ impl super::Metrics {
     }
 
     /// Replaces the tracked bans. `bans` may include expired bans.
-    pub fn bans(&self, mut bans: Vec<Ban>) {
-        bans.sort_by(|a, b| b.until_ms.cmp(&a.until_ms).then_with(|| a.address.cmp(&b.address)));
-        *self.security.current_bans.lock() = bans.into();
+    pub fn bans(&self, bans: Vec<Ban>) {
+        *self.security.current_bans.lock() = Arc::default();
+        bans.iter().for_each(|ban| self.track_ban(ban, true));
     }
 
+    pub(crate) fn track_ban(&self, ban: &Ban, is_added: bool) {
+        let (mut bans, key) =
+            (self.security.current_bans.lock(), (ban.until_ms, ban.address.clone()));
+        match is_added {
+            true => Arc::make_mut(&mut bans).insert(key, ban.reason.clone()),
+            false => Arc::make_mut(&mut bans).remove(&key),
+        };
+    }
+
+    /// Replaces the tracked tokens.
     pub fn tokens<'t>(&self, tokens: impl Iterator<Item = &'t Token>) {
-        let expiries =
-            tokens.filter_map(|token| Some((token.warn_from_ms()?, token.expires_at_ms)));
-        *self.security.expiring_tokens.lock() = expiries.collect();
+        *self.security.expiring_tokens.lock() = Arc::default();
+        tokens.for_each(|token| self.track_token(token, true));
+    }
+
+    pub(crate) fn track_token(&self, token: &Token, is_added: bool) {
+        let Some(warn_from_ms) = token.warn_from_ms() else { return };
+        let mut guard = self.security.expiring_tokens.lock();
+        let (tokens, key) = (Arc::make_mut(&mut guard), (token.expires_at_ms, warn_from_ms));
+        let count = tokens.remove(&key).unwrap_or(0);
+        let count = if is_added { count + 1 } else { count.saturating_sub(1) };
+        tokens.extend((count > 0).then_some((key, count)));
+    }
+
+    pub(crate) fn expiring_token_count(&self) -> usize {
+        self.security.expiring_token_count()
     }
 
     pub fn jwt_keys_refresh(&self, succeeded: bool) {

@@ -22,14 +22,14 @@ use llm_config_replica::View;
 
 use crate::error::{Result, ServiceError};
 use crate::request::{Listed, PageOptions, ReadOptions, Target, environment};
-use crate::workflows::{Workflow, WorkflowQuery};
+use crate::workflows::{DESCENDANTS, Workflow, WorkflowQuery};
 use crate::{Context, Service};
 
 pub(super) use advisory::{needs, violations};
 pub use decide::DecideRequest;
 pub use overrides::Override;
 pub use policies::{EffectivePolicy, GetPolicyRequest, Policies, SetPolicyRequest};
-pub use propose::{OPERATIONS_MAX, PENDING_MAX, PROPOSAL_BYTES_MAX, ProposeRequest};
+pub use propose::{OPERATIONS_MAX, ProposeRequest};
 pub(super) use stored::preview;
 pub use stored::{Change, ChangeState, Edit};
 
@@ -157,8 +157,9 @@ impl Service {
         self.counted(context, "changes", work).await
     }
 
-    /// Lists pending proposals. An empty namespace matches all namespaces. An empty environment
-    /// means base in a single namespace, and otherwise matches all environments.
+    /// Lists pending proposals. An empty namespace matches all namespaces, and `NS/*` matches the
+    /// descendants of `NS`. An empty environment means base in a single namespace, and otherwise
+    /// matches all environments.
     pub async fn changes(
         &self,
         context: &Context,
@@ -166,7 +167,7 @@ impl Service {
         mut environment: String,
         page: PageOptions,
     ) -> Result<Listed<Change>> {
-        if !namespace.is_empty() {
+        if !namespace.is_empty() && !namespace.ends_with(DESCENDANTS) {
             let scope = ProposalScope::parse(namespace, &environment)?;
             scope.namespace.proposal_namespace()?;
             environment = scope.environment.to_string();

@@ -4,8 +4,9 @@
 //! that connected clients report, followed by the protected namespaces.
 
 use llm_config_domain::approvals::ALL_NAMESPACES;
+use llm_config_domain::tenants::TenantPattern;
 use llm_config_domain::{
-    Action, Address, ApprovalPolicy, Key, Layers, Namespace, Permissions, approvals, query,
+    Action, Address, ApprovalPolicy, Key, Namespace, Permissions, approvals, query,
 };
 use llm_config_replica::View;
 use llm_config_values::rollout::PREFIX;
@@ -17,6 +18,8 @@ use crate::{Context, Service};
 /// The maximum number of entries that are looked up for one proposal.
 const LOOKUPS_MAX: usize = 5_000;
 const CANDIDATES_MAX: usize = 500;
+/// The maximum number of protected namespaces that candidates are taken from.
+const PROTECTED_MAX: usize = 2 * CANDIDATES_MAX;
 const OVERRIDES_PER_KEY_MAX: usize = 3;
 
 #[derive(Debug, Clone)]
@@ -51,7 +54,7 @@ impl Service {
         }
         let mut reported = Vec::new();
         for report in self.survey(Some(&scope.namespace), true).await.reports {
-            let layers = Layers::parse(&report.namespace)?;
+            let (_, layers) = TenantPattern::or_layers(&report.namespace)?;
             let lower = layers.iter().skip_while(|layer| **layer != scope.namespace).skip(1);
             reported.extend(lower.cloned());
         }
@@ -77,7 +80,8 @@ fn find(
             && !own.any(|name| name == policy.scope.name())
     };
     let limit = CANDIDATES_MAX.min(LOOKUPS_MAX / keys.len());
-    for policy in approvals::all(view)?.into_iter().filter(is_foreign).take(limit) {
+    let protected = approvals::first(view, "", PROTECTED_MAX)?;
+    for policy in protected.into_iter().filter(is_foreign).take(limit) {
         let Some(room @ 1..) = limit.checked_sub(candidates.len()) else { break };
         for item in query::namespaces(view, policy.scope.name(), None, room)?.items {
             if item.namespace.proposal_target().is_none() && !candidates.contains(&item.namespace) {

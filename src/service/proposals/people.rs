@@ -1,9 +1,7 @@
 //! The authors and approvers of proposals.
 
-use llm_config_domain::identity::{self, Profile, UserId, normalize_name};
-use llm_config_domain::{
-    Action, Authorization, Credential, Environment, Namespace, Reader, policy,
-};
+use llm_config_domain::identity::{self, Profile, UserId};
+use llm_config_domain::{Action, Authorization, Environment, Namespace, Reader, policy};
 use llm_config_replica::wall_clock_ms;
 use serde::{Deserialize, Serialize};
 
@@ -123,8 +121,7 @@ impl Approval {
         // A token created for this user since the approval overrides the identity provider's roles.
         // An expired token locks the user out.
         if token_id.is_none() && self.by.legacy_subject().is_some() {
-            let subject = Credential::Subject(normalize_name(&self.by.name));
-            match policy::tokens(state)?.into_iter().find(|token| token.credential == subject) {
+            match identity::subject_token(state, &self.by.name)? {
                 Some(token) if token.is_expired(now_ms) => return Ok(true),
                 token => token_id = token.map(|token| token.id),
             }

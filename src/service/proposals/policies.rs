@@ -1,7 +1,5 @@
 //! Sets, lists and explains approval policies. The state machine enforces them.
 
-use std::collections::BTreeSet;
-
 use llm_config_domain::{
     Action, Address, ApprovalPolicy, Approvals, AuditKind, Environment, Key, Namespace, Need,
     Operation, PolicyScope, SetPolicy, approvals, query,
@@ -32,6 +30,8 @@ pub struct GetPolicyRequest {
     pub namespace: String,
     pub environment: String,
     pub keys: Vec<String>,
+    /// Leaves `can_approve` and `can_bypass` empty. Only the console sets this field.
+    pub omit_holders: bool,
     pub read: ReadOptions,
 }
 
@@ -85,7 +85,11 @@ impl Service {
             let (rules, permissions) =
                 (self.active(Workflow::AdvisoryPolicy).await?, self.rights(context)?);
             self.on_view(context, move |view, revision| {
-                let (mut enforced, mut advisory) = (approvals::all(view)?, Vec::new());
+                let mut enforced = match permissions.readable_roots() {
+                    Some(roots) => approvals::within(view, &roots)?,
+                    None => approvals::all(view)?,
+                };
+                let mut advisory = Vec::new();
                 for (address, _) in rules {
                     advisory.extend(query::get(view, &address)?.as_ref().and_then(advisory::read));
                 }
@@ -117,14 +121,23 @@ impl Service {
             let keys = request.keys.iter().map(|key| Key::parse(key)).collect::<Result<_, _>>()?;
             self.fresh(context, &request.read, &[scope.need(Action::Read)]).await?;
             let overrides = self.overrides(context, &scope, keys).await?;
+            let approve = [scope.need(Action::Approve), scope.need(Action::Read)];
+            let bypass = self.bypass_needs(&scope.namespace.any_key(scope.environment))?;
+            let access = self.inner.guards.access.clone();
+            let (can_approve, can_bypass) = match request.omit_holders {
+                true => Default::default(),
+                false => {
+                    let list = move || (access.holders(&approve), access.holders(&bypass));
+                    self.on_view(context, move |_, _| Ok(list())).await?
+                }
+            };
 
             let (view, revision) = self.view()?;
             let Requirements { combined, enforced, advisory, .. } =
                 Requirements::of(&view, &scope.namespace, scope.environment)?;
-            let bypass = self.bypass_needs(&scope.namespace.any_key(scope.environment))?;
             Ok(EffectivePolicy {
-                can_approve: self.holders(&[scope.need(Action::Approve), scope.need(Action::Read)]),
-                can_bypass: self.holders(&bypass),
+                can_approve,
+                can_bypass,
                 namespace: scope.namespace,
                 environment: scope.environment,
                 required: combined,
@@ -139,12 +152,5 @@ impl Service {
     /// is not protected.
     pub fn bypass_needs(&self, address: &Address) -> Result<Vec<Need>> {
         Ok(approvals::bypass_needs(&self.replica().view(), address)?)
-    }
-
-    /// Lists the tokens and bindings that have all of these permissions.
-    fn holders(&self, needs: &[Need]) -> Vec<String> {
-        let access = &self.inner.guards.access;
-        let holders = needs.iter().map(|need| BTreeSet::from_iter(access.holders(need)));
-        holders.reduce(|all, next| &all & &next).into_iter().flatten().collect()
     }
 }

@@ -14,8 +14,8 @@ use crate::error::{Result, ServiceError};
 const FORMAT: u8 = 1;
 const CHECK_BYTES: usize = 8;
 /// Maximum length of a hex-encoded cursor: the format byte, the checksum and the longest position
-/// (a revision and an address).
-const TEXT_BYTES_MAX: usize = 2 * (1 + CHECK_BYTES + 40 + NAMESPACE_BYTES_MAX + KEY_BYTES_MAX);
+/// (a cluster ID, a revision and an address).
+const TEXT_BYTES_MAX: usize = 2 * (1 + CHECK_BYTES + 104 + NAMESPACE_BYTES_MAX + KEY_BYTES_MAX);
 
 /// Identifies the listing that a cursor belongs to by its kind and filters.
 pub(crate) struct Listing(Sha256);

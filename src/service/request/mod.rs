@@ -54,6 +54,8 @@ pub struct ListRequest {
     pub pick: KeyFilter,
     /// Include entries inherited from fallback environments that the caller can read.
     pub resolve: bool,
+    /// Include the keys of every other environment that the caller can read. Each key is listed once.
+    pub all_environments: bool,
     pub page: PageOptions,
 }
 

@@ -3,7 +3,7 @@
 //! A client that rejects a candidate keeps serving the stable value, so no request fails and no alert
 //! fires. After a promotion, that client would be stuck, and a new process could not start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use llm_config_domain::rollouts::subject;
 use llm_config_domain::{Address, Key, query};
@@ -41,10 +41,10 @@ impl Service {
         })
     }
 
-    pub(super) fn verdict(
+    pub(super) fn verdict<'r>(
         &self,
         status: &RolloutStatus,
-        reports: &[ReportRequest],
+        reports: impl IntoIterator<Item = &'r ReportRequest>,
     ) -> Result<Verdict> {
         let (address, cluster) = (&status.step.address, self.replica().cluster_id());
         let (mut verdict, mut served) = (Verdict::Accepted, BTreeMap::new());
@@ -91,12 +91,12 @@ impl Service {
 /// Returns the rollouts whose candidates a client receives. A rollout doesn't apply to a key that a
 /// nearer layer or environment overrides.
 fn served_to(view: &View, scope: &ClientScope) -> Result<Vec<Address>> {
-    let (mut served, mut nearer) = (Vec::<Address>::new(), Vec::new());
+    let (mut served, mut nearer, mut keys) = (Vec::new(), Vec::new(), BTreeSet::new());
     for namespace in scope.layers.iter() {
         for &environment in scope.environments {
             each_entry(view, namespace, environment, PREFIX, |entry| {
                 let Some(stable) = subject(&entry.address) else { return Ok(()) };
-                let mut is_overridden = served.iter().any(|other| other.key == entry.address.key);
+                let mut is_overridden = !keys.insert(entry.address.key.clone());
                 for (namespace, environment) in nearer.iter().cloned() {
                     let address = Address { namespace, environment, key: stable.key.clone() };
                     is_overridden |= query::current_version(view, &address)? > 0;
@@ -122,7 +122,7 @@ fn is_about(problem: &str, key: &Key) -> bool {
 /// Describes a client and its problem to everyone who can read the rollout. Those users may not be
 /// allowed to read the client's other layers.
 fn describe(report: &ReportRequest, scope: &ClientScope) -> String {
-    if scope.layers.len() > 1 {
+    if scope.layers.len() > 1 || scope.parent.is_some() {
         return format!(
             "client {} rejects a candidate value; it uses other layers, so see `llm-config clients` \
             for its name and problem",

@@ -15,4 +15,5 @@ mod validate;
 
 pub use actions::{RolloutAction, RolloutAnswer, StartRolloutRequest, UpdateRolloutRequest};
 pub use scheduler::RolloutScheduler;
+pub(crate) use scheduler::RolloutWrites;
 pub use status::{ListRolloutsRequest, RolloutState, RolloutStatus};

@@ -1,9 +1,10 @@
 //! Takes the timed steps of rollouts on the leader, and pauses the rollouts that must not continue.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{Address, Clearance, Compare, Txn, query};
+use llm_config_domain::{Address, Change, Clearance, Compare, Txn, query};
 use llm_config_proto::v1::ReportRequest;
 use llm_config_replica::{Role, View, wall_clock_ms};
 use llm_config_values::rollout::PREFIX;
@@ -29,10 +30,32 @@ const RECHECK_MS: u64 = 60_000;
 const FAILOVER: Duration = Duration::from_secs(5);
 const ACTOR: &str = "system";
 
+/// Counts updates of the rollout index, so that the scheduler reads it only after it has changed.
+#[derive(Default)]
+pub(crate) struct RolloutWrites(AtomicU64);
+
+impl RolloutWrites {
+    pub(crate) fn applied(&self, changes: &[Change]) {
+        if changes.iter().any(|change| change.entry.address.key.as_str().starts_with(PREFIX)) {
+            self.increment();
+        }
+    }
+
+    pub(crate) fn increment(&self) {
+        self.0.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
 /// The leader's memory between rounds. A new leader starts with none and rebuilds it.
 #[derive(Debug, Default)]
 pub struct RolloutScheduler {
     checks: BTreeMap<Address, Check>,
+    /// The count of [`RolloutWrites`] that `checks` reflects.
+    writes: Option<u64>,
+    /// The earliest time in `checks`.
+    next_at_ms: u64,
+    /// Whether any rollout in `checks` is running.
+    has_running: bool,
     /// The members at the last round.
     members: BTreeSet<u64>,
     /// The time since which each member's client reports have been missing.
@@ -59,7 +82,8 @@ struct Round<'r> {
     has_blind_spot: bool,
     /// The members whose client reports are known to be missing.
     missing: &'r [u64],
-    rejections: &'r [ReportRequest],
+    /// The reports that reject a candidate, listed under each of their layers.
+    rejections: BTreeMap<&'r str, Vec<&'r ReportRequest>>,
 }
 
 impl RolloutScheduler {
@@ -75,16 +99,22 @@ impl RolloutScheduler {
         self.members = members;
         if status.role != Role::Leader {
             self.checks.clear();
+            self.writes = None;
             self.missing.clear();
             return service.load_workflows().await;
         }
-        let active = service.active(Workflow::Rollout).await?;
-        let check_of = |(address, revision): (Address, u64)| {
-            let known = self.checks.get(&address).filter(|check| check.revision == revision);
-            (address, known.copied().unwrap_or(Check { revision, at_ms: 0, is_running: true }))
-        };
-        self.checks = active.into_iter().map(check_of).collect();
-        if self.checks.values().all(|check| !check.is_running && check.at_ms > now_ms) {
+        let writes = Some(service.inner.shared.rollout_writes.0.load(Ordering::SeqCst));
+        if self.writes != writes {
+            let active = service.active(Workflow::Rollout).await?;
+            let check_of = |(address, revision): (Address, u64)| {
+                let known = self.checks.get(&address).filter(|check| check.revision == revision);
+                (address, known.copied().unwrap_or(Check { revision, at_ms: 0, is_running: true }))
+            };
+            self.checks = active.into_iter().map(check_of).collect();
+            self.writes = writes;
+            self.summarize();
+        }
+        if !self.has_running && self.next_at_ms > now_ms {
             self.missing.clear();
             return Ok(());
         }
@@ -93,15 +123,22 @@ impl RolloutScheduler {
         survey.reports.retain(|report| report.problem.starts_with(PREFIX));
         let since = |node: &u64| (*node, self.missing.get(node).copied().unwrap_or(now));
         self.missing = survey.incomplete.iter().map(since).collect();
+        if self.next_at_ms > now_ms && survey.reports.is_empty() {
+            return Ok(());
+        }
         let report_time = service.inner.shared.clients.interval() + FAILOVER;
         let mut losses = self.missing.values().chain(&self.removed_at);
         let has_blind_spot = losses.any(|since| now < *since + report_time);
-        let (missing, rejections) = (&survey.incomplete, &survey.reports);
+        let (missing, mut rejections) = (&survey.incomplete, BTreeMap::<_, Vec<_>>::new());
+        for report in &survey.reports {
+            for layer in report.namespace.split(',') {
+                rejections.entry(layer).or_default().push(report);
+            }
+        }
         let round = Round { now_ms, report_time, has_blind_spot, missing, rejections };
-        let rejecting: BTreeSet<&str> =
-            survey.reports.iter().flat_map(|report| report.namespace.split(',')).collect();
         for (address, check) in &mut self.checks {
-            let is_rejected = check.is_running && rejecting.contains(address.namespace.as_str());
+            let is_rejected =
+                check.is_running && round.rejections.contains_key(address.namespace.as_str());
             if check.at_ms > now_ms && !is_rejected {
                 continue;
             }
@@ -114,7 +151,13 @@ impl RolloutScheduler {
                 }
             };
         }
+        self.summarize();
         Ok(())
+    }
+
+    fn summarize(&mut self) {
+        self.next_at_ms = self.checks.values().map(|check| check.at_ms).min().unwrap_or(u64::MAX);
+        self.has_running = self.checks.values().any(|check| check.is_running);
     }
 }
 
@@ -144,7 +187,8 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
     let txn = match step.filter(|_| !round.has_blind_spot) {
         None if status.state == RolloutState::Paused => pause(&status.reason)?,
         None => {
-            let verdict = service.verdict(&status, round.rejections)?;
+            let rejections = round.rejections.get(address.namespace.as_str());
+            let verdict = service.verdict(&status, rejections.into_iter().flatten().copied())?;
             if matches!(verdict, Verdict::Rejected(_))
                 && let Some(reason) = service.rejection(&status).await?
             {

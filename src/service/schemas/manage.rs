@@ -59,26 +59,23 @@ impl Service {
                 schema.key, schema.namespace
             ))
         })?;
-        match contract.is_quick(&value) {
-            None => Ok((vec![too_costly()], Vec::new())),
-            Some(true) => Ok(validate_and_zeroize(&contract, value)),
-            Some(false) => {
-                let timed_out = |_| ServiceError::overloaded("schema validation timed out");
-                let deadline = context.deadline.into();
-                let slot = Arc::clone(&self.inner.checks).acquire_owned();
-                let slot = tokio::time::timeout_at(deadline, slot).await.map_err(timed_out)?;
-                let checking = tokio::task::spawn_blocking(move || {
-                    let result = validate_and_zeroize(&contract, value);
-                    drop(slot);
-                    result
-                });
-                let result =
-                    tokio::time::timeout_at(deadline, checking).await.map_err(timed_out)?;
-                result.map_err(|error| {
-                    ServiceError::internal(format!("schema validation failed: {error}"))
-                })
-            }
+        if contract.can_run_inline(&value) {
+            return Ok(judge_and_zeroize(value, |value| contract.judge(value)));
         }
+        let timed_out = |_| ServiceError::overloaded("schema validation timed out");
+        let deadline = context.deadline.into();
+        let slot = Arc::clone(&self.inner.checks).acquire_owned();
+        let slot = tokio::time::timeout_at(deadline, slot).await.map_err(timed_out)?;
+        let checking = tokio::task::spawn_blocking(move || {
+            let result = judge_and_zeroize(value, |value| match contract.is_quick(value) {
+                Some(_) => contract.judge(value),
+                None => (vec![too_costly()], Vec::new()),
+            });
+            drop(slot);
+            result
+        });
+        let result = tokio::time::timeout_at(deadline, checking).await.map_err(timed_out)?;
+        result.map_err(|error| ServiceError::internal(format!("schema validation failed: {error}")))
     }
 
     pub async fn put_schema(
@@ -239,8 +236,8 @@ impl Service {
 }
 
 /// Validates a value and then zeroizes it, since it may be a secret.
-fn validate_and_zeroize(contract: &Contract, mut value: Json) -> (Vec<Violation>, Vec<Name>) {
-    let result = contract.judge(&value);
+fn judge_and_zeroize<T>(mut value: Json, judge: impl FnOnce(&Json) -> T) -> T {
+    let result = judge(&value);
     if let Json::String(text) = &mut value {
         text.zeroize();
     }

@@ -10,8 +10,8 @@ use std::iter;
 use std::sync::Arc;
 
 use llm_config_domain::{
-    Address, Environment, JsonValue, Key, Namespace, Operation, StoreError, TxnOp, Value, query,
-    schemas,
+    Address, Environment, JsonValue, Key, KeyFilter, ListQuery, Namespace, Operation, StoreError,
+    TxnOp, Value, query, schemas,
 };
 use llm_config_replica::View;
 use parking_lot::Mutex;
@@ -108,7 +108,8 @@ impl Service {
             let element_ids = Arc::clone(&references.element_ids);
             let lookup = self.on_view(context, move |view, _| {
                 let mut violations = Vec::new();
-                for Name { path, key, element } in names.iter() {
+                let mut prefixes_in_use = HashMap::new();
+                for Name { path, key, element, optional_prefix } in names.iter() {
                     if resolves(view, &edits, &address, key)? {
                         continue;
                     }
@@ -130,19 +131,33 @@ impl Service {
                             continue;
                         }
                     }
+                    let mut hint = String::new();
+                    if let Some(prefix) = optional_prefix {
+                        let is_in_use = match prefixes_in_use.entry(prefix) {
+                            Entry::Occupied(slot) => *slot.get(),
+                            Entry::Vacant(slot) => {
+                                *slot.insert(has_entries(view, &edits, &address.namespace, prefix)?)
+                            }
+                        };
+                        if !is_in_use {
+                            continue;
+                        }
+                        hint = format!("; check the name, or create an entry under {prefix}");
+                    }
                     // If the reference is the entire value, it may be a secret, so leave it out of
                     // the message.
                     let what = if path.is_empty() { "referenced entry" } else { key };
-                    let message = format!("{what} not found in {}", address.environment);
+                    let message = format!("{what} not found in {}{hint}", address.environment);
                     violations.push(Violation { path: path.clone(), message });
                     if violations.len() == VIOLATIONS_MAX {
                         break;
                     }
                 }
-                Ok(violations)
+                let all_resolve = violations.is_empty() && prefixes_in_use.is_empty();
+                Ok((violations, all_resolve))
             });
-            let violations = lookup.await?;
-            if violations.is_empty() || references.caught_up {
+            let (violations, all_resolve) = lookup.await?;
+            if all_resolve || references.caught_up {
                 return Ok(violations);
             }
             // The entry may have just been created, so catch up with the leader and check again.
@@ -215,7 +230,9 @@ impl Service {
                         && environment.lookup_order().contains(&address.environment)
                 };
                 let breaks = |(address, edit): (&Address, &Edit)| {
-                    edit.deleted_by().is_some() && is_visible(address)
+                    edit.deleted_by().is_some()
+                        && is_visible(address)
+                        && contract.may_reference(address.key.as_str())
                 };
                 if !edits.iter().any(breaks) {
                     continue;
@@ -264,6 +281,26 @@ fn resolves(view: &View, edits: &Edits, from: &Address, key: &str) -> Result<boo
         }
     }
     Ok(false)
+}
+
+/// Returns whether any environment will have an entry with this prefix after the edits.
+fn has_entries(view: &View, edits: &Edits, namespace: &Namespace, prefix: &str) -> Result<bool> {
+    let is_added = |(address, edit): (&Address, &Edit)| {
+        edit.deleted_by().is_none()
+            && address.namespace == *namespace
+            && address.key.as_str().starts_with(prefix)
+    };
+    for environment in Environment::ALL {
+        let (namespace, prefix, pick) = (namespace.clone(), prefix.to_owned(), KeyFilter::All);
+        let mut next = ListQuery { namespace, environment, prefix, pick, after: None, limit: 1 };
+        while let Some(entry) = query::list(view, &next)?.items.pop() {
+            if !edits.contains_key(&entry.address) {
+                return Ok(true);
+            }
+            next.after = Some(entry.address.key);
+        }
+    }
+    Ok(edits.iter().any(is_added))
 }
 
 /// Returns the element IDs that will exist after the edits. Secrets are skipped.

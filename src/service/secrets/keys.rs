@@ -1,32 +1,30 @@
-//! Key ring inspection and online key rotation.
+//! Requests that inspect the key ring or start a rotation.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{
-    AuditKind, DataKey as StoredKey, DropDataKey, Operation, Reader, Rejection, Reseal,
-    ResealedVersion, Sealed, key_ring, limits, query,
+    AuditKind, DataKey as StoredKey, KeyRotation, Meta, Operation, Rejection, RequestId, key_ring,
+    limits, query,
 };
-use llm_config_replica::{Role, View};
+use llm_config_replica::View;
 use serde::Deserialize;
-use tokio_util::sync::CancellationToken;
+use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
-use super::values::{master_id, place, unavailable, unreadable, wrapped};
-use super::{DIGEST_OWNER, KeyError, MasterKeyId, MasterKeys, name_of, reseal};
+use super::index::KeyStatus;
+use super::values::{master_id, stored, unavailable, wrapped};
+use super::{DIGEST_OWNER, KeyError, MasterKeyId, name_of};
 use crate::auth::manage::AUTH;
 use crate::error::{Result, ServiceError};
-use crate::util::ticks::next_round;
 use crate::{Context, Service};
 
-/// The maximum number of secrets to re-encrypt per command.
-const RESEAL_BATCH: usize = limits::RESEALS_PER_COMMAND_MAX;
-/// The maximum ciphertext size per command, which keeps the command under its size limit.
-const RESEAL_BYTES: usize = limits::COMMAND_BYTES_MAX / 2;
-const ROTATION_INTERVAL: Duration = Duration::from_secs(1);
-const ROTATION_TIMEOUT: Duration = Duration::from_secs(5);
-const REWRAP_BATCH: usize = 256;
+const REWRAP_BATCH: usize = 1024;
+/// How long a repeated request continues an unfinished rotation instead of starting a new one.
+const RETRY_WINDOW: Duration = Duration::from_millis(limits::IDEMPOTENCY_WINDOW_MS);
+
+/// The start time of an unfinished rotation in a mixed-version cluster, and the keys to replace.
+pub(crate) type LegacyRotation = (Instant, BTreeSet<(String, u32)>);
 
 #[derive(Debug, Clone)]
 pub struct KeyRing {
@@ -45,32 +43,6 @@ pub struct KeyState {
     pub created_at_ms: u64,
     pub newest: bool,
     pub usable: bool,
-}
-
-/// The master keys required by the latest data keys, each mapped to one owner that uses it.
-#[derive(Debug, Default)]
-pub(crate) struct NeededMasterKeys {
-    revision: u64,
-    owners: BTreeMap<MasterKeyId, String>,
-}
-
-impl NeededMasterKeys {
-    /// Recomputes the required master keys. Storage errors are ignored here because they shut down
-    /// the node anyway.
-    pub(crate) fn reload(&mut self, state: &dyn Reader, masters: Option<&Arc<MasterKeys>>) {
-        let Ok(meta) = query::meta(state) else { return };
-        if meta.keys_revision == self.revision {
-            return;
-        }
-        let Ok(data_keys) = key_ring::data_keys(state) else { return };
-        self.revision = meta.keys_revision;
-        let keys = newest(&data_keys);
-        self.owners =
-            keys.filter_map(|key| Some((master_id(key).ok()?, key.owner.clone()))).collect();
-        if let Some(masters) = masters {
-            masters.need(self.owners.keys().copied().collect());
-        }
-    }
 }
 
 /// The keys to rotate.
@@ -93,9 +65,9 @@ impl Service {
             return Some(format!("{problem}; restore the file before restarting this node"));
         }
         let present = masters.map_or_else(Vec::new, |masters| masters.ids());
-        let needed = self.inner.shared.needed_master_keys.lock();
-        let (id, owner) = needed.owners.iter().find(|(id, _)| !present.contains(id))?;
-        let owner = name_of(owner);
+        let index = self.inner.shared.key_index.lock();
+        let (id, owner) = index.needed_masters().find(|(id, _)| !present.contains(id))?;
+        let owner = name_of(&owner);
         Some(format!(
             "the data key for {owner} requires master key {id}, which is missing from --master-key-file"
         ))
@@ -126,72 +98,185 @@ impl Service {
         self.counted(context, "keys", work).await
     }
 
-    /// Rotates keys. New data keys are active when this returns, and existing secrets are
-    /// re-encrypted in the background.
-    ///
-    /// With `force`, secrets whose master key is lost are discarded, and nodes that are missing the
-    /// new master key are ignored.
+    /// Returns the progress of key rotations, including all that started before the call.
+    pub async fn key_status(&self, context: &Context) -> Result<KeyStatus> {
+        let work = async {
+            self.authorize(context, &[AUTH]).await?;
+            self.catch_up(context.deadline).await?;
+            Ok(self.local_key_status())
+        };
+        self.counted(context, "keys", work).await
+    }
+
+    fn local_key_status(&self) -> KeyStatus {
+        let present = self.inner.guards.keys.masters().map(|masters| masters.ids());
+        self.inner.shared.key_index.lock().status(&present.unwrap_or_default())
+    }
+
+    /// Like [`Self::rotate_keys_once`], without an idempotency key.
     pub async fn rotate_keys(
         &self,
         context: &Context,
         rotation: Rotation,
         namespace: Option<String>,
     ) -> Result<usize> {
+        self.rotate_keys_once(context, rotation, namespace, None).await
+    }
+
+    /// Rotates keys and returns their number. Afterward, new secrets use new data keys, and existing
+    /// secrets are re-encrypted in the background. A master key rotation is complete on return,
+    /// because the operator's next step is to remove the old key.
+    ///
+    /// With `force`, secrets whose master key is lost are discarded, and nodes that are missing the
+    /// new master key are ignored.
+    pub async fn rotate_keys_once(
+        &self,
+        context: &Context,
+        rotation: Rotation,
+        namespace: Option<String>,
+        idempotency_key: Option<String>,
+    ) -> Result<usize> {
         let work = async {
             self.authorize(context, &[AUTH]).await?;
-            if self.inner.guards.keys.masters().is_none() {
-                return Err(unavailable(KeyError::NoMasterKey));
-            }
+            let masters = self.inner.guards.keys.masters();
+            let masters = masters.ok_or_else(|| unavailable(KeyError::NoMasterKey))?;
             self.catch_up(context.deadline).await?;
-            let (view, revision) = self.view()?;
-            let mut data_keys = key_ring::data_keys(&view)?;
-            if let Some(namespace) = &namespace {
-                data_keys.retain(|key| key.owner == *namespace);
-                if data_keys.is_empty() {
-                    let what = format!("namespace {namespace} has no secrets");
-                    return Err(ServiceError::NotFound { what, revision: Some(revision) });
-                }
-            }
+            let meta = query::meta(&self.replica().view())?;
+            let latest = namespace.as_deref().map(|name| self.latest_key(name)).transpose()?;
             let what = match rotation {
                 Rotation::Data => "data keys",
                 Rotation::Master => {
-                    self.check_new_master(context, &data_keys).await?;
+                    self.check_new_master(context, meta.data_keys > 0).await?;
                     "master key"
                 }
             };
-            let scope = namespace.unwrap_or_else(|| "every namespace".into());
+            let scope = namespace.as_deref().unwrap_or("every namespace");
             let detail =
                 format!("{what} of {scope}{}", if context.force { ", forced" } else { "" });
+            let key = idempotency_key.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
+            let request = RequestId { key, digest: Sha256::digest(&detail).into() };
             self.audit_before(context, AuditKind::AdminKeysRotate, Vec::new(), detail).await?;
-            match rotation {
-                Rotation::Data => self.renew_data_keys(context, &data_keys).await,
-                Rotation::Master => self.rewrap_data_keys(context, &data_keys).await,
+            match (rotation, latest) {
+                (Rotation::Master, _) => self.rewrap_data_keys(context, namespace).await,
+                (Rotation::Data, None) => {
+                    self.rotate_all(context, meta, masters.current().id(), request).await
+                }
+                (Rotation::Data, Some(key)) => {
+                    if !self.is_discarded(context, &key).await? && key.owner == DIGEST_OWNER {
+                        return Ok(0);
+                    }
+                    let next = self.next_key(&key.owner, key.version)?;
+                    self.submit_once(context, Operation::AddDataKey(next), request)
+                        .await
+                        .map(|()| 1)
+                }
             }
         };
         self.counted(context, "keys_rotate", work).await
     }
 
-    async fn renew_data_keys(&self, context: &Context, data_keys: &[StoredKey]) -> Result<usize> {
-        let mut to_renew = Vec::new();
-        for key in newest(data_keys) {
-            match self.unwrapped(key) {
-                // Don't rotate the digest key, because digests computed with different keys are not
-                // comparable.
-                Ok(_) if key.owner == DIGEST_OWNER => continue,
-                Ok(_) => {}
-                Err(ServiceError::SecretsUnavailable { .. }) if context.force => {
-                    self.check_lost(key).await?;
-                }
-                Err(error) => return Err(error),
+    fn latest_key(&self, owner: &str) -> Result<StoredKey> {
+        let (view, revision) = self.view()?;
+        let key = key_ring::latest(&view, owner)?.filter(|key| key.owner == owner);
+        let what = format!("namespace {owner} has no secrets");
+        key.ok_or(ServiceError::NotFound { what, revision: Some(revision) })
+    }
+
+    async fn rotate_all(
+        &self,
+        context: &Context,
+        meta: Meta,
+        master: MasterKeyId,
+        request: RequestId,
+    ) -> Result<usize> {
+        let needed: Vec<_> = self.inner.shared.key_index.lock().needed_masters().collect();
+        for (_, owner) in needed {
+            self.is_discarded(context, &self.latest_key(&owner)?).await?;
+        }
+        let mut count = self.local_key_status().namespaces;
+        let digest_key = key_ring::latest(&self.replica().view(), DIGEST_OWNER)?;
+        if let Some(key) = digest_key
+            && self.is_discarded(context, &key).await?
+        {
+            let next = self.next_key(DIGEST_OWNER, key.version)?;
+            self.update_keys(context.deadline, vec![Operation::AddDataKey(next)]).await?;
+            count += 1;
+        }
+        if meta.active_format < key_ring::ROTATION_FORMAT {
+            return self.replace_all_keys(context).await.map(|()| count);
+        }
+        let (last, master_id) = (meta.key_rotation, master.to_bytes().to_vec());
+        let now_ms = query::meta(&self.replica().view())?.last_time_ms;
+        let is_retry = self.has_due_keys(last.generation)?
+            && last.master_id == master_id
+            && Duration::from_millis(now_ms.abs_diff(last.started_at_ms)) < RETRY_WINDOW;
+        let generation = last.generation + u64::from(!is_retry);
+        let rotation = KeyRotation { generation, master_id: master_id.into(), started_at_ms: 0 };
+        self.submit_once(context, Operation::StartKeyRotation(rotation), request).await?;
+        // Scripts expect to see the new keys of a small store as soon as the request returns. If this
+        // step fails or times out, the leader repeats it.
+        let now = Instant::now();
+        let deadline = now + context.deadline.saturating_duration_since(now) / 2;
+        if self.catch_up(deadline).await.is_ok() {
+            drop(self.rotation_step(deadline, self.pending_owners(None)).await);
+        }
+        Ok(count)
+    }
+
+    /// Returns whether the rotation to `generation` is unfinished. Discarded keys don't count, and
+    /// neither do keys that a later rotation of one namespace has replaced.
+    fn has_due_keys(&self, generation: u64) -> Result<bool> {
+        let view = self.replica().view();
+        for owner in self.pending_owners(None) {
+            let keys = key_ring::data_keys_of(&view, &owner)?;
+            if keys.iter().any(|key| key.is_due(generation) && self.unwrapped(key).is_ok()) {
+                return Ok(true);
             }
-            to_renew.push(key);
         }
-        for key in &to_renew {
-            let next = key.version.checked_add(1);
-            let next = next.ok_or_else(|| ServiceError::internal("data key version overflow"))?;
-            self.add_key(context.deadline, &key.owner, next).await?;
+        Ok(self.inner.shared.key_index.lock().has_due_owners())
+    }
+
+    /// Replaces all data keys within the request, because older members can't mark keys as due. A
+    /// retry on this node skips the keys that have been replaced.
+    async fn replace_all_keys(&self, context: &Context) -> Result<()> {
+        let additions = self.read_key_ring(|service, view| {
+            let keys = key_ring::data_keys(view)?;
+            let latest = newest(&keys).filter(|key| key.owner != DIGEST_OWNER);
+            let latest: BTreeSet<_> = latest.map(|key| (key.owner.clone(), key.version)).collect();
+            let mut rotation = service.inner.legacy_rotation.lock();
+            rotation.take_if(|(started_at, _)| started_at.elapsed() > RETRY_WINDOW);
+            let (_, due) = rotation.get_or_insert_with(|| (Instant::now(), latest.clone()));
+            due.intersection(&latest)
+                .map(|(owner, version)| {
+                    service.next_key(owner, *version).map(Operation::AddDataKey)
+                })
+                .collect()
+        });
+        self.update_keys(context.deadline, additions.await?).await?;
+        *self.inner.legacy_rotation.lock() = None;
+        Ok(())
+    }
+
+    async fn submit_once(
+        &self,
+        context: &Context,
+        operation: Operation,
+        request: RequestId,
+    ) -> Result<()> {
+        match self.submit(context, self.valid_command(context, operation, Some(request))?).await? {
+            Ok(_) | Err(Rejection::KeyVersion { .. }) => Ok(()),
+            Err(rejection) => Err(self.rejected(context, rejection, String::new()).await),
         }
-        Ok(to_renew.len())
+    }
+
+    /// Returns whether a rotation discards the key's secrets, which requires `force`.
+    async fn is_discarded(&self, context: &Context, key: &StoredKey) -> Result<bool> {
+        match self.unwrapped(key) {
+            Err(ServiceError::SecretsUnavailable { .. }) if context.force => {
+                self.check_lost(key).await.map(|()| true)
+            }
+            result => result.map(|_| false),
+        }
     }
 
     /// Verifies that no other node can decrypt a data key before it is discarded.
@@ -210,7 +295,7 @@ impl Service {
 
     /// Verifies that a new master key exists and that every node has it. A node without the key
     /// would be unable to read secrets after the rotation.
-    async fn check_new_master(&self, context: &Context, data_keys: &[StoredKey]) -> Result<()> {
+    async fn check_new_master(&self, context: &Context, has_data_keys: bool) -> Result<()> {
         let names = self.inner.guards.keys.names_of_masters();
         let Some(current) = names.first() else { return Ok(()) };
         let mut problems = Vec::new();
@@ -224,7 +309,7 @@ impl Service {
         let hint = "add the new key as the first line of --master-key-file on every node, and \
                     restart any nodes run by systemd or a container runtime, which still see the \
                     old file";
-        if names.len() == 1 && !data_keys.is_empty() {
+        if names.len() == 1 && has_data_keys {
             let reason = format!("this node only has master key {current}; {hint}");
             return Err(ServiceError::invalid("target", reason));
         }
@@ -238,144 +323,43 @@ impl Service {
         Ok(())
     }
 
-    async fn rewrap_data_keys(&self, context: &Context, data_keys: &[StoredKey]) -> Result<usize> {
-        let keys = &self.inner.guards.keys;
-        let mut new_keys = Vec::new();
-        for (index, key) in data_keys.iter().enumerate() {
-            let record = wrapped(key)?;
-            let rewrapped = match keys.rewrap(&key.owner, key.version, &record) {
-                // This key was discarded because its master key was lost.
-                Err(KeyError::OtherMasterKey { .. }) if !is_newest(data_keys, index) => None,
-                result => result.map_err(unavailable)?,
-            };
-            new_keys.extend(rewrapped.map(|record| StoredKey {
-                master_id: record.master_id.to_bytes().to_vec().into(),
-                wrapped: record.bytes.into(),
-                ..key.clone()
-            }));
+    /// Rewraps and commits one batch at a time, so that a retry continues where the request stopped.
+    async fn rewrap_data_keys(&self, context: &Context, owner: Option<String>) -> Result<usize> {
+        let keys = self.read_key_ring(|service, view| service.keys_to_rewrap(view, owner)).await?;
+        for batch in keys.chunks(REWRAP_BATCH) {
+            let mut rewrapped = Vec::new();
+            for key in batch {
+                let record = self.inner.guards.keys.rewrap(&key.owner, key.version, &wrapped(key)?);
+                let record = record.map_err(unavailable)?;
+                rewrapped.extend(record.map(|record| stored(&key.owner, key.version, record)));
+                tokio::task::consume_budget().await;
+            }
+            self.update_keys(context.deadline, vec![Operation::RewrapDataKeys(rewrapped)]).await?;
         }
-        let count = new_keys.len();
-        for chunk in new_keys.chunks(REWRAP_BATCH) {
-            let operation = Operation::RewrapDataKeys(chunk.to_vec());
-            let result = self.submit_as_system(context.deadline, operation).await?;
-            result?;
-        }
-        Ok(count)
+        Ok(keys.len())
     }
 
-    /// Runs the background rotation loop. On the leader, this re-encrypts secrets with their
-    /// namespace's latest key and deletes unused keys.
-    pub async fn run_rotation(self, closing: CancellationToken) {
-        let mut idle = None;
-        while next_round(ROTATION_INTERVAL, &closing).await {
-            if self.inner.guards.keys.masters().is_none()
-                || self.replica().status().role != Role::Leader
-            {
-                continue;
-            }
-            while !closing.is_cancelled() {
-                match self.rotation_step(&mut idle).await {
-                    Ok(true) => {}
-                    Ok(false) => break,
-                    Err(error) => {
-                        tracing::warn!(reason = %error, "failed to re-encrypt secrets; retrying");
-                        break;
-                    }
-                }
-            }
-        }
-    }
-
-    /// Re-encrypts one batch of secrets with the latest key. Returns whether more work may remain.
-    ///
-    /// `idle` records the key state for which no work was left, so that the scan is skipped until
-    /// the keys change.
-    async fn rotation_step(&self, idle: &mut Option<(u64, Vec<String>)>) -> Result<bool> {
-        let view = self.replica().view();
-        let masters = self.inner.guards.keys.names_of_masters();
-        let keys = Some((query::meta(&view)?.keys_revision, masters));
-        if *idle == keys {
-            return Ok(false);
-        }
-        let service = self.clone();
-        let step = tokio::task::spawn_blocking(move || service.next_step(&view));
-        let step = step.await.map_err(|error| ServiceError::internal(error.to_string()))??;
-        let Some(operation) = step else {
-            *idle = keys;
-            return Ok(false);
+    fn keys_to_rewrap(&self, view: &View, owner: Option<String>) -> Result<Vec<StoredKey>> {
+        let data_keys = match owner {
+            Some(owner) => key_ring::data_keys_of(view, &owner)?,
+            None => key_ring::data_keys(view)?,
         };
-        let deadline = Instant::now() + ROTATION_TIMEOUT;
-        match self.submit_as_system(deadline, operation).await? {
-            Ok(()) => {}
-            // A node that had not yet seen the new key concurrently wrote a secret with the old
-            // key.
-            Err(Rejection::KeyInUse | Rejection::UnknownKey { .. }) => return Ok(false),
-            Err(rejection) => return Err(rejection.into()),
-        }
-        self.catch_up(deadline).await?;
-        Ok(true)
-    }
-
-    /// Returns the next operation needed to retire an outdated data key.
-    fn next_step(&self, view: &View) -> Result<Option<Operation>> {
-        let data_keys = key_ring::data_keys(view)?;
+        let present = self.inner.guards.keys.masters().map_or_else(Vec::new, |keys| keys.ids());
+        let mut outdated = Vec::new();
         for (index, key) in data_keys.iter().enumerate() {
-            if is_newest(&data_keys, index) {
-                continue;
-            }
-            let owner = key.owner.as_str();
-            let secrets = key_ring::sealed_with(view, owner, key.version, RESEAL_BATCH)?;
-            let Some((address, _)) = secrets.first().cloned() else {
-                return Ok(Some(Operation::DropDataKey(DropDataKey {
-                    owner: key.owner.clone(),
-                    version: key.version,
-                })));
-            };
-            let newest = key_ring::latest(view, owner)?;
-            let newest = newest
-                .ok_or_else(|| ServiceError::internal(format!("missing data key for {owner}")))?;
-            let (old, new) = match (self.unwrapped(key), self.unwrapped(&newest)) {
-                (Err(error @ ServiceError::SecretsUnavailable { .. }), _)
-                | (_, Err(error @ ServiceError::SecretsUnavailable { .. })) => {
-                    tracing::warn!(reason = %error, "cannot re-encrypt secrets; they remain encrypted with the old data key");
+            let master = master_id(key)?;
+            if !present.contains(&master) {
+                // A missing master key is an error, unless a forced rotation discarded the data key.
+                if !is_newest(&data_keys, index) {
                     continue;
                 }
-                (old, new) => (old?, new?),
-            };
-            let mut versions = Vec::new();
-            let mut bytes = 0;
-            let entry_secrets = secrets.iter().filter(|(other, _)| *other == address);
-            for (_, version) in entry_secrets {
-                let secret = key_ring::sealed_version(view, &address, *version)?;
-                let Some(secret) = secret else { continue };
-                let sealed = super::Sealed {
-                    place: place(&address, *version),
-                    key_version: secret.key_version,
-                    bytes: &secret.bytes,
-                };
-                let Some(ciphertext) = reseal(&old, &new, sealed).map_err(unreadable)? else {
-                    continue;
-                };
-                bytes += ciphertext.len();
-                versions.push(ResealedVersion {
-                    version: *version,
-                    sealed: Sealed {
-                        key_version: new.version(),
-                        version: *version,
-                        bytes: ciphertext.into(),
-                    },
-                });
-                if bytes >= RESEAL_BYTES {
-                    break;
-                }
+                self.unwrapped(key)?;
             }
-            return Ok(Some(Operation::Reseal(Reseal {
-                address,
-                from_key_version: key.version,
-                versions,
-            })));
+            if present.first() != Some(&master) {
+                outdated.push(key.clone());
+            }
         }
-        Ok(None)
+        Ok(outdated)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use llm_config_domain::{Address, Operation, Set, TxnOp, Value, query};
 
-use super::values::{is_mask, next_version};
+use super::values::{is_mask, next_version, seal_version};
 use crate::cache::Slot;
 use crate::error::Result;
 use crate::{Context, Service};
@@ -17,6 +17,10 @@ impl Service {
         mut operation: Operation,
         secret: &[bool],
     ) -> Result<Operation> {
+        let owners = (sets(&operation).into_iter().zip(secret))
+            .filter_map(|(set, secret)| secret.then_some(set.address.namespace.as_str()))
+            .collect();
+        let keys = self.current_keys(context.deadline, owners).await?;
         let earlier = earlier_write_counts(&operation);
         for ((set, secret), earlier) in
             sets_mut(&mut operation).into_iter().zip(secret).zip(earlier)
@@ -27,7 +31,8 @@ impl Service {
             let Some(json) = set.value.json() else { continue };
             let plaintext = Self::plaintext(json.as_bytes())?;
             let version = next_version(self, &set.address)? + earlier;
-            set.value = Value::Sealed(self.seal(context, &set.address, version, &plaintext).await?);
+            let key = self.unwrapped(&keys[set.address.namespace.as_str()])?;
+            set.value = Value::Sealed(seal_version(&key, &set.address, version, &plaintext)?);
         }
         Ok(operation)
     }

@@ -4,9 +4,11 @@
 //! state machine rejects the command and the secret is encrypted again. A node that is missing the
 //! master key can still serve everything except secrets.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::future::try_join_all;
 use llm_config_domain::{
     Action, Address, AuditKind, AuditTarget, Command, DataKey as StoredKey, Entry, JsonValue, MASK,
     Need, Operation, Rejection, RequestId, Sealed, Value, key_ring, limits, query,
@@ -22,6 +24,8 @@ use crate::{Context, Service};
 
 /// The actor recorded for key ring updates.
 const ACTOR: &str = "system";
+/// The number of key ring updates that are submitted concurrently, so that they share a commit.
+pub(super) const COMMANDS_IN_FLIGHT: usize = 256;
 
 impl Service {
     /// Parses a secret's plaintext, which must be a JSON string.
@@ -56,25 +60,21 @@ impl Service {
         Ok(Some(RequestId { key, digest: keyed_digest(&digest_key, parts) }))
     }
 
-    /// Encrypts a value for a specific entry version using the namespace's latest data key.
-    pub(crate) async fn seal(
-        &self,
-        context: &Context,
-        address: &Address,
-        version: u64,
-        plaintext: &Plaintext,
-    ) -> Result<Sealed> {
-        let key = self.newest_key(context, address.namespace.as_str()).await?;
-        let bytes = seal(&key, place(address, version), plaintext).map_err(unreadable)?;
-        Ok(Sealed { key_version: key.version(), version, bytes: bytes.into() })
-    }
-
     pub(crate) fn open(&self, address: &Address, sealed: &Sealed) -> Result<Plaintext> {
         let owner = address.namespace.as_str();
         let view = self.replica().view();
-        let data_key = key_ring::data_key(&view, owner, sealed.key_version)?.ok_or_else(|| {
-            ServiceError::internal(format!("data key {} for {owner} not found", sealed.key_version))
-        })?;
+        let Some(data_key) = key_ring::data_key(&view, owner, sealed.key_version)? else {
+            // A rotation has re-encrypted the secret since the caller read it.
+            return match key_ring::sealed_version(&view, address, sealed.version)? {
+                Some(stored) if stored.key_version > sealed.key_version => {
+                    self.open(address, &stored)
+                }
+                _ => Err(ServiceError::internal(format!(
+                    "data key {} for {owner} not found",
+                    sealed.key_version
+                ))),
+            };
+        };
         let key = self.unwrapped(&data_key)?;
         open(&key, place(address, sealed.version), &sealed.bytes).map_err(unreadable)
     }
@@ -92,7 +92,8 @@ impl Service {
         let secret = key_ring::sealed_version(&view, address, from)?;
         let Some(sealed) = secret else { return Ok(None) };
         let plaintext = self.open(address, &sealed)?;
-        self.seal(context, address, version, &plaintext).await.map(Some)
+        let key = self.newest_key(context, address.namespace.as_str()).await?;
+        seal_version(&key, address, version, &plaintext).map(Some)
     }
 
     pub(crate) fn unwrapped(&self, stored: &StoredKey) -> Result<Arc<DataKey>> {
@@ -100,45 +101,78 @@ impl Service {
         keys.get(&stored.owner, stored.version, &wrapped(stored)?).map_err(unavailable)
     }
 
-    /// Returns the owner's latest data key, creating the first one if necessary.
     async fn newest_key(&self, context: &Context, owner: &str) -> Result<Arc<DataKey>> {
+        let keys = self.current_keys(context.deadline, [owner].into()).await?;
+        self.unwrapped(&keys[owner])
+    }
+
+    /// Returns the key that encrypts each owner's new secrets. Creates the key if the owner has
+    /// none, or if its latest key is due for replacement.
+    pub(super) async fn current_keys(
+        &self,
+        deadline: Instant,
+        owners: BTreeSet<&str>,
+    ) -> Result<BTreeMap<String, StoredKey>> {
         for _ in 0..ATTEMPTS_MAX {
+            let (mut current, mut additions) = (BTreeMap::new(), Vec::new());
             let view = self.replica().view();
-            let newest = key_ring::latest(&view, owner)?;
-            if let Some(stored) = newest {
-                return self.unwrapped(&stored);
+            let rotation = query::meta(&view)?.key_rotation;
+            for owner in &owners {
+                match key_ring::latest(&view, owner)? {
+                    None => additions.push(Operation::AddDataKey(self.next_key(owner, 0)?)),
+                    Some(key) if key.is_due(rotation.generation) => {
+                        let next = self.next_key(owner, key.version)?;
+                        // A node with the wrong key file would lock the other nodes out.
+                        if next.master_id != rotation.master_id {
+                            self.unwrapped(&key)?;
+                        }
+                        additions.push(Operation::AddDataKey(next));
+                    }
+                    Some(key) => drop(current.insert(key.owner.clone(), key)),
+                }
+                tokio::task::consume_budget().await;
             }
-            self.add_key(context.deadline, owner, 1).await?;
-            self.catch_up(context.deadline).await?;
+            drop(view);
+            if additions.is_empty() {
+                return Ok(current);
+            }
+            self.update_keys(deadline, additions).await?;
         }
         Err(ServiceError::overloaded("key rotation is in progress"))
     }
 
-    pub(crate) async fn add_key(&self, deadline: Instant, owner: &str, version: u32) -> Result<()> {
+    /// Generates the key that follows version `latest`.
+    pub(super) fn next_key(&self, owner: &str, latest: u32) -> Result<StoredKey> {
+        let version = latest.checked_add(1);
+        let version = version.ok_or_else(|| ServiceError::internal("data key version overflow"))?;
         let (_, record) = self.inner.guards.keys.make(owner, version).map_err(unavailable)?;
-        let key = StoredKey {
-            owner: owner.to_owned(),
-            version,
-            master_id: record.master_id.to_bytes().to_vec().into(),
-            wrapped: record.bytes.into(),
-            created_at_ms: 0,
-        };
-        match self.submit_as_system(deadline, Operation::AddDataKey(key)).await? {
-            Ok(()) | Err(Rejection::KeyVersion { .. }) => Ok(()),
-            Err(rejection) => Err(rejection.into()),
-        }
+        Ok(stored(owner, version, record))
     }
 
-    pub(crate) async fn submit_as_system(
+    /// Submits key ring updates in any order, and waits until this node has applied them.
+    pub(super) async fn update_keys(
         &self,
         deadline: Instant,
-        operation: Operation,
-    ) -> Result<Result<(), Rejection>> {
+        updates: Vec<Operation>,
+    ) -> Result<()> {
+        if updates.is_empty() {
+            return Ok(());
+        }
+        for batch in updates.chunks(COMMANDS_IN_FLIGHT) {
+            try_join_all(batch.iter().map(|update| self.update_key(deadline, update))).await?;
+        }
+        self.catch_up(deadline).await
+    }
+
+    async fn update_key(&self, deadline: Instant, update: &Operation) -> Result<()> {
         let command =
-            Command::new(ACTOR, operation).with_request_id(uuid::Uuid::now_v7().to_string());
+            Command::new(ACTOR, update.clone()).with_request_id(uuid::Uuid::now_v7().to_string());
         let result = self.replica().propose(command, deadline).await;
-        let reply = result.map_err(|error| ServiceError::from_propose_error(error, true))?;
-        Ok(reply.result.map(drop))
+        match result.map_err(|error| ServiceError::from_propose_error(error, true))?.result {
+            // After a version conflict, the key that another request added is used instead.
+            Ok(_) | Err(Rejection::KeyVersion { .. }) => Ok(()),
+            Err(rejection) => Err(rejection.into()),
+        }
     }
 
     /// Decrypts secrets in order. The access is recorded in the audit log before they are returned.
@@ -176,13 +210,19 @@ impl Service {
         entry: &Entry,
     ) -> Result<Option<Plaintext>> {
         let Some(sealed) = entry.value.as_ref().and_then(Value::sealed) else { return Ok(None) };
-        // Read from storage, because the cached ciphertext may use a key that has since been
-        // deleted.
-        let view = self.replica().view();
-        let current = key_ring::sealed_version(&view, &entry.address, entry.version)?;
-        let secret = current.unwrap_or_else(|| sealed.clone());
-        Ok(self.reveal(context, &[(entry.address.clone(), secret)]).await?.pop())
+        Ok(self.reveal(context, &[(entry.address.clone(), sealed.clone())]).await?.pop())
     }
+}
+
+/// Encrypts a value for a specific entry version.
+pub(super) fn seal_version(
+    key: &DataKey,
+    address: &Address,
+    version: u64,
+    plaintext: &Plaintext,
+) -> Result<Sealed> {
+    let bytes = seal(key, place(address, version), plaintext).map_err(unreadable)?;
+    Ok(Sealed { key_version: key.version(), version, bytes: bytes.into() })
 }
 
 /// Returns the entry's next version number, based on this node's local state.
@@ -211,6 +251,11 @@ pub(crate) fn master_id(key: &StoredKey) -> Result<MasterKeyId> {
         ServiceError::internal(format!("data key for {} has an invalid master key ID", key.owner))
     })?;
     Ok(MasterKeyId::from_bytes(bytes))
+}
+
+pub(super) fn stored(owner: &str, version: u32, record: WrappedKey) -> StoredKey {
+    let (master_id, wrapped) = (record.master_id.to_bytes().to_vec().into(), record.bytes.into());
+    StoredKey { owner: owner.to_owned(), version, master_id, wrapped, ..StoredKey::default() }
 }
 
 pub(crate) fn wrapped(key: &StoredKey) -> Result<WrappedKey> {

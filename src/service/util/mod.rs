@@ -1,4 +1,4 @@
 //! Miscellaneous helpers.
 
-pub mod private_file;
+pub mod single_flight;
 pub mod ticks;

@@ -1,9 +1,9 @@
 //! Change streams, built on a bounded ring buffer of recent revisions and a cursor per watcher.
 //!
-//! Watchers don't have their own queues. When a change is applied, each watcher wakes up and pulls
-//! from the ring buffer, or from the replicated change log if it has fallen too far behind. A slow
-//! watcher therefore uses no extra memory and misses no events, unless the revision it needs has
-//! been compacted (`REVISION_COMPACTED`). All changes in a revision are delivered together.
+//! Watchers don't have their own queues. A change wakes the watchers whose filters match it. They
+//! pull from the ring buffer, or from the replicated change log if they have fallen too far behind.
+//! A slow watcher therefore uses no extra memory and misses no events, unless the revision it needs
+//! has been compacted (`REVISION_COMPACTED`). All changes in a revision are delivered together.
 //!
 //! A bookmark confirms that the client is up to date. A node that has lost quorum or is lagging
 //! cannot confirm this, so it closes its watches and rejects new ones, which makes clients switch
@@ -11,27 +11,32 @@
 
 mod budget;
 pub(crate) mod open;
+mod ring;
+mod subscriptions;
 
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use llm_config_domain::{Change, Environment, Layers};
 use llm_config_replica::wall_clock_ms;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::budget::{Budget, Reservation};
+use self::ring::Ring;
+use self::subscriptions::{Subscription, Subscriptions};
 use crate::auth::access::WatchScope;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 use crate::util::ticks::to_tick;
 
 const PULL_REVISIONS: usize = 16;
+/// The number of watchers that read the change log concurrently. Each read occupies a thread.
+const LOG_READERS: usize = 4;
 /// A pull stops adding revisions once it reaches this size.
 pub const PULL_BYTES: usize = 256 << 10;
 /// Maximum bytes that a watcher can buffer without a reservation. Most changes are small and
@@ -103,8 +108,12 @@ pub struct Filter {
 impl Filter {
     fn accepts(&self, change: &Change) -> bool {
         let address = &change.entry.address;
-        self.layers.as_ref().is_none_or(|layers| layers.contains(&address.namespace))
-            && address.namespace.as_str().starts_with(&self.namespace_prefix)
+        let has_prefix = address.namespace.as_str().starts_with(&self.namespace_prefix);
+        // A tenant pattern sets both layers and a prefix, and matches either.
+        let has_namespace = self.layers.as_ref().map_or(has_prefix, |layers| {
+            layers.contains(&address.namespace) || has_prefix && !self.namespace_prefix.is_empty()
+        });
+        has_namespace
             && self.environment.is_none_or(|environment| environment == address.environment)
             && address.key.as_str().starts_with(&self.prefix)
     }
@@ -119,65 +128,16 @@ pub enum WatchFrom {
     After(u64),
 }
 
-#[derive(Default)]
-struct Ring {
-    batches: VecDeque<Arc<WatchBatch>>,
-    bytes: usize,
-}
-
-impl Ring {
-    fn push(&mut self, batch: Arc<WatchBatch>, limits: &WatchLimits) {
-        let follows = self.batches.back().is_none_or(|last| last.revision + 1 == batch.revision);
-        if !follows {
-            self.clear();
-        }
-        self.bytes += bytes(&batch);
-        self.batches.push_back(batch);
-        while self.batches.len() > limits.ring_revisions || self.bytes > limits.ring_bytes {
-            let Some(oldest) = self.batches.pop_front() else { break };
-            self.bytes -= bytes(&oldest);
-        }
-    }
-
-    fn clear(&mut self) {
-        self.batches.clear();
-        self.bytes = 0;
-    }
-
-    /// Returns the batches starting at revision `next`, or nothing if that revision is not in the
-    /// ring.
-    fn from(&self, next: u64) -> VecDeque<Arc<WatchBatch>> {
-        let Some(first) = self.batches.front() else { return VecDeque::new() };
-        let Some(offset) = next.checked_sub(first.revision) else { return VecDeque::new() };
-        let Ok(offset) = usize::try_from(offset) else { return VecDeque::new() };
-        let mut size = 0;
-        let fits = |batch: &&Arc<WatchBatch>| {
-            let fits = size < PULL_BYTES;
-            size += bytes(batch);
-            fits
-        };
-        self.batches.iter().skip(offset).take(PULL_REVISIONS).take_while(fits).cloned().collect()
-    }
-}
-
-fn bytes(batch: &WatchBatch) -> usize {
-    batch.changes.iter().map(|change| change.entry.size()).sum()
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-struct Head {
-    revision: u64,
-    /// The revision and time of the latest request for client reports.
-    report_requested: Option<(u64, Instant)>,
-    stopped: bool,
-}
-
 /// State shared by all watchers on a node. `Shared` publishes applied changes to it.
 pub struct WatchHub {
     ring: Mutex<Ring>,
-    head: watch::Sender<Head>,
-    watchers: AtomicUsize,
+    subscriptions: Mutex<Subscriptions>,
+    /// The last published revision. Watchers wait on their subscriptions instead of this channel.
+    head: watch::Sender<u64>,
+    /// The revision and time of the latest request for client reports.
+    report_request: watch::Sender<Option<(u64, Instant)>>,
     budget: Arc<Budget>,
+    log_readers: Semaphore,
     limits: WatchLimits,
     metrics: Arc<Metrics>,
 }
@@ -185,19 +145,20 @@ pub struct WatchHub {
 impl WatchHub {
     pub fn new(limits: WatchLimits, metrics: Arc<Metrics>) -> Arc<Self> {
         Arc::new(WatchHub {
-            ring: Mutex::new(Ring::default()),
-            head: watch::Sender::new(Head::default()),
-            watchers: AtomicUsize::new(0),
+            ring: Mutex::default(),
+            subscriptions: Mutex::default(),
+            head: watch::Sender::new(0),
+            report_request: watch::Sender::new(None),
             budget: Budget::new(limits.held_bytes),
+            log_readers: Semaphore::new(LOG_READERS),
             limits,
             metrics,
         })
     }
 
     pub fn publish(&self, revision: u64, changes: &[Change]) {
-        let batch = Arc::new(WatchBatch::new(revision, changes.to_vec()));
-        self.ring.lock().push(batch, &self.limits);
-        self.advance(revision);
+        self.ring.lock().push(WatchBatch::new(revision, changes.to_vec()), &self.limits);
+        self.move_head(revision, Some(changes));
     }
 
     /// Clears the ring after the entire state was replaced. Watchers continue from the change log.
@@ -209,27 +170,31 @@ impl WatchHub {
     /// Advances the head revision. At startup, this initializes the hub with the node's applied
     /// revision.
     pub fn advance(&self, revision: u64) {
-        self.head.send_if_modified(|head| {
-            let newer = revision > head.revision;
-            head.revision = head.revision.max(revision);
-            newer
-        });
+        self.move_head(revision, None);
+    }
+
+    fn move_head(&self, revision: u64, changes: Option<&[Change]>) {
+        let mut subscriptions = self.subscriptions.lock();
+        let affected = subscriptions.advance(revision, changes);
+        self.head.send_replace(subscriptions.head());
+        // Each watcher takes the lock as soon as it wakes.
+        drop(subscriptions);
+        affected.iter().for_each(|subscription| subscription.wake.notify_one());
     }
 
     /// Waits until all changes up to `revision` have been published.
     pub async fn reached(&self, revision: u64) {
         // This cannot fail, because the hub owns the sender.
-        let _ = self.head.subscribe().wait_for(|head| head.revision >= revision).await;
+        let _ = self.head.subscribe().wait_for(|head| *head >= revision).await;
     }
 
     /// Requests a report from each client whose watch has delivered changes since the previous
     /// request. Returns the time of the first request at the current revision.
     pub fn ask_for_reports(&self) -> Instant {
-        let mut requested_at = Instant::now();
-        self.head.send_if_modified(|head| {
-            let before = head.report_requested.filter(|(revision, _)| *revision == head.revision);
-            requested_at =
-                head.report_requested.insert(before.unwrap_or((head.revision, requested_at))).1;
+        let (head, mut requested_at) = (*self.head.borrow(), Instant::now());
+        self.report_request.send_if_modified(|request| {
+            let before = request.filter(|(revision, _)| *revision >= head);
+            requested_at = request.insert(before.unwrap_or((head, requested_at))).1;
             before.is_none()
         });
         requested_at
@@ -237,7 +202,7 @@ impl WatchHub {
 
     /// Returns the revision at which reports were last requested.
     pub fn asked_revision(&self) -> u64 {
-        self.head.borrow().report_requested.map_or(0, |(revision, _)| revision)
+        self.report_request.borrow().map_or(0, |(revision, _)| revision)
     }
 
     pub fn watchers_max(&self) -> usize {
@@ -245,7 +210,7 @@ impl WatchHub {
     }
 
     pub fn stop(&self) {
-        self.head.send_modify(|head| head.stopped = true);
+        self.subscriptions.lock().stop();
     }
 
     /// Returns an error if this node is too stale to serve watches.
@@ -270,7 +235,6 @@ impl WatchHub {
         scope: WatchScope,
         from: WatchFrom,
     ) -> Result<Watcher> {
-        let slot = self.slot()?;
         let next = match from {
             WatchFrom::Now | WatchFrom::Revision(0) => log.revision()?.saturating_add(1),
             WatchFrom::Revision(revision) => revision,
@@ -279,9 +243,9 @@ impl WatchHub {
         let mut watcher = Watcher {
             hub: self.clone(),
             log,
-            filter,
+            subscription: self.subscribe(filter)?,
             scope,
-            head: self.head.subscribe(),
+            report_request: self.report_request.subscribe(),
             next,
             unreported: Some(next.saturating_sub(1)),
             pending: VecDeque::new(),
@@ -290,46 +254,34 @@ impl WatchHub {
             // Send a bookmark first, so that the client knows immediately that the watch is
             // established.
             bookmark: Box::pin(sleep(Duration::ZERO)),
-            _slot: slot,
         };
         // Read from the log even if the ring goes back further, so that all nodes reject the same
         // start revisions.
-        if watcher.next <= watcher.head.borrow().revision {
-            watcher.read_log().await?;
+        let head = *self.head.borrow();
+        if watcher.next <= head {
+            watcher.read_log(head).await?;
         }
         Ok(watcher)
     }
 
-    fn slot(self: &Arc<Self>) -> Result<Slot> {
-        let open = self.watchers.fetch_add(1, Ordering::Relaxed) + 1;
-        let slot = Slot { hub: self.clone() };
-        self.metrics.watchers(open);
-        if open > self.limits.watchers {
+    fn subscribe(&self, filter: Filter) -> Result<Arc<Subscription>> {
+        let mut subscriptions = self.subscriptions.lock();
+        if subscriptions.len() >= self.limits.watchers {
             self.metrics.overloaded("watches");
             let reason = format!("too many open watches (limit: {})", self.limits.watchers);
             return Err(ServiceError::overloaded(reason));
         }
-        Ok(slot)
-    }
-}
-
-struct Slot {
-    hub: Arc<WatchHub>,
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        let before = self.hub.watchers.fetch_sub(1, Ordering::Relaxed);
-        self.hub.metrics.watchers(before.saturating_sub(1));
+        self.metrics.watchers(subscriptions.len() + 1);
+        Ok(subscriptions.add(filter))
     }
 }
 
 pub struct Watcher {
     hub: Arc<WatchHub>,
     log: Arc<dyn ChangeLog>,
-    filter: Filter,
+    subscription: Arc<Subscription>,
     scope: WatchScope,
-    head: watch::Receiver<Head>,
+    report_request: watch::Receiver<Option<(u64, Instant)>>,
     /// The next revision to deliver. All earlier revisions have been delivered or filtered out.
     next: u64,
     /// The first delivered revision for which no report has been requested.
@@ -342,7 +294,14 @@ pub struct Watcher {
     connection: Option<CancellationToken>,
     /// Fires when the next bookmark is due.
     bookmark: Pin<Box<Sleep>>,
-    _slot: Slot,
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        let mut subscriptions = self.hub.subscriptions.lock();
+        subscriptions.remove(&self.subscription);
+        self.hub.metrics.watchers(subscriptions.len());
+    }
 }
 
 impl Watcher {
@@ -354,15 +313,14 @@ impl Watcher {
     /// Returns the next batch. Any error ends the watch. This method is cancel safe.
     pub async fn next(&mut self) -> Result<WatchBatch> {
         loop {
-            let head = *self.head.borrow_and_update();
-            if head.stopped {
+            let report_request = *self.report_request.borrow_and_update();
+            let head = self.hub.subscriptions.lock().skip(&self.subscription, &mut self.next);
+            let Some(head) = head else {
                 return Err(ServiceError::not_ready("it is shutting down; watch another node"));
-            }
+            };
             self.scope.check(wall_clock_ms())?;
             let is_requested = |first: &mut u64| {
-                head.report_requested.is_some_and(|(report_requested, _)| {
-                    (*first..self.next).contains(&report_requested)
-                })
+                report_request.is_some_and(|(revision, _)| (*first..self.next).contains(&revision))
             };
             let report = self.unreported.take_if(is_requested).is_some();
             let now = Instant::now();
@@ -372,7 +330,7 @@ impl Watcher {
                 self.bookmark.as_mut().reset(now + pause);
                 // If the watch starts at a future revision, don't report a revision that doesn't
                 // exist yet.
-                let revision = self.next.saturating_sub(1).min(head.revision);
+                let revision = self.next.saturating_sub(1).min(head);
                 return Ok(WatchBatch { revision, changes: Vec::new(), report });
             }
             if let Some(batch) = self.pending.pop_front() {
@@ -390,22 +348,21 @@ impl Watcher {
                 }
                 continue;
             }
-            self.pull().await?;
+            self.pull(head).await?;
             if self.pending.is_empty() {
                 self.wait().await;
             }
         }
     }
 
-    async fn pull(&mut self) -> Result<()> {
+    async fn pull(&mut self, head: u64) -> Result<()> {
         // The previous batches have been sent by now, so release their reservation.
         self.reservation = None;
-        let head = self.head.borrow().revision;
         if self.next > head {
             return Ok(());
         }
-        let recent = self.hub.ring.lock().from(self.next);
-        if recent.is_empty() { self.read_log().await } else { self.take(recent).await }
+        let recent = self.hub.ring.lock().range(self.next, head);
+        if recent.is_empty() { self.read_log(head).await } else { self.take(recent).await }
     }
 
     /// Returns the size of the changes that match the filter. Other changes are dropped without
@@ -416,7 +373,7 @@ impl Watcher {
     }
 
     fn accepts(&self, change: &Change) -> bool {
-        self.filter.accepts(change) && self.scope.shows(&change.entry.address)
+        self.subscription.filter.accepts(change) && self.scope.shows(&change.entry.address)
     }
 
     fn select(&self, batch: &WatchBatch) -> Vec<Change> {
@@ -443,12 +400,13 @@ impl Watcher {
         Ok(())
     }
 
-    async fn read_log(&mut self) -> Result<()> {
-        let head = self.head.borrow().revision;
+    async fn read_log(&mut self, head: u64) -> Result<()> {
         let (log, next) = (self.log.clone(), self.next);
+        let reader = self.hub.log_readers.acquire().await;
         let read = tokio::task::spawn_blocking(move || log.changes(next, PULL_REVISIONS))
             .await
             .map_err(|error| unreadable(&error.to_string()))?;
+        drop(reader);
         if matches!(read, Err(ServiceError::RevisionCompacted { .. })) {
             self.hub.metrics.watch_compacted();
         }
@@ -464,12 +422,13 @@ impl Watcher {
         self.take(pending).await
     }
 
-    /// Waits until a change is applied, the access policy changes, the hub stops, or a bookmark is
-    /// due.
+    /// Waits until a matching change is applied, the caller's permissions change, the hub stops, or
+    /// a bookmark is due.
     async fn wait(&mut self) {
         tokio::select! {
+            () = self.subscription.wake.notified() => {}
             // This cannot fail, because the watcher keeps the hub and its sender alive.
-            _ = self.head.changed() => {}
+            _ = self.report_request.changed(), if self.unreported.is_some() => {}
             () = self.scope.changed() => {}
             () = self.bookmark.as_mut() => {}
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use llm_config_domain::tenants::TenantPattern;
 use llm_config_domain::{Action, Environment, Layers, limits, query};
 use llm_config_replica::{Replica, wall_clock_ms};
 
@@ -50,18 +51,18 @@ impl Service {
     /// Opens a watch. Errors that occur after the watch has started are returned by the stream.
     pub async fn watch(&self, context: &Context, request: WatchRequest) -> Result<Watcher> {
         let work = async {
-            let filter = filter(&request)?;
+            let (filter, required) = filter(&request)?;
             self.authorize(context, &[]).await?;
             let scope = WatchScope::new(
                 self.inner.guards.access.clone(),
                 context.caller.clone(),
-                filter.layers.clone(),
+                required.clone(),
                 filter.environment,
             )
             .with_session_check(self.replica());
             if let Some(need) = scope.denied() {
                 let environment = filter.environment.unwrap_or(Environment::Base);
-                let address = filter.layers.as_ref().map(|layers| layers[0].any_key(environment));
+                let address = required.as_ref().map(|layers| layers[0].any_key(environment));
                 return Err(self.deny_at(&context.caller, Some(Action::Read), need, address).await);
             }
             if !self.replica().recovered() {
@@ -94,7 +95,8 @@ impl Service {
     }
 }
 
-fn filter(request: &WatchRequest) -> Result<Filter> {
+/// Returns the filter and the namespaces that the caller must be able to read.
+fn filter(request: &WatchRequest) -> Result<(Filter, Option<Layers>)> {
     let non_empty = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     check_prefix("prefix", &request.prefix, limits::KEY_BYTES_MAX)?;
     check_prefix("namespace_prefix", &request.namespace_prefix, limits::NAMESPACE_BYTES_MAX)?;
@@ -102,14 +104,21 @@ fn filter(request: &WatchRequest) -> Result<Filter> {
         let reason = "cannot be combined with namespace; specify only one of them";
         return Err(ServiceError::invalid("namespace_prefix", reason));
     }
-    Ok(Filter {
-        layers: non_empty(&request.namespace).map(|text| Layers::parse(&text)).transpose()?,
-        namespace_prefix: request.namespace_prefix.clone(),
+    let scope = non_empty(&request.namespace).map(|text| TenantPattern::or_layers(&text));
+    let (parent, layers) = scope.transpose()?.unzip();
+    let (namespace_prefix, required) = match parent.flatten().zip(layers.as_ref()) {
+        Some((parent, shared)) => (format!("{parent}/"), Some(shared.below(parent))),
+        None => (request.namespace_prefix.clone(), layers.clone()),
+    };
+    let filter = Filter {
+        layers,
+        namespace_prefix,
         prefix: request.prefix.clone(),
         environment: non_empty(&request.environment)
             .map(|text| Environment::parse(&text))
             .transpose()?,
-    })
+    };
+    Ok((filter, required))
 }
 
 /// A watch request. If the namespace or environment is omitted, the watch covers all of them.

@@ -74,23 +74,32 @@ impl Service {
         command: Command,
     ) -> Result<Result<Commit, Rejection>> {
         let idempotent = command.request.is_some();
+        let next_audit_record = match context.clearance {
+            Some(Clearance::Bypass(_)) => Some(query::meta(&self.replica().view())?.audit.next),
+            _ => None,
+        };
         let result = self.replica().propose(command, context.deadline).await;
         let reply = result.map_err(|error| ServiceError::from_propose_error(error, idempotent))?;
         let (revision, replayed) = (reply.revision, reply.replayed);
-        if matches!(context.clearance, Some(Clearance::Bypass(_))) && !replayed {
-            self.count_bypass(context);
+        if let Some(sequence) = next_audit_record.filter(|_| !replayed) {
+            self.count_bypass(context, sequence);
         }
         Ok(reply.result.map(|outcome| Commit { outcome, revision, replayed }))
     }
 
     /// Counts the request's bypass, if the state machine recorded one. A bypass reason has no effect
-    /// on an unprotected entry.
-    fn count_bypass(&self, context: &Context) {
-        let latest = AuditQuery { limit: 100, ..AuditQuery::default() };
-        let Ok(records) = audit::records(&self.replica().view(), &latest) else { return };
+    /// on an unprotected entry. Only the audit records from `sequence` onward can belong to the request.
+    fn count_bypass(&self, context: &Context, sequence: u64) {
+        let query = AuditQuery {
+            kind: Some(AuditKind::PolicyBypass),
+            oldest_first: true,
+            after: sequence.checked_sub(1),
+            limit: limits::PAGE_LIMIT_MAX,
+            ..AuditQuery::default()
+        };
+        let Ok(records) = audit::records(&self.replica().view(), &query) else { return };
         let mut events = records.page.items.into_iter().map(|record| record.event);
-        let event = events.find(|event| event.request_id == *context.caller.request_id);
-        if event.is_some_and(|event| event.kind == AuditKind::PolicyBypass) {
+        if events.any(|event| event.request_id == *context.caller.request_id) {
             self.inner.metrics.audit_event(AuditKind::PolicyBypass.as_str());
         }
     }

@@ -5,7 +5,8 @@ use llm_config_domain::identity::{
     UserSession,
 };
 use llm_config_domain::{
-    Approvals, Credential, Environment, Operation, PolicyScope, Scope, SetPolicy, Token,
+    Approvals, AuditEvent, AuditKind, Credential, DataKey, Environment, KeyRotation, Operation,
+    PolicyScope, Scope, SetPolicy, Token,
 };
 
 const ISSUER: &str = "https://issuer.example";
@@ -48,10 +49,30 @@ pub fn operations() -> Vec<Operation> {
         required: Some(Approvals { people: 2, checks: vec!["evals".into()] }),
         comment: String::new(),
     };
+    let rotation = KeyRotation { generation: 1, master_id: vec![1; 8].into(), started_at_ms: 0 };
+    let (master_id, wrapped) = (rotation.master_id.clone(), vec![4; 64].into());
+    let key =
+        DataKey { owner: "test".into(), version: 2, master_id, wrapped, ..DataKey::default() };
+    let denial = AuditEvent {
+        kind: AuditKind::AccessDenied,
+        actor: "dee".into(),
+        principal: String::new(),
+        source: String::new(),
+        request_id: String::new(),
+        node: 1,
+        targets: Vec::new(),
+        comment: String::new(),
+        detail: "401".into(),
+    };
     let others = [
         Operation::CreateToken(token),
         Operation::SetPolicy(policy),
         Operation::AdvanceNotifications(1),
+        Operation::StartKeyRotation(rotation),
+        Operation::AddDataKey(key),
+        // These records complete a block of the audit index.
+        Operation::Record(vec![denial; 64]),
+        Operation::Sweep,
     ];
     identities.into_iter().map(Operation::Identity).chain(others).collect()
 }

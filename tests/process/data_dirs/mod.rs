@@ -15,7 +15,7 @@ use llm_config_domain::{
     Environment, Grant, JsonValue, Namespace, Operation, Origin, Reader, Role, Rollback, Scope,
     Sealed, Set, Step, Token, Transition, Txn, TxnOp, Value, query,
 };
-use llm_config_replica::{Advertise, Config, Observer, Replica, Tuning};
+use llm_config_replica::{Advertise, Config, Observer, Op, Replica, Tuning};
 use serde_json::json;
 
 use llm_config_tests::{Cluster, wait_for};
@@ -31,7 +31,7 @@ struct NoopObserver;
 impl Observer for NoopObserver {
     fn applied(&self, _revision: u64, _changes: &[Change]) {}
 
-    fn access_changed(&self, _: &dyn Reader) {}
+    fn access_changed(&self, _: &dyn Reader, _: Option<&[Op]>) {}
 
     fn reset(&self, _revision: u64) {}
 }
@@ -106,6 +106,7 @@ fn security() -> Vec<Operation> {
         master_id: vec![1; 8].into(),
         wrapped: vec![2; 64].into(),
         created_at_ms: 0,
+        generation: 0,
     };
     let ciphertext = Sealed { key_version: 1, version: 1, bytes: vec![3; 48].into() };
     let Operation::Set(plain) = set("secret", "0") else {
@@ -204,6 +205,8 @@ pub fn generate_fixture(fixture: &Path) {
         "/api/v1/auth/roles/alerts",
         "/api/v1/resolve/test?env=production",
         "/api/v1/policies",
+        "/api/v1/admin/keys/status",
+        "/api/v1/audit?actor=dee&order=oldest&limit=1",
         "/api/v1/auth/bindings",
         "/api/v1/auth/users",
         "/api/v1/rollouts",

@@ -104,7 +104,8 @@ async fn pending_in(client: &Client, root: &str, environment: &str) -> anyhow::R
         "" => (Vec::new(), String::new()),
         root => (pending(root).await?, format!("{root}/")),
     };
-    match pending("").await {
+    let descendants = if root.is_empty() { String::new() } else { format!("{prefix}*") };
+    match pending(&descendants).await {
         Err(error) if requires_namespace(&error) => {
             ensure!(
                 !root.is_empty(),
@@ -123,12 +124,12 @@ async fn pending_in(client: &Client, root: &str, environment: &str) -> anyhow::R
                 changes.extend(pending(namespace).await?);
             }
         }
-        all => changes.extend(all?.into_iter().filter(|item| item.namespace.starts_with(&prefix))),
+        found => changes.extend(found?),
     }
     Ok(views(changes))
 }
 
-/// Returns true if an older node rejected a request for the proposals of all namespaces.
+/// Returns true if an older node rejected a request for the proposals of several namespaces.
 fn requires_namespace(error: &anyhow::Error) -> bool {
     rejection(error).is_some_and(|rejection| {
         rejection.code == "INVALID_ARGUMENT"
@@ -228,6 +229,14 @@ pub(crate) async fn find(
 async fn find_target(session: &Session, target: ChangeTarget) -> anyhow::Result<Change> {
     let (namespace, id) = target.into_parts();
     if let Some(namespace) = namespace {
+        // Without --env, the ID determines the environment. Older nodes reject this lookup.
+        if session.global.env.is_none() {
+            match find(&session.client, "*", "", &id).await {
+                Ok(change) if change.namespace == namespace => return Ok(change),
+                Err(error) if rejection(&error).is_none() => return Err(error),
+                _ => {}
+            }
+        }
         return find(&session.client, &namespace, &session.global.environment(), &id).await;
     }
     let change = find(&session.client, "*", "", &id).await;

@@ -24,7 +24,12 @@ pub(super) async fn list(
 
 pub(super) fn rejections<'c>(problems: impl Iterator<Item = (&'c ClientView, &'c str)>) -> String {
     let describe = |(client, problem): (&ClientView, _)| {
-        format!("{} ({})", name(&client.name), one_line(problem))
+        let rejection = format!("{} ({})", name(&client.name), one_line(problem));
+        // The invalid value can be in another layer, such as a tenant's.
+        match client.namespace.contains(',') {
+            true => format!("{rejection} in {}", one_line(&client.namespace)),
+            false => rejection,
+        }
     };
     let mut rejections: Vec<String> = problems.map(describe).collect();
     // Workers of the same application share a name.

@@ -18,6 +18,7 @@ use crate::error::Usage;
 use crate::output::diff::{self, Preview, State};
 use crate::output::view::{EntryView, entries_table, raw};
 use crate::output::{self, Paint};
+use crate::session::hints::{self, Lookup};
 use crate::session::signals::Signals;
 use crate::session::{Session, dry_run};
 use editor::Workspace;
@@ -33,7 +34,10 @@ pub(crate) async fn run(session: &Session, args: Edit) -> anyhow::Result<()> {
         reveal: args.reveal,
         ..Default::default()
     };
-    let entry = session.client.get(request).await?;
+    let result = session.client.get(request.clone()).await;
+    let entry =
+        hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
+            .await?;
     if entry.secret && args.propose.why.is_some() {
         let reason = "proposals cannot contain secrets; remove --propose";
         return Err(Usage(reason.to_owned()).into());

@@ -4,6 +4,7 @@ use llm_config_values::json::{self, Tree, quoted};
 use serde_json::value::RawValue;
 
 use crate::error::Usage;
+use crate::formats::size::{self, Layout};
 
 /// The prefix for error lines inserted above the value. Valid JSON never starts with it.
 const MESSAGE_PREFIX: &str = "# ";
@@ -64,6 +65,7 @@ impl Form {
         if json.trim().is_empty() {
             return Err("the file is empty".to_owned());
         }
+        size::check_json(&json, Layout::Value).map_err(|error| error.to_string())?;
         serde_json::from_str(&json).map_err(|error| format!("invalid JSON: {error}"))
     }
 

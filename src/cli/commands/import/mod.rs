@@ -19,6 +19,7 @@ use crate::commands::{changes, value};
 use crate::error::{Usage, rejected_operation};
 use crate::formats::document::{self, Entries};
 use crate::formats::litellm;
+use crate::formats::size::Layout;
 use crate::output;
 use crate::session::{Session, dry_run};
 use plan::{Destination, Plan, Scope, plan};
@@ -51,7 +52,17 @@ struct ApplyOptions<'a> {
 }
 
 pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()> {
-    let entries = document::read(&import.file, import.format, FILE_BYTES_MAX, document::entries)?;
+    ensure!(
+        !import.is_swapped(),
+        Usage("pass the namespace first: llm-config import NS FILE".to_owned())
+    );
+    let entries = document::read(
+        import.file(),
+        import.format,
+        Layout::Entries,
+        FILE_BYTES_MAX,
+        document::entries,
+    )?;
     let entries = skip_workflows(entries, import);
     // Check the raw text first to avoid parsing most values.
     let is_corrupt = |value: &RawValue| {
@@ -78,7 +89,7 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         say!("{}", plaintext_warning(&credential_keys));
     }
     let destination = Destination {
-        namespace: &import.namespace,
+        namespace: &import.namespace(),
         environment: &session.global.environment(),
         comment: &import.comment.text,
         secret: import.secret,
@@ -105,7 +116,7 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
 fn skip_workflows(mut entries: Entries, import: &Import) -> Entries {
     let (mut rollouts, mut proposals) = (Vec::new(), Vec::new());
     entries.retain(|(key, value)| {
-        match Workflow::of(&import.namespace, key, value.get().as_bytes()) {
+        match Workflow::of(&import.namespace(), key, value.get().as_bytes()) {
             Some(Workflow::Rollout) if !import.include_rollouts => rollouts.push(key.clone()),
             Some(Workflow::Proposal) => proposals.push(key.clone()),
             Some(Workflow::Rollout) => {
@@ -183,6 +194,10 @@ async fn apply(
         }
         if !plan.blank.is_empty() && !options.empty_secrets {
             return Err(value::blank(&list(plan.blank.iter().map(String::as_str))).into());
+        }
+        // With --in-parts, the server would reject the value only after the earlier parts are written.
+        if let Some(step) = plan.steps.iter().find(|step| step.is_oversized()) {
+            bail!("{}; nothing was written", Layout::Entries.too_large(&step.key));
         }
         let mask_count = plan.masked;
         let report_masked = || {

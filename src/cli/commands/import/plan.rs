@@ -16,6 +16,7 @@ use crate::commands::txn::{BYTES_MAX, OPERATIONS_MAX};
 use crate::commands::value;
 use crate::commands::workflow::Workflow;
 use crate::formats::document::Entries;
+use crate::formats::size::VALUE_BYTES_MAX;
 use crate::formats::{langfuse, litellm};
 use crate::output::diff::{Preview, State};
 
@@ -45,6 +46,10 @@ impl Step {
             _ => {}
         }
         self.op
+    }
+
+    pub(super) fn is_oversized(&self) -> bool {
+        matches!(&self.op.op, Some(Op::Set(set)) if set.value.len() > VALUE_BYTES_MAX)
     }
 
     fn bytes(&self) -> usize {
@@ -272,7 +277,7 @@ mod tests {
             ("text", "1.0", false),
         ]);
         let entries = file(&[
-            ("same", "{ \"b\": 2, \"a\": 1 }"),
+            ("same", "{ \"a\": 1, \"b\": 2 }"),
             ("other", "2"),
             ("new", "[ 1 ]"),
             ("text", "1.00"),

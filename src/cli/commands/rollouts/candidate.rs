@@ -2,12 +2,10 @@
 
 use std::path::Path;
 
-use serde_json::value::RawValue;
-
 use crate::args::Candidate;
 use crate::commands::value;
 use crate::error::Usage;
-use crate::formats::{document, input};
+use crate::formats::input;
 
 /// Larger than the server's limit, so that the server reports oversized values.
 const BYTES_MAX: u64 = 16 << 20;
@@ -20,7 +18,9 @@ pub(super) fn read(args: &Candidate) -> anyhow::Result<String> {
     let is_file = path.metadata().is_ok_and(|metadata| !metadata.is_dir());
     let text = || args.value.to_str().ok_or_else(|| Usage("VALUE is not UTF-8".to_owned()));
     if args.string && is_stdin {
-        return Ok(serde_json::to_string(&input::text(path, BYTES_MAX)?)?);
+        let json = serde_json::to_string(&input::text(path, BYTES_MAX)?)?;
+        value::warn_if_blank(&json);
+        return Ok(json);
     }
     if args.string {
         let text = text()?;
@@ -34,9 +34,7 @@ pub(super) fn read(args: &Candidate) -> anyhow::Result<String> {
         if text().is_ok_and(|text| input::json(text).is_ok()) {
             say!("reading the new value from the file {}", path.display());
         }
-        return document::read(path, args.format, BYTES_MAX, |json| {
-            Ok(serde_json::from_str::<&RawValue>(json)?.get().to_owned())
-        });
+        return value::read_document(path, args.format);
     }
     let json = value::json(text()?, "check the path, or add --string to use it as a string");
     let json = json.map_err(|reason| Usage(format!("VALUE is not a file and {reason}")))?;

@@ -10,11 +10,12 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use llm_config_values::json::Tree;
 use llm_config_values::likely_cause;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::options::DuplicateKeyPolicy;
+use serde_saphyr::options::{DuplicateKeyPolicy, NonFiniteFloatPolicy};
 use serde_saphyr::{Error, Location, Spanned};
 
 pub(crate) use llm_config_values::yaml::{document, number, of};
 
+use crate::formats::size::{self, Layout};
 use crate::formats::warnings::Warnings;
 pub(crate) use scalars::Reader;
 use scalars::{
@@ -24,29 +25,21 @@ use scalars::{
 
 /// Parses a single YAML document, preserving number literals. Adds a warning for each value that
 /// YAML 1.1 and 1.2 interpret differently.
-pub(crate) fn read(text: &str, reader: Reader, warnings: &mut Warnings) -> anyhow::Result<Tree> {
-    // The parser's default limits are meant for small, untrusted inputs. Keep only the limits on
-    // alias expansion, since that is the only way a small file can produce a huge value.
-    let options = serde_saphyr::options! {
-        strict_booleans: true,
-        leading_zero_numbers_as_strings: true,
-        with_snippet: false,
-        duplicate_keys: match reader {
-            Reader::Any => DuplicateKeyPolicy::Error,
-            Reader::Python => DuplicateKeyPolicy::PassThrough,
-        },
-        // Preserve numbers that overflow an f64.
-        non_finite_float_policy: serde_saphyr::options::NonFiniteFloatPolicy::PassThrough,
-        budget: serde_saphyr::budget! {
-            max_events: usize::MAX,
-            max_nodes: usize::MAX,
-            max_total_scalar_bytes: usize::MAX,
-            max_reader_input_bytes: None,
-            max_aliases: usize::MAX,
-            max_merge_keys: usize::MAX,
-            enforce_alias_anchor_ratio: false,
-        },
+pub(crate) fn read(
+    text: &str,
+    reader: Reader,
+    layout: Layout,
+    warnings: &mut Warnings,
+) -> anyhow::Result<Tree> {
+    let mut options = size::check_yaml(text, layout)?;
+    options.strict_booleans = true;
+    options.leading_zero_numbers_as_strings = true;
+    options.duplicate_keys = match reader {
+        Reader::Any => DuplicateKeyPolicy::Error,
+        Reader::Python => DuplicateKeyPolicy::PassThrough,
     };
+    // Preserve numbers that overflow an f64.
+    options.non_finite_float_policy = NonFiniteFloatPolicy::PassThrough;
     let mut documents: Vec<Spanned<Node>> = serde_saphyr::from_multiple_with_options(text, options)
         .map_err(|error| anyhow!(reason(&error)))?;
     match documents.len() {
@@ -58,7 +51,7 @@ pub(crate) fn read(text: &str, reader: Reader, warnings: &mut Warnings) -> anyho
 
 /// Deserializes a value from YAML.
 pub(crate) fn typed<T: DeserializeOwned>(text: &str) -> anyhow::Result<T> {
-    let options = serde_saphyr::options! { with_snippet: false };
+    let options = llm_config_yaml::check(text, None)?;
     ensure!(!text.trim().is_empty(), "file is empty");
     serde_saphyr::from_str_with_options(text, options).map_err(|error| {
         let cause =
@@ -74,9 +67,6 @@ fn reason(error: &Error) -> String {
             expected.clone()
         }
         Error::SerdeUnknownVariant { expected, .. } => format!("one of {}", expected.join(", ")),
-        Error::Budget { .. } | Error::AliasReplayLimitExceeded { .. } => {
-            return "aliases expand to too many values".to_owned();
-        }
         other => return other.render_with_formatter(&serde_saphyr::UserMessageFormatter),
     };
     let location = error.location().map(|at| format!("line {}: ", at.line())).unwrap_or_default();
@@ -260,7 +250,7 @@ mod tests {
     use llm_config_values::json;
 
     fn read(text: &str) -> anyhow::Result<Tree> {
-        super::read(text, Reader::Any, &mut Warnings::default())
+        super::read(text, Reader::Any, Layout::Value, &mut Warnings::default())
     }
 
     fn raw(text: &str) -> Box<RawValue> {
@@ -334,7 +324,7 @@ mod tests {
         let file = "a: yes\nb: OFF\nc: 'on'\nd: yES\ne: y\nf: 1e-6\ng: 2024-10-21\nh: 2024-10-21-preview\n\
                     a: No\n8: {<<: &m {x: 1, y: 2}, x: on}\n'9': 1\n";
         let mut warnings = Warnings::default();
-        let tree = super::read(file, Reader::Python, &mut warnings).unwrap();
+        let tree = super::read(file, Reader::Python, Layout::Litellm, &mut warnings).unwrap();
         assert_eq!(
             tree.compact(),
             r#"{"a":false,"b":false,"c":"on","d":"yES","e":"y","f":1e-6,"g":"2024-10-21","h":"2024-10-21-preview","8":{"x":true,"y":2},"9":1}"#

@@ -450,3 +450,24 @@ async fn cache_file_preserves_staleness() {
         node.reply(std::iter::repeat_n(Reply::Break, 1000));
     }
 }
+
+#[tokio::test]
+async fn refresh_reloads_only_stale_values() {
+    let (node, minute) = (node().await, Duration::from_secs(60));
+    let proxy = Proxy::start(node.address, Mode::Pass).await;
+    let config = live(&proxy.endpoint()).await.unwrap();
+    wait_until("the watch starts", || !node.watched().is_empty()).await;
+    // The watch doesn't deliver this change.
+    node.store(6, "limit", "2");
+    assert_eq!((config.refresh(minute, minute).await, config.get().limit), (true, 1));
+    assert_eq!((config.refresh(Duration::ZERO, minute).await, config.get().limit), (true, 2));
+
+    proxy.set(Mode::HalfOpen);
+    assert!(!config.refresh(Duration::ZERO, Duration::from_millis(100)).await);
+    node.store(7, "limit", "3");
+    proxy.set(Mode::Pass);
+    assert_eq!((config.refresh(Duration::ZERO, minute).await, config.get().limit), (true, 3));
+
+    node.store(8, "limit", "false");
+    assert_eq!((config.refresh(Duration::ZERO, minute).await, config.get().limit), (false, 3));
+}

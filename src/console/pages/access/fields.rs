@@ -1,56 +1,106 @@
-//! The roles, scope and expiration that tokens and bindings have in common.
+//! The roles, scope and expiration that tokens, bindings and roles have in common.
 
-use llm_config_domain::{Action, Environment, Scope};
+use llm_config_domain::{Action, Environment, Grant, Scope};
+use llm_config_service::CreateTokenRequest;
+use llm_config_service::error::{Result, ServiceError};
 use maud::{Markup, html};
 
 use crate::request::{ConsoleCall, Fields};
+use crate::ui::widgets::{input, select, text};
 
 /// Expiration options, in days. Users without the `auth` permission get the first two.
 const DAYS: [(&str, &str); 4] =
     [("1", "1 day"), ("30", "30 days"), ("365", "1 year"), ("", "Never")];
+/// The expiration option that leaves an existing binding's expiration unchanged.
+pub(super) const KEEP: &str = "keep";
+/// The actions that have no effect in a grant with a scope.
+pub(super) const CLUSTER_WIDE: [Action; 4] =
+    [Action::Audit, Action::Auth, Action::Cluster, Action::Backup];
 
-pub(super) fn grant_fields(
-    call: &ConsoleCall,
-    id_prefix: &str,
-    form: &Fields,
-    roles: &[String],
-) -> Markup {
+pub(super) fn grant_fields(call: &ConsoleCall, form: &Fields) -> Markup {
+    let ((mut roles, is_complete), selected) =
+        (call.service.grantable_roles(&call.context()), form.all("role"));
+    // Saving the form must not drop a role that isn't offered.
+    roles.extend(selected.iter().filter(|role| !roles.contains(role)).cloned().collect::<Vec<_>>());
     let lifetimes = if call.can_cluster_wide(Action::Auth) { &DAYS } else { &DAYS[..2] };
+    let unchanged = form.has("created").then_some((KEEP, "Unchanged"));
     html! {
         fieldset {
             legend { "Roles" }
-            @for role in roles {
-                label { input type="checkbox" name="role" value=(role) checked[form.all("role").contains(role)]; " " (role) }
-            }
+            @for role in &roles { label { input type="checkbox" name="role" value=(role) checked[selected.contains(role)]; " " (text(role)) } }
+            @if !is_complete { (input("Custom roles (separated by spaces)", "custom_roles", form.text("custom_roles"))) }
         }
+        (scope_fields(form, "", "Selecting an environment also allows reading the environments that it inherits from. Promoting requires access to both the source and target environments."))
+        (select("Expiration", "days", form.text("days"), unchanged.into_iter().chain(lifetimes.iter().copied())))
+    }
+}
+
+/// Renders the fields of a scope. `suffix` distinguishes several scopes in one form.
+pub(super) fn scope_fields(form: &Fields, suffix: &str, hint: &str) -> Markup {
+    let [environment, namespaces] =
+        ["environment", "namespaces"].map(|name| format!("{name}{suffix}"));
+    html! {
+        (input("Namespaces, including their children (comma-separated, defaults to all)", &namespaces, form.text(&namespaces)))
         fieldset {
             legend { "Environments (defaults to all)" }
-            @for environment in Environment::ALL {
-                label { input type="checkbox" name="environment" value=(environment) checked[form.all("environment").contains(&environment.to_string())]; " " (environment) }
+            @for option in Environment::ALL {
+                label { input type="checkbox" name=(environment) value=(option) checked[form.all(&environment).contains(&option.to_string())]; " " (option) }
             }
-            p.hint { "Inherited values are always readable. Promoting requires access to both the source and target environments." }
-        }
-        div.field {
-            label for={ (id_prefix) "namespaces" } { "Namespaces (one per line, defaults to all)" }
-            textarea id={ (id_prefix) "namespaces" } name="namespaces" rows="2" { (form.text("namespaces")) }
-        }
-        div.field {
-            label for={ (id_prefix) "days" } { "Expiration" }
-            select id={ (id_prefix) "days" } name="days" {
-                @for (days, label) in lifetimes { option value=(days) selected[*days == form.text("days")] { (label) } }
-            }
+            small { (hint) }
         }
     }
 }
 
-pub(super) fn format_scope(scope: &Scope) -> String {
-    let namespaces: Vec<_> = scope.namespaces.iter().map(|namespace| namespace.as_str()).collect();
-    let environments: Vec<_> =
-        scope.environments.iter().map(|environment| environment.as_str()).collect();
-    match (namespaces.join(", "), environments.join(", ")) {
-        (all, environments) if all.is_empty() && environments.is_empty() => "global".to_owned(),
-        (all, environments) if all.is_empty() => environments,
-        (names, all) if all.is_empty() => names,
-        (names, environments) => format!("{names} in {environments}"),
+/// Returns the form values that [`scope_fields`] shows for a stored scope.
+pub(super) fn scope_values(scope: &Scope, suffix: &str) -> Vec<(String, String)> {
+    let environments = scope
+        .environments
+        .iter()
+        .map(|environment| (format!("environment{suffix}"), environment.to_string()));
+    environments.chain([(format!("namespaces{suffix}"), join(&scope.namespaces, ""))]).collect()
+}
+
+pub(super) fn words(list: &str) -> Vec<String> {
+    list.replace(',', " ").split_whitespace().map(str::to_owned).collect()
+}
+
+fn join(items: &[impl ToString], if_empty: &str) -> String {
+    let items: Vec<_> = items.iter().map(ToString::to_string).collect();
+    if items.is_empty() { if_empty.to_owned() } else { items.join(", ") }
+}
+
+/// Renders the actions that grants allow, and where.
+pub(super) fn grants(grants: &[Grant]) -> Markup {
+    let mut grants = grants.to_vec();
+    grants.retain_mut(|Grant { actions, scope }| {
+        actions.retain(|action| scope.is_everywhere() || !CLUSTER_WIDE.contains(action));
+        !actions.is_empty()
+    });
+    html! {
+        @if grants.is_empty() { span.error { "None" } }
+        @for Grant { actions, scope } in &grants {
+            @if Action::ALL.iter().all(|action| actions.contains(action)) { "all permissions" } @else { (join(actions, "")) }
+            small { (text(join(&scope.namespaces, "all namespaces"))) " in " (join(&scope.environments, "all environments")) }
+        }
     }
+}
+
+pub(super) fn parse_token_form(call: &ConsoleCall) -> Result<CreateTokenRequest> {
+    let mut roles = call.form.all("role");
+    roles.extend(words(call.form.text("custom_roles")));
+    if roles.is_empty() {
+        return Err(ServiceError::invalid("roles", "select at least one role"));
+    }
+    let days = if call.form.text("days") == KEEP { None } else { call.form.number("days")? };
+    Ok(CreateTokenRequest {
+        name: call.form.text("name").trim().to_owned(),
+        roles,
+        namespaces: words(call.form.text("namespaces")),
+        environments: call.form.all("environment"),
+        expires_in_seconds: days.map(|days| days.saturating_mul(86_400)),
+        certificate: None,
+        service: call.form.has("service"),
+        // Pages from nodes of older releases have this field.
+        subject: call.form.non_empty("subject").map(|name| name.trim().to_owned()),
+    })
 }

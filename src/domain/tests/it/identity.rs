@@ -11,19 +11,19 @@ use llm_config_domain::{
 
 use crate::security::{bootstrapped_store, run, set};
 
-fn ada() -> Profile {
+pub(crate) fn ada() -> Profile {
     let id = UserId { issuer: "https://id.example".into(), subject: "u-1".into() };
     Profile { id, name: "ada".into(), groups: vec!["Team".into()], roles: vec!["admin".into()] }
 }
 
-fn scope(namespace: &str, environment: Environment) -> Scope {
+pub(crate) fn scope(namespace: &str, environment: Environment) -> Scope {
     Scope {
         namespaces: vec![Namespace::parse(namespace).unwrap()],
         environments: vec![environment],
     }
 }
 
-fn binding(role: &str, scope: Scope) -> IdentityOperation {
+pub(crate) fn binding(role: &str, scope: Scope) -> IdentityOperation {
     IdentityOperation::CreateBinding(Binding {
         name: role.into(),
         issuer: ada().id.issuer,
@@ -38,12 +38,12 @@ fn binding(role: &str, scope: Scope) -> IdentityOperation {
     })
 }
 
-fn session(number: u8) -> UserSession {
+pub(crate) fn session(number: u8) -> UserSession {
     let session = Session { hash: vec![number; 32], expires_at_ms: 5_000, is_cli: false };
     UserSession { user: ada().id, session }
 }
 
-fn token(id: &str) -> Token {
+pub(crate) fn token(id: &str) -> Token {
     Token {
         id: id.into(),
         name: id.into(),
@@ -59,7 +59,7 @@ fn token(id: &str) -> Token {
     }
 }
 
-fn submit(store: &mut MemoryStore, operation: Operation) {
+pub(crate) fn submit(store: &mut MemoryStore, operation: Operation) {
     run(store, 1, &Command::new("root", operation)).unwrap();
 }
 
@@ -162,22 +162,4 @@ fn oldest_session_is_closed_at_the_limit() {
     }
     let user = identity::user(&store, &ada().id.key()).unwrap().unwrap();
     assert!(user.session(&[0; 32]).is_none() && user.session(&[1; 32]).is_some());
-}
-
-#[test]
-fn full_token_table_keeps_expired_subject_tokens() {
-    let mut store = store();
-    let credential = Credential::Subject("ben".into());
-    submit(
-        &mut store,
-        Operation::CreateToken(Token { credential, expires_at_ms: 1, ..token("!") }),
-    );
-    for id in 0..limits::TOKENS_MAX {
-        submit(
-            &mut store,
-            Operation::CreateToken(Token { expires_at_ms: 1, ..token(&id.to_string()) }),
-        );
-    }
-    assert!(policy::token(&store, "0").unwrap().is_none());
-    assert!(policy::token(&store, "!").unwrap().is_some());
 }

@@ -1,7 +1,10 @@
 //! Integration tests for the state machine's public API.
 #![expect(clippy::unwrap_used, reason = "tests are expected to panic on failure")]
 
+mod access_growth;
+mod access_index;
 mod approvals;
+mod audit_index;
 mod identity;
 mod properties;
 mod rollouts;

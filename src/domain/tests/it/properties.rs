@@ -205,7 +205,7 @@ fn checked() -> impl Strategy<Value = Vec<CheckedSchema>> {
 
 fn new_data_key(owner: &str, version: u32) -> DataKey {
     let (master_id, wrapped) = (Bytes::from_static(b"m"), Bytes::from_static(b"w"));
-    DataKey { owner: owner.into(), version, master_id, wrapped, created_at_ms: 0 }
+    DataKey { owner: owner.into(), version, master_id, wrapped, ..DataKey::default() }
 }
 
 fn data_key() -> impl Strategy<Value = DataKey> {

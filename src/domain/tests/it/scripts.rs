@@ -335,7 +335,12 @@ fn operation(verb: &str, words: &[String]) -> Option<Operation> {
             version: arguments.word(1)?.parse().ok()?,
             master_id: "master".into(),
             wrapped: "wrapped".into(),
-            created_at_ms: 0,
+            ..DataKey::default()
+        }),
+        "rotate-keys" => Operation::StartKeyRotation(llm_config_domain::KeyRotation {
+            generation: arguments.u64(0)?,
+            master_id: "master".into(),
+            started_at_ms: 0,
         }),
         "drop-key" => Operation::DropDataKey(DropDataKey {
             owner: arguments.word(0)?.into(),

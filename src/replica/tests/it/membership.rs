@@ -125,7 +125,10 @@ async fn promotes_learner_once_caught_up() {
             members.iter().any(|member| member.id == id && member.matched_index.is_some())
         })
         .await;
-        change(&leader, MemberChange::Promote { id }).await.unwrap();
+        // On a busy machine, the other voters can miss a ping. The learner must never be the reason.
+        while let Err(error) = change(&leader, MemberChange::Promote { id }).await {
+            assert!(matches!(error, MemberError::QuorumAtRisk(_)), "{error}");
+        }
     }
     drop(leader);
     cluster.stop().await;

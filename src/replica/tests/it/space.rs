@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use llm_config_domain::{Command, Compact, Operation, query};
+use llm_config_domain::{
+    AuditEvent, AuditKind, AuditQuery, Command, Compact, Operation, audit, query,
+};
 use llm_config_replica::{ProposeError, Replica, Tuning};
 
 use crate::support::{Cluster, address, delete, eventually, set, set_large, test_deadline};
@@ -135,5 +137,34 @@ async fn purges_large_log_with_few_entries() {
     }
     eventually("the log is purged after a snapshot", || node.status().purged_index > 5).await;
     assert!(node.stats().snapshots_built > 0);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn shrinks_audit_log_that_fills_the_quota() {
+    const QUOTA: u64 = 20 << 20;
+    let cluster = Cluster::start_tuned(1, &Tuning { storage_quota_bytes: QUOTA, ..tuning() }).await;
+    let node = cluster.node(1);
+    let event = |_| AuditEvent {
+        kind: AuditKind::AccessDenied,
+        actor: "test".into(),
+        principal: String::new(),
+        source: String::new(),
+        request_id: String::new(),
+        node: 1,
+        targets: Vec::new(),
+        comment: (0..250).map(|_| format!("{:016x}", rand::random::<u64>())).collect(),
+        detail: String::new(),
+    };
+    let record = Command::new("test", Operation::Record((0..100).map(event).collect()));
+    let usage = || audit::usage(&node.view()).unwrap();
+    // On a slow machine, the limit is lowered before the records alone fill the quota.
+    while usage().bytes < QUOTA && usage().retention.max_bytes > QUOTA {
+        propose(node, record.clone()).await.unwrap();
+    }
+    wait_until_writable(node).await;
+    assert_eq!(usage().retention.max_bytes, QUOTA / 4);
+    let query = AuditQuery { kind: Some(AuditKind::AdminAuditRetention), ..AuditQuery::default() };
+    assert_eq!(audit::records(&node.view(), &query).unwrap().page.items[0].event.actor, "system");
     cluster.stop().await;
 }

@@ -16,7 +16,7 @@ use llm_config_domain::{
 };
 use llm_config_net::tls::NodeTls;
 use llm_config_replica::{
-    Advertise, Config, Join, MemberChange, MemberError, Observer, Replica, StartError, Tuning,
+    Advertise, Config, Join, MemberChange, MemberError, Observer, Op, Replica, StartError, Tuning,
 };
 use tonic::Request;
 
@@ -139,7 +139,7 @@ impl Observer for TestObserver {
         }
     }
 
-    fn access_changed(&self, _: &dyn Reader) {}
+    fn access_changed(&self, _: &dyn Reader, _: Option<&[Op]>) {}
 
     fn reset(&self, _revision: u64) {
         self.resets.fetch_add(1, Ordering::Relaxed);

@@ -8,7 +8,7 @@ use tonic::Request;
 use crate::support::grpc::*;
 use crate::support::*;
 
-const SERVICES: [&str; 10] = [
+const SERVICES: [&str; 11] = [
     "llmconfig.v1.BackupService",
     "llmconfig.v1.ChangeService",
     "llmconfig.v1.ClientService",
@@ -19,6 +19,7 @@ const SERVICES: [&str; 10] = [
     "llmconfig.v1.RolloutService",
     "llmconfig.v1.SchemaService",
     "llmconfig.v1.SecurityService",
+    "llmconfig.v1.TenantService",
 ];
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use futures::future::join_all;
-use llm_config_domain::{Command, Credential, Operation, Scope, Token, limits};
+use llm_config_domain::{Command, Credential, Operation, Scope, Token};
 use llm_config_net::tls::Names;
 use llm_config_replica::{Role, wall_clock_ms};
 use llm_config_server::peer::{ClientCertificate, PeerAddress};
@@ -717,32 +717,22 @@ async fn token_ids(node: &Api) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn full_token_table_retains_blocking_tokens() {
+async fn tokens_and_roles_are_paged_on_request() {
     let node = secured().await;
-    node.wait_until_upgraded().await;
-    let mut tokens = vec![
-        ("!ada".to_owned(), Credential::Subject("ada@example.com".into()), 1),
-        ("!robot".to_owned(), Credential::Certificate("robot.example.com".into()), 1),
-    ];
-    // Fill the table (the bootstrap token takes one row). The first 100 jobs have just expired.
-    tokens.extend((0..limits::TOKENS_MAX - 3).map(|job| {
-        let expires_at_ms = if job < 100 { wall_clock_ms() } else { 0 };
-        (format!("job-{job}"), Credential::Hash([0; 32]), expires_at_ms)
-    }));
-    store_tokens(&node, &tokens).await;
-
-    let body = json!({"name": "job", "roles": ["viewer"]});
-    let create = || node.post_as(ROOT, "/api/v1/auth/tokens", &body);
-    create().await.expect(201);
-    let ids = token_ids(&node).await;
-    assert_eq!(ids[..2], ["!ada", "!robot"]);
-
-    // Refill the table so that revoking the remaining expired job tokens cannot free enough space.
-    let free_rows = limits::TOKENS_MAX as usize - ids.len();
-    let more = (0..free_rows).map(|job| (format!("more-{job}"), Credential::Hash([0; 32]), 0));
-    store_tokens(&node, &more.collect::<Vec<_>>()).await;
-    create().await.problem(413, "PAYLOAD_TOO_LARGE");
-    assert_eq!(token_ids(&node).await[..2], ["!ada", "!robot"]);
+    let jobs = (0..101).map(|job| (format!("job-{job:03}"), Credential::Hash([job; 32]), 0));
+    store_tokens(&node, &jobs.collect::<Vec<_>>()).await;
+    assert_eq!(token_ids(&node).await.len(), 102);
+    for (query, last) in [("tokens?prefix=job", "job-100"), ("roles?limit=3", "viewer")] {
+        let first = node.get_as(ROOT, &format!("/api/v1/auth/{query}")).await.expect(200);
+        let cursor = first["next_cursor"].as_str().unwrap();
+        let path = format!("/api/v1/auth/{query}&cursor={cursor}");
+        let second = node.get_as(ROOT, &path).await.expect(200);
+        assert_eq!(column(&second["items"], "name"), [last]);
+        assert!(second["next_cursor"].is_null());
+    }
+    for query in ["tokens?limit=0", "roles?cursor=00"] {
+        node.get_as(ROOT, &format!("/api/v1/auth/{query}")).await.problem(400, "INVALID_ARGUMENT");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

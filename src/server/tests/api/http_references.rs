@@ -62,7 +62,8 @@ async fn wildcard_schema_applies_to_all_writes() {
 async fn references_must_resolve() {
     let node = node_with_schemas().await;
     let problem = put(&node, "prompt/a", &prompt("chta")).await.problem(422, "SCHEMA_VIOLATION");
-    let expected = json!([{"path": "/model", "message": "model/chta not found in base"}]);
+    let message = "model/chta not found in base; check the name, or create an entry under model/";
+    let expected = json!([{"path": "/model", "message": message}]);
     assert_eq!(problem["violations"], expected);
     let fallbacks = json!({"fallbacks": [{"chat": ["small"]}]});
     let problem = put(&node, "router_settings", &fallbacks).await;
@@ -77,6 +78,23 @@ async fn references_must_resolve() {
     node.create("app/model%2Fanthropic%2F*", "staging", json!([])).await;
     put(&node, "prompt/b", &prompt("anthropic/claude")).await.problem(422, "SCHEMA_VIOLATION");
     node.create("app/prompt%2Fb", "staging", prompt("anthropic/claude")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn model_entry_is_only_required_if_the_namespace_has_models() {
+    let node = node_with_schemas().await;
+    let plain = || set_op("prompt/a", prompt("gpt-4o-mini"));
+    txn(&node, "", &[plain(), delete("model/chat")]).await.expect(200);
+    txn(&node, "", &[plain()]).await.expect(200);
+    txn(&node, "", &[plain(), set_op("model/chat", json!([]))])
+        .await
+        .problem(422, "SCHEMA_VIOLATION");
+    // A schema without `x-entry-optional` always requires the entry.
+    schema(&node, "default_model", r#"{"x-entry": "model/"}"#).await;
+    put(&node, "default_model", &json!("gpt-4o-mini")).await.problem(422, "SCHEMA_VIOLATION");
+    // Production inherits the prompt, so its models count too.
+    node.create("app/model%2Fchat", "production", json!([])).await;
+    txn(&node, "", &[plain()]).await.problem(422, "SCHEMA_VIOLATION");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -87,6 +87,7 @@ fn sample(role: Role) -> NodeSample {
         ready: true,
         leader_contact_age: Some(Duration::from_millis(150)),
         active: Some([1, 2, 3, 4, 5]),
+        audit: Some(Default::default()),
         health: Some(HealthSample {
             whole: 1,
             parts: [("raft", 1), ("storage", 2), ("cache", 2), ("disk", 2), ("secrets", 2)],

@@ -50,7 +50,7 @@ async fn assert_loaded(node: &Api) {
     assert_eq!(column(&proposals["items"], "namespace"), ["shop/assistant"]);
     let page = overview(node).await;
     contains_all(&page, &["Pending proposals", "Active rollouts", "prompt/summary"]);
-    assert!(!page.contains("Needs attention") && !page.contains(BUTTON), "{page}");
+    assert!(page.contains("Advances to 50%") && !page.contains(BUTTON), "{page}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

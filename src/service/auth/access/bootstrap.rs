@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use llm_config_crypto::private_file;
 use llm_config_domain::{
     Command, Credential, Operation, Origin, Rejection, Role, Scope, Token, query,
 };
@@ -18,7 +19,6 @@ use uuid::Uuid;
 
 use super::token::{NewToken, fingerprint, new_token};
 use super::token_file::read_token_file;
-use crate::util::private_file;
 use crate::util::ticks::next_round;
 
 const FILE: &str = "bootstrap-token";

@@ -4,9 +4,10 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
 use llm_config_domain::identity::{Owner, UserId};
-use llm_config_domain::{Action, Authorization, Grant, Need, Origin, Permissions, Role, Scope};
+use llm_config_domain::{
+    Action, Authorization, Grant, Need, Origin, Permissions, Role, Scope, Token,
+};
 
-use super::policy::Principal;
 use super::users::Claims;
 use crate::error::ServiceError;
 
@@ -78,12 +79,15 @@ impl Caller {
         CALLER.clone()
     }
 
-    pub(super) fn from_token(owner: &Principal, policy_revision: u64) -> Self {
-        let token = &owner.token;
+    pub(super) fn from_token(
+        token: &Token,
+        permissions: Permissions,
+        policy_revision: u64,
+    ) -> Self {
         Caller {
             name: token.name.as_str().into(),
             principal: token.id.as_str().into(),
-            rights: Arc::clone(&owner.rights),
+            rights: Arc::new(permissions),
             proof: Proof::Token { id: token.id.as_str().into() },
             authority: Some(Arc::new(Authorization {
                 policy_revision,

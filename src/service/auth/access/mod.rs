@@ -1,25 +1,29 @@
 //! Authentication and authorization against an in-memory copy of the replicated access policy.
 //!
-//! The copy is refreshed after every command that modifies the policy, before the modification
+//! The copy is updated after every command that modifies the policy, before the modification
 //! becomes visible. Decisions are not cached across requests, so revoking a token takes effect on
 //! the next request.
 
 mod bootstrap;
 mod caller;
 mod policy;
+mod subscribers;
+#[cfg(test)]
+mod tests;
 mod token;
 mod token_file;
+mod update;
 mod users;
 mod watch_scope;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
-use llm_config_domain::identity::{self, Owner};
-use llm_config_domain::{Credential, Need, Reader, Token};
+use llm_config_domain::{Need, Reader, identity};
 use llm_config_replica::wall_clock_ms;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
 use super::jwt::JwtVerifier;
@@ -27,7 +31,8 @@ use super::peer::ClientCertificate;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 use caller::Proof;
-use policy::{BanTable, Policy, Principal};
+use policy::{Policy, Principal};
+use subscribers::Subscribers;
 
 pub use bootstrap::Bootstrap;
 pub use caller::Caller;
@@ -67,11 +72,10 @@ pub struct Access {
 struct Inner {
     /// Whether authentication is enabled. If not, every caller has all permissions.
     required: bool,
-    policy: RwLock<Arc<Policy>>,
-    bans: RwLock<Arc<BanTable>>,
-    /// Serializes reloads so that an older policy cannot overwrite a newer one.
-    reload_lock: Mutex<()>,
-    first_load: Once,
+    policy: RwLock<Policy>,
+    /// Serializes updates so that an older policy cannot overwrite a newer one.
+    update_lock: Mutex<()>,
+    subscribers: Arc<Subscribers>,
     revision: watch::Sender<u64>,
     jwt: Option<Arc<JwtVerifier>>,
     metrics: Arc<Metrics>,
@@ -84,9 +88,8 @@ impl Access {
             inner: Arc::new(Inner {
                 required,
                 policy: RwLock::default(),
-                bans: RwLock::default(),
-                reload_lock: Mutex::new(()),
-                first_load: Once::new(),
+                update_lock: Mutex::new(()),
+                subscribers: Arc::default(),
                 revision: watch::Sender::new(0),
                 jwt,
                 metrics,
@@ -94,57 +97,14 @@ impl Access {
         }
     }
 
-    /// Reloads the policy. If the state cannot be read, all access is denied; such an error also
-    /// shuts down the node.
-    pub fn reload(&self, state: &dyn Reader) {
-        let _guard = self.inner.reload_lock.lock();
-        let previous = self.policy();
-        let read =
-            Policy::read(state, &previous).and_then(|policy| Ok((policy, BanTable::read(state)?)));
-        let (policy, bans) = read.unwrap_or_else(|error| {
-            tracing::error!(%error, "failed to load tokens and roles; rejecting all requests");
-            (Policy::deny_all(), BanTable::default())
-        });
-        if policy.revision < previous.revision {
-            return;
-        }
-        self.inner.first_load.call_once(|| self.warn_about_name_matching(&policy));
-        self.inner.metrics.bans(bans.all());
-        self.inner.metrics.tokens(policy.tokens());
-        let revision = policy.revision;
-        *self.inner.bans.write() = Arc::new(bans);
-        *self.inner.policy.write() = Arc::new(policy);
-        self.inner.revision.send_replace(revision);
-    }
-
-    fn warn_about_name_matching(&self, policy: &Policy) {
-        let Some(issuer) = self.issuer().and_then(JwtVerifier::default_issuer) else { return };
-        if !policy.has_had_bindings(issuer) {
-            tracing::warn!(
-                issuer,
-                "the issuer has no role bindings, so any group that is named after a role, such as \
-                 `admin`, grants that role; run `llm-config binding create` to turn this off"
-            );
-        }
-        let is_name_block = |token: &&Token| {
-            token.is_expired(wall_clock_ms())
-                && token.owner == Owner::Unowned
-                && matches!(token.credential, Credential::Subject(_))
-        };
-        let count = policy.tokens().filter(is_name_block).count();
-        if count > 0 {
-            tracing::warn!(
-                count,
-                "expired subject tokens block some users only by name; run `llm-config user block \
-                 --subject` to also reject JWTs that have no name claim"
-            );
-        }
-    }
-
-    /// Lists the unexpired tokens and bindings that have a permission, such as `token ci` and
-    /// `group Platform Team`.
-    pub fn holders(&self, need: &Need) -> Vec<String> {
-        self.policy().holders(need, wall_clock_ms())
+    /// Lists the unexpired tokens and bindings that have all of these permissions, such as
+    /// `token ci` and `group Platform Team`.
+    pub(crate) fn holders(&self, needs: &[Need]) -> Vec<String> {
+        let Some(need) = needs.first() else { return Vec::new() };
+        let now_ms = wall_clock_ms();
+        let candidates = self.policy().index.possible_holders(need, now_ms);
+        let name = |holder| self.policy().holder_name(holder, needs, now_ms);
+        candidates.iter().filter_map(name).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     pub(crate) fn is_required(&self) -> bool {
@@ -152,7 +112,7 @@ impl Access {
     }
 
     pub fn knows_somebody(&self) -> bool {
-        self.inner.jwt.is_some() || self.policy().has_tokens()
+        self.inner.jwt.is_some() || self.policy().meta.as_ref().is_some_and(|meta| meta.tokens > 0)
     }
 
     /// Returns whether the policy has been loaded. No caller can be authenticated until then.
@@ -160,8 +120,10 @@ impl Access {
         !self.inner.required || self.knows_somebody()
     }
 
-    pub(crate) fn policy(&self) -> Arc<Policy> {
-        Arc::clone(&self.inner.policy.read())
+    /// Locks the policy. The apply thread waits for this lock, so hold it briefly. Locking it twice on
+    /// one thread can deadlock.
+    pub(crate) fn policy(&self) -> RwLockReadGuard<'_, Policy> {
+        self.inner.policy.read()
     }
 
     pub fn issuer(&self) -> Option<&JwtVerifier> {
@@ -173,7 +135,10 @@ impl Access {
     }
 
     pub fn ban(&self, address: IpAddr, now_ms: u64) -> Option<llm_config_domain::Ban> {
-        self.inner.bans.read().active(address, now_ms)
+        let policy = self.policy();
+        // Fast path: this runs on every request, and the table is usually empty.
+        policy.meta.as_ref().filter(|meta| meta.bans > 0)?;
+        policy.index.active_ban(&address.to_string(), now_ms)
     }
 
     /// Authenticates a token, a client certificate or a JWT without reading or writing storage.
@@ -206,11 +171,10 @@ impl Access {
         if !self.inner.required {
             return Ok(Verified::Caller(Caller::anyone()));
         }
-        let policy = self.policy();
         let reject = |reason: &str, message: &str| Err(self.reject(reason, message));
-        let accept = |principal: &Principal| match policy.token_caller(principal, now_ms) {
-            Ok(caller) => Ok(Verified::Caller(caller)),
-            Err(message) => reject("revoked", &message),
+        let accept = |principal: &Principal| match &principal.caller {
+            Ok(caller) => Ok(Verified::Caller(caller.clone())),
+            Err(message) => reject("revoked", message),
         };
         let reject_guess = |reason: &str, message: &str| {
             reject(reason, message).map_err(|failure| Refusal { is_guess: true, ..failure })
@@ -223,7 +187,7 @@ impl Access {
                      header; an administrator can create one with `llm-config token create`",
                 );
             };
-            return match policy.by_certificate(certificate) {
+            return match self.policy().by_certificate(certificate, now_ms) {
                 Some(owner) if !owner.token.is_expired(now_ms) => accept(&owner),
                 Some(_) => {
                     reject("expired", "the token bound to this client certificate has expired")
@@ -249,7 +213,8 @@ impl Access {
                 Err(error) => reject("jwt", &error.to_string()),
             };
         }
-        match policy.by_bearer_token(text) {
+        let policy = self.policy();
+        match policy.by_bearer_token(text, now_ms) {
             Some(owner) if !owner.token.is_expired(now_ms) => accept(&owner),
             Some(_) => reject("expired", "the token has expired"),
             None if token::id_of(text).is_some_and(|id| policy.was_revoked(id)) => {
@@ -265,18 +230,21 @@ impl Access {
         }
         let Some(authority) = caller.authority() else { return Ok(Cow::Borrowed(caller)) };
         let policy = self.policy();
-        if authority.policy_revision == policy.revision && now_ms < caller.valid_until_ms {
+        if authority.policy_revision == policy.revision() && now_ms < caller.valid_until_ms {
             return Ok(Cow::Borrowed(caller));
         }
         let current = match &caller.proof {
             Proof::Anonymous => return Ok(Cow::Borrowed(caller)),
             Proof::Token { id } => {
-                policy.token_caller(&*policy.by_id(id).ok_or_else(revoked_or_expired)?, now_ms)
+                policy.by_id(id, now_ms).ok_or_else(revoked_or_expired)?.caller.clone()
             }
-            Proof::Issuer(_) if caller.token_id().is_some_and(|id| policy.by_id(id).is_none()) => {
+            Proof::Issuer(_) if caller.token_id().is_some_and(|id| !policy.index.has_token(id)) => {
                 return Err(revoked_or_expired());
             }
-            Proof::Issuer(claims) => self.user_caller(Arc::clone(claims), now_ms),
+            Proof::Issuer(claims) => {
+                drop(policy);
+                self.user_caller(Arc::clone(claims), now_ms)
+            }
         };
         let current = current.map_err(|reason| ServiceError::Unauthenticated { reason })?;
         Ok(Cow::Owned(caller.renewed(current)))
@@ -297,19 +265,4 @@ impl Access {
 
 fn revoked_or_expired() -> ServiceError {
     ServiceError::Unauthenticated { reason: "the token was revoked or has expired".into() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn missing_token_error_explains_how_to_authenticate() {
-        let access = Access::new(true, None, Arc::default());
-        let failure = access.identify(&Credentials::default(), 0).await.unwrap_err();
-        let message = failure.error.to_string();
-        assert!(message.starts_with("authentication required: "), "{message}");
-        assert!(message.contains("`Authorization: Bearer TOKEN`"), "{message}");
-        assert!(!failure.is_guess);
-    }
 }

@@ -1,15 +1,14 @@
-//! In-memory indexes of the replicated tokens, roles, bindings and bans.
+//! This node's copy of the access policy, and the callers that were built from it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use llm_config_domain::access_index::{AccessIndex, Holder};
 use llm_config_domain::identity::{self, Binding, BindingKind, Owner, UserId};
-use llm_config_domain::{
-    Action, AuditKind, AuditQuery, Ban, Credential, MemoryStore, Need, Operation, Permissions,
-    QueryError, Reader, Role, Scope, StoreError, Token, audit, bans, limits, policy, query,
-};
+use llm_config_domain::{Action, Credential, Meta, Need, Permissions, Scope, Token};
+use lru::LruCache;
+use parking_lot::RwLock;
 
 use super::Caller;
 use super::token::fingerprint;
@@ -17,245 +16,148 @@ use crate::auth::peer::ClientCertificate;
 
 /// The maximum number of revoked token IDs to remember.
 const REVOKED_MAX: usize = 10_000;
+/// The maximum number of tokens whose callers are kept between requests.
+const PRINCIPALS_MAX: usize = 20_000;
 
-#[derive(Debug)]
-pub struct Principal {
-    pub token: Token,
-    pub rights: Arc<Permissions>,
-    /// The caller for a personal token, computed on first use.
-    pub(super) agent: OnceLock<Result<Caller, String>>,
+/// A token and its permissions at one policy revision.
+pub(super) struct Principal {
+    pub(super) token: Token,
+    /// The caller, or the reason that the token's owner has no access.
+    pub(super) caller: Result<Caller, String>,
+    revision: u64,
 }
 
-#[derive(Debug, Default)]
 pub(crate) struct Policy {
-    pub(crate) revision: u64,
-    /// Whether the active format has bindings, sessions and token owners.
-    pub(crate) supports_users: bool,
-    /// A copy of the records that determine the permissions of users.
-    pub(crate) identities: MemoryStore,
-    pub(crate) bindings: Vec<Binding>,
-    by_hash: HashMap<[u8; 32], Arc<Principal>>,
-    by_certificate: HashMap<String, Arc<Principal>>,
-    by_subject: HashMap<String, Arc<Principal>>,
-    by_id: HashMap<String, Arc<Principal>>,
-    roles: BTreeMap<String, Role>,
-    /// Revoked token IDs, oldest first. Applications keep sending a revoked token until they are
-    /// reconfigured.
-    revoked: VecDeque<String>,
+    pub(crate) index: AccessIndex,
+    /// The metadata of the state that `index` is a copy of, or `None` until it is loaded.
+    pub(super) meta: Option<Meta>,
+    principals: RwLock<HashMap<String, Arc<Principal>>>,
+    /// Applications keep sending a revoked token until they are reconfigured.
+    revoked: LruCache<String, ()>,
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        let (index, principals) = Default::default();
+        Self { index, meta: None, principals, revoked: LruCache::unbounded() }
+    }
 }
 
 impl Policy {
-    /// Returns a policy that denies all access.
-    pub(super) fn deny_all() -> Self {
-        Policy { revision: u64::MAX, ..Policy::default() }
+    pub(super) fn revision(&self) -> u64 {
+        self.meta.as_ref().map_or(u64::MAX, |meta| meta.policy_revision)
     }
 
-    /// Loads the policy from `state`. `previous` is the policy being replaced, and is used to
-    /// detect revoked tokens.
-    pub(super) fn read(state: &dyn Reader, previous: &Self) -> Result<Self, StoreError> {
-        let (meta, tokens) = (query::meta(state).map_err(store_error)?, policy::tokens(state)?);
-        let identities = identity::snapshot(state, &tokens)?;
-        let mut read = Policy {
-            revision: meta.policy_revision,
-            supports_users: meta.active_format >= identity::FORMAT,
-            bindings: identity::bindings(&identities)?,
-            identities,
-            ..Policy::default()
-        };
-        let custom_roles = policy::roles(state)?.into_iter();
-        read.roles = Role::built_in()
-            .into_iter()
-            .chain(custom_roles)
-            .map(|role| (role.name.clone(), role))
-            .collect();
-        for token in tokens {
-            let rights = token.permissions(read.rights(&token.roles, Scope::default()).grants);
-            let principal =
-                Arc::new(Principal { token, rights: Arc::new(rights), agent: OnceLock::new() });
-            match &principal.token.credential {
-                Credential::Hash(hash) => read.by_hash.insert(*hash, Arc::clone(&principal)),
-                Credential::Certificate(name) => {
-                    read.by_certificate.insert(name.clone(), Arc::clone(&principal))
-                }
-                Credential::Subject(name) => {
-                    read.by_subject.insert(name.clone(), Arc::clone(&principal))
-                }
-            };
-            read.by_id.insert(principal.token.id.clone(), principal);
-        }
-        // This runs on the apply path, so scan the audit log only when the first tokens appear.
-        // Until then, the list of revoked tokens is not needed.
-        if previous.by_id.is_empty() && !read.by_id.is_empty() {
-            read.revoked = revoked(state)?;
-        } else {
-            let removed = previous.by_id.keys().filter(|id| !read.by_id.contains_key(*id));
-            read.revoked = previous.revoked.iter().chain(removed).cloned().collect();
-        }
-        let excess = read.revoked.len().saturating_sub(REVOKED_MAX);
-        read.revoked.drain(..excess);
-        Ok(read)
-    }
-
-    pub(crate) fn rights(&self, roles: &[String], within: Scope) -> Permissions {
-        let known_roles = roles.iter().filter_map(|name| self.roles.get(name));
-        Permissions { grants: known_roles.flat_map(|role| role.grants.clone()).collect(), within }
-    }
-
-    pub(super) fn has_tokens(&self) -> bool {
-        !self.by_id.is_empty()
-    }
-
-    pub(crate) fn has_role(&self, role: &str) -> bool {
-        self.roles.contains_key(role)
-    }
-
-    pub(crate) fn roles(&self) -> impl Iterator<Item = &Role> {
-        self.roles.values()
-    }
-
-    pub(crate) fn role(&self, name: &str) -> Option<&Role> {
-        self.roles.get(name)
-    }
-
-    pub(crate) fn by_id(&self, id: &str) -> Option<Arc<Principal>> {
-        self.by_id.get(id).cloned()
-    }
-
-    pub(super) fn by_subject(&self, name: &str) -> Option<&Token> {
-        self.by_subject.get(&identity::normalize_name(name)).map(|principal| &principal.token)
+    /// Returns whether the active format has bindings, sessions and token owners.
+    pub(crate) fn supports_users(&self) -> bool {
+        self.meta.as_ref().is_some_and(|meta| meta.active_format >= identity::FORMAT)
     }
 
     pub(crate) fn has_had_bindings(&self, issuer: &str) -> bool {
-        identity::has_had_bindings(&self.identities, issuer) != Ok(false)
+        identity::has_had_bindings(&self.index, issuer) != Ok(false)
     }
 
     pub(crate) fn binding_rights(&self, binding: &Binding) -> Permissions {
-        self.rights(&binding.roles, binding.scope.clone()).with_inherited_reads()
+        self.index.permissions(&binding.roles, binding.scope.clone()).with_inherited_reads()
     }
 
-    pub(super) fn holders(&self, need: &Need, now_ms: u64) -> Vec<String> {
-        let is_blocked = |user: &UserId| identity::block(&self.identities, &user.key()) != Ok(None);
-        let tokens = self.by_id.values().filter_map(|principal| {
-            let token = &principal.token;
-            let is_disabled = token.is_expired(now_ms)
-                || need.action() == Action::Approve && token.personal_owner().is_some()
-                || matches!(&token.owner, Owner::User(user) if is_blocked(user));
-            let caller = self.token_caller(principal, now_ms).ok().filter(|_| !is_disabled)?;
-            caller.rights.satisfies(need).then(|| format!("token {}", caller.name))
-        });
-        let bindings = self.bindings.iter().filter(|binding| {
-            let user = UserId { issuer: binding.issuer.clone(), subject: binding.subject.clone() };
-            !binding.is_expired(now_ms)
-                && (binding.kind == BindingKind::Group || !is_blocked(&user))
-                && self.binding_rights(binding).satisfies(need)
-        });
-        // A policy refers to a workload by its binding's name.
-        let name = |binding: &Binding| match binding.kind {
-            BindingKind::Workload => format!("workload {}", binding.name),
-            BindingKind::User | BindingKind::Group => binding.grantee(),
-        };
-        let names: BTreeSet<_> = tokens.chain(bindings.map(name)).collect();
-        names.into_iter().collect()
+    pub(crate) fn token_rights(&self, token: &Token) -> Permissions {
+        token.permissions(self.index.permissions(&token.roles, Scope::default()).grants)
     }
 
-    pub(crate) fn tokens(&self) -> impl Iterator<Item = &Token> {
-        self.by_id.values().map(|owner| &owner.token)
+    pub(crate) fn effective_permissions(&self, token: &Token, now_ms: u64) -> Permissions {
+        self.token_caller(token, now_ms)
+            .map(|caller| Permissions::clone(&caller.rights))
+            .unwrap_or_default()
     }
 
-    pub(crate) fn principals(&self) -> Vec<Arc<Principal>> {
-        let mut all: Vec<_> = self.by_id.values().cloned().collect();
-        all.sort_by(|a, b| a.token.id.cmp(&b.token.id));
-        all
-    }
-
-    /// Returns whether the operation would leave no token with permission to manage tokens.
-    pub(crate) fn leaves_no_administrator(&self, operation: &Operation, now_ms: u64) -> bool {
-        let mut after = Policy { roles: self.roles.clone(), ..Policy::default() };
-        let mut revoked = "";
-        match operation {
-            Operation::RevokeToken(id) => revoked = id,
-            Operation::DeleteRole(name) => drop(after.roles.remove(name)),
-            Operation::PutRole(role) => {
-                after.roles.insert(role.name.clone(), role.clone());
+    /// Describes a token or a binding, if it can use all of these permissions.
+    pub(super) fn holder_name(
+        &self,
+        holder: &Holder,
+        needs: &[Need],
+        now_ms: u64,
+    ) -> Option<String> {
+        let is_blocked = |user: &UserId| identity::block(&self.index, &user.key()) != Ok(None);
+        match holder {
+            Holder::Token(id) => {
+                let token = self.index.token(id)?;
+                let is_approval = needs.iter().any(|need| need.action() == Action::Approve);
+                let is_disabled = is_approval && token.personal_owner().is_some()
+                    || matches!(&token.owner, Owner::User(user) if is_blocked(user));
+                let caller = self.token_caller(&token, now_ms).ok().filter(|_| !is_disabled)?;
+                caller.lacks(needs).is_none().then(|| format!("token {}", caller.name))
             }
-            _ => return false,
+            Holder::Binding(name) => {
+                let binding = identity::binding(&self.index, name).ok()??;
+                let (issuer, subject) = (binding.issuer.clone(), binding.subject.clone());
+                let permissions = self.binding_rights(&binding);
+                let is_holder = needs.iter().all(|need| permissions.satisfies(need))
+                    && (binding.kind == BindingKind::Group
+                        || !is_blocked(&UserId { issuer, subject }));
+                // A policy refers to a workload by its binding's name.
+                is_holder.then(|| match binding.kind {
+                    BindingKind::Workload => format!("workload {name}"),
+                    BindingKind::User | BindingKind::Group => binding.grantee(),
+                })
+            }
         }
-        let mut administrators = self
-            .by_id
-            .values()
-            .filter(|owner| {
-                !owner.token.is_expired(now_ms) && owner.token.personal_owner().is_none()
-            })
-            .filter(|owner| owner.rights.allow_everywhere(Action::Auth))
-            .peekable();
-        administrators.peek().is_some()
-            && !administrators.any(|owner| {
-                let Token { id, roles, scope, .. } = &owner.token;
-                id != revoked && after.rights(roles, scope.clone()).allow_everywhere(Action::Auth)
-            })
+    }
+
+    /// Records the tokens among `ids` that no longer exist as revoked.
+    pub(super) fn remember_revoked(&mut self, ids: Vec<String>) {
+        for id in ids.into_iter().filter(|id| !self.index.has_token(id)) {
+            self.principals.get_mut().remove(&id);
+            self.revoked.put(id, ());
+            if self.revoked.len() > REVOKED_MAX {
+                self.revoked.pop_lru();
+            }
+        }
     }
 
     pub(super) fn was_revoked(&self, id: &str) -> bool {
-        self.revoked.iter().any(|revoked| revoked == id)
+        self.revoked.contains(id)
+    }
+
+    /// Looks up a token. The first request after a policy change computes its permissions.
+    pub(super) fn by_id(&self, id: &str, now_ms: u64) -> Option<Arc<Principal>> {
+        let revision = self.revision();
+        if let Some(known) = self.principals.read().get(id)
+            && known.revision == revision
+            && !known.caller.as_ref().is_ok_and(|caller| caller.valid_until_ms <= now_ms)
+        {
+            return Some(Arc::clone(known));
+        }
+        let token = self.index.token(id)?;
+        let caller = self.token_caller(&token, now_ms);
+        let principal = Arc::new(Principal { token, caller, revision });
+        let mut principals = self.principals.write();
+        if principals.len() >= PRINCIPALS_MAX {
+            principals.clear();
+        }
+        principals.insert(id.to_owned(), Arc::clone(&principal));
+        Some(principal)
     }
 
     /// Looks up a token by its hash. Callers cannot choose the hash, so lookup timing leaks nothing
     /// about other tokens.
-    pub(super) fn by_bearer_token(&self, text: &str) -> Option<Arc<Principal>> {
+    pub(super) fn by_bearer_token(&self, text: &str, now_ms: u64) -> Option<Arc<Principal>> {
         let hash = fingerprint(text);
-        let principal = self.by_hash.get(&hash)?;
+        let principal = self.by_id(self.index.token_id(&Credential::Hash(hash))?, now_ms)?;
         let Credential::Hash(stored) = &principal.token.credential else { return None };
-        verify_slices_are_equal(stored, &hash).is_ok().then(|| Arc::clone(principal))
+        verify_slices_are_equal(stored, &hash).is_ok().then_some(principal)
     }
 
     /// Returns the token bound to the first certificate name that has a binding.
-    pub(super) fn by_certificate(&self, certificate: &ClientCertificate) -> Option<Arc<Principal>> {
+    pub(super) fn by_certificate(
+        &self,
+        certificate: &ClientCertificate,
+        now_ms: u64,
+    ) -> Option<Arc<Principal>> {
         let names = certificate.names();
-        let all = names.common_name.iter().chain(&names.dns).chain(&names.uris);
-        all.into_iter().find_map(|name| self.by_certificate.get(name)).cloned()
-    }
-}
-
-fn store_error(error: QueryError) -> StoreError {
-    match error {
-        QueryError::Store(error) => error,
-        QueryError::Rejected(rejection) => StoreError::Corrupt(rejection.to_string()),
-    }
-}
-
-/// Reads the IDs of recently revoked tokens from the audit log.
-fn revoked(state: &dyn Reader) -> Result<VecDeque<String>, StoreError> {
-    let query = AuditQuery {
-        kind: Some(AuditKind::AuthTokenRevoke),
-        limit: limits::PAGE_LIMIT_MAX,
-        ..AuditQuery::default()
-    };
-    let records = audit::records(state, &query).map_err(store_error)?.page.items;
-    Ok(records
-        .iter()
-        .rev()
-        .filter_map(|record| record.event.revoked_token().map(str::to_owned))
-        .collect())
-}
-
-#[derive(Debug, Default)]
-pub(super) struct BanTable(HashMap<String, Ban>);
-
-impl BanTable {
-    pub(super) fn read(state: &dyn Reader) -> Result<Self, StoreError> {
-        let all = bans::all(state)?.into_iter();
-        Ok(Self(all.map(|ban| (ban.address.clone(), ban)).collect()))
-    }
-
-    pub(super) fn active(&self, address: IpAddr, now_ms: u64) -> Option<Ban> {
-        // Fast path: this runs on every request, and the table is usually empty.
-        if self.0.is_empty() {
-            return None;
-        }
-        self.0.get(&address.to_string()).filter(|ban| ban.until_ms > now_ms).cloned()
-    }
-
-    pub(super) fn all(&self) -> Vec<Ban> {
-        self.0.values().cloned().collect()
+        let mut all = names.common_name.iter().chain(&names.dns).chain(&names.uris);
+        let id =
+            all.find_map(|name| self.index.token_id(&Credential::Certificate(name.clone())))?;
+        self.by_id(id, now_ms)
     }
 }

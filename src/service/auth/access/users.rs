@@ -7,7 +7,7 @@ use llm_config_domain::{Authorization, StoreError, Token, limits};
 
 use super::Access;
 use super::caller::{Caller, CallerKind, Proof};
-use super::policy::{Policy, Principal};
+use super::policy::Policy;
 use crate::auth::jwt::{GROUPS_OVERAGE_HINT, JwtIdentity, JwtVerifier};
 
 /// The verified claims of a JWT or a session.
@@ -29,7 +29,7 @@ impl Access {
         let JwtIdentity { issuer, subject, mut roles, mut groups, .. } = jwt;
         let policy = self.policy();
         let claimed = roles.len();
-        roles.retain(|role| policy.has_role(role));
+        roles.retain(|role| policy.index.has_role(role));
         // Treat a string claim as a list only if every word is a known role. Otherwise it is a
         // single group name, which cannot match because role names have no spaces.
         let is_one_name = jwt.roles_may_be_one_name && roles.len() < claimed;
@@ -39,7 +39,7 @@ impl Access {
         groups.retain(|group| group.len() <= limits::CLAIM_BYTES_MAX);
         if groups.len() > limits::USER_GROUPS_MAX {
             groups.retain(|group| {
-                identity::is_bound_group(&policy.identities, &issuer, group) == Ok(true)
+                identity::is_bound_group(&policy.index, &issuer, group) == Ok(true)
             });
             groups.truncate(limits::USER_GROUPS_MAX);
         }
@@ -53,12 +53,11 @@ impl Access {
     }
 
     /// Returns the subject token that was created for the user's name.
-    pub(crate) fn named_token<'p>(
-        &self,
-        policy: &'p Policy,
-        profile: &Profile,
-    ) -> Option<&'p Token> {
-        policy.by_subject(&profile.name).filter(|_| self.is_default_issuer(&profile.id.issuer))
+    pub(crate) fn named_token(&self, policy: &Policy, profile: &Profile) -> Option<Token> {
+        policy
+            .index
+            .subject_token(&profile.name)
+            .filter(|_| self.is_default_issuer(&profile.id.issuer))
     }
 
     /// Returns the caller for a JWT or a session, or the reason that it has no access.
@@ -74,7 +73,7 @@ impl Access {
             return Err(format!("the token has too many roles: {count} (maximum {max})"));
         }
         let named_token = self.named_token(&policy, profile);
-        let access = identity::evaluate(&policy.identities, profile, named_token, now_ms)
+        let access = identity::evaluate(&policy.index, profile, named_token.as_ref(), now_ms)
             .map_err(unreadable)?
             .map_err(|denial| self.explain(&denial, &claims, issuer_name))?;
 
@@ -92,7 +91,7 @@ impl Access {
         let assigned_name = access.workload.as_deref().or(token.map(|token| token.name.as_str()));
         let token_expiry_ms = token.map(|token| token.expires_at_ms).filter(|at_ms| *at_ms != 0);
         let mut authority = Authorization {
-            policy_revision: policy.revision,
+            policy_revision: policy.revision(),
             token_id: token.map(|token| token.id.clone()),
             expires_at_ms: claims.expires_at_ms.min(token_expiry_ms.unwrap_or(u64::MAX)),
             ..Authorization::default()
@@ -100,7 +99,7 @@ impl Access {
         // Without bindings, the subject is the only name that a job can have as a required check.
         let is_named_by_issuer =
             !access.profile.roles.is_empty() && profile.display_name() == subject;
-        if policy.supports_users {
+        if policy.supports_users() {
             authority.user = Some(Box::new(access.profile));
             authority.session = claims.session.as_ref().map(|session| session.hash.clone());
         } else {
@@ -154,31 +153,12 @@ impl Access {
 
 impl Policy {
     /// Returns the caller for a built-in token, or the reason that its owner has no access.
-    pub(super) fn token_caller(
-        &self,
-        principal: &Principal,
-        now_ms: u64,
-    ) -> Result<Caller, String> {
-        let Some(owner) = principal.token.personal_owner() else {
-            return Ok(Caller::from_token(principal, self.revision));
+    pub(super) fn token_caller(&self, token: &Token, now_ms: u64) -> Result<Caller, String> {
+        let Some(owner) = token.personal_owner() else {
+            return Ok(Caller::from_token(token, self.token_rights(token), self.revision()));
         };
-        match principal.agent.get_or_init(|| self.agent_caller(principal, owner, now_ms)) {
-            Ok(caller) if caller.valid_until_ms <= now_ms => {
-                self.agent_caller(principal, owner, now_ms)
-            }
-            cached => cached.clone(),
-        }
-    }
-
-    fn agent_caller(
-        &self,
-        principal: &Principal,
-        owner: &UserId,
-        now_ms: u64,
-    ) -> Result<Caller, String> {
-        let token = &principal.token;
         let UserAccess { permissions, profile, valid_until_ms, .. } =
-            identity::evaluate_personal_token(&self.identities, token, owner, now_ms)
+            identity::evaluate_personal_token(&self.index, token, owner, now_ms)
                 .map_err(unreadable)?
                 .map_err(|denial| match denial {
                     Denial::Blocked | Denial::Expired(_) => "the token's owner is blocked",
@@ -187,11 +167,10 @@ impl Policy {
         // Start with the owner's name, so that a token can't pose as another user in the history.
         let mut name = format!("{} via {}", profile.display_name(), token.name);
         name.truncate(name.floor_char_boundary(limits::ACTOR_BYTES_MAX));
-        let caller = Caller::from_token(principal, self.revision);
+        let caller = Caller::from_token(token, permissions, self.revision());
         let user = Some(Box::new(Profile { id: owner.clone(), ..Profile::default() }));
         Ok(Caller {
             name: name.into(),
-            rights: Arc::new(permissions),
             authority: caller
                 .authority()
                 .cloned()

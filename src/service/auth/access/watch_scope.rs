@@ -1,10 +1,12 @@
-//! Rechecks a watch's permissions whenever the policy changes, and closes the watch if access is
-//! revoked.
+//! Rechecks a watch's permissions whenever a record that they depend on changes, and closes the
+//! watch if access is revoked.
 
 use llm_config_domain::{Action, Address, Environment, Layers, Namespace};
-use llm_config_replica::Replica;
+use llm_config_replica::{Replica, wall_clock_ms};
 use tokio::sync::watch;
 
+use super::caller::Proof;
+use super::subscribers::Subscription;
 use super::{Access, Caller};
 use crate::error::Result;
 
@@ -13,7 +15,8 @@ pub struct WatchScope {
     caller: Caller,
     layers: Option<Layers>,
     environment: Option<Environment>,
-    changes: watch::Receiver<u64>,
+    subscription: Subscription,
+    changes: watch::Receiver<()>,
     /// Set if the caller has a session.
     replica: Option<Replica>,
 }
@@ -25,11 +28,29 @@ impl WatchScope {
         layers: Option<Layers>,
         environment: Option<Environment>,
     ) -> Self {
-        let changes = access.changes();
-        WatchScope { access, caller, layers, environment, changes, replica: None }
+        let (subscription, mut changes) = access.inner.subscribers.subscribe();
+        // The policy may have changed since the caller was authenticated.
+        changes.mark_changed();
+        let mut scope =
+            Self { access, caller, layers, environment, subscription, changes, replica: None };
+        scope.subscribe(wall_clock_ms());
+        scope
     }
 
-    /// Also closes the watch when the caller signs out, which doesn't change the policy.
+    fn subscribe(&mut self, now_ms: u64) {
+        // Hold the lock until the subscription is replaced, so that no update is missed.
+        let policy = self.access.policy();
+        self.subscription.replace(|visit| match &self.caller.proof {
+            Proof::Anonymous => {}
+            Proof::Token { id } => policy.index.token_dependencies(id, now_ms, visit),
+            Proof::Issuer(claims) => {
+                let token = self.access.named_token(&policy, &claims.profile);
+                policy.index.user_dependencies(&claims.profile, token.as_ref(), now_ms, visit);
+            }
+        });
+    }
+
+    /// Also closes the watch when the caller signs out.
     pub(crate) fn with_session_check(self, replica: &Replica) -> Self {
         let session = self.caller.claims().and_then(|claims| claims.session.as_ref());
         Self { replica: session.map(|_| replica.clone()), ..self }
@@ -58,15 +79,14 @@ impl WatchScope {
 
     pub fn check(&mut self, now_ms: u64) -> Result<()> {
         let has_changed = self.changes.has_changed().unwrap_or(false);
-        if let Some(replica) = &self.replica {
-            self.caller = self.access.refresh_session(&self.caller, &replica.view(), now_ms)?;
-        } else if !has_changed
-            && !self.caller.is_expired(now_ms)
-            && now_ms < self.caller.valid_until_ms
-        {
+        if !has_changed && !self.caller.is_expired(now_ms) && now_ms < self.caller.valid_until_ms {
             return Ok(());
         }
         self.changes.mark_unchanged();
+        if let Some(replica) = &self.replica {
+            self.caller = self.access.refresh_session(&self.caller, &replica.view(), now_ms)?;
+        }
+        self.subscribe(now_ms);
         self.caller = self.access.again(&self.caller, now_ms)?.into_owned();
         match self.denied() {
             None => Ok(()),
@@ -80,7 +100,7 @@ impl WatchScope {
 
     /// Waits until the permissions need to be rechecked.
     pub async fn changed(&mut self) {
-        // The sender is only dropped during shutdown.
+        // The sender belongs to the subscription, so this cannot fail.
         if self.changes.changed().await.is_err() {
             std::future::pending::<()>().await;
         }

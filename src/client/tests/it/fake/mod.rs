@@ -150,6 +150,7 @@ impl Fake {
             .add_service(SchemaServiceServer::new(fake.clone()))
             .add_service(v1::cluster_service_server::ClusterServiceServer::new(fake.clone()))
             .add_service(v1::client_service_server::ClientServiceServer::new(fake.clone()))
+            .add_service(v1::tenant_service_server::TenantServiceServer::new(fake.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(server);
         fake
@@ -649,4 +650,24 @@ fn unknown_call() -> Status {
     let mut status = Status::unimplemented("");
     status.metadata_mut().insert("x-request-id", "1".parse().unwrap());
     status
+}
+
+/// Responds like a node that predates multi-tenant configs.
+#[tonic::async_trait]
+impl v1::tenant_service_server::TenantService for Fake {
+    async fn list_tenant_entries(
+        &self,
+        _: Request<v1::ListTenantEntriesRequest>,
+    ) -> Result<Response<v1::ListResponse>, Status> {
+        let mut status = Status::unimplemented("");
+        status.metadata_mut().insert("x-request-id", 1.into());
+        Err(status)
+    }
+
+    async fn report_tenants(
+        &self,
+        _: Request<v1::ReportTenantsRequest>,
+    ) -> Result<Response<v1::ReportResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
 }

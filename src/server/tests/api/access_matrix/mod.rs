@@ -88,6 +88,7 @@ PUT /api/v1/clients/{ns}/{id} ?env={env} <- {"name": "n", "cluster": "c", "revis
 DELETE /api/v1/clients/{ns}/{id} ?env={env}
 GET /api/v1/clients ?namespace={ns}
 GET /api/v1/clients
+GET /api/v1/tenants/{pattern} ?env={env}
 GET /api/v1/watch ?namespace={ns}&env={env}
 GET /api/v1/watch
 GET /api/v1/watch ?namespace_prefix=team
@@ -124,6 +125,7 @@ GET /api/v1/auth/whoami
 GET /api/v1/security/bans
 DELETE /api/v1/security/bans/{ip}
 GET /api/v1/admin/keys
+GET /api/v1/admin/keys/status
 POST /api/v1/admin/keys/rotate <- {"target": "master"}
 GET /api/v1/audit ?limit=1
 GET /api/v1/audit/verify
@@ -222,6 +224,10 @@ fn grpc_probes() -> Vec<Probe> {
         "ClientService/Report": ReportRequest(namespace: ns, environment: env, id: "77");
         "ClientService/Leave": LeaveRequest(id: "77");
         "ClientService/ListClients": ListClientsRequest(namespace: ns);
+        "TenantService/ListTenantEntries":
+            ListTenantEntriesRequest(namespace: format!("{ns}/*,{ns}"), environment: env);
+        "TenantService/ReportTenants": ReportTenantsRequest(report:
+            message!(ReportRequest, namespace: format!("{ns}/*,{ns}"), environment: env, id: "77"));
         "ClusterService/Status": StatusRequest();
         "ClusterService/MemberAdd": MemberAddRequest(
             id: 1_u64, raft: "127.0.0.1:1", http: "127.0.0.1:2", grpc: "127.0.0.1:3");
@@ -261,6 +267,7 @@ fn grpc_probes() -> Vec<Probe> {
         "SecurityService/GetAuditRetention": GetAuditRetentionRequest();
         "SecurityService/SetAuditRetention": SetAuditRetentionRequest(retention: RETENTION);
         "SecurityService/ListKeys": ListKeysRequest();
+        "SecurityService/GetKeyStatus": GetKeyStatusRequest();
         "SecurityService/RotateKeys": RotateKeysRequest(target: v1::RotationTarget::Master);
     }
 }
@@ -374,6 +381,7 @@ impl Server {
                 let path = path
                     // A policy for the namespace itself would affect the other probes.
                     .replace("policies/{ns}", "policies/{ns}%2Fprotected")
+                    .replace("{pattern}", "{ns}%2F*,{ns}")
                     .replace("{ns}", &namespace.replace('/', "%2F"))
                     .replace("{key}", KEY)
                     .replace("{env}", environment)

@@ -175,6 +175,42 @@ async fn production_scope_reads_inherited_values() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn console_edits_binding() {
+    let (issuer, node) = start().await;
+    let ada = issuer.token(&json!({"groups": ["team"]}));
+    let (mut root, path) = (Browser::with_session(ROOT), "/console/access");
+    root.send(
+        &node,
+        Method::POST,
+        path,
+        "do=bind&binding=team&kind=group&grantee=team&role=admin&days=30",
+    )
+    .await;
+    let stored =
+        async || node.get_as(ROOT, "/api/v1/auth/bindings").await.expect(200)["items"][0].clone();
+    let before = stored().await;
+    let page = root.open(&node, "/console/access?tab=bindings&edit=team").await.text();
+    let created =
+        page.split_once("name=\"created\" value=\"").unwrap().1.split('"').next().unwrap();
+    let form =
+        |created: &str| format!("do=rebind&binding=team&created={created}&role=editor&days=keep");
+
+    let own = Browser::with_session(&ada).send(&node, Method::POST, path, &form(created)).await;
+    assert_contains(&own.text(), "you would lose the `auth` permission");
+    assert_contains(
+        &root.send(&node, Method::POST, path, &form("1")).await.text(),
+        "deleted or replaced",
+    );
+    assert_eq!(stored().await, before);
+    assert_contains(
+        &root.send(&node, Method::POST, path, &form(created)).await.text(),
+        "Saved the binding",
+    );
+    assert_eq!(stored().await, merged(before, &json!({"roles": ["editor"]})));
+    assert_eq!(role_of(&node, &ada).await, "editor");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn console_manages_bindings_and_blocks() {
     let (issuer, node) = start().await;
     let ada = issuer.token(&json!({"groups": ["Platform Team"]}));

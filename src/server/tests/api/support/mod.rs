@@ -138,7 +138,7 @@ impl Api {
         if options.security.sample_data {
             service.enable_sample_data();
         }
-        let router = router(service.clone(), &options.browser, true);
+        let router = router(service.clone(), &options.browser, &options.security);
         Api { service, router, masters, stopped: AtomicBool::new(false) }
     }
 

@@ -1,0 +1,53 @@
+//! `llmconfig.v1.TenantService`.
+
+use llm_config_proto::v1;
+use llm_config_proto::v1::tenant_service_server::TenantService;
+use llm_config_service::clients::TenantRejection;
+use llm_config_service::{TenantEntries, TenantEntriesRequest};
+use tonic::Request;
+
+use super::call::{Handlers, Reply};
+use super::options;
+use crate::convert::brief;
+
+#[tonic::async_trait]
+impl TenantService for Handlers {
+    async fn list_tenant_entries(
+        &self,
+        request: Request<v1::ListTenantEntriesRequest>,
+    ) -> Reply<v1::ListResponse> {
+        let (context, message) = self.open(request)?;
+        let request = TenantEntriesRequest {
+            namespace: message.namespace,
+            environment: message.environment,
+            reveal: message.reveal,
+            after_revision: message.after_revision,
+            page: self.ok(options::page(message.limit, message.cursor, message.read))?,
+        };
+        let TenantEntries { page, staleness_ms } =
+            self.ok(self.0.tenant_entries(&context, request).await)?;
+        let items = page.items.iter().map(|(entry, plaintext)| brief(entry, plaintext.as_ref()));
+        let list = v1::ListResponse {
+            items: items.collect(),
+            next_cursor: page.next_cursor.unwrap_or_default(),
+            revision: page.revision,
+        };
+        let mut response = self.large_read(list, page.revision)?;
+        response.metadata_mut().insert("x-config-staleness-ms", staleness_ms.into());
+        Ok(response)
+    }
+
+    async fn report_tenants(
+        &self,
+        request: Request<v1::ReportTenantsRequest>,
+    ) -> Reply<v1::ReportResponse> {
+        let (context, message) = self.open(request)?;
+        let rejection = |v1::TenantRejection { tenant, problem, revision }| TenantRejection {
+            tenant,
+            problem,
+            revision,
+        };
+        let rejections = message.rejections.into_iter().map(rejection).collect();
+        self.record_report(&context, message.report.unwrap_or_default(), rejections).await
+    }
+}

@@ -1,0 +1,120 @@
+//! Explains missing keys and empty results: an inherited key, or a misspelled namespace.
+//!
+//! Hints come from normal reads with the caller's credentials, so they reveal nothing that the
+//! caller cannot already read. A hint is omitted if its reads fail.
+
+use std::time::Duration;
+
+use llm_config_client::{Client, Environment, Error, v1};
+use llm_config_values::closest_name;
+use tokio::time::timeout;
+
+use crate::session::{Session, permissions};
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+const NAMESPACES_COMPARED: u32 = 1000;
+
+/// The request that failed, which determines the hint.
+#[derive(Clone, Copy)]
+pub(crate) enum Lookup {
+    Value,
+    History,
+    Write,
+}
+
+/// Appends a hint to a `NOT_FOUND` error.
+pub(crate) async fn explain_missing<T>(
+    session: &Session,
+    result: Result<T, impl Into<anyhow::Error>>,
+    (namespace, key): (&str, &str),
+    lookup: Lookup,
+) -> anyhow::Result<T> {
+    let hint = async {
+        let Some(source) = source_environment(session, namespace, key).await else {
+            return unknown_namespace(&session.client, namespace).await.ok()?;
+        };
+        let advice = match lookup {
+            Lookup::Value => "add `--resolve` to read it".to_owned(),
+            Lookup::History => format!("use `--env {source}` to see its history"),
+            Lookup::Write => format!("use `set` to override it, or `--env {source}` to change it"),
+        };
+        Some(format!("this key is inherited from {source}; {advice}"))
+    };
+    let mut result: anyhow::Result<T> = result.map_err(Into::into);
+    if let Err(error) = &mut result
+        && let Some(Error::Rejected(rejection)) = error.downcast_mut()
+        && rejection.code == "NOT_FOUND"
+        && let Ok(Some(hint)) = timeout(TIMEOUT, Box::pin(hint)).await
+    {
+        rejection.message.push_str(&format!("\nhint: {hint}"));
+    }
+    result
+}
+
+/// Prints a hint for a namespace that returned no entries. `how_to_resolve` is the advice for
+/// including inherited entries, or `None` if they were included.
+pub(crate) async fn explain_empty(
+    session: &Session,
+    namespace: &str,
+    how_to_resolve: Option<&str>,
+) {
+    let Ok(Ok(hint)) = timeout(TIMEOUT, unknown_namespace(&session.client, namespace)).await else {
+        return;
+    };
+    let hint = hint.unwrap_or_else(|| {
+        let environment = session.global.environment();
+        let alternative = how_to_resolve
+            .filter(|_| environment != Environment::Base.as_str())
+            .map(|advice| format!(", or {advice} to include inherited entries"))
+            .unwrap_or_default();
+        format!(
+            "{namespace:?} has no entries in {environment}; use --env to select another environment{alternative}"
+        )
+    });
+    say!("hint: {hint}");
+}
+
+/// Returns a hint for the first layer that has no readable entries in any environment.
+async fn unknown_namespace(client: &Client, layers: &str) -> Result<Option<String>, Error> {
+    let list = async |prefix: &str, limit| {
+        let request =
+            v1::ListNamespacesRequest { prefix: prefix.to_owned(), limit, ..Default::default() };
+        client.list_namespaces(request).await.map(|page| page.items)
+    };
+    for namespace in layers.split(',') {
+        if list(namespace, 1).await?.iter().any(|item| item.namespace == namespace) {
+            continue;
+        }
+        let problem = format!("found no entries in namespace {namespace:?}");
+        // Try similar prefixes first, because a large cluster has more than one page of names.
+        for prefix in [namespace.get(..namespace.len() / 2).unwrap_or_default(), ""] {
+            let items = list(prefix, NAMESPACES_COMPARED).await?;
+            let names = items.iter().map(|item| item.namespace.as_str());
+            let names: Vec<&str> = names.filter(|name| !name.ends_with("/.changes")).collect();
+            if let Some(name) = closest_name(namespace, &names) {
+                return Ok(Some(format!("{problem}; did you mean {name:?}?")));
+            }
+        }
+        return Ok(Some(format!("{problem}; see `llm-config namespaces`")));
+    }
+    Ok(None)
+}
+
+/// Returns the environment that a key is inherited from.
+async fn source_environment(session: &Session, namespace: &str, key: &str) -> Option<String> {
+    let environment: Environment = session.global.environment().parse().ok()?;
+    if environment == Environment::Base
+        || !permissions::can_read(&session.client, namespace, environment.as_str()).await.ok()?
+    {
+        return None;
+    }
+    let request = v1::GetRequest {
+        namespace: namespace.to_owned(),
+        key: key.to_owned(),
+        environment: environment.to_string(),
+        resolve: true,
+        ..Default::default()
+    };
+    let entry = session.client.get(request).await.ok()?;
+    (entry.environment != environment.as_str()).then_some(entry.environment)
+}

@@ -1,0 +1,73 @@
+//! Checks the caller's permissions before a read that the user didn't request, because a denied
+//! read would add an `access.denied` record to the audit log.
+
+use llm_config_client::{Client, Environment, Error, v1};
+
+pub(crate) async fn can_read(
+    client: &Client,
+    namespace: &str,
+    environment: &str,
+) -> Result<bool, Error> {
+    let Ok(environment) = environment.parse() else { return Ok(false) };
+    match client.who_am_i(v1::WhoAmIRequest {}).await {
+        Ok(caller) => Ok(allows_read(&caller, namespace, environment)),
+        Err(Error::Rejected(rejection)) if rejection.code == "UNIMPLEMENTED" => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
+fn allows_read(caller: &v1::WhoAmIResponse, namespace: &str, environment: Environment) -> bool {
+    let is_granted = caller.grants.iter().any(|grant| {
+        grant.actions.iter().any(|action| action == "read")
+            && covers(&grant.namespaces, namespace)
+            && covers(&grant.environments, environment.as_str())
+    });
+    caller.method == "none"
+        || (is_granted
+            && covers(&caller.namespaces, namespace)
+            && covers(&caller.environments, environment.as_str()))
+}
+
+/// Returns true if `scopes` is unrestricted, or includes `name` or one of its parents.
+fn covers(scopes: &[String], name: &str) -> bool {
+    let is_within = |scope: &str| {
+        name.strip_prefix(scope).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    scopes.is_empty() || scopes.iter().any(|scope| scope == "*" || is_within(scope))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(names: &str) -> Vec<String> {
+        names.split_whitespace().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn requires_read_permission_in_scope() {
+        for (actions, namespaces, environments, token_environments, expected) in [
+            ("read", "", "", "", true),
+            ("read", "*", "*", "", true),
+            ("read", "shop", "base production", "base production", true),
+            ("read", "sho", "", "", false),
+            ("read", "shop", "staging", "", false),
+            ("read", "", "", "staging", false),
+            ("write", "", "", "", false),
+        ] {
+            let grant = v1::Grant {
+                actions: list(actions),
+                namespaces: list(namespaces),
+                environments: list(environments),
+            };
+            let caller = v1::WhoAmIResponse {
+                method: "token".into(),
+                grants: vec![grant],
+                environments: list(token_environments),
+                ..Default::default()
+            };
+            let allowed = allows_read(&caller, "shop/assistant", Environment::Production);
+            assert_eq!(allowed, expected, "{caller:?}");
+        }
+    }
+}

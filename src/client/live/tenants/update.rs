@@ -1,0 +1,359 @@
+//! Loads a multi-tenant config, and keeps its entries, report and cache file up to date.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use llm_config_values::rollout::PREFIX;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use tokio::sync::{Notify, watch};
+
+use super::Tenants;
+use super::configs::Configs;
+use super::store::{DEFAULT, Scope, Store, Version};
+use crate::client::{Effect, RESPONSE_BYTES_MAX};
+use crate::error::Error;
+use crate::live::follow::{Next, Subscriber, Updater, is_gap};
+use crate::live::reader::Reader;
+use crate::live::refresh::Moment;
+use crate::live::start::{Setup, from_fallback, from_file, set_up, within};
+use crate::live::state::{Resolution, State, describe_rejection, report};
+use crate::live::task::Task;
+use crate::live::{Config, Live, Origin, Problem, Source};
+use crate::namespace::Freshness;
+use crate::newer_calls::explain_unimplemented;
+use crate::v1::tenant_service_client::TenantServiceClient;
+use crate::v1::{Entry, ListTenantEntriesRequest, TenantRejection, WatchResponse};
+
+const PAGE_SIZE: u32 = 1_000;
+/// How often a load starts again because of a compaction or a restore between two pages.
+const RESTARTS_MAX: usize = 3;
+/// The limits that nodes apply to a report.
+const REJECTIONS_MAX: usize = 32;
+const PROBLEM_CHARS_MAX: usize = 256;
+/// The minimum time between two writes of the cache file, which contains all tenants.
+const SAVE_INTERVAL: Duration = Duration::from_secs(30);
+
+struct Subscription<T> {
+    updater: Updater<IgnoredAny>,
+    configs: Arc<Configs<T>>,
+    needs_sweep: Notify,
+    needs_save: Notify,
+    has_unsaved_changes: AtomicBool,
+}
+
+/// A paginated read of the tenants' entries.
+#[derive(Default)]
+struct Load {
+    freshness: Freshness,
+    after_revision: Option<u64>,
+    /// Disables retries.
+    once: bool,
+    page_timeout: Option<Duration>,
+}
+
+impl Load {
+    /// Returns the entries and tombstones of all pages, with their cluster and revision.
+    async fn entries(&self, reader: &Reader) -> Result<(Vec<Entry>, String, u64), Error> {
+        let Reader { namespace, reveal, .. } = reader;
+        let client = if self.once { namespace.client.once() } else { namespace.client.clone() };
+        let (mut entries, mut cursor, mut restarts) = (Vec::new(), String::new(), 0);
+        loop {
+            let request = ListTenantEntriesRequest {
+                namespace: namespace.name().to_owned(),
+                environment: namespace.environment_name(),
+                read: self.freshness.options().filter(|_| cursor.is_empty()),
+                reveal: *reveal,
+                limit: PAGE_SIZE,
+                cursor: std::mem::take(&mut cursor),
+                after_revision: self.after_revision,
+            };
+            let attempt = |link, request| async move {
+                let mut service =
+                    TenantServiceClient::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX);
+                let result = service.list_tenant_entries(request).await;
+                result.map_err(|status| explain_unimplemented(status, "multi-tenant configs"))
+            };
+            let call = client.read(&Effect::Read, request, attempt);
+            let (metadata, page, _) =
+                match within(self.page_timeout.unwrap_or(Duration::MAX), call).await {
+                    Err(error) if is_gap(&error) && restarts < RESTARTS_MAX => {
+                        (entries, restarts) = (Vec::new(), restarts + 1);
+                        continue;
+                    }
+                    response => response?.into_parts(),
+                };
+            entries.extend(page.items);
+            cursor = page.next_cursor;
+            if cursor.is_empty() {
+                client.seen(page.revision);
+                return Ok((entries, reader.record_contact(&metadata), page.revision));
+            }
+        }
+    }
+
+    /// Replaces all entries. If the cluster has lost them, keeps them and returns a problem.
+    async fn replace<T>(
+        &self,
+        reader: &Reader,
+        configs: &Configs<T>,
+    ) -> Result<(u64, Option<Problem>), Error> {
+        let (entries, cluster, revision) = self.entries(reader).await?;
+        if !reader.reveal && entries.iter().any(|entry| entry.secret) {
+            tracing::warn!("secrets are masked; use `reveal` to read their values");
+        }
+        let mut store = Store::new(cluster);
+        store.apply(&configs.scope, &entries, revision);
+        if configs.read().store.is_lost_in(&store) {
+            return Ok((revision, Some(Problem { error: position(configs).lost(), revision: 0 })));
+        }
+        configs.replace(store);
+        Ok((revision, None))
+    }
+}
+
+/// Returns a resolution that has the store's revision but no values.
+fn position<T>(configs: &Configs<T>) -> Arc<Resolution> {
+    let version = Version { revision: configs.read().store.revision, ..Version::default() };
+    Arc::new(configs.scope.resolve(DEFAULT, &version))
+}
+
+/// Fails if the last sweep found no tenant with valid values.
+fn require_valid_tenant<T: DeserializeOwned>(configs: &Configs<T>) -> Result<(), Error> {
+    if configs.read().store.tenants.values().all(|tenant| tenant.last_valid.is_none()) {
+        let first = configs.read().rejections.keys().next().cloned().unwrap_or_default();
+        configs.get(&first, None)?;
+    }
+    Ok(())
+}
+
+pub(super) async fn start<T>(live: Live<T>) -> Result<Tenants<T>, Error>
+where
+    T: DeserializeOwned + Send + Sync + 'static,
+{
+    let scope = Scope::new(live.namespace.name(), live.namespace.environment, live.reveal)?;
+    let configs = Arc::new(Configs::<T>::new(scope));
+    let Setup { reader, reporter, cache, fallback, timeout } = set_up::<T, Store>(live).await?;
+    if let Ok(Some(saved)) = &cache {
+        configs.write().store = saved.values.clone();
+        // The file may have been written before a sweep had found its newest values to be valid.
+        let unchecked = saved.values.unconfirmed();
+        configs.check_all(&unchecked).await;
+    }
+    let freshness = reader.namespace.freshness;
+    let load = Load { freshness, page_timeout: Some(timeout), ..Load::default() };
+    let first = reader.for_start(matches!(cache, Ok(Some(_))) || fallback.is_some());
+    let result = load.replace(&first, &configs).await;
+    let mut state = State::of(position(&configs), Source::Node)?;
+    let revision = state.resolution.resolved.revision;
+    match result {
+        Ok((_, problem)) => state.problem = problem,
+        Err(error) => state.link_problem = Some(Problem { error, revision: 0 }),
+    }
+    let next = match state.problem.as_ref().or(state.link_problem.as_ref()) {
+        Some(Problem { error, .. }) => {
+            state.cache_problem = cache.as_ref().err().cloned();
+            if matches!(cache, Ok(Some(_))) {
+                configs.sweep().await;
+            }
+            state.source = match from_file(error, cache, |_| require_valid_tenant(&configs)) {
+                Ok(((), saved_at)) => {
+                    tracing::warn!(revision, reason = %error, "starting from cache file");
+                    reader.clock.begin_at(saved_at);
+                    Source::File
+                }
+                Err(error) => {
+                    let mut store = Store::new(String::new());
+                    store.shared = Arc::new(
+                        from_fallback(error, fallback)?.resolution.resolved.values.clone(),
+                    );
+                    configs.replace(store);
+                    state.resolution = position(&configs);
+                    Source::Fallback
+                }
+            };
+            Next::Resolve { at_least: revision, newest: true }
+        }
+        None => {
+            reader.clock.refresh.record_load(Moment::ago(reader.clock.age()));
+            state.cache_problem = cache.err();
+            Next::Watch { after: revision, values: None }
+        }
+    };
+
+    configs.sweep().await;
+    require_valid_tenant(&configs)?;
+    let (clock, source) = (Arc::clone(&reader.clock), state.source);
+    let (state, receiver) = watch::channel(state);
+    let subscription = Subscription {
+        updater: Updater { reader, state, reporter },
+        configs: Arc::clone(&configs),
+        needs_sweep: Notify::new(),
+        needs_save: Notify::new(),
+        has_unsaved_changes: AtomicBool::new(false),
+    };
+    if source == Source::Node {
+        subscription.save().await;
+    }
+    let origin = Arc::new(Origin::Task(Task::new(Arc::new(subscription), next)));
+    Ok(Tenants { configs, connection: Config { state: receiver, clock, origin } })
+}
+
+impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Subscription<T> {
+    type Value = IgnoredAny;
+
+    fn updater(&self) -> &Updater<IgnoredAny> {
+        &self.updater
+    }
+
+    async fn reload(&self, freshness: Freshness, once: bool) -> Result<Next, Error> {
+        let load = Load { freshness, once, ..Load::default() };
+        let (revision, problem) = load.replace(&self.updater.reader, &self.configs).await?;
+        match problem {
+            Some(problem) => report(&self.updater.state, |state| &mut state.problem, problem),
+            None => self.publish(),
+        }
+        Ok(Next::Watch { after: revision, values: None })
+    }
+
+    async fn apply(&self, changes: &[WatchResponse], _: Option<Arc<Resolution>>) -> Next {
+        let Updater { reader, state, .. } = &self.updater;
+        let mut revision = changes.last().map_or(0, |change| change.revision);
+        let reload = Next::Resolve { at_least: revision, newest: false };
+        // The stored entries are from a different cluster.
+        if state.borrow().problem.is_some() {
+            return reload;
+        }
+        let events = changes.iter().flat_map(|change| &change.events);
+        let mut entries: Vec<_> = events.filter_map(|event| event.entry.clone()).collect();
+        entries.retain(|entry| self.configs.scope.has(entry));
+        let Some(first) = entries.first() else {
+            return Next::Watch { after: revision, values: None };
+        };
+        // Watch events never include unmasked secrets, so read the same changes again.
+        if reader.reveal && entries.iter().any(|entry| entry.secret) {
+            let load = Load {
+                freshness: Freshness { min_revision: Some(revision), ..Freshness::default() },
+                after_revision: Some(first.revision.saturating_sub(1)),
+                ..Load::default()
+            };
+            match load.entries(reader).await {
+                Ok((revealed, cluster, latest)) if cluster == self.configs.read().store.cluster => {
+                    (entries, revision) = (revealed, latest);
+                }
+                _ => return reload,
+            }
+        }
+        let updates: Vec<_> = entries.chunk_by(|a, b| a.revision == b.revision).collect();
+        for update in updates {
+            self.configs.apply(update, update[0].revision).await;
+        }
+        self.publish();
+        Next::Watch { after: revision, values: None }
+    }
+
+    fn update_report(&self) {
+        self.needs_sweep.notify_one();
+    }
+
+    async fn background(&self) {
+        // The previous runtime may have shut down in the middle of a sweep.
+        self.configs.write().store.mark_all_pending();
+        let sweep = async {
+            loop {
+                self.needs_sweep.notified().await;
+                let (cluster, revision) = self.configs.sweep().await;
+                self.announce_problems();
+                self.report(&cluster, revision);
+            }
+        };
+        let save = async {
+            loop {
+                self.needs_save.notified().await;
+                self.save().await;
+                tokio::time::sleep(SAVE_INTERVAL).await;
+            }
+        };
+        tokio::join!(sweep, save);
+    }
+}
+
+/// Saves the changes that are waiting for [`SAVE_INTERVAL`]. The write blocks, because the runtime
+/// may be shutting down.
+impl<T> Drop for Subscription<T> {
+    fn drop(&mut self) {
+        let reader = &self.updater.reader;
+        if *self.has_unsaved_changes.get_mut()
+            && let Some(file) = &reader.file
+            && let Err(reason) = file.save(&self.configs.read().store, reader.confirmed_at())
+        {
+            tracing::warn!(file = %file.path.display(), %reason, "failed to write cache file");
+        }
+    }
+}
+
+impl<T> Subscription<T> {
+    fn publish(&self) {
+        self.has_unsaved_changes.store(true, Ordering::Release);
+        let resolution = position(&self.configs);
+        self.updater.state.send_modify(|state| {
+            (state.resolution, state.source) = (resolution, Source::Node);
+            (state.problem, state.link_problem) = (None, None);
+        });
+        self.needs_save.notify_one();
+    }
+
+    async fn save(&self) {
+        if self.updater.reader.file.is_none() {
+            return;
+        }
+        let store = Arc::new(self.configs.read().store.clone());
+        let problem = self.updater.reader.save(&store).await;
+        let is_outdated = self.configs.read().store.clock != store.clock;
+        self.has_unsaved_changes.store(is_outdated || problem.is_some(), Ordering::Release);
+        if problem.is_some() {
+            self.needs_save.notify_one();
+        }
+        self.updater.state.send_if_modified(|state| {
+            state.cache_problem = problem;
+            false
+        });
+    }
+
+    fn announce_problems(&self) {
+        if !std::mem::take(&mut self.configs.write().has_news) {
+            return;
+        }
+        self.updater.state.send_modify(|_| ());
+        let state = self.configs.read();
+        if let Some(newest) = state.rejections.values().max_by_key(|item| item.problem.revision) {
+            let (tenants, reason) = (state.rejections.len(), &newest.problem.error);
+            tracing::warn!(tenants, %reason, "some tenants have invalid values; keeping their last valid values");
+        }
+    }
+
+    /// Reports the result of a sweep that checked all tenants up to `revision`.
+    fn report(&self, cluster: &str, revision: u64) {
+        let Some(reporter) = &self.updater.reporter else { return };
+        let lost = self.updater.state.borrow().problem.clone();
+        let lost = lost.map(|problem| describe_rejection(&problem.error, None));
+        let state = self.configs.read();
+        let mut all: Vec<_> = state.rejections.iter().collect();
+        all.sort_by_key(|(_, rejection)| !rejection.text.starts_with(PREFIX));
+        let (listed, omitted) = all.split_at(all.len().min(REJECTIONS_MAX));
+        let listed = listed.iter().map(|(tenant, rejection)| TenantRejection {
+            tenant: (*tenant).clone(),
+            problem: rejection.text.chars().take(PROBLEM_CHARS_MAX).collect(),
+            revision: rejection.stuck_at.unwrap_or(revision),
+        });
+        // Nodes assume the worst of the omitted rejections for every tenant that isn't listed.
+        let oldest = omitted.iter().filter_map(|(_, item)| item.stuck_at).fold(revision, u64::min);
+        let problem = lost.or_else(|| Some(omitted.first()?.1.text.clone()));
+        reporter.tell_tenants(
+            cluster,
+            oldest,
+            problem.map(|text| (text, revision)),
+            listed.collect(),
+        );
+    }
+}

@@ -1,0 +1,34 @@
+// Keyboard shortcuts and copy buttons. Every page also works without JavaScript.
+
+const DRAFT_PREFIX = "llm-config-draft:";
+
+addEventListener("keydown", (event) => {
+    const isTyping = event.target instanceof Element && event.target.matches("input, textarea, select");
+    if (event.key !== "/" || isTyping || event.ctrlKey || event.metaKey) return;
+    event.preventDefault();
+    document.getElementById("search")?.focus();
+});
+
+addEventListener("click", async ({ target }) => {
+    const button = target instanceof Element ? target.closest(".copy") : null;
+    const [listing, label] = [button?.previousElementSibling, button?.lastElementChild];
+    if (!button || !listing || !label) return;
+    try {
+        await navigator.clipboard.writeText(button.getAttribute("data-text") ?? listing.textContent ?? "");
+        label.textContent = "Copied";
+    } catch {
+        // Browsers only provide the clipboard over HTTPS and on localhost.
+        getSelection()?.selectAllChildren(listing);
+        label.textContent = "Press Ctrl+C";
+    }
+    setTimeout(() => (label.textContent = "Copy"), 2000);
+});
+
+function showScriptControls() {
+    document.querySelectorAll(".copy, kbd").forEach((control) => control.removeAttribute("hidden"));
+}
+showScriptControls();
+
+// After a save, the URL identifies the draft that is no longer needed.
+const savedDraft = new URLSearchParams(location.search).get("draft");
+if (savedDraft) localStorage.removeItem(DRAFT_PREFIX + savedDraft);

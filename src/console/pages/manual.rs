@@ -1,0 +1,60 @@
+//! The manual. It is embedded in the binary, so it matches the running version and works offline.
+
+use llm_config_api::http::HandlerResult;
+use llm_config_service::error::ServiceError;
+use maud::{Markup, html};
+
+use crate::links::{link, manual_link};
+use crate::request::ConsoleCall;
+use crate::ui::markdown;
+use crate::ui::page::Page;
+
+struct Chapter {
+    /// The URL path below `/console/manual/`.
+    name: &'static str,
+    /// The path in the repository, which relative links refer to.
+    file: &'static str,
+    source: &'static str,
+}
+
+static CHAPTERS: &[Chapter] = include!(concat!(env!("OUT_DIR"), "/chapters.rs"));
+const SUMMARY: &str = include_str!("../../../docs/SUMMARY.md");
+
+pub(crate) async fn index(call: ConsoleCall) -> HandlerResult {
+    // The preamble and the section for contributors mostly list files that are not embedded.
+    let sections = SUMMARY.split("\n# ").skip(1).filter(|section| !section.starts_with("Project"));
+    let source: String = sections.flat_map(|section| ["\n## ", section]).collect();
+    Ok(Page::new("Manual").render(&call, &article("docs/SUMMARY.md", &source).1))
+}
+
+pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
+    let name = call.uri.path().splitn(4, '/').last();
+    let chapter = CHAPTERS.iter().find(|chapter| Some(chapter.name) == name).ok_or_else(|| {
+        let what = "This page is not in the manual. Select “Manual” to see the contents.".into();
+        ServiceError::NotFound { what, revision: None }
+    })?;
+    let (title, main) = article(chapter.file, chapter.source);
+    Ok(Page::new(title).breadcrumb("Manual", link(&["manual"], &[])).render(&call, &main))
+}
+
+fn article(file: &str, source: &str) -> (String, Markup) {
+    let (title, body) = markdown::render(source, |path| resolve(file, path));
+    (title, html! { article.manual { (body) } })
+}
+
+/// Returns the URL for a link in `file`, or `None` if the target is not embedded. A leading slash
+/// refers to the repository root.
+fn resolve(file: &str, path: &str) -> Option<String> {
+    let mut segments: Vec<_> = file.split('/').collect();
+    segments.pop();
+    for segment in path.split('/') {
+        match segment {
+            "" => segments.clear(),
+            "." => {}
+            ".." => _ = segments.pop()?,
+            name => segments.push(name),
+        }
+    }
+    let target = segments.join("/");
+    CHAPTERS.iter().find(|chapter| chapter.file == target).map(|chapter| manual_link(chapter.name))
+}

@@ -1,0 +1,251 @@
+//! The entries of a namespace, in all environments side by side or in a single one.
+
+use llm_config_api::http::HandlerResult;
+use llm_config_domain::query::parent_prefix;
+use llm_config_domain::rollouts::rollout;
+use llm_config_domain::{Action, Entry, Environment, KeyFilter, Namespace};
+use llm_config_service::error::Result;
+use llm_config_service::{ListRequest, Listed, Target};
+use maud::{Markup, html};
+
+use super::check;
+use crate::links::{entry_link, link, policy_link};
+use crate::parts::{attention, policy, proposals, rollouts};
+use crate::request::{ConsoleCall, from_cursor, in_environment};
+use crate::ui::icons::{Icon, icon};
+use crate::ui::page::Page;
+use crate::ui::value;
+use crate::ui::widgets::{
+    empty_state, hidden, input, next_page, relative_time, table, tabs, text, truncate, updated_by,
+};
+
+const LISTED: u64 = 100;
+
+struct View<'c> {
+    call: &'c ConsoleCall,
+    namespace: Namespace,
+    /// The selected environment, or `None` for all of them.
+    environment: Option<Environment>,
+}
+
+pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
+    let (namespace, default) = (call.namespace()?, call.environment()?);
+    let environment = call.query.has("env").then_some(default);
+    let view = View { call: &call, namespace: namespace.clone(), environment };
+    let counts = call.service.counts(&call.context(), vec![namespace.clone()]).await?.concat();
+    let (name, env) = (namespace.as_str(), view.environment_name());
+    let (filter, prefix) = (call.query.text("contains"), call.query.text("in"));
+    // An environment without entries only repeats what it inherits.
+    let columns: Vec<Environment> = counts
+        .iter()
+        .filter(|(other, entries)| *entries > 0 || *other == Environment::Production)
+        .map(|(other, _)| *other)
+        .collect();
+    let tab = |label: Markup, other: &str| {
+        (
+            label,
+            link(&["ns", name], &[("env", other), ("in", prefix), ("contains", filter)]),
+            other == env,
+        )
+    };
+    let mut environments = vec![tab(text("All environments"), "")];
+    for (other, entries) in &counts {
+        let label = html! { (other) @if *entries > 0 { " " span.badge title="Entries defined in this environment" { (entries) } } };
+        environments.push(tab(label, other.as_str()));
+    }
+    let entries = view.entries(&columns).await?;
+    let main = html! {
+        (tabs("Environment", environments))
+        (attention::for_namespace(&call, &namespace, environment).await?)
+        @if call.query.has("check") {
+            @for checked in environment.map_or(columns, |only| vec![only]) { (check::report(&call, name, checked.as_str()).await?) }
+        }
+        @if let Some(environment) = environment { (policy::notice(&call, &namespace.any_key(environment))) }
+        (proposals::pending(&call, name, env, None).await?)
+        (rollouts::for_namespace(&call, name, env).await?)
+        form.row {
+            (hidden([("env", env), ("in", prefix)])) (input("Key, description or tag", "contains", filter))
+            button { "Filter" }
+        }
+        (entries)
+        @if !filter.is_empty() { p { a href=(link(&["search"], &[("q", filter), ("namespace", name)])) { "Search in values" } } }
+    };
+    let mut page = match prefix {
+        "" => Page::new(name).under_namespaces(),
+        directory => Page::new(directory).in_namespace(name, env),
+    };
+    for parent in
+        prefix.match_indices('/').map(|(at, _)| &prefix[..=at]).filter(|parent| *parent != prefix)
+    {
+        page = page.breadcrumb(parent, view.url(&[("in", parent)]));
+    }
+    Ok(page.actions(view.actions(default)).render(&call, &main))
+}
+
+impl View<'_> {
+    fn environment_name(&self) -> &'static str {
+        self.environment.map_or("", Environment::as_str)
+    }
+
+    fn url(&self, query: &[(&str, &str)]) -> String {
+        link(
+            &["ns", self.namespace.as_str()],
+            &[&[("env", self.environment_name())], query].concat(),
+        )
+    }
+
+    fn actions(&self, default: Environment) -> Markup {
+        let Self { call, namespace, environment } = self;
+        let (name, env, prefix) =
+            (namespace.as_str(), self.environment_name(), call.query.text("in"));
+        let shown = environment.map_or_else(|| call.readable(), |only| vec![only]);
+        let can_propose = |other: &Environment| call.can(Action::Propose, namespace, *other);
+        let main = shown
+            .iter()
+            .copied()
+            .find(|other| *other == Environment::Production)
+            .unwrap_or(default);
+        html! {
+            @if call.readable().len() > 1 { a.button href=(link(&["compare", name], &[("in", prefix)])) { "Compare environments" } }
+            a.button href=(link(&["schemas", name], &[])) { "Schemas" }
+            a.button href=(policy_link(namespace, main)) { "Approval policy" }
+            details.menu {
+                summary.button { "More…" }
+                div.card {
+                    a href=(link(&["layers"], &[("layers", name), ("env", main.as_str())])) { "Resolve layers" }
+                    a href=(link(&["clients"], &[("namespace", name), ("env", env)])) { "Clients" }
+                    a href=(link(&["search"], &[("namespace", name), ("deleted", "1")])) { "Deleted entries" }
+                    @if call.can_cluster_wide(Action::Audit) { a href=(link(&["audit"], &[("namespace", name)])) { "Audit log" } }
+                    @if shown.iter().all(can_propose) { a href=(self.url(&[("check", "1")])) { "Validate" } }
+                }
+            }
+            @if let Some(writable) = shown.iter().copied().find(can_propose) {
+                a.button.main href=(link(&["new"], &[("namespace", name), ("env", writable.as_str()), ("in", prefix)])) { (icon(Icon::Plus)) "New entry" }
+            }
+        }
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        pick: KeyFilter,
+        cursor: Option<String>,
+    ) -> Result<Listed<Entry>> {
+        let request = ListRequest {
+            namespace: self.namespace.to_string(),
+            environment: self.call.environment()?.to_string(),
+            prefix: prefix.to_owned(),
+            pick,
+            resolve: true,
+            all_environments: self.environment.is_none(),
+            page: from_cursor(cursor, LISTED),
+        };
+        self.call.service.list(&self.call.context(), request).await
+    }
+
+    async fn entries(&self, columns: &[Environment]) -> Result<Markup> {
+        let query = &self.call.query;
+        let (filter, prefix, cursor) =
+            (query.text("contains"), query.text("in"), query.non_empty("cursor"));
+        // Show all entries if they fit on one page. Otherwise, group them by key prefix.
+        let (listing, is_grouped) = match (filter, &cursor) {
+            ("", None) => match self.list(prefix, KeyFilter::All, None).await? {
+                all if all.next_cursor.is_none() => (all, false),
+                _ => (self.list(prefix, KeyFilter::Level, None).await?, true),
+            },
+            ("", Some(_)) => (self.list(prefix, KeyFilter::Level, cursor).await?, true),
+            _ => {
+                (self.list(prefix, KeyFilter::Containing(filter.to_owned()), cursor).await?, false)
+            }
+        };
+        let headings = match self.environment {
+            Some(_) => vec!["Key", "Value", "Version", "Updated"],
+            None => {
+                ["Key"].into_iter().chain(columns.iter().map(|column| column.as_str())).collect()
+            }
+        };
+        let mut rows = Vec::new();
+        for entry in &listing.items {
+            let directory = parent_prefix(&entry.address.key, prefix).filter(|_| is_grouped);
+            if !self.is_listed(entry, directory).await? {
+                continue;
+            }
+            let mut row = match (directory, self.environment) {
+                (Some(directory), _) => vec![
+                    html! { (icon(Icon::Folder)) " " a href=(self.url(&[("in", directory)])) { (text(directory)) } },
+                ],
+                (None, Some(environment)) => single_row(entry, environment),
+                (None, None) => {
+                    let all = self
+                        .call
+                        .service
+                        .everywhere(&self.call.context(), &Target::of(&entry.address))
+                        .await?;
+                    matrix_row(entry, &all, columns)
+                }
+            };
+            row.resize(headings.len(), html! {});
+            rows.push(row);
+        }
+        let next = listing
+            .next_cursor
+            .map(|cursor| self.url(&[("in", prefix), ("contains", filter), ("cursor", &cursor)]));
+        Ok(html! {
+            @if !rows.is_empty() { div.matrix[self.environment.is_none()] { (table("Entries", headings, rows)) } }
+            @else if filter.is_empty() {
+                (empty_state("No entries", &html! { "Select “New entry”, or import a file with " code { "llm-config import" } "." }, "guides/import-export"))
+            } @else { p.card { "No entries match this filter." } }
+            (next_page("Next page", next))
+        })
+    }
+
+    /// Returns whether the table has a row for `entry`, or for the `directory` that starts with it.
+    /// Rollouts have their own table.
+    async fn is_listed(&self, entry: &Entry, directory: Option<&str>) -> Result<bool> {
+        let is_ordinary = |entry: &Entry| rollout(entry).is_none();
+        let Some(directory) = directory.filter(|_| !is_ordinary(entry)) else {
+            return Ok(is_ordinary(entry));
+        };
+        let contents = self.list(directory, KeyFilter::All, None).await?;
+        Ok(contents.next_cursor.is_some() || contents.items.iter().any(is_ordinary))
+    }
+}
+
+fn entry_url(entry: &Entry, environment: Environment) -> String {
+    entry_link("e", &in_environment(&Target::of(&entry.address), environment), &[])
+}
+
+fn key_cell(entry: &Entry, environment: Environment) -> Markup {
+    html! { a href=(entry_url(entry, environment)) { (text(&entry.address.key)) } small { (text(truncate(&entry.details.description, 80))) } }
+}
+
+fn single_row(entry: &Entry, environment: Environment) -> Vec<Markup> {
+    let from = entry.address.environment;
+    vec![
+        key_cell(entry, environment),
+        value::summary(entry),
+        html! { (entry.version) @if from != environment { small.word { "from " (from) } } },
+        updated_by(entry),
+    ]
+}
+
+/// Renders one key in each environment. The key links to the value that production uses, if any.
+fn matrix_row(first: &Entry, all: &[Entry], columns: &[Environment]) -> Vec<Markup> {
+    let effective = |environment: Environment| {
+        environment
+            .lookup_order()
+            .iter()
+            .find_map(|source| all.iter().find(|entry| entry.address.environment == *source))
+    };
+    let main = effective(Environment::Production).unwrap_or(first);
+    let cells = columns.iter().map(|column| html! {
+        a href=(entry_url(first, *column)) {
+            @match effective(*column) {
+                None => span.hint { "Not set" },
+                Some(entry) if entry.address.environment != *column => span.hint { "Inherited from " (entry.address.environment) },
+                Some(entry) => { (value::summary(entry)) small { "Version " (entry.version) ", " (relative_time(entry.updated_at_ms)) } }
+            }
+        }
+    });
+    [key_cell(main, main.address.environment)].into_iter().chain(cells).collect()
+}

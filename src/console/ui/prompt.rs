@@ -1,0 +1,159 @@
+//! Renders prompts and finds their variables.
+
+use std::collections::HashSet;
+
+use llm_config_values::json::Tree;
+use llm_config_values::{template, yaml};
+use maud::{Markup, html};
+
+use super::value::{cells, member, messages, placeholder, scalar, without};
+use super::widgets::{listing, text, visible};
+
+/// Maximum number of variables that a page lists.
+const VARIABLES_MAX: usize = 100;
+
+/// Renders a prompt template, or a request that was rendered from one.
+pub(crate) fn render(prompt: &Tree, is_template: bool) -> Markup {
+    let rest = without(prompt, &["messages", "variables"]);
+    // A request has its parameters at the top level.
+    let settings = match is_template {
+        true => cells(&rest),
+        false => rest.members().iter().map(|(name, value)| (name.clone(), value)).collect(),
+    };
+    let (simple, nested): (Vec<_>, Vec<_>) =
+        settings.iter().partition(|(_, value)| matches!(value, Tree::Plain(_) | Tree::String(_)));
+    html! {
+        @if !simple.is_empty() { dl.chips { @for (name, value) in simple { div { dt { (text(name)) } dd { (scalar(value)) } } } } }
+        (conversation(messages(prompt).unwrap_or_default(), is_template.then_some(prompt)))
+        @for (name, value) in nested {
+            @if name == "tools" && !value.items().is_empty() {
+                @for tool in value.items() {
+                    @let function = tool.get("function").unwrap_or(tool);
+                    details.card {
+                        summary { "Tool " code { (text(member(function, "name"))) } " " span.hint { (text(member(function, "description"))) } }
+                        (listing("Tool definition", &tool.pretty()))
+                    }
+                }
+            } @else {
+                details.card { summary { code { (text(name)) } } (listing(name, &value.pretty())) }
+            }
+        }
+    }
+}
+
+/// Renders messages as a conversation. If `prompt` is provided, its variables are highlighted.
+fn conversation(messages: &[Tree], prompt: Option<&Tree>) -> Markup {
+    let content = |part: &Tree| {
+        let is_text = member(part, "type") == "text" && part.members().len() == 2;
+        match part.as_str().or_else(|| part.get("text")?.as_str().filter(|_| is_text)) {
+            Some(lines) => html! { div.prose { (highlight_variables(lines, prompt)) } },
+            None => listing("Message part", &yaml::shown(part)),
+        }
+    };
+    html! {
+        @for message in messages {
+            div.card.message data-role=(member(message, "role")) {
+                @if let Some(name) = placeholder(message) {
+                    p.role { "placeholder" }
+                    "Messages from " var { (text(name)) }
+                } @else if message.get("tool_calls").is_some() && matches!(message.get("content"), None | Some(Tree::Plain(_))) {
+                    p.role { (text(member(message, "role"))) }
+                    (content(&without(message, &["role", "content"])))
+                } @else if let Some(body) = message.get("content") {
+                    p.role { (text(member(message, "role"))) }
+                    @if body.items().is_empty() { (content(body)) }
+                    @for part in body.items() { (content(part)) }
+                    @if message.members().len() > 2 { (content(&without(message, &["role", "content"]))) }
+                } @else {
+                    (content(message))
+                }
+            }
+        }
+    }
+}
+
+/// Finds the `{{name}}` variables in a prompt string, with their byte ranges.
+fn names(lines: &str, prompt: &Tree) -> Vec<(std::ops::Range<usize>, String)> {
+    template::names(lines, |name| {
+        prompt.get("variables").is_some_and(|all| all.get(name).is_some())
+    })
+}
+
+fn highlight_variables(lines: &str, prompt: Option<&Tree>) -> Markup {
+    let mut end = 0;
+    html! {
+        @for (at, _) in prompt.map(|prompt| names(lines, prompt)).unwrap_or_default() {
+            (visible(&lines[std::mem::replace(&mut end, at.end)..at.start])) var { (visible(&lines[at])) }
+        }
+        (visible(&lines[end..]))
+    }
+}
+
+/// Returns every variable occurrence in a prompt, with a flag that is true for message
+/// placeholders.
+pub(crate) fn occurrences(prompt: &Tree) -> Vec<(String, bool)> {
+    let mut occurrences = Vec::new();
+    for message in messages(prompt).unwrap_or_default() {
+        occurrences.extend(placeholder(message).map(|name| (name.to_owned(), true)));
+        let mut parts: Vec<&Tree> = message.get("content").into_iter().collect();
+        while let Some(part) = parts.pop() {
+            parts.extend(
+                part.items().iter().chain(part.members().iter().map(|(_, part)| part)).rev(),
+            );
+            let names = names(part.as_str().unwrap_or_default(), prompt);
+            occurrences.extend(names.into_iter().map(|(_, name)| (name, false)));
+        }
+    }
+    occurrences
+}
+
+/// Returns the distinct variables in a prompt, in order of first use.
+pub(crate) fn variables(prompt: &Tree) -> Vec<(String, bool)> {
+    let mut seen = HashSet::new();
+    occurrences(prompt)
+        .into_iter()
+        .filter(|(name, _)| seen.insert(name.clone()))
+        .take(VARIABLES_MAX)
+        .collect()
+}
+
+/// Returns the names of all variables and placeholders that a prompt uses.
+pub(crate) fn used_names(prompt: &Tree) -> HashSet<String> {
+    occurrences(prompt).into_iter().map(|(name, _)| name).collect()
+}
+
+/// Renders a warning if `after` uses variables that `before` doesn't.
+pub(crate) fn new_variable_warning(
+    before: Option<&Tree>,
+    after: &Tree,
+    advice: &str,
+) -> Option<Markup> {
+    let (known, mut added) = (used_names(before?), variables(after));
+    added.retain(|(name, _)| !known.contains(name));
+    let (title, pronoun) =
+        if added.len() == 1 { ("New variable", "it") } else { ("New variables", "them") };
+    (!added.is_empty()).then(|| html! {
+        p.notice.warn {
+            strong { (title) ": " } @for (name, _) in &added { var { (text(name)) } " " } br;
+            "Running applications may not supply " (pronoun) ", and would then fail to render this prompt. " (advice)
+        }
+    })
+}
+
+/// Renders warnings about parts of a prompt that are valid, but probably not what the author meant.
+pub(crate) fn likely_mistakes(prompt: &Tree) -> Markup {
+    let Some(messages) = messages(prompt) else { return html! {} };
+    let texts = || messages.iter().filter_map(|message| message.get("content")?.as_str());
+    let single_braces = texts().flat_map(|text| text.split('{').skip(1)).find_map(|rest| {
+        rest.split_once('}')
+            .filter(|(name, after)| template::is_name(name) && !after.starts_with('}'))
+    });
+    let schema = ["params", "response_format", "json_schema", "schema", "schema"];
+    let warnings = [
+        texts().any(|text| text.trim().is_empty()).then(|| "A message is empty.".to_owned()),
+        single_braces.map(|(name, _)| format!("{{{name}}} is plain text. For a variable, write {{{{{name}}}}}.")),
+        texts().any(|text| text.contains("@@@langfusePrompt:")).then(|| "References to other prompts aren't supported, and would reach the model as text.".to_owned()),
+        schema.into_iter().try_fold(prompt, Tree::get).map(|_| "The response schema contains another “schema” field. Enter only the value of that field.".to_owned()),
+    ];
+    html! { @for warning in warnings.into_iter().flatten() { p.notice.warn { (text(warning)) } } }
+}

@@ -1,0 +1,128 @@
+//! Code that reads an entry with each SDK and with the CLI.
+
+use llm_config_domain::{Address, Entry};
+use llm_config_service::Target;
+use llm_config_values::json::quoted;
+use maud::{Markup, html};
+
+use super::widgets::{copyable, tabs};
+use super::{prompt, value};
+use crate::links::{entry_link, manual_link};
+
+type Generator = fn(&Usage<'_>) -> String;
+
+const LANGUAGES: [(&str, Generator); 4] =
+    [("Python", python), ("Node.js", node), ("Rust", rust), ("CLI", cli)];
+
+struct Usage<'a> {
+    address: &'a Address,
+    is_secret: bool,
+    /// The variables of a prompt. See [`prompt::variables`].
+    variables: Option<Vec<(String, bool)>>,
+}
+
+impl Usage<'_> {
+    /// Returns the namespace, environment and key as string literals.
+    fn literals(&self) -> [String; 3] {
+        let Address { namespace, environment, key } = self.address;
+        [namespace.as_str(), environment.as_str(), key.as_str()].map(quoted)
+    }
+
+    /// Returns one line for each variable, or `None` if the entry isn't a prompt.
+    fn arguments(&self, format: fn(&str, &str) -> String) -> Option<String> {
+        let line = |(name, is_list): &(String, bool)| {
+            format!("    {},\n", format(&quoted(name), if *is_list { "[]" } else { "\"...\"" }))
+        };
+        let lines: String = self.variables.as_ref()?.iter().map(line).collect();
+        Some(if lines.is_empty() { lines } else { format!("\n{lines}") })
+    }
+
+    fn if_secret(&self, code: &'static str) -> &'static str {
+        if self.is_secret { code } else { "" }
+    }
+}
+
+/// Renders the snippet for `language`. `entry` can be inherited from another environment.
+pub(crate) fn render(address: &Address, entry: &Entry, language: &str) -> Markup {
+    let template = value::tree(entry).filter(|value| value::kind(value) == "prompt");
+    let variables = template.as_ref().map(prompt::variables);
+    let usage = Usage { address, is_secret: entry.is_secret(), variables };
+    let (selected, generate) =
+        LANGUAGES.into_iter().find(|(name, _)| *name == language).unwrap_or(LANGUAGES[0]);
+    let tab = |(name, _)| {
+        (
+            html! { (name) },
+            entry_link("e", &Target::of(address), &[("sdk", name)]) + "#code",
+            name == selected,
+        )
+    };
+    html! {
+        div.card #code {
+            h2 { "Use in code" }
+            (tabs("Language", LANGUAGES.map(tab)))
+            (copyable(&format!("{selected} snippet"), &generate(&usage)))
+            p.hint {
+                "Set " code { "LLM_CONFIG_ENDPOINTS" } " and " code { "LLM_CONFIG_TOKEN" } " first. "
+                a href=(manual_link("sdks/live-config")) { "Read the guide" }
+            }
+        }
+    }
+}
+
+fn python(usage: &Usage<'_>) -> String {
+    let ([namespace, env, key], reveal) = (usage.literals(), usage.if_secret(", reveal=True"));
+    let read = match usage.arguments(|name, sample| format!("{name}: {sample}")) {
+        // Variable names don't have to be valid keyword arguments.
+        Some(arguments) => {
+            format!("request = live.prompt({key}, user=\"user-1\").request(**{{{arguments}}})")
+        }
+        None => format!("value = live.values_for(\"user-1\")[{key}]"),
+    };
+    format!(
+        "from llm_config import Client, LiveConfig\n\n\
+         live = LiveConfig(Client(), {namespace}, env={env}{reveal}).start()\n\n\
+         # For each request:\n{read}"
+    )
+}
+
+fn node(usage: &Usage<'_>) -> String {
+    let ([namespace, env, key], reveal) = (usage.literals(), usage.if_secret(", reveal: true"));
+    let read = match usage.arguments(|name, sample| format!("{name}: {sample}")) {
+        Some(arguments) => {
+            format!("request = live.prompt({key}, \"user-1\").request({{{arguments}}})")
+        }
+        None => format!("value = live.valuesFor(\"user-1\")[{key}]"),
+    };
+    format!(
+        "import {{ Client, LiveConfig }} from \"llm-config-client\";\n\n\
+         const live = await LiveConfig.start(new Client(), {namespace}, {{ env: {env}{reveal} }});\n\n\
+         // For each request:\nconst {read};"
+    )
+}
+
+fn rust(usage: &Usage<'_>) -> String {
+    let ([namespace, _, key], reveal) = (usage.literals(), usage.if_secret(".reveal()"));
+    let read =
+        match usage.arguments(|name, sample| format!("({name}, serde_json::json!({sample}))")) {
+            Some(arguments) => format!(
+                "request = live.prompt({key}, Some(\"user-1\"))?.request::<&str>([{arguments}])?"
+            ),
+            None => format!("value = &live.get_for(\"user-1\")[{key}]"),
+        };
+    format!(
+        "use llm_config_client::{{Client, Environment}};\n\n\
+         let app = Client::from_env()?.namespace({namespace}).environment(Environment::{:?});\n\
+         let live = app.live::<serde_json::Value>(){reveal}.await?;\n\n\
+         // For each request:\nlet {read};",
+        usage.address.environment
+    )
+}
+
+fn cli(usage: &Usage<'_>) -> String {
+    let Address { namespace, environment, key } = usage.address;
+    let key = key.as_str().replace('\'', r"'\''");
+    format!(
+        "llm-config get {namespace} '{key}' --env {environment} --resolve{}",
+        usage.if_secret(" --reveal")
+    )
+}

@@ -1,0 +1,305 @@
+//! Validates values against JSON Schemas (draft 2020-12).
+//!
+//! A [`Contract`] is a compiled schema. The `jsonschema` crate performs the validation, which can't
+//! be interrupted, so callers first check its cost with [`Contract::is_quick`]. `document` counts
+//! the steps for subschemas, and `pattern` counts the steps for regular expressions. `messages`
+//! describes errors without revealing the value.
+//!
+//! This crate does no I/O, and never fetches a referenced schema.
+
+#[cfg(test)]
+mod builtin_tests;
+mod document;
+mod messages;
+mod pattern;
+mod prompt_hints;
+
+use jsonschema::error::ValidationErrorKind as Kind;
+use jsonschema::{PatternOptions, ValidationError, Validator, draft202012};
+use serde_json::Value;
+
+use document::Document;
+use pattern::PATTERN_BYTES_MAX;
+
+pub use document::below;
+pub use document::keywords::{Element, Ids, Name};
+
+/// Maximum number of steps to validate a value (roughly 100 ms).
+const STEPS_MAX: u64 = 2_000_000;
+/// Maximum number of steps to run inline on an async runtime thread.
+const INLINE_STEPS_MAX: u64 = 10_000;
+pub const VIOLATIONS_MAX: usize = 20;
+const MESSAGE_BYTES_MAX: usize = 256;
+
+/// A validation error in a value.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, utoipa::ToSchema)]
+pub struct Violation {
+    /// JSON Pointer (RFC 6901) to the invalid part of the value, or empty for the value itself. In
+    /// a transaction, the pointer is relative to the request body.
+    pub path: String,
+    /// A description of the error. It never includes the value.
+    pub message: String,
+}
+
+/// Prefixes a message with a JSON Pointer, unless the pointer is empty.
+pub fn with_path(path: &str, message: &str) -> String {
+    if path.is_empty() { message.to_owned() } else { format!("{path}: {message}") }
+}
+
+/// A compiled schema.
+#[derive(Debug)]
+pub struct Contract {
+    validator: Validator,
+    document: Document,
+}
+
+impl Contract {
+    pub fn read(text: &[u8]) -> Result<Self, String> {
+        let schema: Value = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+        if !(schema.is_object() || schema.is_boolean()) {
+            return Err("must be an object or a boolean".into());
+        }
+        let describe = |error: ValidationError<'_>| {
+            let path = truncate(error.instance_path().to_string());
+            with_path(&path, &truncate(error.masked().to_string()))
+        };
+        draft202012::meta::validate(&schema).map_err(describe)?;
+        let document = Document::read(&schema)?;
+        let patterns =
+            PatternOptions::regex().size_limit(PATTERN_BYTES_MAX).dfa_size_limit(PATTERN_BYTES_MAX);
+        let options = draft202012::options().with_pattern_options(patterns);
+        let validator = options.build(&schema).map_err(|error| {
+            // The library reports every pattern that it can't compile as `not a "regex"`.
+            let is_pattern = matches!(error.kind(), Kind::Format { .. });
+            let reason = is_pattern.then(|| document.pattern_error()).flatten();
+            reason.unwrap_or_else(|| describe(error))
+        })?;
+        Ok(Self { validator, document })
+    }
+
+    /// Returns whether validation is cheap enough to run on an async runtime thread, or `None` if
+    /// it would exceed the step limit.
+    pub fn is_quick(&self, value: &Value) -> Option<bool> {
+        let steps = self.document.cost(value, STEPS_MAX).ok()?;
+        Some(steps <= INLINE_STEPS_MAX)
+    }
+
+    /// Returns whether [`Self::is_quick`] is `Some(true)`. This stops counting much earlier, so it
+    /// is safe to call on an async runtime thread.
+    pub fn can_run_inline(&self, value: &Value) -> bool {
+        self.document.cost(value, INLINE_STEPS_MAX).is_ok()
+    }
+
+    /// Returns whether a value could depend on the entry `key`, which may be a wildcard.
+    pub fn may_reference(&self, key: &str) -> bool {
+        self.document.entry_prefixes().any(|prefix| {
+            key.starts_with(prefix)
+                || key.strip_suffix('*').is_some_and(|stem| prefix.starts_with(stem))
+        })
+    }
+
+    /// Returns whether the schema allows non-integer numbers.
+    pub fn takes_fractions(&self) -> bool {
+        self.document.takes_fractions()
+    }
+
+    pub fn violations(&self, value: &Value) -> Vec<Violation> {
+        self.judge(value).0
+    }
+
+    /// Validates a value and returns its violations and the entries it references.
+    pub fn judge(&self, value: &Value) -> (Vec<Violation>, Vec<Name>) {
+        let params = self.document.prompt_params();
+        let errors = self.validator.iter_errors(value);
+        let errors = errors.flat_map(|error| messages::violations(&error, params.as_deref()));
+        let meaning = self.document.meaning(value);
+        let problems = meaning.problems.into_iter().map(|problem| Violation {
+            path: truncate(problem.path),
+            message: truncate(problem.message),
+        });
+        (errors.chain(problems).take(VIOLATIONS_MAX).collect(), meaning.names)
+    }
+
+    /// Returns the entries that a stored value references.
+    pub fn names(&self, value: &Value) -> Vec<Name> {
+        // The value may predate the schema, so its cost has not necessarily been checked.
+        let is_bounded = self.is_quick(value).is_some();
+        if is_bounded { self.document.meaning(value).names } else { Vec::new() }
+    }
+}
+
+pub fn too_costly() -> Violation {
+    Violation {
+        path: String::new(),
+        message: format!(
+            "validation would take more than {STEPS_MAX} steps; use a smaller value or a simpler schema or pattern"
+        ),
+    }
+}
+
+fn truncate(mut text: String) -> String {
+    if text.len() > MESSAGE_BYTES_MAX {
+        let end = (0..=MESSAGE_BYTES_MAX).rev().find(|at| text.is_char_boundary(*at));
+        text.truncate(end.unwrap_or_default());
+        text.push('…');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn contract(schema: &Value) -> Contract {
+        Contract::read(schema.to_string().as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn violation_has_path_and_hides_value() {
+        let schema = json!({
+            "type": "object",
+            "required": ["model"],
+            "properties": {
+                "model": {"type": "string"},
+                "temperature": {"type": "number", "maximum": 2},
+                "stop": {"items": {"type": "string"}},
+            },
+            "additionalProperties": false,
+        });
+        let contract = contract(&schema);
+        assert_eq!(contract.violations(&json!({"model": "m", "temperature": 0.2})), []);
+        let errors = contract.violations(&json!({"temperature": 31337, "stop": ["a", 41], "x": 1}));
+        let paths: Vec<&str> = errors.iter().map(|violation| violation.path.as_str()).collect();
+        assert_eq!(errors.len(), 4, "{errors:?}");
+        assert!(paths.contains(&"/temperature") && paths.contains(&"/stop/1"), "{paths:?}");
+        assert!(errors.iter().all(|violation| !violation.message.contains("31337")), "{errors:?}");
+        let long = json!({"temperature": "x".repeat(10_000), "model": 1});
+        assert!(contract.violations(&long)[0].message.len() <= MESSAGE_BYTES_MAX + 3);
+    }
+
+    #[test]
+    fn detects_fractional_schemas() {
+        for (schema, expected) in [
+            (json!({"type": "number", "minimum": 0}), true),
+            (json!({"type": ["null", "number"]}), true),
+            (json!({"$ref": "#/$defs/a", "$defs": {"a": {"type": "number"}}}), true),
+            (json!({"type": "integer"}), false),
+            (json!({"properties": {"a": {"type": "number"}}}), false),
+            (json!(true), false),
+        ] {
+            assert_eq!(contract(&schema).takes_fractions(), expected, "{schema}");
+        }
+    }
+
+    #[test]
+    fn reports_forbidden_fields() {
+        let closed = json!({"properties": {"a": {}}, "additionalProperties": false});
+        let unevaluated = json!({"properties": {"a": {}}, "unevaluatedProperties": false});
+        let forbidden = json!({"properties": {"b": false}, "prefixItems": [{}, false]});
+        for (schema, value, message) in [
+            (&closed, json!({"a": 1, "b": 2}), "`b` is not allowed"),
+            (&closed, json!({"b": 1, "c": 2}), "`b`, `c` are not allowed"),
+            (&unevaluated, json!({"b": 1}), "`b` is not allowed"),
+            (&forbidden, json!({"b": 1}), "`b` is not allowed"),
+            (&forbidden, json!([1, 2]), "item 1 is not allowed"),
+        ] {
+            assert_eq!(contract(schema).violations(&value)[0].message, message, "{schema}");
+        }
+    }
+
+    #[test]
+    fn object_comparisons_ignore_key_order() {
+        let (object, reordered) = (json!({"a": 1, "b": 2}), json!({"b": 2, "a": 1}));
+        for schema in
+            [json!({"const": object}), json!({"enum": [object]}), json!({"enum": [1, object]})]
+        {
+            assert_eq!(contract(&schema).violations(&reordered), [], "{schema}");
+        }
+        // The library compares short arrays pairwise and hashes long ones.
+        for padding in [0, 100] {
+            let items = (0..padding).map(Value::from).chain([object.clone(), reordered.clone()]);
+            assert_eq!(
+                contract(&json!({"uniqueItems": true})).violations(&items.collect()).len(),
+                1
+            );
+        }
+    }
+
+    #[test]
+    fn limits_number_of_violations() {
+        let contract = contract(&json!({"items": {"type": "string"}}));
+        assert_eq!(contract.violations(&json!(vec![1; 1000])).len(), VIOLATIONS_MAX);
+    }
+
+    #[test]
+    fn rejects_invalid_schema_with_path() {
+        for (schema, part) in [
+            (json!(1), "must be an object"),
+            (json!({"type": "text"}), "/type"),
+            (json!({"properties": {"a": {"minimum": "x"}}}), "/properties/a/minimum"),
+            (json!({"pattern": "("}), "pattern"),
+            (json!({"pattern": "(?=a)"}), "pattern"),
+            (json!({"pattern": "(a{1000}){1000}"}), "pattern"),
+            (json!({"$ref": "http://127.0.0.1/a"}), "external reference"),
+        ] {
+            let error = Contract::read(schema.to_string().as_bytes()).unwrap_err();
+            assert!(error.contains(part) && error.len() < 1024, "{schema}: {error}");
+        }
+    }
+
+    #[test]
+    fn patterns_run_in_linear_time() {
+        let contract = contract(&json!({"pattern": "^(a+)+$"}));
+        let value = json!(format!("{}b", "a".repeat(100_000)));
+        assert!(contract.is_quick(&value).is_some());
+        assert_eq!(contract.violations(&value).len(), 1);
+    }
+
+    #[test]
+    fn rejects_too_costly_value() {
+        let contract =
+            contract(&json!({"properties": {"a": {"allOf": [{"$ref": "#"}, {"$ref": "#"}]}}}));
+        let deep_value = (0..60).fold(json!(1), |inner, _| json!({"a": inner}));
+        assert_eq!(contract.is_quick(&deep_value), None);
+        assert_eq!(contract.is_quick(&json!({"a": 1})), Some(true));
+    }
+
+    #[test]
+    fn maximum_depth_does_not_overflow_stack() {
+        // Combine the maximum value depth with the longest allowed subschema chain.
+        let mut defs: serde_json::Map<String, Value> = (0..15)
+            .map(|at| (format!("d{at}"), json!({"$ref": format!("#/$defs/d{}", at + 1)})))
+            .collect();
+        defs.insert("d15".into(), json!({"properties": {"a": {"$ref": "#/$defs/d0"}}}));
+        let contract = contract(&json!({"$ref": "#/$defs/d0", "$defs": defs}));
+        let deep = (0..63).fold(json!(1), |inner, _| json!({"a": inner}));
+        assert_eq!(contract.is_quick(&deep), Some(true));
+        assert_eq!(contract.violations(&deep), []);
+    }
+
+    #[test]
+    fn compiles_in_linear_time() {
+        let mut defs: serde_json::Map<String, Value> = (0..14)
+            .map(|at| {
+                let next = json!({"$ref": format!("#/$defs/d{}", at + 1)});
+                (format!("d{at}"), json!({"properties": {"a": next, "b": next, "c": next}}))
+            })
+            .collect();
+        defs.insert("d14".into(), json!({"type": "number"}));
+        let contract = contract(&json!({"$ref": "#/$defs/d0", "$defs": defs}));
+        assert_eq!(contract.violations(&json!({"a": {"b": {"c": 1}}})), []);
+    }
+
+    #[test]
+    fn knows_which_keys_can_be_referenced() {
+        let contract = contract(&json!({"items": {"x-entry": "model/eu/"}}));
+        for key in ["model/eu/chat", "model/eu/*", "model/*"] {
+            assert!(contract.may_reference(key), "{key}");
+        }
+        for key in ["model/us/chat", "model/us/*", "prompt/a", "model"] {
+            assert!(!contract.may_reference(key), "{key}");
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Keeps this node's copy of the access policy up to date.
+
+use llm_config_domain::access_index::{AccessIndex, Update};
+use llm_config_domain::identity::Owner;
+use llm_config_domain::query::{self, QueryResult};
+use llm_config_domain::{AuditKind, AuditQuery, Credential, Meta, Reader, Token, audit, limits};
+use llm_config_replica::{Op, wall_clock_ms};
+
+use super::Access;
+use super::policy::Policy;
+use crate::auth::jwt::JwtVerifier;
+
+impl Access {
+    /// Loads the whole policy, unless the copy is already as new as `state`.
+    pub fn reload(&self, state: &dyn Reader) {
+        self.update(state, None);
+    }
+
+    /// Applies a batch's writes, or loads the whole policy if `changed` is `None`. If the state cannot
+    /// be read, all access is denied until a later update succeeds.
+    pub(crate) fn update(&self, state: &dyn Reader, changed: Option<&[Op]>) {
+        let _guard = self.inner.update_lock.lock();
+        // At startup, a replayed batch can arrive before the first load.
+        let changed = changed.filter(|_| self.policy().meta.is_some());
+        let result = changed.map_or_else(|| self.load(state), |ops| self.apply(state, ops));
+        if let Err(error) = &result {
+            tracing::error!(%error, "failed to load tokens and roles; rejecting all requests");
+            *self.inner.policy.write() = Policy::default();
+        }
+        if changed.is_none() || result.is_err() {
+            self.inner.subscribers.notify_all();
+        }
+        self.inner.revision.send_replace(self.policy().revision());
+    }
+
+    fn apply(&self, state: &dyn Reader, ops: &[Op]) -> QueryResult<()> {
+        let (meta, mut removed) = (query::meta(state)?, Vec::new());
+        let mut report = |update: Update<'_>| {
+            self.update_metrics(&update);
+            match update {
+                Update::Token(token, false) => removed.push(token.id.clone()),
+                Update::Changed(dependency) => self.inner.subscribers.notify(dependency),
+                Update::Token(..) | Update::Ban(..) => {}
+            }
+        };
+        // Notified watches wait for this lock, so they see the whole batch.
+        let mut policy = self.inner.policy.write();
+        for op in ops {
+            let value = if let Op::Put(_, value) = op { Some(&value[..]) } else { None };
+            policy.index.update(state, op.key(), value, &mut report)?;
+        }
+        policy.meta = Some(meta);
+        policy.remember_revoked(removed);
+        Ok(())
+    }
+
+    fn load(&self, state: &dyn Reader) -> QueryResult<()> {
+        let version = |meta: &Meta| (meta.policy_revision, meta.bans_revision, meta.active_format);
+        let (meta, loaded) = (query::meta(state)?, self.policy().meta.as_ref().map(version));
+        if loaded >= Some(version(&meta)) {
+            return Ok(());
+        }
+        self.inner.metrics.bans(Vec::new());
+        self.inner.metrics.tokens(std::iter::empty());
+        let mut index = AccessIndex::load(state, &mut |update| self.update_metrics(&update))?;
+        let mut removed = if meta.tokens > 0 { recently_revoked(state)? } else { Vec::new() };
+        let is_removed = |id: &&str| !index.has_token(id);
+        removed.extend(self.policy().index.token_ids().filter(is_removed).map(str::to_owned));
+        {
+            // Swap the indexes, so that requests don't wait while the old index is freed.
+            let mut policy = self.inner.policy.write();
+            std::mem::swap(&mut policy.index, &mut index);
+            policy.meta = Some(meta);
+            policy.remember_revoked(removed);
+        }
+        if loaded.is_none() {
+            self.warn_about_name_matching(&self.policy());
+        }
+        Ok(())
+    }
+
+    fn update_metrics(&self, update: &Update<'_>) {
+        match *update {
+            Update::Token(token, is_added) => self.inner.metrics.track_token(token, is_added),
+            Update::Ban(ban, is_added) => self.inner.metrics.track_ban(ban, is_added),
+            Update::Changed(_) => {}
+        }
+    }
+
+    fn warn_about_name_matching(&self, policy: &Policy) {
+        let Some(issuer) = self.issuer().and_then(JwtVerifier::default_issuer) else { return };
+        if !policy.has_had_bindings(issuer) {
+            tracing::warn!(
+                issuer,
+                "the issuer has no role bindings, so any group that is named after a role, such as \
+                 `admin`, grants that role; run `llm-config binding create` to turn this off"
+            );
+        }
+        let is_name_block = |token: &Token| {
+            token.is_expired(wall_clock_ms())
+                && token.owner == Owner::Unowned
+                && matches!(token.credential, Credential::Subject(_))
+        };
+        let count = policy.index.bound_tokens().filter(is_name_block).count();
+        if count > 0 {
+            tracing::warn!(
+                count,
+                "expired subject tokens block some users only by name; run `llm-config user block \
+                 --subject` to also reject JWTs that have no name claim"
+            );
+        }
+    }
+}
+
+/// Reads the IDs of recently revoked tokens from the audit log, oldest first.
+fn recently_revoked(state: &dyn Reader) -> QueryResult<Vec<String>> {
+    let (kind, limit) = (Some(AuditKind::AuthTokenRevoke), limits::PAGE_LIMIT_MAX);
+    let records = audit::records(state, &AuditQuery { kind, limit, ..AuditQuery::default() })?;
+    let events = records.page.items.iter().rev().map(|record| &record.event);
+    Ok(events.filter_map(|event| event.revoked_token().map(str::to_owned)).collect())
+}

@@ -1,0 +1,135 @@
+//! Collects the rejecting and stale clients of all nodes, regardless of permissions.
+//!
+//! Many console pages need this, so nodes don't send their healthy clients, unreachable nodes are
+//! skipped, and concurrent requests share one result.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use llm_config_proto::internal::ClientProblemsQuery;
+use llm_config_proto::v1::{ListClientsResponse, ReportRequest, ReportedClient, Unanswered};
+use llm_config_replica::Member;
+use prost::Message as _;
+
+use super::reports::identity;
+use super::{ClientScope, State};
+use crate::error::{Result, ServiceError};
+use crate::{Service, Shared};
+
+/// A snapshot is reused for a millisecond per report, up to this limit. Small snapshots are
+/// therefore current, and large ones are rarely rebuilt.
+const REUSE_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct SnapshotCache(tokio::sync::Mutex<Option<Arc<Snapshot>>>);
+
+pub(super) struct Snapshot {
+    /// The largest group is first.
+    pub(super) groups: Vec<Group>,
+    pub(super) gaps: Vec<Unanswered>,
+    expires_at: Instant,
+}
+
+/// Clients that read the same values and report the same problem. Stale clients report no problem.
+pub(super) struct Group {
+    /// The report with the highest accepted revision.
+    pub(super) report: ReportRequest,
+    pub(super) scope: ClientScope,
+    /// A number for each client. A multi-tenant client can be in several groups.
+    pub(super) clients: Vec<usize>,
+    pub(super) duration_ms: u64,
+}
+
+impl Service {
+    pub(super) async fn problem_snapshot(&self) -> Result<Arc<Snapshot>> {
+        let requested_at = Instant::now();
+        let mut cached = self.inner.client_problems.0.lock().await;
+        if let Some(snapshot) = cached.as_ref().filter(|cached| requested_at < cached.expires_at) {
+            return Ok(Arc::clone(snapshot));
+        }
+        let mut failures = BTreeMap::new();
+        let mut list = self.problem_reports(Vec::new(), &mut failures).await?;
+        let mut ids: Vec<_> =
+            list.items.iter().filter_map(problem).map(|report| report.id.clone()).collect();
+        ids.dedup();
+        // A client may have moved to another node and recovered there.
+        if !ids.is_empty() {
+            list = self.problem_reports(ids, &mut failures).await?;
+        }
+        let snapshot = blocking(move || Snapshot::of(list)).await??;
+        Ok(Arc::clone(cached.insert(Arc::new(snapshot))))
+    }
+
+    /// Queries all reachable nodes. `failures` collects their errors, so that a hung node only
+    /// causes one timeout.
+    async fn problem_reports(
+        &self,
+        ids: Vec<String>,
+        failures: &mut BTreeMap<u64, String>,
+    ) -> Result<ListClientsResponse> {
+        let query = ClientProblemsQuery { only_problems: true, ids };
+        let should_ask = |member: &Member| member.reachable && !failures.contains_key(&member.id);
+        let mut others = self.replica().clients_of(query.encode_to_vec().into(), should_ask).await;
+        for (node, reply) in &mut others {
+            if let Err(reason) = reply {
+                *reason = failures.entry(*node).or_insert(reason.clone()).clone();
+            }
+        }
+        let service = self.clone();
+        blocking(move || service.with_others(service.inner.shared.own_problems(&query), others))
+            .await
+    }
+}
+
+impl Shared {
+    /// Handles a [`ClientProblemsQuery`] from another node. Returns `None` for other queries.
+    pub(crate) fn client_problems_for_peer(&self, query: &[u8]) -> Option<Vec<u8>> {
+        let query = ClientProblemsQuery::decode(query).ok().filter(|query| query.only_problems)?;
+        Some(self.own_problems(&query).encode_to_vec())
+    }
+
+    fn own_problems(&self, query: &ClientProblemsQuery) -> ListClientsResponse {
+        let now = Instant::now();
+        self.client_list(now, self.clients.problems(now, &query.ids))
+    }
+}
+
+impl Snapshot {
+    fn of(list: ListClientsResponse) -> Result<Self> {
+        let (mut groups, mut positions) = (Vec::new(), BTreeMap::new());
+        let clients = list.items.chunk_by(|one, other| identity(one) == identity(other));
+        for (number, items) in clients.enumerate() {
+            for item in items {
+                let Some(report) = problem(item) else { continue };
+                let source = (&report.cluster, &report.namespace, &report.environment);
+                let key = (source, report.without_fallback, &report.problem);
+                let position = *positions.entry(key).or_insert(groups.len());
+                if position == groups.len() {
+                    let (scope, report) = (ClientScope::of(report)?, report.clone());
+                    groups.push(Group { report, scope, clients: Vec::new(), duration_ms: 0 });
+                }
+                let group = &mut groups[position];
+                group.clients.push(number);
+                group.duration_ms = group.duration_ms.max(item.state_ms);
+                if report.revision > group.report.revision {
+                    group.report = report.clone();
+                }
+            }
+        }
+        groups.sort_by_key(|group| std::cmp::Reverse(group.clients.len()));
+        let reuse = Duration::from_millis(list.items.len() as u64).min(REUSE_MAX);
+        Ok(Self { groups, gaps: list.unanswered, expires_at: Instant::now() + reuse })
+    }
+}
+
+/// Returns the client's report if the client is rejecting or stale.
+fn problem(client: &ReportedClient) -> Option<&ReportRequest> {
+    let is_stale = State::parse(&client.state).is_ok_and(|state| state.is_stale(client.state_ms));
+    client.report.as_ref().filter(|report| is_stale || !report.problem.is_empty())
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|error| ServiceError::internal(format!("failed to list clients: {error}")))
+}

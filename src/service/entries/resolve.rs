@@ -1,0 +1,285 @@
+//! Resolves a namespace. Concurrent requests share one read, and an unchanged poll needs none.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use llm_config_domain::{Address, Environment, Key, Layers, ResolvedValue, Value, key_ring};
+use llm_config_values::rollout::PREFIX;
+use sha2::{Digest, Sha256};
+
+use super::layers;
+use super::read::needs;
+use super::requests::ResolveRequest;
+use super::summaries::{Scope, Summary};
+use crate::error::Result;
+use crate::large_reads::Reservation;
+use crate::request::{environment, named};
+use crate::secrets::Plaintext;
+use crate::util::single_flight::Lease;
+use crate::watch::open;
+use crate::{Context, Service, proposals};
+
+/// The values of a namespace at one revision.
+#[derive(Debug)]
+pub struct Resolution {
+    /// The resolved values, sorted by key.
+    pub values: Vec<ResolvedValue>,
+    /// The approximate size of the values, both in memory and in a response.
+    pub bytes: usize,
+    pub(super) summary: Arc<Summary>,
+    reservation: Option<Reservation>,
+}
+
+#[derive(Debug)]
+pub struct ResolveAnswer {
+    pub layers: Layers,
+    pub environment: Environment,
+    /// The values, or `None` if the client already has them.
+    pub resolution: Option<Lease<Resolution>>,
+    /// The decrypted secrets, if requested.
+    pub revealed: BTreeMap<Key, Plaintext>,
+    pub revision: u64,
+    /// A hash that changes if and only if the resolved content changes.
+    pub digest: String,
+    /// Upper bound on staleness. The values include every change committed more than this many
+    /// milliseconds ago.
+    pub staleness_ms: u64,
+}
+
+/// A resolve request that is authorized and meets its freshness requirements.
+#[derive(Clone)]
+pub(super) struct Lookup {
+    pub(super) scope: Scope,
+    proposal: Option<String>,
+    generation: u64,
+    published_revision: u64,
+    staleness_ms: u64,
+    /// The summary from an earlier request, if it is still valid.
+    pub(super) summary: Option<Arc<Summary>>,
+}
+
+impl Lookup {
+    /// Returns the latest revision at which a summary from this generation is known to be valid.
+    pub(super) fn revision(&self, summary: &Summary) -> u64 {
+        self.published_revision.max(summary.revision)
+    }
+}
+
+impl Service {
+    pub async fn resolve(
+        &self,
+        context: &Context,
+        request: ResolveRequest,
+    ) -> Result<ResolveAnswer> {
+        self.resolve_if_changed(context, request, |_| false).await
+    }
+
+    /// Resolves a namespace, but omits the values if `client_has` returns true for their digest.
+    pub async fn resolve_if_changed(
+        &self,
+        context: &Context,
+        request: ResolveRequest,
+        client_has: impl Fn(&str) -> bool,
+    ) -> Result<ResolveAnswer> {
+        let env_label = named(&request.environment);
+        let work = async {
+            let mut lookup = self.look_up(context, request).await?;
+            let (summary, resolution) = match lookup.summary.take() {
+                Some(summary) if client_has(&summary.digest) => (summary, None),
+                _ => {
+                    let resolution = Box::pin(self.resolution(context, &lookup)).await?;
+                    (Arc::clone(&resolution.summary), Some(resolution))
+                }
+            };
+            let revision = lookup.revision(&summary);
+            self.await_published(context, revision).await?;
+            let mut revealed = BTreeMap::new();
+            if !summary.secrets.is_empty() {
+                revealed = Box::pin(self.reveal_resolved(context, &summary)).await?;
+            }
+            Ok(ResolveAnswer {
+                layers: lookup.scope.layers,
+                environment: lookup.scope.environment,
+                resolution: resolution.filter(|_| !client_has(&summary.digest)),
+                revealed,
+                revision,
+                digest: summary.digest.clone(),
+                staleness_ms: lookup.staleness_ms,
+            })
+        };
+        self.counted_in(context, "resolve", env_label, work).await
+    }
+
+    pub(super) async fn look_up(
+        &self,
+        context: &Context,
+        request: ResolveRequest,
+    ) -> Result<Lookup> {
+        let layers = Layers::parse(&request.namespace)?;
+        let environment = environment(&request.environment)?;
+        let needs = needs(&layers, environment.lookup_order(), request.reveal);
+        self.fresh(context, &request.read, &needs).await?;
+        let staleness_ms = open::staleness(self.replica())?.as_millis();
+        self.await_published(context, self.replica().applied_revision()).await?;
+        let (scope, shared) =
+            (Scope { layers, environment, reveal: request.reveal }, &self.inner.shared);
+        // Read the revision first, so that the generation covers every change up to it.
+        let published_revision = shared.published_revision();
+        let generation = shared.summaries.generation(&scope);
+        Ok(Lookup {
+            summary: shared.summaries.get(&scope, generation).filter(|_| request.change.is_none()),
+            scope,
+            proposal: request.change,
+            generation,
+            published_revision,
+            staleness_ms: staleness_ms.try_into().unwrap_or(u64::MAX),
+        })
+    }
+
+    /// Returns the values, from a concurrent request if possible.
+    pub(super) async fn resolution(
+        &self,
+        context: &Context,
+        lookup: &Lookup,
+    ) -> Result<Lease<Resolution>> {
+        let key = lookup.proposal.is_none().then(|| (lookup.scope.clone(), lookup.generation));
+        let resolution = self.inner.resolutions.get(key, async {
+            let pool = &self.inner.large_reads.values;
+            let mut resolution = self.read_resolution(context, lookup.clone()).await?;
+            let mut reservation = pool.try_reserve(resolution.bytes);
+            if reservation.is_none() {
+                // The size was unknown before the read. Free the values while waiting for memory.
+                resolution.values = Vec::new();
+                reservation = Some(pool.reserve(resolution.bytes).await);
+                resolution = self.read_resolution(context, lookup.clone()).await?;
+            }
+            resolution.reservation = reservation;
+            Ok(resolution)
+        });
+        self.until_deadline(context, resolution).await
+    }
+
+    async fn read_resolution(&self, context: &Context, lookup: Lookup) -> Result<Resolution> {
+        let _thread = self.inner.large_reads.resolve_threads.acquire().await;
+        let service = self.clone();
+        let read = self.on_view(context, move |view, revision| {
+            let Scope { layers, environment, .. } = &lookup.scope;
+            let values = match &lookup.proposal {
+                Some(id) => {
+                    let copy = proposals::preview(view, layers, *environment, id)?;
+                    layers::resolve(&copy, layers, *environment)?.values
+                }
+                None => layers::resolve(view, layers, *environment)?.values,
+            };
+            if values.is_empty() {
+                service.check_absence()?;
+            }
+            let summary = summarize(&lookup, &values, revision);
+            let summary = match lookup.proposal {
+                Some(_) => Arc::new(summary),
+                None => service.inner.shared.summaries.insert(&lookup.scope, summary),
+            };
+            let bytes = values.iter().map(estimated_bytes).sum();
+            Ok(Resolution { values, bytes, summary, reservation: None })
+        });
+        read.await
+    }
+
+    async fn reveal_resolved(
+        &self,
+        context: &Context,
+        summary: &Summary,
+    ) -> Result<BTreeMap<Key, Plaintext>> {
+        let (mut secrets, view) = (summary.secrets.clone(), self.replica().view());
+        // Key rotation replaces ciphertexts and deletes their keys without a new revision.
+        for (address, sealed) in &mut secrets {
+            if let Some(current) = key_ring::sealed_version(&view, address, sealed.version)? {
+                *sealed = current;
+            }
+        }
+        drop(view);
+        let plaintexts = self.reveal(context, &secrets).await?;
+        Ok(secrets.into_iter().map(|(address, _)| address.key).zip(plaintexts).collect())
+    }
+}
+
+/// A JSON response repeats each key up to four times.
+fn estimated_bytes(item: &ResolvedValue) -> usize {
+    let names = 4 * item.key.as_str().len() + item.namespace.as_str().len();
+    size_of::<ResolvedValue>() + names + item.value.size()
+}
+
+fn summarize(lookup: &Lookup, values: &[ResolvedValue], revision: u64) -> Summary {
+    let secrets = values.iter().filter(|_| lookup.scope.reveal).filter_map(|item| {
+        let sealed = item.value.sealed()?.clone();
+        let (namespace, key) = (item.namespace.clone(), item.key.clone());
+        Some((Address { namespace, key, environment: item.environment }, sealed))
+    });
+    Summary {
+        generation: lookup.generation,
+        revision,
+        digest: digest(&lookup.scope, values),
+        secrets: secrets.collect(),
+        rollouts: values.iter().filter(|item| item.key.as_str().starts_with(PREFIX)).count(),
+        flags: None.into(),
+    }
+}
+
+/// Hashes the resolved content, excluding the revision. Secrets are hashed in encrypted form, so
+/// the digest cannot be used to guess them.
+fn digest(scope: &Scope, values: &[ResolvedValue]) -> String {
+    let mut hash = Sha256::new();
+    let mut part = |bytes: &[u8]| {
+        hash.update((bytes.len() as u64).to_be_bytes());
+        hash.update(bytes);
+    };
+    part(scope.layers.to_string().as_bytes());
+    part(scope.environment.as_str().as_bytes());
+    for resolved in values {
+        part(resolved.key.as_str().as_bytes());
+        match &resolved.value {
+            Value::Json(json) => part(json.as_bytes()),
+            Value::Sealed(sealed) => {
+                part(if scope.reveal { b"revealed" } else { b"masked" });
+                part(&sealed.bytes);
+            }
+        }
+        part(resolved.environment.as_str().as_bytes());
+        part(&resolved.version.to_be_bytes());
+        if scope.layers.len() > 1 {
+            part(resolved.namespace.as_str().as_bytes());
+        }
+    }
+    hex::encode(hash.finalize())
+}
+
+#[cfg(test)]
+mod tests {
+    use llm_config_domain::Environment::{Base, Production};
+    use llm_config_domain::{JsonValue, Namespace};
+
+    use super::*;
+
+    #[test]
+    fn digest_depends_on_key_value_environment_and_version() {
+        let layers = Layers::parse("app").unwrap();
+        let scope = Scope { layers, environment: Production, reveal: false };
+        let digest_of = |key, value: &str, environment, version| {
+            let (namespace, key) = (Namespace::parse("app").unwrap(), Key::parse(key).unwrap());
+            let value = JsonValue::parse(value.as_bytes()).unwrap().into();
+            let rollout_id = None;
+            digest(
+                &scope,
+                &[ResolvedValue { namespace, key, value, environment, version, rollout_id }],
+            )
+        };
+        let others = [
+            digest(&scope, &[]),
+            digest_of("b", "1", Base, 1),
+            digest_of("a", "2", Base, 1),
+            digest_of("a", "1", Production, 1),
+            digest_of("a", "1", Base, 2),
+        ];
+        assert!(!others.contains(&digest_of("a", "1", Base, 1)));
+    }
+}

@@ -1,0 +1,115 @@
+//! Lists the entries that a multi-tenant client starts from.
+
+use llm_config_domain::tenants::{Position, TenantPattern};
+use llm_config_domain::{Address, Entry, query};
+
+use super::read::needs;
+use crate::error::{Result, ServiceError};
+use crate::request::cursor::Listing;
+use crate::request::paging::page_limit;
+use crate::request::{Listed, PageOptions, environment, named};
+use crate::secrets::Plaintext;
+use crate::watch::open::staleness;
+use crate::{Context, Service};
+
+/// The first command format whose nodes understand tenant patterns.
+const FORMAT: u8 = 6;
+
+/// The fields are documented in `tenant.proto`.
+#[derive(Debug, Clone, Default)]
+pub struct TenantEntriesRequest {
+    pub namespace: String,
+    pub environment: String,
+    pub reveal: bool,
+    pub after_revision: Option<u64>,
+    pub page: PageOptions,
+}
+
+pub struct TenantEntries {
+    /// The entries, each with its plaintext if it is a revealed secret.
+    pub page: Listed<(Entry, Option<Plaintext>)>,
+    pub staleness_ms: u64,
+}
+
+impl Service {
+    pub async fn tenant_entries(
+        &self,
+        context: &Context,
+        request: TenantEntriesRequest,
+    ) -> Result<TenantEntries> {
+        let work = async {
+            let pattern = TenantPattern::parse(&request.namespace)?;
+            let environment = environment(&request.environment)?;
+            let limit = page_limit(request.page.limit)?;
+            let layers = pattern.shared.below(pattern.parent.clone());
+            let needs = needs(&layers, environment.lookup_order(), false);
+            self.authorize(context, &needs).await?;
+
+            let cluster = self.replica().cluster_id().ok_or_else(ServiceError::starting)?;
+            let listing = Listing::of(&["tenants", &request.namespace, environment.as_str()]);
+            let position = match listing.position(request.page.cursor.as_deref(), parse_position)? {
+                Some((origin, position)) if origin == cluster => Some(position),
+                // The cluster was restored, so the earlier pages are from a different history.
+                Some(_) => {
+                    let oldest_revision = query::meta(&self.replica().view())?.oldest_revision;
+                    return Err(ServiceError::RevisionCompacted { oldest_revision });
+                }
+                None => request.after_revision.map(|revision| Position { revision, after: None }),
+            };
+            let mut read = request.page.read;
+            read.min_revision = read.min_revision.max(position.as_ref().map(|at| at.revision));
+            self.fresh(context, &read, &needs).await?;
+            self.check_tenant_support()?;
+            let staleness_ms =
+                staleness(self.replica())?.as_millis().try_into().unwrap_or(u64::MAX);
+            let is_first = position.is_none();
+            let reading = self.on_view(context, move |view, revision| {
+                Ok((pattern.page(view, environment, position, limit)?, revision))
+            });
+            let ((entries, next), revision) = reading.await?;
+            if is_first && entries.is_empty() {
+                self.check_absence()?;
+            }
+
+            let secrets = entries.iter().filter(|_| request.reveal).filter_map(|entry| {
+                Some((entry.address.clone(), entry.value.as_ref()?.sealed()?.clone()))
+            });
+            let secrets: Vec<_> = secrets.collect();
+            let mut plaintexts = self.reveal(context, &secrets).await?.into_iter();
+            let items = entries.into_iter().map(|entry| {
+                let plaintext = if entry.is_secret() { plaintexts.next() } else { None };
+                (entry, plaintext)
+            });
+            let next_cursor = next.map(|next| listing.cursor(&format_position(&cluster, next)));
+            let page = Listed { items: items.collect(), next_cursor, revision };
+            Ok(TenantEntries { page, staleness_ms })
+        };
+        self.counted_in(context, "list", named(&request.environment), work).await
+    }
+
+    /// Fails while the cluster may have an older node. That node couldn't parse a multi-tenant
+    /// client's report, so it could neither list clients nor advance rollouts.
+    pub(crate) fn check_tenant_support(&self) -> Result<()> {
+        if query::meta(&self.replica().view())?.active_format >= FORMAT {
+            return Ok(());
+        }
+        Err(ServiceError::not_ready("multi-tenant configs require all nodes to be upgraded"))
+    }
+}
+
+fn format_position(cluster: &str, Position { revision, after }: Position) -> String {
+    let after = after.map(|at| format!(" {} {} {}", at.namespace, at.environment, at.key));
+    format!("{cluster} {revision}{}", after.unwrap_or_default())
+}
+
+fn parse_position(text: &str) -> Option<(String, Position)> {
+    let parts: Vec<_> = text.splitn(5, ' ').collect();
+    let after = match parts[..] {
+        [_, _] => None,
+        [_, _, namespace, environment, key] => {
+            Some(Address::parse(namespace, key, environment).ok()?)
+        }
+        _ => return None,
+    };
+    Some((parts[0].to_owned(), Position { revision: parts[1].parse().ok()?, after }))
+}
