@@ -12,18 +12,15 @@ from typing import Any
 import httpx
 from llm_config import Client, LiveConfig, Prompt
 
-ENDPOINTS = env.get("LLM_CONFIG_ENDPOINTS", "127.0.0.1:8080")
 MODEL_URL = env.get("OPENAI_BASE_URL", "http://127.0.0.1:4000/v1")
 MODEL_KEY = env.get("OPENAI_API_KEY", "none")
 HOST = env.get("HOST", "127.0.0.1")
 PORT = int(env.get("PORT", 3000))
 
 
-def parse(values: Any) -> Prompt:
-    prompt = Prompt(values["prompt/chat"])
+def parse(values: Any) -> object:
     # Reject prompts that require other variables.
-    prompt.request(question="")
-    return prompt
+    return Prompt(values["prompt/chat"]).request(question="")
 
 
 def complete(request: dict[str, Any]) -> Any:
@@ -45,10 +42,10 @@ def chat(body: dict[str, Any]) -> tuple[int, object]:
     if not isinstance(user, str) or not isinstance(question, str):
         return 400, {"error": "user and question are required"}
     # Applies this user's rollouts. Never blocks.
-    snapshot = live.snapshot_for(user)
+    prompt = live.prompt("prompt/chat", user)
     try:
-        answer = complete(snapshot.value.request(question=question))
-        return 200, {"answer": answer, "variant": snapshot.variant("prompt/chat")}
+        answer = complete(prompt.request(question=question))
+        return 200, {"answer": answer, "variant": prompt.variant}
     except Exception as error:
         logging.error(error)
         return 502, {"error": "model request failed"}
@@ -67,7 +64,7 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(json.dumps(result).encode())
 
 
-client = Client(ENDPOINTS, token=env.get("LLM_CONFIG_TOKEN"))
+client = Client()
 live = LiveConfig(
     client, "shop/assistant", env="production",
     parse=parse,

@@ -63,6 +63,7 @@ from .models import (
 )
 from .options import TLS, Options, ReadOptions
 from .prompt import Prompt
+from .tenants import AsyncLiveTenants, LiveTenants
 from .txn import Ops, Txn
 
 __all__ = [
@@ -70,6 +71,7 @@ __all__ = [
     "Approval",
     "AsyncClient",
     "AsyncLiveConfig",
+    "AsyncLiveTenants",
     "AsyncWatch",
     "Banned",
     "CacheError",
@@ -84,6 +86,7 @@ __all__ = [
     "InvalidArgument",
     "InvalidOption",
     "LiveConfig",
+    "LiveTenants",
     "LlmConfigError",
     "NamespaceCount",
     "NotFound",

@@ -41,7 +41,7 @@ def _segment(name: str, text: str) -> str:
 def _query(params: Mapping[str, Any]) -> dict[str, str]:
     """Builds query parameters, omitting values that are None, empty or False."""
     return {
-        name: "true" if value is True else str(value)
+        name: "true" if value is True else _json.plain(value)
         for name, value in params.items()
         if value is not None and value is not False and value != ""
     }

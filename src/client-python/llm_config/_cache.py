@@ -14,14 +14,17 @@ import json
 import os
 import secrets
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 from . import _json
 from ._json import ParseFloat
 from .errors import CacheError, InvalidOption
 from .models import Resolved, of
+
+S = TypeVar("S")
 
 FORMAT = 1
 MAGIC = "llm-config-cache"
@@ -32,11 +35,11 @@ NONCE_BYTES = 12
 
 
 @dataclass(frozen=True)
-class Cached:
-    """Cache file contents. `saved_at` is the Unix time at which the state was current."""
+class Cached(Generic[S]):
+    """Cache file contents. The state was current `age` seconds ago."""
 
-    resolved: Resolved
-    saved_at: float
+    state: S
+    age: float
 
 
 class CacheFile:
@@ -62,9 +65,21 @@ class CacheFile:
         self._key = None if key is None else _aead(key)
 
     def save(self, resolved: Resolved, age: float = 0.0) -> None:
+        """Writes a resolved namespace."""
+        self.write(resolved.text or _text(resolved), resolved.cluster, age)
+
+    def load(self, parse_float: ParseFloat | None) -> Cached[Resolved] | None:
+        """Reads a resolved namespace."""
+
+        def decode(text: bytes, cluster: str) -> Resolved:
+            return replace(of(Resolved)(_json.loads(text, parse_float)), text=text, cluster=cluster)
+
+        return self.read(decode)
+
+    def write(self, text: bytes, cluster: str, age: float) -> None:
         """Atomically replaces the file. Raises `CacheError` on failure."""
-        metadata = {**self._identity, "saved_at": time.time() - age, "cluster": resolved.cluster}
-        body = json.dumps(metadata).encode() + b"\n" + (resolved.text or _text(resolved))
+        metadata = {**self._identity, "saved_at": time.time() - age, "cluster": cluster}
+        body = json.dumps(metadata).encode() + b"\n" + text
         if self._key is not None:
             nonce = secrets.token_bytes(NONCE_BYTES)
             body = nonce + self._key.encrypt(nonce, body, self._associated_data())
@@ -80,7 +95,7 @@ class CacheFile:
                 f"failed to write cache file {self.path}: {error.strerror or error}"
             ) from error
 
-    def load(self, parse_float: ParseFloat | None) -> Cached | None:
+    def read(self, decode: Callable[[bytes, str], S]) -> Cached[S] | None:
         """Reads the file, or returns None if it is missing. Raises `CacheError` if it is unusable."""
         try:
             with self.path.open("rb") as file:
@@ -92,14 +107,14 @@ class CacheFile:
         if len(content) > FILE_BYTES_MAX:
             raise CacheError(f"ignoring cache file {self.path}: file is too large")
         try:
-            return self._decode(content, parse_float)
+            return self._decode(content, decode)
         except ValueError as error:
             reason = str(error)
         # Raise outside the handler so the traceback omits the original error, which may quote the
         # file contents.
         raise CacheError(f"ignoring cache file {self.path}: {reason}")
 
-    def _decode(self, content: bytes, parse_float: ParseFloat | None) -> Cached:
+    def _decode(self, content: bytes, decode: Callable[[bytes, str], S]) -> Cached[S]:
         line, newline, body = content.partition(b"\n")
         if len(line) > HEADER_BYTES_MAX or not newline:
             raise ValueError("invalid header")
@@ -124,10 +139,9 @@ class CacheFile:
                 raise ValueError(
                     f"saved for a different configuration: {name} is {metadata.get(name)!r}"
                 )
-        resolved = of(Resolved)(_json.loads(text, parse_float))
         # Older releases do not write the cluster ID.
         cluster = str(metadata.get("cluster", ""))
-        return Cached(replace(resolved, text=text, cluster=cluster), metadata["saved_at"])
+        return Cached(decode(text, cluster), max(0.0, time.time() - metadata["saved_at"]))
 
     def _decrypt(self, body: bytes) -> bytes:
         from cryptography.exceptions import InvalidTag

@@ -57,6 +57,7 @@ FEATURES = (
     ("/api/v1/changes/", "proposals"),
     ("/api/v1/changes", "listing the proposals of all namespaces"),
     ("/api/v1/rollouts", "the rollout API"),
+    ("/api/v1/tenants/", "multi-tenant configs"),
 )
 
 
@@ -124,6 +125,8 @@ class Request(Generic[T]):
     write: bool = False
     idempotency_key: str = ""
     timeout: float | None = None
+    #: Whether to stop retrying after a "connection refused" error from every node.
+    fail_fast: bool = False
 
 
 # --- attempt failures ---
@@ -134,6 +137,7 @@ class Unreachable:
     """The connection failed, or the server is not a cluster node."""
 
     reason: str
+    cannot_connect: bool = False
 
 
 @dataclass(frozen=True)
@@ -253,6 +257,11 @@ class Core:
         """The highest revision that this client has seen."""
         return self._revision
 
+    @property
+    def cluster(self) -> str:
+        """The cluster ID that a node last reported."""
+        return self._cluster
+
     def check_open(self) -> None:
         """Raises `Closed` if the client has been closed."""
         if self.closed:
@@ -363,6 +372,7 @@ def call(core: Core, request: Request[T]) -> Calling[T]:
     reason, code = "", ""
     last: Node | None = None
     rejected_by: set[str] = set()
+    down: set[str] = set()
     newest = False
     while True:
         if lost and core.closed:
@@ -409,6 +419,10 @@ def call(core: Core, request: Request[T]) -> Calling[T]:
             if is_better and (isinstance(outcome, Retryable) or not is_noise):
                 reason = outcome.reason
                 code = outcome.code if isinstance(outcome, Retryable) else ""
+        if request.fail_fast and isinstance(outcome, Unreachable) and outcome.cannot_connect:
+            down.add(node.address)
+            if down.issuperset(core.nodes.addresses()):
+                raise _final_error(request, lost, reason, code)
         pause += backoff(failures)
         failures += 1
         needed = ATTEMPT_MIN
@@ -504,7 +518,7 @@ def _attempt(
     if isinstance(reply, Fault):
         core.nodes.silent(node)
         reason = reply.message(node.address)
-        return (Lost(reason) if reply.sent else Unreachable(reason)), token
+        return (Lost(reason) if reply.sent else Unreachable(reason, reply.cannot_connect)), token
     assert isinstance(reply, Response)
     is_unchanged = reply.status == 304 and "if-none-match" in request.headers
     failure = None if is_unchanged else classify(reply)

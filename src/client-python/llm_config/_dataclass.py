@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from ._frozen import FrozenDict, FrozenList, freeze, thaw
+from ._frozen import FrozenDict, FrozenList, thaw
 from .errors import ParseError, describe
 from .prompt import WRONG, Prompt
 
@@ -31,6 +31,8 @@ FROM_STRING: Mapping[Any, Callable[[str], Any]] = {
 }
 WRAPPERS = ("Annotated", "NotRequired", "ReadOnly", "Required")
 LISTS = (list, tuple, set, frozenset, Sequence)
+#: A field with its key, its type and whether it is optional.
+Field = tuple["dataclasses.Field[Any]", Any, Any, bool]
 
 # Cached because `typing` introspection is slow and a listing calls these thousands of times.
 _origin: Callable[[Any], Any] = functools.cache(typing.get_origin)
@@ -53,8 +55,13 @@ def build(target: Any, values: Any, path: str = "") -> Any:
     """Builds a `target` dataclass. Raises `ParseError` with the path of any invalid value."""
     if not isinstance(values, Mapping):
         raise TypeMismatch(path or "the namespace", f"must be an object, not {_name(values)}")
+    return target(**arguments_of(fields_of(target), values, path))
+
+
+def arguments_of(fields: list[Field], values: Mapping[str, Any], path: str = "") -> dict[str, Any]:
+    """Converts the values of `fields` to constructor arguments."""
     arguments: dict[str, Any] = {}
-    for field, key, hint, optional in _fields(target):
+    for field, key, hint, optional in fields:
         if key in values:
             value = values[key]
             if type(value) is not hint and not (optional and value is None):
@@ -63,16 +70,15 @@ def build(target: Any, values: Any, path: str = "") -> Any:
         elif "absent" in field.metadata:
             arguments[field.name] = field.metadata["absent"]
         elif field.default_factory is not dataclasses.MISSING:
-            default = field.default_factory()
-            arguments[field.name] = freeze(default) if type(values) is FrozenDict else default
+            arguments[field.name] = field.default_factory()
         elif field.default is dataclasses.MISSING:
             raise TypeMismatch(f"{path}.{key}".removeprefix("."), "missing required field")
-    return target(**arguments)
+    return arguments
 
 
 @functools.cache
-def _fields(target: Any) -> list[tuple[dataclasses.Field[Any], Any, Any, bool]]:
-    """Returns each field with its key, its type and whether it is optional."""
+def fields_of(target: Any) -> list[Field]:
+    """Returns the fields that the constructor of a dataclass accepts."""
     fields = []
     hints = typing.get_type_hints(target)
     for field in dataclasses.fields(target):

@@ -4,40 +4,36 @@ from __future__ import annotations
 
 import os
 import random
-import time
 import weakref
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, Generic, TypeVar
 
 import anyio
-import anyio.to_thread
 
-from ._api import if_none_match, with_age
-from ._changes import change
-from ._core import backoff
-from ._frozen import freeze
+from ._api import with_age
+from ._core import Request, backoff
+from ._freshness import Freshness, Instant
 from ._local import LoopHandle, current_loop
 from ._report import Reporter
-from ._view import Snapshot, View
+from ._status import Status
 from ._watch import PAUSE_MAX, WatchRequest
 from .aio import AsyncClient, AsyncWatch
 from .errors import (
-    CacheError,
     InvalidArgument,
     LlmConfigError,
     NotFound,
     NotSent,
-    ParseError,
     PermissionDenied,
     Rejected,
 )
-from .models import Resolved, WatchEvent
+from .models import WatchEvent
 from .options import Read
 
-T = TypeVar("T")
+R = TypeVar("R")
+V = TypeVar("V", bound=Status[Any, Any])
 
-#: Timeout for the initial read when the cache file provides a fallback.
+#: Timeout for the initial read if a cache file or fallback values are available.
 START_TIMEOUT = 5.0
 #: Errors that retrying cannot fix. Other rejections, such as an expired token, must not prevent an
 #: application from starting.
@@ -48,11 +44,6 @@ REJECTED_PAUSE = 1.0
 OUTAGE = 6
 #: A full reload is delayed by up to one second per this many bytes of namespace size.
 SPREAD_BYTES = 2_000_000
-#: Revisions that arrive within this interval are coalesced, because applying a state may run a
-#: callback and write the cache file.
-BURST_GAP = 0.005
-BURST_MAX = 0.25
-BURST_STATES_MAX = 100
 
 
 def pause_after(error: Exception, failures: int) -> float:
@@ -63,42 +54,42 @@ def pause_after(error: Exception, failures: int) -> float:
     return backoff(failures, PAUSE_MAX) + (REJECTED_PAUSE if failures else 0.0)
 
 
-class _Dropped(Exception):
+class Dropped(Exception):
     """The live config was garbage-collected."""
 
 
-class Updater(Generic[T]):
-    """Watches a namespace until `stop` is called or the live config is garbage-collected.
+class Updater(Generic[V]):
+    """Watches for changes until `stop` is called or the live config is garbage-collected.
 
     This class must not keep the live config alive. After startup, no coroutine may hold a strong
     reference to the live config while waiting for a node.
     """
 
-    def __init__(self, client: AsyncClient, view: View[Any, T]) -> None:
+    def __init__(self, client: AsyncClient, view: V) -> None:
         self.client = client
         self._reference = weakref.ref(view, lambda _: self.stop())
         self._cache = view._cache
         self._scope: anyio.CancelScope | None = None
         self._loop: LoopHandle | None = None
         self._reporter: Reporter | None = None
-        # The latest cluster state, even if it fails to parse. None while no watch is open.
-        self._resolved: Resolved | None = None
-        # Buffered events of an incomplete revision.
-        self._changes: list[WatchEvent] = []
-        # While `_resolved` is pending: the deadline for applying it, and the earlier states of the
-        # same burst.
-        self._apply_deadline: float | None = None
-        self._skipped: list[Resolved] = []
         # Size in bytes of the last full response.
         self._size = 0
         # Consecutive failures since the last response.
         self._failures = 0
+        # Set during an initial read that the live config can start without.
+        self._fail_fast = False
+        # Cancels the current watch, or the delay before the next watch.
+        self._attempt: anyio.CancelScope | None = None
+        # The start time of the current watch, until it has read the state.
+        self._syncing_since: Instant | None = None
+        # The last refresh that was requested before the current watch started.
+        self._refresh_number = 0
 
     @property
-    def _view(self) -> View[Any, T]:
+    def _view(self) -> V:
         view = self._reference()
         if view is None:
-            raise _Dropped
+            raise Dropped
         return view
 
     async def run(self, started: Callable[[], object] | None = None) -> None:
@@ -107,7 +98,7 @@ class Updater(Generic[T]):
         If `started` is set, loads the initial state first and then calls `started`.
         """
         with anyio.CancelScope() as self._scope:
-            self._loop = current_loop()
+            self._attempt, self._loop = None, current_loop()
             try:
                 # The live config may have been closed before the cancel scope existed.
                 if not self._view._closed:
@@ -115,7 +106,7 @@ class Updater(Generic[T]):
                         await self.start()
                         started()
                     await (self._follow_and_report() if self._view._reports else self._follow())
-            except _Dropped:
+            except Dropped:
                 return
             finally:
                 view = self._reference()
@@ -131,48 +122,71 @@ class Updater(Generic[T]):
         if self._loop is not None and self._scope is not None:
             self._loop.call(self._scope.cancel)
 
+    def refresh(self) -> None:
+        """Handles the pending refresh requests. Safe to call from any thread."""
+        if self._loop is not None:
+            self._loop.call(self._restart_if_requested)
+
+    def _restart_if_requested(self) -> None:
+        """Replaces the watch, because its connection may have been dropped during a freeze."""
+        view = self._reference()
+        # A running refresh always finishes, so that frequent requests cannot starve it.
+        if view is None or self._attempt is None or self._is_refreshing():
+            return
+        if view._requested_refresh > self._refresh_number:
+            self._attempt.cancel()
+
+    def _is_refreshing(self) -> bool:
+        return self._refresh_number > self._view._refresh_result[0]
+
+    def _complete_refresh(self, succeeded: bool) -> None:
+        self._view._complete_refresh(self._refresh_number, succeeded)
+        self._restart_if_requested()
+
+    def _event_handled(self, event: WatchEvent) -> None:
+        """Records the progress of the watch. Its first event always causes a read."""
+        if event._report and self._reporter is not None:
+            self._reporter.request_report(event.revision)
+        self._failures = 0
+        if self._syncing_since is None:
+            self._view._freshness = self._view._freshness.after_event()
+        else:
+            self._view._freshness, self._syncing_since = Freshness(self._syncing_since), None
+            self._complete_refresh(True)
+
     async def start(self) -> None:
         """Loads the initial state from the cluster.
 
-        Falls back to the cache file if the cluster is unavailable or its state fails to parse.
+        If the cluster is unavailable or its state fails to parse, uses the cache file, and then
+        the fallback values.
         """
-        view = self._view
-        cached = await self._load()
-        if cached is not None:
-            # Keep reads monotonic across restarts.
-            self.client._core.seen(cached[0].revision)
-            view._last_valid = cached[0]
-        try:
-            timeout = view._start_timeout
-            if timeout is None and cached is not None:
-                timeout = min(START_TIMEOUT, self.client.options.timeout)
-            await self._resolve(timeout=timeout)
-        except (NotSent, Rejected) as error:
-            if cached is None or isinstance(error, FATAL_START_ERRORS):
-                raise
-            view._failed("link", error)
-        if view._current is None:
-            if cached is None:
-                raise view._errors["state"]
-            view._publish(*cached)
+        raise NotImplementedError
 
-    async def _load(self) -> tuple[Snapshot[T], float] | None:
-        """Returns the cached state and its save time on the monotonic clock."""
-        view, cache = self._view, self._cache
-        if cache is None:
-            return None
+    async def _first_read(
+        self, read: Callable[[float | None], Awaitable[None]], cached_revision: int | None
+    ) -> None:
+        """Calls `read` with the start timeout. Tolerates an outage if there are other values."""
+        timeout = self._view._start_timeout
+        if cached_revision is not None:
+            # Keep reads monotonic across restarts.
+            self.client._core.seen(cached_revision)
+        self._fail_fast = cached_revision is not None or self._view._fallback is not None
+        if self._fail_fast and timeout is None:
+            timeout = min(START_TIMEOUT, self.client.options.timeout)
+        started_at = Instant.now()
         try:
-            content = await anyio.to_thread.run_sync(cache.load, self.client.options.parse_float)
-            if content is None:
-                return None
-            snapshot = view._read(content.resolved, "cache")
-        except CacheError as error:
-            view._failed("cache", error)
-            return None
-        except ParseError as error:
-            view._failed("cache", CacheError(f"ignoring cache file {cache.path}: {error}"))
-            return None
-        return snapshot, time.monotonic() - max(0.0, time.time() - content.saved_at)
+            await read(timeout)
+            self._view._freshness = Freshness(started_at)
+        except (NotSent, Rejected) as error:
+            if not self._fail_fast or isinstance(error, FATAL_START_ERRORS):
+                raise
+            self._view._failed("link", error)
+        finally:
+            self._fail_fast = False
+
+    async def _send(self, request: Request[R]) -> tuple[R, float]:
+        """Returns the result of a read, and its age in seconds."""
+        return await self.client._run(with_age(replace(request, fail_fast=self._fail_fast)))
 
     async def _follow_and_report(self) -> None:
         """Runs the watch with a new reporter, so that each forked process gets a unique ID."""
@@ -190,157 +204,49 @@ class Updater(Generic[T]):
 
     async def _follow(self) -> None:
         while True:
-            pause = 0.0
-            try:
-                await self._watch()
-            except _Dropped:
-                raise
-            except Exception as error:  # noqa: BLE001
-                if not isinstance(error, LlmConfigError):
-                    self._view._log_exception("failed to watch for changes", error)
-                    error = LlmConfigError(f"failed to watch for changes: {type(error).__name__}")
-                self._view._failed("link", error)
-                pause = pause_after(error, self._failures)
-            await anyio.sleep(pause)
-            await self._jitter()
-            self._failures += 1
+            with anyio.CancelScope() as self._attempt:
+                self._refresh_number = self._view._requested_refresh
+                self._syncing_since = Instant.now()
+                pause = await self._watch_until_failure()
+                self._failures += 1
+                self._complete_refresh(False)
+                await anyio.sleep(pause)
+                await self._jitter()
+
+    async def _watch_until_failure(self) -> float:
+        """Runs one watch, and returns the delay before the next watch."""
+        try:
+            await self._watch()
+        except Dropped:
+            raise
+        except Exception as error:  # noqa: BLE001
+            if not isinstance(error, LlmConfigError):
+                self._view._log_exception("failed to watch for changes", error)
+                error = LlmConfigError(f"failed to watch for changes: {type(error).__name__}")
+            self._view._failed("link", error)
+            return pause_after(error, self._failures)
+        return 0.0
 
     async def _watch(self) -> None:
         """Opens the watch before reading the state, so no change is missed, even after a restore."""
+        raise NotImplementedError
+
+    def _open_watch(self) -> AsyncWatch:
+        fail_fast = self._failures > 0 or self._is_refreshing()
         # Don't retry forever, so that an outage shows up in `last_error`.
         request = WatchRequest(
-            self._view._namespace, bookmarks=True, retry_forever=False, in_outage=self._failures > 0
+            self._view._namespace, bookmarks=True, retry_forever=False, fail_fast=fail_fast
         )
-        self._resolved, self._changes, self._apply_deadline, self._skipped = None, [], None, []
-        async with AsyncWatch(self.client, request) as watch:
-            while True:
-                event = await self._next(watch)
-                if self._resolved is None:
-                    await self._resolve(event.revision, known=self._view._content)
-                elif event.kind == "bookmark":
-                    self._confirm_unchanged(self._resolved, event.revision)
-                elif event.revision > self._resolved.revision:
-                    await self._change(self._resolved, event)
-                if event._report and self._reporter is not None:
-                    self._reporter.request_report(event.revision)
-                self._failures = 0
+        return AsyncWatch(self.client, request)
 
-    async def _next(self, watch: AsyncWatch) -> WatchEvent:
-        """Returns the next event. Applies any pending state while waiting, unless in a burst."""
-        is_late = self._apply_deadline is not None and self._apply_deadline <= anyio.current_time()
-        if is_late or len(self._skipped) >= BURST_STATES_MAX:
-            await self._apply_pending()
-        if self._apply_deadline is None:
-            return await watch.__anext__()
-        received: list[WatchEvent] = []
-        failures: list[Exception] = []
-        done = anyio.Event()
-
-        # Read in a separate task, because canceling the read on timeout would close the watch.
-        async def read() -> None:
-            try:
-                received.append(await watch.__anext__())
-            except Exception as error:  # noqa: BLE001
-                failures.append(error)
-            done.set()
-
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(read)
-            with anyio.move_on_after(BURST_GAP):
-                await done.wait()
-            if not received:
-                await self._apply_pending()
-        if failures:
-            raise failures.pop()
-        return received[0]
-
-    def _confirm_unchanged(self, resolved: Resolved, revision: int) -> None:
-        if self._apply_deadline is None:
-            self._view._confirm_unchanged(revision)
-        else:
-            self._resolved = replace(resolved, revision=max(revision, resolved.revision))
-
-    async def _change(self, resolved: Resolved, event: WatchEvent) -> None:
-        """Buffers an event and applies the revision once it is complete."""
-        self._changes.append(event)
-        if event._complete is False:
-            return
-        events, self._changes = self._changes, []
-        environments = self._view._environments
-        entries = [
-            buffered.entry
-            for buffered in events
-            if buffered.entry and buffered.entry.env in environments
-        ]
-        if not entries:
-            if event._complete:
-                self._confirm_unchanged(resolved, event.revision)
-            return
-        # Events do not include secret plaintext.
-        needs_plaintext = self._view._reveal and any(entry.secret for entry in entries)
-        can_apply = event._complete and not needs_plaintext
-        state = change(resolved, events, environments) if can_apply else None
-        if state is None:
-            await self._apply_pending()
-            await self._jitter()
-            await self._resolve(event.revision)
-        else:
-            self._resolved = state
-            if self._apply_deadline is None:
-                self._apply_deadline = anyio.current_time() + BURST_MAX
-            else:
-                self._skipped.append(resolved)
-
-    async def _jitter(self) -> None:
-        """Adds a random delay before a full reload to avoid a thundering herd."""
-        await anyio.sleep(random.uniform(0.0, min(self._size / SPREAD_BYTES, PAUSE_MAX)))
-
-    async def _resolve(
-        self, min_revision: int = 0, timeout: float | None = None, known: Resolved | None = None
-    ) -> None:
+    def _read_options(self, min_revision: int, timeout: float | None) -> Read:
         read: Read = {"timeout": timeout}
         # A session sets `min_revision` itself, and also recovers if a restored cluster no longer
         # has that revision.
         if min_revision and not self.client.options.session:
             read["min_revision"] = min_revision
-        params = {"env": self._view._env, "reveal": self._view._reveal}
-        request = self.client._api.read(Resolved, ("resolve", self._view._namespace), params, read)
-        resolved, age = await self.client._run(with_age(if_none_match(request, known)))
-        self._size = len(resolved.text) or self._size
-        self._view._clear_error("link")
-        # After startup, every read follows a watch event that has just confirmed its revision.
-        is_start = self._view._current is None
-        await self._apply(
-            replace(resolved, values=freeze(resolved.values)), age if is_start else 0.0
-        )
+        return read
 
-    async def _apply_pending(self) -> None:
-        if self._apply_deadline is None or self._resolved is None:
-            return
-        newest, skipped, self._skipped = self._resolved, self._skipped, []
-        # An invalid value must not block earlier valid changes, such as a rollback.
-        if skipped and not self._view._parses(newest):
-            last_valid = next(filter(self._view._parses, reversed(skipped)), None)
-            if last_valid is not None:
-                await self._apply(last_valid)
-        await self._apply(newest)
-
-    async def _apply(self, resolved: Resolved, age: float = 0.0) -> None:
-        # The raw response is only needed for the cache file.
-        self._resolved, self._apply_deadline = replace(resolved, text=b""), None
-        applied = self._view._apply(self._resolved, age)
-        if self._reporter is not None:
-            self._reporter.changed()
-        if not applied or self._cache is None:
-            return
-        try:
-            # Finish the write even after `close`, so the next start doesn't load an older state.
-            with anyio.CancelScope(shield=True):
-                await anyio.to_thread.run_sync(self._cache.save, resolved, age)
-        except CacheError as error:
-            self._view._failed("cache", error)
-        except (TypeError, ValueError):
-            # Some `parse_float` types are not JSON serializable. Refetch to get the raw response.
-            await self._resolve(resolved.revision)
-        else:
-            self._view._clear_error("cache")
+    async def _jitter(self) -> None:
+        """Adds a random delay before a full reload to avoid a thundering herd."""
+        await anyio.sleep(random.uniform(0.0, min(self._size / SPREAD_BYTES, PAUSE_MAX)))

@@ -10,6 +10,7 @@ import time
 from collections.abc import AsyncGenerator, Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, cast
+from urllib.parse import urlsplit
 
 import anyio
 import httpx
@@ -21,23 +22,32 @@ from .options import Options
 
 #: Upper bound on the size of a response from a node.
 RESPONSE_BYTES_MAX = 256 << 20
+CALL_LIMITS = httpx.Limits(max_connections=256, max_keepalive_connections=32)
+#: A watch occupies its connection indefinitely, so watches have a separate, unlimited pool.
+STREAM_LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=0)
+#: Maximum number of calls and connecting watches per node and event loop. The CPU time that httpx
+#: needs per request grows with this number. Hundreds would time out together, on every retry.
+ASYNC_REQUESTS_MAX = 16
 
+_NO_SLOT = Fault("timed out waiting for a free connection in this client", sent=False)
 _NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 #: The "connection refused" errors of blocking sockets, asyncio and trio.
 _REFUSED = ("refused", "All connection attempts failed", "all attempts to connect")
 
 
 class Transport:
-    """A thread-safe connection pool. Each process gets its own connections."""
+    """Thread-safe connection pools. Each process gets its own connections."""
 
     def __init__(self, options: Options, tls: bool) -> None:
         self.options = options
         settings = _settings(options, tls)
-        self.http = PerProcess(lambda: httpx.Client(**settings))
+        self.http = PerProcess(lambda: httpx.Client(**settings, limits=CALL_LIMITS))
+        self.streams = PerProcess(lambda: httpx.Client(**settings, limits=STREAM_LIMITS))
 
     def close(self) -> None:
         """Closes all connections."""
         self.http().close()
+        self.streams().close()
 
     def perform(self, effect: Send | Sleep) -> Reply:
         """Executes one effect of a call."""
@@ -107,7 +117,7 @@ class Stream:
 
     def _open(self, request: Send, connection: _Connection) -> Opened | Response | Fault:
         connection.shut()
-        http, options = self._transport.http(), self._transport.options
+        http, options = self._transport.streams(), self._transport.options
         deadline = time.monotonic() + request.limit
         try:
             response = http.send(http.build_request(**_request(request, options)), stream=True)
@@ -129,49 +139,64 @@ class Stream:
 
 @dataclass(frozen=True)
 class _Pool:
-    """An event loop's connection pool, and the generator that closes it."""
+    """An event loop's connections to one node, and the generator that closes them."""
 
-    http: httpx.AsyncClient
-    lifetime: AsyncGenerator[httpx.AsyncClient, None]
+    calls: httpx.AsyncClient
+    streams: httpx.AsyncClient
+    slots: anyio.Semaphore
+    lifetime: AsyncGenerator[None, None]
+
+    async def acquire(self, request: Send) -> bool:
+        """Takes a slot. The wait is limited, so that requests for an unresponsive node fail over."""
+        with anyio.move_on_after(request.timeout):
+            await self.slots.acquire()
+            return True
+        return False
 
 
 class AsyncTransport:
-    """Async connection pools, one per event loop. Each pool is closed with its loop."""
+    """Async connection pools, one per event loop and node. Each pool is closed with its loop."""
 
     def __init__(self, options: Options, tls: bool) -> None:
         self.options = options
         self._settings = _settings(options, tls)
-        self._pools: dict[LoopHandle, _Pool] = {}
+        self._pools: dict[LoopHandle, dict[str, _Pool]] = {}
 
     async def aclose(self) -> None:
         """Closes all connections."""
         place = current_loop()
-        if place in self._pools:
-            await self._pools[place].lifetime.aclose()
+        for pool in list(self._pools.get(place, {}).values()):
+            await pool.lifetime.aclose()
         # Python finalizes an unreferenced async generator on its own loop, which closes the pool.
         self._forget(lambda other: other.process == place.process)
 
-    async def http(self) -> httpx.AsyncClient:
-        """Returns the httpx client for the running event loop."""
-        place = current_loop()
-        if place not in self._pools:
+    async def pool(self, request: Send) -> _Pool:
+        """Returns the running event loop's connections to the request's node."""
+        place, node = current_loop(), urlsplit(request.url).netloc
+        pools = self._pools.setdefault(place, {})
+        if node not in pools:
             self._forget(LoopHandle.is_closed)
-            lifetime = self._lifetime(place)
-            self._pools[place] = _Pool(await anext(lifetime), lifetime)
-        return self._pools[place].http
+            calls = httpx.AsyncClient(**self._settings, limits=CALL_LIMITS)
+            streams = httpx.AsyncClient(**self._settings, limits=STREAM_LIMITS)
+            lifetime = self._lifetime(place, calls, streams)
+            await anext(lifetime)
+            pools[node] = _Pool(calls, streams, anyio.Semaphore(ASYNC_REQUESTS_MAX), lifetime)
+        return pools[node]
 
-    async def _lifetime(self, place: LoopHandle) -> AsyncGenerator[httpx.AsyncClient, None]:
-        """Ties the client's lifetime to the event loop.
+    async def _lifetime(
+        self, place: LoopHandle, *clients: httpx.AsyncClient
+    ) -> AsyncGenerator[None, None]:
+        """Ties the lifetime of the httpx clients to the event loop.
 
         A loop closes its async generators on shutdown, which is the last chance to close the
         connections.
         """
-        http = httpx.AsyncClient(**self._settings)
         try:
-            yield http
+            yield
         finally:
             self._pools.pop(place, None)
-            await http.aclose()
+            for client in clients:
+                await client.aclose()
 
     def _forget(self, condition: Callable[[LoopHandle], bool]) -> None:
         for place in filter(condition, list(self._pools)):
@@ -182,15 +207,19 @@ class AsyncTransport:
         if isinstance(effect, Sleep):
             await anyio.sleep(effect.seconds)
             return None
-        begun = False
+        deadline, begun = time.monotonic() + effect.limit, False
+        pool = await self.pool(effect)
+        if not await pool.acquire(effect):
+            return _NO_SLOT
         try:
-            http = await self.http()
-            with anyio.fail_after(effect.limit):
-                async with http.stream(**_request(effect, self.options)) as response:
+            with anyio.fail_after(deadline - time.monotonic()):
+                async with pool.calls.stream(**_request(effect, self.options)) as response:
                     begun = True
                     return await _aread(response)
         except Exception as error:
             return _fault(error, effect.timeout, begun)
+        finally:
+            pool.slots.release()
 
 
 class AsyncStream:
@@ -218,7 +247,10 @@ class AsyncStream:
 
     async def _open(self, request: Send) -> Opened | Response | Fault:
         await self._disconnect()
-        http, options = await self._transport.http(), self._transport.options
+        pool = await self._transport.pool(request)
+        http, options = pool.streams, self._transport.options
+        if not await pool.acquire(request):
+            return _NO_SLOT
         try:
             with anyio.fail_after(request.timeout):
                 response = await http.send(
@@ -231,6 +263,8 @@ class AsyncStream:
                         await _aclose(response)
         except Exception as error:
             return _fault(error, request.timeout)
+        finally:
+            pool.slots.release()
         self._loop, self._response = current_loop(), response
         # httpx annotates this as an iterator, but it is a generator and must be closed on its loop.
         self._chunks = cast("AsyncGenerator[bytes, None]", response.aiter_raw())
@@ -273,7 +307,6 @@ def _settings(options: Options, tls: bool) -> dict[str, Any]:
         # Ignore proxy variables and netrc files, which could intercept or modify requests.
         "trust_env": False,
         "follow_redirects": False,
-        "limits": httpx.Limits(max_connections=256, max_keepalive_connections=32),
     }
 
 

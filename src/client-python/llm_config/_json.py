@@ -17,6 +17,11 @@ ParseFloat = Callable[[str], Any]
 _text = json.JSONEncoder(ensure_ascii=False).encode
 
 
+def plain(value: Any) -> str:
+    """Like `str`, but converts a string enum to its value instead of its name."""
+    return str.__str__(value) if isinstance(value, str) else str(value)
+
+
 def loads(text: bytes | str, parse_float: ParseFloat | None = None) -> Any:
     """Parses JSON. Raises `ValueError` for invalid input, including `NaN` and `Infinity`."""
     try:
@@ -53,10 +58,8 @@ def dumps(value: Any) -> bytes:
 
 
 def _write(value: Any, path: str, out: Callable[[str], None]) -> None:
-    if value is None or isinstance(value, bool):
+    if value is None or isinstance(value, (bool, str)):
         out(_text(value))
-    elif isinstance(value, str):
-        out(_text(str(value)))
     elif isinstance(value, int):
         out(int.__repr__(value))
     elif isinstance(value, float):
@@ -79,7 +82,7 @@ def _write_object(value: Mapping[Any, Any], path: str, out: Callable[[str], None
     for name, item in value.items():
         if not isinstance(name, str):
             raise TypeError(f"value{path}: keys must be str, not {type(name).__name__}")
-        out(f"{opening}{_text(str(name))}:")
+        out(f"{opening}{_text(name)}:")
         _write(item, f"{path}.{name}", out)
         opening = ","
     out("}" if value else "{}")

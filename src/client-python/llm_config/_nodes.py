@@ -8,6 +8,7 @@ recorded from both the `X-Config-Node` header and the member list.
 from __future__ import annotations
 
 import random
+import re
 import threading
 import time
 from collections.abc import Iterable, Sequence
@@ -200,8 +201,9 @@ def parse(endpoint: str) -> tuple[str | None, str]:
     """Splits an endpoint into its optional scheme and `host:port`."""
 
     def invalid(reason: str) -> InvalidOption:
+        shown = re.sub(r"^(\w+://)?.*@", r"\1***@", endpoint)
         return InvalidOption(
-            f"endpoints: {endpoint!r} {reason}; expected an address such as http://127.0.0.1:8080"
+            f"endpoints: {shown!r} {reason}; expected an address such as http://127.0.0.1:8080"
         )
 
     if not isinstance(endpoint, str):
@@ -223,6 +225,8 @@ def parse(endpoint: str) -> tuple[str | None, str]:
         raise invalid("is not a valid HOST:PORT")
     if not host:
         raise invalid("is missing a host")
+    if port is None and not rest.endswith(":"):
+        port = {"http": 80, "https": 443}.get(scheme)
     if not port:
         raise invalid("is missing a port")
     return scheme or None, f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -29,9 +29,8 @@ def parser(target: type[T] | Parse[T] | None, *, secret: bool = False) -> Parse[
     if isinstance(target, type):
         validate = getattr(target, "model_validate", None)
         if callable(validate):
-            return _guarded(
-                lambda values: freeze_model(cast(T, validate(values))), secret, copy=True
-            )
+            guarded = _guarded(validate, secret, copy=True)
+            return lambda values: freeze_model(cast(T, guarded(values)), values)
         if dataclasses.is_dataclass(target):
             return _guarded(lambda values: cast(T, build(target, values)), secret)
     if not callable(target):
@@ -54,10 +53,18 @@ def takes(target: Any, key: str) -> bool:
     return key in fields or key in aliases or not all(isinstance(a, str | None) for a in aliases)
 
 
+def _entry_keys(values: Mapping[str, Any]) -> dict[int, str | None]:
+    keys: dict[int, str | None] = {}
+    for key, value in values.items():
+        # Several entries can share one string or number object, so require a unique match.
+        keys[id(value)] = None if id(value) in keys else key
+    return keys
+
+
 def _guarded(parse: Parse[Any], secret: bool, copy: bool = False) -> Parse[Any]:
     def guarded(values: Mapping[str, Any]) -> Any:
         parser_input = thaw(values) if copy else values
-        token = PARSED.set(parser_input if copy else {})
+        token = PARSED.set(_entry_keys(parser_input) if copy else {})
         try:
             return parse(parser_input)
         # Application code can raise any exception on an unexpected value.

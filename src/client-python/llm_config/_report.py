@@ -48,20 +48,20 @@ def report_of(
 ) -> dict[str, Any]:
     """Builds the report body. `rejection` is a (problem, rejected revision) pair."""
     report = {
-        "name": _truncate(name, NAME_BYTES_MAX),
+        "name": truncate(name, NAME_BYTES_MAX),
         "sdk": f"python {__version__}",
         "cluster": cluster,
         "revision": revision,
     }
     if rejection is not None:
         report |= {
-            "problem": _truncate(rejection[0], PROBLEM_BYTES_MAX),
+            "problem": truncate(rejection[0], PROBLEM_BYTES_MAX),
             "refused_revision": rejection[1],
         }
     return report
 
 
-def _truncate(text: str, size: int) -> str:
+def truncate(text: str, size: int) -> str:
     return text.encode(errors="replace")[:size].decode(errors="ignore")
 
 
@@ -90,7 +90,7 @@ class Reporter:
         self._client = client
         self._report = report
         at = ("clients", namespace, os.urandom(8).hex())
-        self._path = f"{path_of(at)}?{urlencode({'env': env})}"
+        self._path = f"{path_of(at)}?{urlencode({'env': _json.plain(env)})}"
         self._process = os.getpid()
         self._schedule = Schedule()
         self._node = random.choice([node for node in client._core.nodes.all() if not node.learned])

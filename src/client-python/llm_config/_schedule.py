@@ -21,6 +21,12 @@ PAUSE_MAX = 30.0
 SILENCE = 300.0
 
 
+def _problems(report: Mapping[str, Any]) -> set[tuple[str | None, str]]:
+    """Returns the problem of the client itself and of each rejected tenant."""
+    parts = (report, *report.get("rejections", ()))
+    return {(part.get("tenant"), part.get("problem", "")) for part in parts}
+
+
 class Schedule:
     """Computes when the next report is due. The first report is due immediately."""
 
@@ -47,12 +53,14 @@ class Schedule:
         If only the revision changed, it waits for the next regular report unless a node has
         requested it. A newly rejected rollout never waits, because the cluster must pause it.
         """
-        soon, problem = now + random.uniform(*CHANGE_DELAY), report.get("problem", "")
-        if problem.startswith(PREFIX) and problem != self._sent.get("problem"):
+        soon = now + random.uniform(*CHANGE_DELAY)
+        problems, sent_problems = _problems(report), _problems(self._sent)
+        if any(problem.startswith(PREFIX) for _, problem in problems - sent_problems):
             self._for_rejection = min(self._for_rejection, soon)
-        if self._sent["revision"] >= self.requested_revision:
-            report = {**report, "revision": self._sent["revision"]}
-        if report != self._sent and self._for_change == math.inf:
+        is_requested = self._sent["revision"] < self.requested_revision
+        ignored = {} if is_requested else {"revision": None, "rejections": None}
+        differs = problems != sent_problems or {**report, **ignored} != {**self._sent, **ignored}
+        if differs and self._for_change == math.inf:
             self._for_change = max(soon, self._last_for_change + CHANGE_GAP)
 
     def sending(self, now: float, report: Mapping[str, Any]) -> None:

@@ -69,7 +69,7 @@ def is_rollout(value: Any) -> bool:
     return isinstance(share, (int, float, Decimal)) and not isinstance(share, bool)
 
 
-def check(values: Mapping[str, Any]) -> None:
+def check(values: Mapping[str, Any], option: str = "values") -> None:
     """Raises `InvalidOption` if fixed values contain a rollout that the server would reject."""
     for name, value in values.items():
         if not (name.startswith(PREFIX) and isinstance(value, dict) and "share" in value):
@@ -80,10 +80,10 @@ def check(values: Mapping[str, Any]) -> None:
             or from_version < 0
         ):
             raise InvalidOption(
-                f"values: {name}: a rollout requires value, from (a version) and share (0 to 100)"
+                f"{option}: {name}: a rollout requires value, from (a version) and share (0 to 100)"
             )
         if key not in values:
-            raise InvalidOption(f"values: {name}: entry {key} not found")
+            raise InvalidOption(f"{option}: {name}: entry {key} not found")
 
 
 def split(resolved: Resolved, environments: tuple[str, ...]) -> tuple[Resolved, list[Candidate]]:

@@ -1,3 +1,3 @@
 """The package version. The API is versioned separately, in the URL path."""
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"

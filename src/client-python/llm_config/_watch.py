@@ -99,8 +99,8 @@ class WatchRequest:
     bookmarks: bool = False
     retry_forever: bool = True
     """Whether to retry forever during an outage. If False, fails after the client timeout."""
-    in_outage: bool = False
-    """Whether an outage has already been reported. If True, fails after one attempt per node."""
+    fail_fast: bool = False
+    """Whether to fail after one attempt per node, until a stream has made progress."""
 
 
 class Progress:
@@ -162,7 +162,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
     """
     progress = Progress(request.from_revision)
     deadline: float | None = time.monotonic() + core.options.timeout
-    failures = 0
+    failures, fail_fast = 0, request.fail_fast
     last: Node | None = None
     failed: set[Node] = set()
     initial_cluster, reason = "", ""
@@ -202,7 +202,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
             # On an idle store, a healthy stream makes no progress.
             has_lasted = time.monotonic() - opened_at >= core.options.watch_silence
             if has_lasted or progress.mark() != before:
-                failures = 0
+                failures, fail_fast = 0, False
         else:
             pause, new_reason = _handle_open_failure(core, node, reply, token)
             if not (reason and is_cut_short(sent_at, deadline)):
@@ -214,7 +214,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
         failures += 1
         if deadline is not None and time.monotonic() + pause >= deadline:
             raise NotSent(reason, write=False)
-        if request.in_outage and failures >= len(core.nodes.addresses()):
+        if fail_fast and failures >= len(core.nodes.addresses()):
             raise NotSent(reason, write=False)
         yield Sleep(pause)
 
@@ -243,7 +243,7 @@ def _url(core: Core, node: Node, request: WatchRequest, progress: Progress) -> s
         "env": request.env,
         "from_revision": progress.next_revision(),
     }
-    params = {name: value for name, value in filters.items() if value is not None}
+    params = {name: _json.plain(value) for name, value in filters.items() if value is not None}
     query = "?" + urlencode(params) if params else ""
     return f"{core.nodes.url(node)}/api/v1/watch{query}"
 

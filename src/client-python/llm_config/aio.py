@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from ._api import Api
 from ._core import Core, Reply, Request, call
+from ._environment import with_environment
 from ._http import AsyncStream, AsyncTransport
 from ._json import ParseFloat
 from ._watch import Emit, WatchReply, WatchRequest, watch
@@ -40,7 +41,7 @@ class AsyncClient:
 
     def __init__(
         self,
-        endpoints: str | Sequence[str] | Options,
+        endpoints: str | Sequence[str] | Options | None = None,
         *,
         token: str | None = None,
         token_file: str | os.PathLike[str] | None = None,
@@ -50,19 +51,22 @@ class AsyncClient:
     ) -> None:
         """Creates a client from endpoints and common options, or from an `Options` object.
 
+        Without `endpoints`, reads `LLM_CONFIG_ENDPOINTS` and the CLI's token and TLS variables.
         No connection is opened until the first request.
         """
         if isinstance(endpoints, Options):
             options = endpoints
         else:
             options = Options(
-                endpoints=endpoints,
+                endpoints=() if endpoints is None else endpoints,
                 token=token,
                 token_file=token_file,
                 tls=tls,
                 timeout=timeout,
                 parse_float=parse_float,
             )
+        if endpoints is None:
+            options = with_environment(options)
         self.options = options
         self._core = Core(options)
         self._api = Api(self._core)

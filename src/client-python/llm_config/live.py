@@ -6,44 +6,19 @@ Live configs never modify entries.
 
 from __future__ import annotations
 
-import _thread
-import asyncio
-import atexit
-import logging
-import os
-import threading
-import time
-import types
-import weakref
-from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
-from functools import partial
-from typing import TYPE_CHECKING, Any
-
-import anyio
+from typing import Any
 
 from ._follow import Updater
-from ._local import spawn
-from ._report import DEREGISTER_TIMEOUT
-from ._view import Snapshot as Snapshot
-from ._view import T, View
+from ._follow_namespace import NamespaceUpdater
+from ._runner import TaskRunner, ThreadRunner
+from ._snapshot import Snapshot as Snapshot
+from ._snapshot import T
+from ._view import View
 from .aio import AsyncClient
 from .client import Client
-from .errors import Closed, LlmConfigError
-from .options import seconds
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
-
-logger = logging.getLogger("llm_config")
-
-#: How long to wait for the background thread or task to stop and deregister.
-CLOSE_TIMEOUT = 10.0
-#: Delay before a forked process starts watching, because many children exec or exit immediately.
-FORK_PAUSE = 0.1
 
 
-class AsyncLiveConfig(View[AsyncClient, T]):
+class AsyncLiveConfig(View[AsyncClient, T], TaskRunner[T]):
     """A live config for asyncio or trio. A background task applies changes until `aclose`.
 
     ```
@@ -52,67 +27,11 @@ class AsyncLiveConfig(View[AsyncClient, T]):
     ```
     """
 
-    _updater: Updater[T] | None = None
-    #: Set when the background task has finished.
-    _ended: anyio.Event
-    #: Set the next time the state is confirmed. None if there are no waiters.
-    _woken: anyio.Event | None = None
-
-    async def start(self) -> Self:
-        """Loads the initial state and starts watching. Called by `async with`.
-
-        Raises an exception if no valid state is available.
-        """
-        if self._updater is not None and not self._is_loop_gone():
-            raise Closed("live config is already started")
-        self._closed = False
-        if self._start_with_fixed_values():
-            return self
-        updater = Updater(self._client, self)
-        await updater.start()
-        self._updater, self._ended = updater, spawn(updater.run)
-        return self
-
-    async def aclose(self) -> None:
-        """Stops watching. Can be called from any task. The last state remains readable."""
-        self._end()
-        updater, self._updater = self._updater, None
-        if updater is not None:
-            updater.stop()
-            with anyio.move_on_after(CLOSE_TIMEOUT, shield=True):
-                await self._ended.wait()
-
-    async def __aenter__(self) -> Self:
-        return await self.start()
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.aclose()
-
-    async def wait_for_revision(self, revision: int, timeout: float) -> bool:
-        """Waits until `revision` is applied. Returns False after `timeout` seconds."""
-        with anyio.move_on_after(seconds("timeout", timeout)):
-            while self.revision < revision:
-                self._woken = self._woken or anyio.Event()
-                await self._woken.wait()
-        return self.revision >= revision
-
-    def _wake(self) -> None:
-        woken, self._woken = self._woken, None
-        if woken is not None:
-            woken.set()
-
-    def _ensure_watching(self) -> None:
-        if self._is_loop_gone():
-            reason = "event loop is no longer running; restart the live config in the current loop"
-            self._failed("link", Closed(reason))
-
-    def _is_loop_gone(self) -> bool:
-        """Returns whether the event loop has stopped or belongs to the parent process."""
-        updater = self._updater
-        return updater is not None and (self._ended.is_set() or updater.is_gone())
+    def _new_updater(self, client: AsyncClient) -> Updater[Any]:
+        return NamespaceUpdater(client, self)
 
 
-class LiveConfig(View[Client, T]):
+class LiveConfig(View[Client, T], ThreadRunner[T]):
     """A thread-safe live config. A background thread applies changes until `close` or exit.
 
     ```
@@ -124,149 +43,5 @@ class LiveConfig(View[Client, T]):
     process starts its own thread.
     """
 
-    _updater: Updater[T] | None = None
-    #: ID of the process that owns the thread.
-    _process = 0
-    _thread: threading.Thread | None = None
-
-    def start(self) -> Self:
-        """Loads the initial state and starts watching. Called by `with`.
-
-        Raises an exception if no valid state is available.
-        """
-        if self._closed or self._updater is not None:
-            raise Closed("live config can only be started once")
-        if self._start_with_fixed_values():
-            return self
-        client = AsyncClient(self._client.options)
-        client._core.seen(self._client.revision)
-        self._updater = Updater(client, self)
-        started: Future[None] = Future()
-        self._start_thread(self._updater, started)
-        try:
-            started.result()
-        except BaseException:
-            self.close()
-            raise
-        _started.add(self)
-        return self
-
-    def close(self) -> None:
-        """Stops the background thread. The last state remains readable."""
-        thread = self._stop()
-        if thread is not None and thread is not threading.current_thread():
-            thread.join(CLOSE_TIMEOUT)
-
-    def _stop(self) -> threading.Thread | None:
-        """Signals the thread to stop, and returns it if it belongs to this process."""
-        self._end()
-        if self._updater is None or self._process != os.getpid():
-            return None
-        self._updater.stop()
-        return self._thread
-
-    def __enter__(self) -> Self:
-        return self.start()
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def wait_for_revision(self, revision: int, timeout: float) -> bool:
-        """Waits until `revision` is applied. Returns False after `timeout` seconds."""
-        condition = self._changed()
-        with condition:
-            condition.wait_for(
-                lambda: self._closed or self.revision >= revision, seconds("timeout", timeout)
-            )
-            return self.revision >= revision
-
-    def _start_thread(
-        self, updater: Updater[T], started: Future[None] | None = None, pause: float = 0.0
-    ) -> None:
-        self._process = os.getpid()
-        self._thread = threading.Thread(
-            target=_follow,
-            args=(updater, started, pause),
-            name=f"llm-config {self._namespace}",
-            daemon=True,
-        )
-        self._thread.start()
-        _threads.add(self._thread)
-
-    def _ensure_watching(self, pause: float = 0.0) -> None:
-        updater = self._updater
-        if updater is None or self._process == os.getpid() or self._closed or not self._current:
-            return
-        with self._changed():
-            if self._process != os.getpid():
-                try:
-                    self._start_thread(updater, pause=pause)
-                except RuntimeError as error:
-                    # The thread could not be started. Retry on the next read.
-                    self._process = 0
-                    self._failed("link", LlmConfigError(f"failed to watch for changes: {error}"))
-
-
-_started: weakref.WeakSet[LiveConfig[Any]] = weakref.WeakSet()
-#: Includes threads that are still deregistering after their live config was dropped, e.g. by
-#: `sys.exit`.
-_threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
-
-
-@atexit.register
-def _close_at_exit() -> None:
-    deadline = time.monotonic() + DEREGISTER_TIMEOUT
-    for live in list(_started):
-        live._stop()
-    for thread in threading.enumerate():
-        if thread in _threads:
-            thread.join(max(0.0, deadline - time.monotonic()))
-
-
-def _follow_after_fork() -> None:
-    # If threads are monkey-patched to greenlets, they cannot run during the fork. In that case the
-    # first read starts the watch.
-    if isinstance(_thread.start_new_thread, types.BuiltinFunctionType):
-        for live in list(_started):
-            live._ensure_watching(FORK_PAUSE)
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_follow_after_fork)
-
-
-class _DnsExecutor(ThreadPoolExecutor):
-    """Executor for DNS lookups.
-
-    Thread pools reject work at interpreter exit, so lookups for deregistration run inline.
-    """
-
-    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        try:
-            return super().submit(function, *args, **kwargs)
-        except RuntimeError:
-            done: Future[Any] = Future()
-            done.set_result(function(*args, **kwargs))
-            return done
-
-
-def _follow(updater: Updater[Any], started: Future[None] | None, pause: float) -> None:
-    """Thread entry point. Must not reference the live config, or it could never be collected."""
-    time.sleep(pause)
-
-    async def follow() -> None:
-        asyncio.get_running_loop().set_default_executor(_DnsExecutor())
-        async with updater.client:
-            await updater.run(None if started is None else partial(started.set_result, None))
-
-    try:
-        anyio.run(follow, backend="asyncio")
-    except BaseException as error:
-        if started is not None and not started.done():
-            started.set_exception(error)
-        # Loop shutdown needs a new thread, which Python 3.12 cannot start at interpreter exit.
-        elif threading.main_thread().is_alive() or not isinstance(error, RuntimeError):
-            logger.exception("live config thread stopped unexpectedly")
-    finally:
-        if started is not None and not started.done():
-            started.set_exception(Closed("live config was closed"))
+    def _new_updater(self, client: AsyncClient) -> Updater[Any]:
+        return NamespaceUpdater(client, self)

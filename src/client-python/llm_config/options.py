@@ -106,7 +106,7 @@ class Options:
     """Client options. All durations are in seconds."""
 
     endpoints: Sequence[str]
-    """HTTP addresses of one or more nodes: `http://HOST:PORT`, `https://HOST:PORT` or `HOST:PORT`.
+    """HTTP addresses of one or more nodes: `HOST:PORT`, or a URL such as `https://HOST`.
 
     Discovery never removes these endpoints.
     """

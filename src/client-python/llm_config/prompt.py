@@ -7,9 +7,11 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from decimal import Decimal
 from functools import partial
+from types import MappingProxyType
 from typing import Any
 
 from . import _json
+from ._frozen import FrozenDict
 from .errors import ParseError
 
 # Unicode whitespace. Python's `\s` also matches four control characters, which are excluded.
@@ -17,53 +19,107 @@ _SPACE = r"[^\S\x1c-\x1f]*"
 # Letters, digits, `_`, `.` and `-`. Every non-ASCII character except whitespace counts as a letter,
 # so the result does not depend on the Unicode version.
 _NAME = r"(?![0-9.-])[^\x00-,/:-@\[-^`{-\x9f\s]+"
-# In a run of opening braces, only the last two match. Group 1 captures a backslash before the
-# opening braces, and group 4 a backslash before the closing braces.
-_BRACES = re.compile(rf"(\\?)\{{\{{(?!\{{)(?:({_SPACE}({_NAME}){_SPACE})(\\?)\}}\}})?")
+# In a run of opening braces, only the last two match. Group 3 captures a backslash before the
+# closing braces. The pattern must start with a literal, or `re` tries it at every character.
+_BRACES = re.compile(rf"\{{\{{(?!\{{)(?:({_SPACE}({_NAME}){_SPACE})(\\?)\}}\}})?")
 # The excerpt to quote in an error message.
 _PIECE = re.compile(r"[^\x00-\x1f\x7f-\x9f]{,24}")
 # Conditionals and loops from other template languages.
 _CONTROL_TAG = re.compile(r"\{\{[ ~-]*(?:[#/^]|(?:if|else|range) )")
+# Checking for `dict` first avoids the slow check for an abstract class.
+_MAPPINGS = (dict, Mapping)
+_NOT_MESSAGES = (str, bytes, int, float, list, type(None))
+# LLM libraries need messages that they can modify and serialize.
+_READ_ONLY = (FrozenDict, MappingProxyType)
 
 WRONG = "a prompt must be an object with a list of messages"
-#: The entries being parsed. Used to look up keys, which mutable copies don't carry.
-PARSED: ContextVar[Mapping[str, Any]] = ContextVar("PARSED")
+#: Set while values are being parsed. Maps the `id` of each mutable copy to its entry key.
+PARSED: ContextVar[Mapping[int, str | None]] = ContextVar("PARSED")
 
 
 class WrongValues(ParseError):
-    """`Prompt.request` was called with a missing or invalid variable."""
+    """The application passed an unknown prompt key, or a missing or invalid variable."""
 
     def __str__(self) -> str:
         return self.detail
 
 
 class Prompt:
-    """A stored prompt template, e.g. `Prompt(live.values["prompt/greet"])`."""
+    """A stored prompt template, e.g. `live.prompt("prompt/greet", user_id)`."""
+
+    #: The entry key without `prompt/`. Only set by a live config's `prompt` method.
+    name: str | None = None
+    #: The version that the user gets, such as `production@7`. Set together with `name`.
+    variant: str | None = None
+    messages: list[Mapping[str, Any]]
+    params: Mapping[str, Any]
+    _entry: str
+    _value: Mapping[str, Any]
+    _variables: Mapping[str, Any] | None
+    #: Whether several rollout combinations use this object.
+    _shared = False
+    _key = _namespace = ""
 
     def __init__(self, value: Mapping[str, Any]) -> None:
-        keys = [key for key, item in PARSED.get({}).items() if item is value]
-        # Several entries can share one string or number object, so require a unique match.
-        entry = keys[0] if len(keys) == 1 else getattr(value, "entry", "")
-        self._entry = f"{entry}: " if entry else ""
-        messages = value.get("messages") if isinstance(value, Mapping) else None
+        key = PARSED.get({}).get(id(value)) or getattr(value, "entry", "")
+        entry = f"{key}: " if key else ""
+        messages = value.get("messages") if isinstance(value, _MAPPINGS) else None
         if not isinstance(messages, list) or not all(
-            isinstance(item, Mapping) for item in messages
+            isinstance(item, _MAPPINGS) for item in messages
         ):
-            raise ParseError(f"{self._entry}{WRONG}")
-        self._value = value
-        self.messages: list[Mapping[str, Any]] = messages
-        self.model: str | None = value.get("model")
-        self.params: Mapping[str, Any] = value.get("params", {})
+            raise ParseError(f"{entry}{WRONG}")
         variables = value.get("variables")
-        self._variables: Mapping[str, Any] | None = (
-            variables if isinstance(variables, Mapping) else None
+        self.model: str | None = value.get("model")
+        # A single update is faster than calling `__setattr__` for each attribute.
+        vars(self).update(
+            messages=messages,
+            params=value.get("params", {}),
+            _entry=entry,
+            _value=value,
+            _variables=variables if isinstance(variables, _MAPPINGS) else None,
         )
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if self._shared and PARSED.get(None) is not None:
+            # This error makes the live config parse the values again, with new prompts.
+            raise AttributeError("cannot modify a shared prompt")
+        super().__setattr__(name, value)
+
+    @classmethod
+    def _of_entry(
+        cls, values: Mapping[str, Any], namespace: str, key: str, variant: str | None
+    ) -> Prompt:
+        key, namespace = _json.plain(key), _json.plain(namespace)
+        if key not in values:
+            hint = f"; did you mean prompt/{key}?" if f"prompt/{key}" in values else ""
+            raise WrongValues(f"{key}: entry not found in {namespace}{hint}")
+        try:
+            prompt = cls(values[key])
+        except ParseError:
+            raise ParseError(f"{key}: {WRONG}") from None
+        name = key.removeprefix("prompt/")
+        vars(prompt).update(name=name, variant=variant, _key=key, _namespace=namespace)
+        return prompt
+
+    @property
+    def attributes(self) -> dict[str, str]:
+        """OpenTelemetry span attributes that identify the prompt. Empty if `name` is None."""
+        if self.name is None:
+            return {}
+        return {
+            "gen_ai.prompt.name": self.name,
+            "feature_flag.key": self._key,
+            "feature_flag.set.id": self._namespace,
+            "feature_flag.provider.name": "llm-config",
+            **({"feature_flag.result.variant": self.variant} if self.variant else {}),
+        }
 
     def request(self, /, **values: Any) -> dict[str, Any]:
         """Renders the prompt and returns a new dict of chat completion arguments.
 
         Strings, numbers and booleans replace `{{variables}}`, and lists of messages replace
-        placeholders. Substituted strings are not expanded again, and unused values are ignored.
+        placeholders. Those messages can be any library's objects, and are not copied or modified.
+        Substituted strings are not expanded again, and unused values are ignored.
         Raises `ParseError` if a variable is missing or has the wrong type.
         """
         messages: list[Any] = []
@@ -72,9 +128,9 @@ class Prompt:
             if message.get("type") == "placeholder" and isinstance(message.get("name"), str):
                 messages += _list(path, message["name"], values)
             else:
-                fill = {"content": partial(_BRACES.sub, partial(self._substitute, path, values))}
+                fill = {"content": partial(self._fill, path, values)}
                 messages.append(
-                    {name: _copy(part, fill.get(name, str)) for name, part in message.items()}
+                    {name: _copy(part, fill.get(name)) for name, part in message.items()}
                 )
         model = {} if self.model is None else {"model": self.model}
         return {**_copy(self.params), **model, "messages": messages}
@@ -102,13 +158,25 @@ class Prompt:
             ),
         )
 
-    def _substitute(self, path: str, values: Mapping[str, Any], braces: re.Match[str]) -> str:
-        """Returns the replacement for a `_BRACES` match."""
-        backslash, inner, name, closing_backslash = braces.groups()
+    def _fill(self, path: str, values: Mapping[str, Any], text: str) -> str:
+        parts: list[str] = []
+        end = 0
+        for braces in _BRACES.finditer(text):
+            before = text[end : braces.start()]
+            backslash = "\\" if before.endswith("\\") else ""
+            parts += before.removesuffix("\\"), self._substitute(path, values, backslash, braces)
+            end = braces.end()
+        return "".join([*parts, text[end:]])
+
+    def _substitute(
+        self, path: str, values: Mapping[str, Any], backslash: str, braces: re.Match[str]
+    ) -> str:
+        """Returns the replacement for a `_BRACES` match and the backslash before it, if any."""
+        inner, name, closing_backslash = braces.groups()
         # A backslash before a known variable is literal, as in `C:\{{directory}}`.
         is_variable = name in values and (self._variables is None or name in self._variables)
         if name and not closing_backslash and (not backslash or is_variable):
-            return f"{backslash}{_text(path, name, _value(path, name, values))}"
+            return backslash + _text(path, name, _value(path, name, values))
         if backslash:
             return f"{{{{{inner}}}}}" if name else "{{"
         line = braces.string.count("\n", 0, braces.start()) + 1
@@ -125,13 +193,13 @@ class Prompt:
         )
 
 
-def _copy(value: Any, text: Callable[[str], str] = str) -> Any:
+def _copy(value: Any, text: Callable[[str], str] | None = None) -> Any:
     """Deep-copies a value into plain lists and dicts, applying `text` to each string."""
     if isinstance(value, str):
-        return text(value)
+        return value if text is None else text(value)
     if isinstance(value, (list, tuple)):
         return [_copy(item, text) for item in value]
-    if isinstance(value, Mapping):
+    if isinstance(value, _MAPPINGS):
         return {name: _copy(item, text) for name, item in value.items()}
     return value
 
@@ -144,14 +212,14 @@ def _value(path: str, name: str, values: Mapping[str, Any]) -> Any:
 
 def _list(path: str, name: str, values: Mapping[str, Any]) -> list[Any]:
     value = _value(path, name, values)
-    if isinstance(value, (list, tuple)) and all(isinstance(item, Mapping) for item in value):
-        return [_copy(item) for item in value]
+    if isinstance(value, (list, tuple)) and not any(isinstance(i, _NOT_MESSAGES) for i in value):
+        return [_copy(item) if type(item) in _READ_ONLY else item for item in value]
     raise WrongValues(f"{path}: {name} must be a list of messages")
 
 
 def _text(path: str, name: str, value: Any) -> str:
     if isinstance(value, str):
-        return value
+        return _json.plain(value)
     if isinstance(value, (int, float, Decimal)):
         return _json.dumps(value).decode()
     raise WrongValues(f"{path}: {name} must be a string, number or boolean")

@@ -13,7 +13,15 @@ import pytest
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 from hypothesis import HealthCheck, settings
 
-from llm_config import AsyncClient, AsyncLiveConfig, Client, LiveConfig, Options
+from llm_config import (
+    AsyncClient,
+    AsyncLiveConfig,
+    AsyncLiveTenants,
+    Client,
+    LiveConfig,
+    LiveTenants,
+    Options,
+)
 
 from .fake import Cluster, until
 
@@ -27,6 +35,9 @@ settings.load_profile("any-machine")
 class SyncAdapter(Client):
     def live(self, *args: Any, **kwargs: Any) -> LiveConfig[Any]:
         return LiveConfig(self, *args, **kwargs)
+
+    def tenants(self, *args: Any, **kwargs: Any) -> LiveTenants[Any]:
+        return LiveTenants(self, *args, **kwargs)
 
 
 class AsyncAdapter:
@@ -54,6 +65,9 @@ class AsyncAdapter:
 
     def live(self, *args: Any, **kwargs: Any) -> AsyncAdapter:
         return AsyncAdapter(self._portal, AsyncLiveConfig(self._inner, *args, **kwargs))
+
+    def tenants(self, *args: Any, **kwargs: Any) -> AsyncAdapter:
+        return AsyncAdapter(self._portal, AsyncLiveTenants(self._inner, *args, **kwargs))
 
     def __iter__(self) -> AsyncAdapter:
         return self

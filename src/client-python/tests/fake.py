@@ -22,7 +22,7 @@ from urllib.parse import parse_qsl, unquote
 
 import launcher
 
-from llm_config._view import environments_of
+from llm_config._status import environments_of
 
 TIMEOUT = 30.0
 until = partial(launcher.until, timeout=TIMEOUT)

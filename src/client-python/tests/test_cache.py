@@ -57,7 +57,7 @@ def test_close_during_on_change_saves_state(cluster: Cluster, tmp_path: Path) ->
 
 def saved_values(cache: CacheFile) -> Any:
     content = cache.load(None)
-    return content and content.resolved.values
+    return content and content.state.values
 
 
 def test_detects_corrupt_cache_file(cluster: Cluster, tmp_path: Path) -> None:

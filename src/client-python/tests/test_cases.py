@@ -22,7 +22,7 @@ import launcher
 import pytest
 from pydantic import Field, create_model
 
-from llm_config import LiveConfig, Txn, __version__
+from llm_config import LiveConfig, LiveTenants, Txn, __version__
 from llm_config._schedule import Schedule
 
 from . import fake
@@ -208,6 +208,19 @@ class Case:
     def follow_values(self, values: dict[str, Any], **options: Any) -> Any:
         return self._start(partial(LiveConfig, values, "n"), **options)
 
+    def follow_tenants(self, pattern: str, **options: Any) -> Any:
+        return self._start(
+            lambda on_change, **rest: self.client.tenants(pattern, **rest), **options
+        )
+
+    def follow_tenant_values(self, values: dict[str, Any], **options: Any) -> Any:
+        return self._start(
+            lambda on_change, **rest: LiveTenants(values, "t/*,n", **rest), **options
+        )
+
+    def rejected_tenants(self) -> list[str]:
+        return sorted(self.live.errors())
+
     def _start(self, create: Any, parse: str = "", fail_in: str = "", **options: Any) -> Any:
         def on_change(state: Any) -> None:
             self.changes.append(state)
@@ -270,8 +283,8 @@ class Case:
     def real_node(self) -> None:
         real = self._stack.enter_context(launcher.Cluster(self._directory, count=1))
         self.connect(endpoints=real.endpoints, timeout=60)
-        path = "clients?namespace=n&env=production&consistency=linearizable"
-        self.clients = lambda: real.call("GET", path)["items"]
+        path = "clients?env=production&consistency=linearizable&namespace="
+        self.clients = lambda namespace="n": real.call("GET", path + namespace)["items"]
 
     def nodes(self, **settings: Any) -> Cluster:
         assert settings.keys() <= vars(self._nodes).keys()

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from llm_config._cache import CacheFile
 from llm_config._changes import change, is_same
-from llm_config._view import environments_of
+from llm_config._status import environments_of
 from llm_config.models import Resolved, WatchEvent, of
 
 from .fake import Cluster, Request, until
@@ -83,4 +83,4 @@ def test_refetches_unserializable_number_for_cache(nodes: Cluster, tmp_path: Pat
         until(lambda: b'"k": 0.25' in file.read_bytes(), "the cache file")
     content = CacheFile(file, namespace="n", env="base", reveal=False, key=None).load(Decimal)
     assert content is not None
-    assert repr(content.resolved.values["k"]) == "Decimal('0.25')"
+    assert repr(content.state.values["k"]) == "Decimal('0.25')"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import random
 import subprocess
@@ -12,11 +13,20 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
+import anyio
 import httpx
 import pytest
 from launcher import Cluster, until
 
-from llm_config import Client, LiveConfig, Options, PayloadTooLarge, RevisionCompacted
+from llm_config import (
+    AsyncClient,
+    AsyncLiveConfig,
+    Client,
+    LiveConfig,
+    Options,
+    PayloadTooLarge,
+    RevisionCompacted,
+)
 
 from .conftest import no_client_threads
 
@@ -129,6 +139,27 @@ def test_layered_live_config_matches_server_resolve(nodes: Cluster) -> None:
             ]
 
 
+def test_watches_do_not_use_up_the_connections_for_calls(nodes: Cluster) -> None:
+    async def main() -> None:
+        client = AsyncClient(options(nodes, timeout=120.0))
+        async with client, contextlib.AsyncExitStack() as stack:
+            await client.set("t/many", "k", 1)
+            lives = [AsyncLiveConfig(client, "t/many", report=False) for _ in range(300)]
+            async with anyio.create_task_group() as tasks:
+                for live in lives:
+                    tasks.start_soon(stack.enter_async_context, live)
+            for value in (2, 3):
+                entry = await client.set("t/many", "k", value)
+                for live in lives:
+                    assert await live.wait_for_revision(entry.revision, 120)
+
+    anyio.run(main)
+    with Client(options(nodes)) as client, contextlib.ExitStack() as stack:
+        for _ in range(300):
+            next(stack.enter_context(client.watch("t/many", bookmarks=True)))
+        assert client.get("t/many", "k").value == 3
+
+
 def test_running_clients_handle_restore(nodes: Cluster, tmp_path: Path) -> None:
     backup = tmp_path / "backup"
     with Client(options(nodes)) as client, client.watch("t/restore", bookmarks=True) as watch:
@@ -162,9 +193,11 @@ def run_example(name: str, endpoints: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-# evaluate.py needs named tokens, so test_proposals.py covers it.
+# evaluate.py needs named tokens, so test_proposals.py covers it. litellm_router.py runs in
+# integration-tests.
 @pytest.mark.parametrize(
-    "example", sorted({path.name for path in EXAMPLES.glob("*.py")} - {"evaluate.py"})
+    "example",
+    sorted({path.name for path in EXAMPLES.glob("*.py")} - {"evaluate.py", "litellm_router.py"}),
 )
 def test_examples_succeed(nodes: Cluster, example: str) -> None:
     result = run_example(example, ",".join(nodes.endpoints))

@@ -235,7 +235,7 @@ def test_watch_backs_off_during_outage(clock: Clock) -> None:
 
 def test_known_outage_fails_after_one_attempt_per_node(clock: Clock) -> None:
     with pytest.raises(NotSent, match="NOT_READY"):
-        count_watch_attempts(clock, WatchRequest(retry_forever=False, in_outage=True), 1.0)
+        count_watch_attempts(clock, WatchRequest(retry_forever=False, fail_fast=True), 1.0)
 
 
 def test_live_config_backs_off_during_outage() -> None:

@@ -165,7 +165,7 @@ def test_child_starts_watching_after_fork(cluster: Cluster) -> None:
 def test_short_lived_child_sends_no_requests(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("llm_config.live.FORK_PAUSE", 60.0)
+    monkeypatch.setattr("llm_config._runner.FORK_PAUSE", 60.0)
     cluster.put("n", "k", 1)
     with Client(cluster.endpoints) as client, LiveConfig(client, "n"):
         until(lambda: watches(cluster), "the parent's watch")
@@ -183,7 +183,7 @@ def test_child_retries_failed_thread_start(
 
     cluster.put("n", "k", 1)
     with Client(cluster.endpoints) as client, LiveConfig(client, "n") as live:
-        monkeypatch.setattr("llm_config.live.threading", SimpleNamespace(Thread=fail_to_start))
+        monkeypatch.setattr("llm_config._runner.threading", SimpleNamespace(Thread=fail_to_start))
 
         def work() -> Any:
             first = live.values["k"], str(live.last_error)

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass, field
+from enum import Enum
 from types import MappingProxyType
 from typing import Any
 
 import pytest
+from launcher import ROOT
 from pydantic import BaseModel, Field, ValidationError, model_validator
 
-from llm_config import LiveConfig, ParseError, Prompt
+from llm_config import LiveConfig, ParseError, Prompt, _json
+
+from .fake import Cluster, until
 
 
 class ReadOnly(dict[str, Any]):
@@ -31,7 +36,7 @@ def test_request_returns_independent_copy() -> None:
     ]
     params = ReadOnly(tools=Frozen([ReadOnly(type="function")]), metadata=ReadOnly(app="shop"))
     prompt = Prompt(MappingProxyType({"messages": Frozen(messages), "params": params}))
-    history = Frozen([ReadOnly(role="user", content="hi", metadata=ReadOnly())])
+    history = Frozen([MappingProxyType(ReadOnly(role="user", content="hi", metadata=ReadOnly()))])
 
     expected = {
         "tools": [{"type": "function"}],
@@ -46,6 +51,80 @@ def test_request_returns_independent_copy() -> None:
         request = prompt.request(q="a", history=history)
         assert request == expected
         _mutate(request)
+
+
+@pytest.mark.parametrize(
+    "case",
+    json.loads((ROOT / "tests/sdk-cases/prompt-requests.json").read_bytes()),
+    ids=lambda case: case["name"],
+)
+def test_shared_request(case: dict[str, str]) -> None:
+    with LiveConfig({"prompt/p": _json.loads(case["prompt"])}, "n") as live:
+        request = live.prompt("prompt/p").request(**json.loads(case["variables"]))
+    assert json.dumps(request, ensure_ascii=False, separators=(",", ":")) == case["request"]
+
+
+class Word(str, Enum):
+    USER = "user"
+    PRODUCTION = "production"
+
+
+HISTORY = {"type": "placeholder", "name": "history"}
+
+
+def test_string_enums_render_as_their_values() -> None:
+    message = {"role": Word.USER, "content": "{{q}}"}
+    prompt = Prompt({"params": {"user": Word.USER}, "messages": [message, HISTORY]})
+    request = prompt.request(q=Word.USER, history=[message])
+    assert json.loads(json.dumps(request)) == {
+        "user": "user",
+        "messages": [{"role": "user", "content": "user"}, {"role": "user", "content": "{{q}}"}],
+    }
+
+
+def test_string_enums_reach_the_cluster_as_their_values(nodes: Cluster) -> None:
+    client = nodes.connect(timeout=5)
+    client.set(Word.USER, Word.USER, {Word.USER: Word.USER}, env=Word.PRODUCTION)
+    with client.live(Word.USER, env=Word.PRODUCTION) as live:
+        assert live.values == {"user": {"user": "user"}}
+        until(lambda: nodes.reports and len(nodes.reads()) > 1, "the report and the watch")
+    assert "Word" not in repr(nodes.requests + nodes.reports)
+
+
+def test_placeholder_items_are_untouched() -> None:
+    history = [object(), ("human", "{{q}}"), {"role": Word.USER}]
+    messages = Prompt({"messages": [HISTORY]}).request(history=history)["messages"]
+    assert list(map(id, messages)) == list(map(id, history))
+    assert messages is not history
+
+
+def test_stored_messages_in_a_placeholder_are_mutable() -> None:
+    values = {"prompt/p": {"messages": [HISTORY]}, "examples": [{"content": [{"text": "Hi"}]}]}
+    with LiveConfig(values, "n") as live:
+        _mutate(live.prompt("prompt/p").request(history=live.values["examples"]))
+
+
+def test_prompt_errors_include_the_key() -> None:
+    with LiveConfig({"prompt/p": "Hi"}, "n") as live:
+        with pytest.raises(ParseError, match="p: entry not found in n; did you mean prompt/p"):
+            live.prompt("p")
+        with pytest.raises(ParseError, match="prompt/p: a prompt must be an object"):
+            live.prompt("prompt/p")
+
+
+def test_parse_protects_live_prompts() -> None:
+    def check(values: Any) -> object:
+        return Prompt(values["prompt/p"]).request(q="")
+
+    valid, invalid = ({"messages": [{"content": text}]} for text in ("{{q}}", "{{city}}"))
+    rollout = {"value": invalid, "from": 1, "share": 100}
+    with LiveConfig({"prompt/p": valid}, "n", parse=check) as live:
+        for values in {"prompt/p": invalid}, {"prompt/p": valid, "rollout/prompt/p": rollout}:
+            live.replace_values(values)
+            assert "city" in str(live.last_error)
+            assert live.prompt("prompt/p", "ada").request(q="Hi") == {
+                "messages": [{"content": "Hi"}]
+            }
 
 
 class Assistant(BaseModel):

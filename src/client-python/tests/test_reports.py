@@ -232,8 +232,9 @@ def test_deregisters_at_exit_without_close(request: pytest.FixtureRequest, hangs
     )
     command = [sys.executable, "-c", EXITS, f"localhost:{cluster.nodes[0].port}"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as process:
-        until(lambda: len(paths("PUT")) == 8, "the reports")
+        until(lambda: len(paths("PUT")) == 8 or process.poll() is not None, "the reports")
         # The eight clients must deregister concurrently to finish in time.
         _, errors = process.communicate(timeout=6)
     assert (process.returncode, errors) == (3, b"")
+    assert len(paths("PUT")) == 8
     until(lambda: paths("DELETE") == paths("PUT"), "all clients to deregister")

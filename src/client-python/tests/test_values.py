@@ -107,7 +107,7 @@ def test_serialization_error_includes_path() -> None:
 def test_parses_endpoints() -> None:
     assert parse("http://node-1:8080/") == ("http", "node-1:8080")
     assert parse("[::1]:80") == (None, "[::1]:80")
-    bare = "node http://node ftp://node:1 node:x node:1/path a@node:1 :5 node:0 node:1? node:99999"
+    bare = "node http://n:0 ftp://node:1 node:x node:1/path a@node:1 :5 node:0 node:1? node:99999"
     for bad in ["", "no de:1", *bare.split()]:
         with pytest.raises(InvalidOption, match="endpoints"):
             parse(bad)

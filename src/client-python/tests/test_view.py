@@ -18,7 +18,7 @@ from typing import Any, Literal
 
 import anyio
 import pytest
-from pydantic import BaseModel, SecretStr, ValidationInfo, field_validator
+from pydantic import BaseModel, Field, SecretStr, ValidationInfo, field_validator
 from typing_extensions import NotRequired, TypedDict
 
 from llm_config import AsyncLiveConfig, LiveConfig, ParseError, Prompt
@@ -200,11 +200,33 @@ def test_values_are_immutable(nodes: Cluster, parse: Any) -> None:
             copied["tools"][0]["name"] = "x"
             assert type(copied["tools"]) is list
         assert values == content
-        nodes.change({"namespace": "n", "key": "tools"})
-        until(lambda: "tools" not in live.values, "the change")
-        if parse is not None:
-            with pytest.raises(TypeError, match="deepcopy"):
-                live.value.tools.append(1)
+
+
+def test_application_objects_stay_mutable() -> None:
+    class Region(BaseModel):
+        calls: list[int]
+
+    own_stats: dict[str, int] = {}
+    own_region = Region(calls=[])
+
+    @dataclass
+    class WithDefault:
+        stats: Any = field(default_factory=lambda: own_stats)
+
+    class WithLookup(BaseModel):
+        region: Any
+        stats: Any = Field(default_factory=lambda: own_stats)
+
+        @field_validator("region")
+        @classmethod
+        def look_up(cls, name: str) -> Region:
+            return own_region
+
+    parsers: list[Any] = [WithDefault, WithLookup, lambda _: WithDefault()]
+    for parse in parsers:
+        with LiveConfig({"region": "eu"}, "n", parse=parse) as live:
+            assert live.value.stats is own_stats
+    assert type(own_region.calls) is list
 
 
 def test_pydantic_fields_are_immutable() -> None:

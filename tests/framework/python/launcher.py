@@ -177,10 +177,13 @@ class Node(Process):
         command = [self.command[0], "restore", *identity, str(backup)]
         subprocess.run(command, env=clean_environment(), check=True, capture_output=True, timeout=TIMEOUT)
 
+    def _connect(self, timeout: float) -> HTTPConnection:
+        return HTTPConnection(self.address, timeout=timeout)
+
     def request(self, method: str, path: str, body: object = None, token: str = "", timeout: float = 30) -> bytes:
         """Returns the response body, or raises `HTTPError`."""
         headers = {"Content-Type": "application/json", **({"Authorization": f"Bearer {token}"} if token else {})}
-        with closing(HTTPConnection(self.address, timeout=timeout)) as connection:
+        with closing(self._connect(timeout)) as connection:
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
             content = response.read()

@@ -1,0 +1,81 @@
+"""Keeps the LLM libraries offline, and provides a mock model server."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from threading import Thread
+from typing import Any
+
+import pytest
+
+# Don't inherit credentials, proxies or trace exporters.
+for name in list(os.environ):
+    if name.startswith(
+        ("OPENAI_", "LANGCHAIN_", "LANGSMITH_", "OTEL_", "LLM_CONFIG_TOKEN", "LLM_CONFIG_TLS_")
+    ) or name.upper().endswith("_PROXY"):
+        del os.environ[name]
+# By default, LiteLLM downloads data and loads `.env` files when it is imported.
+os.environ.update(
+    LITELLM_LOCAL_MODEL_COST_MAP="True",
+    LITELLM_LOCAL_ANTHROPIC_BETA_HEADERS="True",
+    LITELLM_MODE="PRODUCTION",
+    OPENAI_API_KEY="test",
+)
+
+blocked_hosts: list[str] = []
+
+
+def allow_only_loopback(event: str, arguments: tuple[Any, ...]) -> None:
+    if event == "socket.getaddrinfo":
+        host = os.fsdecode(arguments[0] or "")
+    elif event == "socket.connect":
+        host = str(arguments[1][0])
+    else:
+        return
+    if not host.startswith("127."):
+        blocked_hosts.append(host)
+        raise OSError(f"tests must not connect to {host}")
+
+
+sys.addaudithook(allow_only_loopback)
+
+
+@pytest.fixture(scope="session")
+def model_requests() -> Iterator[list[Any]]:
+    """Runs a model that calls a tool for questions about an order. Yields its request bodies."""
+    requests: list[Any] = []
+
+    class Model(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+            requests.append(request)
+            message: dict[str, Any] = {"role": "assistant", "content": "{}"}
+            if "order" in request["messages"][-1]["content"]:
+                function = {"name": "find_order", "arguments": '{"id": 7}'}
+                call = {"id": "call-1", "type": "function", "function": function}
+                message |= {"content": None, "tool_calls": [call]}
+            reason = "stop" if message["content"] else "tool_calls"
+            response = {
+                "id": "1",
+                "object": "chat.completion",
+                "created": 0,
+                "model": request["model"],
+                "choices": [{"index": 0, "message": message, "finish_reason": reason}],
+                "usage": {"prompt_tokens": 1, "completion_tokens": 1, "total_tokens": 2},
+            }
+            self.send_response_only(500 if request["model"] == "broken" else 200)
+            self.send_header("content-type", "application/json")
+            self.end_headers()
+            self.wfile.write(json.dumps(response).encode())
+
+    with HTTPServer(("127.0.0.1", 0), Model) as server:
+        Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        os.environ["OPENAI_BASE_URL"] = f"http://127.0.0.1:{server.server_port}/v1"
+        yield requests
+        server.shutdown()
+    # The libraries ignore failed downloads.
+    assert not blocked_hosts
