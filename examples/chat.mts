@@ -9,17 +9,14 @@ import { json } from "node:stream/consumers";
 import { Client, LiveConfig, Prompt } from "llm-config-client";
 import type { ChatRequest, Values } from "llm-config-client";
 
-const ENDPOINTS = env.LLM_CONFIG_ENDPOINTS ?? "127.0.0.1:8080";
 const MODEL_URL = env.OPENAI_BASE_URL ?? "http://127.0.0.1:4000/v1";
 const MODEL_KEY = env.OPENAI_API_KEY ?? "none";
 const HOST = env.HOST ?? "127.0.0.1";
 const PORT = Number(env.PORT ?? 3000);
 
-function parse(values: Values): Prompt {
-  const prompt = new Prompt(values["prompt/chat"]);
+function parse(values: Values): unknown {
   // Reject prompts that require other variables.
-  prompt.request({ question: "" });
-  return prompt;
+  return new Prompt(values["prompt/chat"]).request({ question: "" });
 }
 
 async function complete(request: ChatRequest): Promise<string> {
@@ -41,10 +38,10 @@ async function chat(body: unknown): Promise<[number, object]> {
   if (typeof user !== "string" || typeof question !== "string")
     return [400, { error: "user and question are required" }];
   // Applies this user's rollouts. Never blocks.
-  const snapshot = live.snapshotFor(user);
+  const prompt = live.prompt("prompt/chat", user);
   try {
-    const answer = await complete(snapshot.value.request({ question }));
-    return [200, { answer, variant: snapshot.variant("prompt/chat") }];
+    const answer = await complete(prompt.request({ question }));
+    return [200, { answer, variant: prompt.variant }];
   } catch (error) {
     console.error(error);
     return [502, { error: "model request failed" }];
@@ -63,7 +60,7 @@ async function handle(req: IncomingMessage, res: ServerResponse) {
   res.end(JSON.stringify(result));
 }
 
-const client = new Client(ENDPOINTS, { token: env.LLM_CONFIG_TOKEN });
+const client = new Client();
 const live = await LiveConfig.start(client, "shop/assistant", {
   env: "production",
   parse,

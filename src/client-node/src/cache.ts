@@ -64,13 +64,21 @@ export class CacheFile {
     this.#identityJson = `"namespace": ${quoted(namespace)}, "env": ${quoted(env)}, "reveal": ${reveal}`;
   }
 
-  /** Replaces the file atomically, so a crash leaves either the old or the new contents. */
+  /** Writes a resolved namespace. */
   async save(state: State, ageMs = 0): Promise<void> {
+    await this.write(textOf(state), state.cluster, ageMs);
+  }
+
+  /** Reads a resolved namespace. */
+  load(): Promise<{ state: State; ageMs: number } | undefined> {
+    return this.read((text, cluster) => stateOf({ ...decode(resolved, text), text, etag: "", cluster }));
+  }
+
+  /** Replaces the file atomically, so a crash leaves either the old or the new contents. */
+  async write(text: string, cluster: string, ageMs: number): Promise<void> {
     // The Python client treats a timestamp without a fractional part as corruption.
     const savedAt = ((Date.now() - ageMs) / 1000).toFixed(3);
-    let body = bytesOf(
-      `{${this.#identityJson}, "saved_at": ${savedAt}, "cluster": ${quoted(state.cluster)}}\n${textOf(state)}`,
-    );
+    let body = bytesOf(`{${this.#identityJson}, "saved_at": ${savedAt}, "cluster": ${quoted(cluster)}}\n${text}`);
     if (this.#key) {
       const nonce = randomBytes(NONCE_BYTES);
       const cipher = createCipheriv(CIPHER, this.#key, nonce).setAAD(this.#associatedData());
@@ -87,12 +95,13 @@ export class CacheFile {
   }
 
   /** Returns undefined if the file doesn't exist. Throws `CacheError` if it is unusable. */
-  async load(): Promise<{ state: State; ageMs: number } | undefined> {
+  async read<S>(decodeState: (text: string, cluster: string) => S): Promise<{ state: S; ageMs: number } | undefined> {
     try {
       const status = await stat(this.path);
       if (!status.isFile()) throw new Malformed("not a regular file");
       if (status.size > FILE_BYTES_MAX) throw new Malformed("file is too large");
-      return this.#decode(await readFile(this.path));
+      const { text, cluster, ageMs } = this.#decode(await readFile(this.path));
+      return { state: decodeState(text, cluster), ageMs };
     } catch (error) {
       if (Object(error).code === "ENOENT") return undefined;
       if (error instanceof Malformed) throw new CacheError(`ignoring cache file ${this.path}: ${error.message}`);
@@ -100,7 +109,7 @@ export class CacheFile {
     }
   }
 
-  #decode(content: Uint8Array): { state: State; ageMs: number } {
+  #decode(content: Uint8Array): { text: string; cluster: string; ageMs: number } {
     const [header, body] = splitLine(content, HEADER_BYTES_MAX);
     const [magic, format = "", cipher = "", hash, ...extra] = header.split(" ");
     if (magic !== MAGIC || hash === undefined || extra.length > 0) throw new Malformed("invalid header");
@@ -122,8 +131,8 @@ export class CacheFile {
     }
     const text = new TextDecoder().decode(response);
     // Older releases don't write the cluster ID.
-    const state = stateOf({ ...decode(resolved, text), text, etag: "", cluster: String(metadata.cluster ?? "") });
-    return { state, ageMs: Math.max(0, Date.now() - metadata.saved_at * 1000) };
+    const cluster = String(metadata.cluster ?? "");
+    return { text, cluster, ageMs: Math.max(0, Date.now() - metadata.saved_at * 1000) };
   }
 
   #decrypt(key: Uint8Array, body: Uint8Array): Uint8Array {

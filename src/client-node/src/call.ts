@@ -6,7 +6,7 @@ import { Core, numberIn, Params } from "./core.js";
 import { Malformed } from "./decode.js";
 import { messageOf, NotSent, OutcomeUnknown, Rejected, SecretsUnavailable } from "./errors.js";
 import { classify, Failure, final } from "./failure.js";
-import { failureMessage, Fault, Headers, HttpResponse } from "./http.js";
+import { CONNECTION_REFUSED, failureMessage, Fault, Headers, HttpResponse } from "./http.js";
 import type { Node } from "./nodes.js";
 import { backoff, now, Scope } from "./scope.js";
 
@@ -21,6 +21,7 @@ const FEATURES = [
   ["/api/v1/changes/", "proposals"],
   ["/api/v1/changes", "listing the proposals of all namespaces"],
   ["/api/v1/rollouts", "the rollout API"],
+  ["/api/v1/tenants/", "multi-tenant configs"],
 ] as const;
 
 export interface Request<T> {
@@ -31,6 +32,8 @@ export interface Request<T> {
   readonly headers: Headers;
   readonly body?: string;
   readonly timeoutMs: number;
+  /** Whether to give up once the port of every node has been found closed. */
+  readonly failFast?: boolean | undefined;
   readonly scope: Scope;
   readonly decode: (response: HttpResponse) => T;
 }
@@ -41,6 +44,7 @@ export async function call<T>(core: Core, request: Request<T>): Promise<T> {
   const key = request.headers["idempotency-key"];
   const toLeader = key !== undefined && core.settings.followLeader;
   const rejectedBy = new Set<Node>();
+  const closedPorts = new Set<Node>();
   let deadline = now() + request.timeoutMs;
   let lost = false;
   let linearizable = false;
@@ -74,6 +78,8 @@ export async function call<T>(core: Core, request: Request<T>): Promise<T> {
       if (outcome.kind === "lost" || !(lost || ((lastFailure.code || isCutOff) && outcome.kind === "unreachable"))) {
         lastFailure = { reason: outcome.reason, code: codeOf(outcome) };
       }
+      if (outcome.kind === "unreachable" && outcome.isPortClosed) closedPorts.add(node);
+      if (request.failFast && core.nodes.all.every((each) => closedPorts.has(each))) break;
       const pause = minRetryDelay(core, outcome, node, headers, rejectedBy) + backoff(failures);
       // Don't retry too close to the deadline: a timeout would turn a definite rejection into an
       // unknown outcome.
@@ -171,6 +177,7 @@ async function attempt<T>(
     if (!(error instanceof Fault || error instanceof Malformed)) throw error;
     if (!scope.stopped) core.nodes.markUnresponsive(node);
     const reason = failureMessage(node.address, error.message);
+    if (error.message === CONNECTION_REFUSED) return { kind: "unreachable", reason, isPortClosed: true };
     if (error instanceof Fault) return { kind: error.sent ? "lost" : "unreachable", reason };
     return { kind: "lost", reason: `${reason}; check that this is the HTTP port of a compatible server` };
   }

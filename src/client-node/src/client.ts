@@ -3,8 +3,10 @@
 import * as api from "./api.js";
 import { bodyAs, ENTRY, fieldsOf, ONCE, PAGE, READ, START_ROLLOUT, stored, UPDATE_ROLLOUT, WRITE } from "./api.js";
 import { call } from "./call.js";
+import { identify } from "./copies.js";
 import { Core } from "./core.js";
 import * as decode from "./decode.js";
+import { fromEnvironment } from "./environment.js";
 import { InvalidOption } from "./errors.js";
 import type { Bookmark, Change, Diff, Entry, NamespaceCount, Page, Resolved } from "./models.js";
 import type { Rollout, RolloutResult, Schema, TxnResult, WatchEvent } from "./models.js";
@@ -24,10 +26,11 @@ export class Client {
   /**
    * Creates a client. Connections are opened on first use.
    *
-   * @param endpoints - HTTP addresses of one or more nodes, as an array or a comma-separated string.
+   * @param endpoints - HTTP addresses of one or more nodes, as an array or a comma-separated string. If omitted,
+   * the client reads `LLM_CONFIG_ENDPOINTS` and the CLI's token and TLS variables.
    */
-  constructor(endpoints: string | readonly string[], options: Options = {}) {
-    this.#core = new Core(endpoints, options);
+  constructor(endpoints?: string | readonly string[], options: Options = {}) {
+    this.#core = endpoints === undefined ? new Core(...fromEnvironment(options)) : new Core(endpoints, options);
   }
 
   /** @internal */
@@ -344,3 +347,5 @@ export class Client {
     return call(this.#core, api.writeRequest(this.#core, "DELETE", path, { params }, options, api.noContent));
   }
 }
+
+identify({ Client });

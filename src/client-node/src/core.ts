@@ -37,6 +37,11 @@ export class Core {
     this.transport = new Transport(this.nodes.scheme === "https", tls ?? {}, this.settings.connectTimeoutMs);
   }
 
+  /** The cluster ID that a node last reported. */
+  get cluster(): string {
+    return this.#cluster;
+  }
+
   close(): void {
     this.#stop.stop(new Closed("the client is closed"));
     this.transport.close();

@@ -1,6 +1,8 @@
 // Error classes. The class indicates whether a write was rejected, was never sent or has an unknown
 // outcome. Errors never contain tokens, keys or secret values.
 
+import { identify } from "./copies.js";
+
 /** Base class for all errors thrown by this package. Arguments of the wrong type throw `TypeError` instead. */
 export class LlmConfigError extends Error {
   constructor(message: string) {
@@ -138,6 +140,30 @@ export class ParseError extends LlmConfigError {
     super(`failed to parse configuration: ${detail}${revision ? ` (revision ${revision})` : ""}`);
   }
 }
+
+identify({
+  Banned,
+  CacheError,
+  Closed,
+  IdempotencyKeyReused,
+  InvalidArgument,
+  InvalidOption,
+  LlmConfigError,
+  NotFound,
+  NotSent,
+  OutcomeUnknown,
+  ParseError,
+  PayloadTooLarge,
+  PermissionDenied,
+  Rejected,
+  RevisionCompacted,
+  RolloutConflict,
+  SchemaViolation,
+  SecretsUnavailable,
+  StorageFull,
+  Unauthenticated,
+  VersionConflict,
+});
 
 const KINDS = new Map<string, typeof Rejected>([
   ["BANNED", Banned],

@@ -9,7 +9,7 @@ const WAIT_MAX_SECONDS = 3600;
 
 export type Failure =
   /** The connection failed, or the response came from an unrelated server. */
-  | { kind: "unreachable"; reason: string }
+  | { kind: "unreachable"; reason: string; isPortClosed?: boolean }
   /** The request had no effect and can be retried. `everywhere` is true if all nodes would reject it too. */
   | { kind: "retryable"; reason: string; code: string; afterMs: number; everywhere: boolean }
   /** The response was missing or inconclusive, so a write may have been applied. */

@@ -1,10 +1,12 @@
 // HTTP transport. Uses node:http because `fetch` doesn't accept custom certificates or report
 // whether a failed request was sent.
 
-import * as http from "node:http";
-import * as https from "node:https";
+// Unlike a namespace import, a default import sees the `request` function that msw or nock installs.
+import http from "node:http";
+import https from "node:https";
 import { connect } from "node:tls";
 import { gunzip } from "node:zlib";
+import { identify } from "./copies.js";
 import { messageOf } from "./errors.js";
 import type { TLS } from "./options.js";
 import { now, Scope, TIMED_OUT } from "./scope.js";
@@ -14,7 +16,7 @@ import { contexts } from "./tls.js";
 const RESPONSE_BYTES_MAX = 256 << 20;
 /** Close idle connections before the server or a proxy does. A write on a closing socket has an unknown outcome. */
 const POOL = { keepAlive: true, timeout: 5000, maxSockets: 256, maxFreeSockets: 32 };
-const CONNECTION_REFUSED = "connection refused";
+export const CONNECTION_REFUSED = "connection refused";
 
 export type Headers = Readonly<Record<string, string | undefined>>;
 
@@ -40,6 +42,8 @@ export class Fault extends Error {
     super(reason);
   }
 }
+
+identify({ Fault });
 
 /** Formats the error message for a failed request to `address`. */
 export function failureMessage(address: string, reason: string): string {
@@ -73,6 +77,11 @@ export class Transport {
     return new Exchange(this, this.#streams, send, scope).open();
   }
 
+  /** Closes pooled connections, which the network may have dropped while the process was frozen. */
+  closeIdle(): void {
+    for (const socket of Object.values(this.#calls.freeSockets).flat()) socket.destroy();
+  }
+
   close(): void {
     this.#calls.destroy();
     this.#streams.destroy();
@@ -102,27 +111,37 @@ export class Exchange {
     const { transport, send } = this;
     const request = this.#request;
     const failed = new Promise<never>((_, reject) => (this.#fail = reject));
-    const step = <T>(begin: (done: (result: T) => void) => void, ms: number, message: string) => {
+    const responded = new Promise<http.IncomingMessage>((resolve) => request.once("response", resolve));
+    const step = <T>(done: Promise<T>, ms: number, message: string) => {
       const limit = Math.min(ms, send.deadline - now());
-      return this.#wait(Promise.race([failed, new Promise<T>(begin)]), limit, `${message} within ${seconds(limit)}`);
+      return this.#wait(Promise.race([failed, responded, done]), limit, `${message} within ${seconds(limit)}`);
     };
-    const socket = await step<http.Socket>((done) => request.once("socket", done), Infinity, "no connection available");
-    socket.unref();
-    if (socket.connecting) {
-      const event = transport.secure ? "secureConnect" : "connect";
-      await step<void>((done) => socket.once(event, done), transport.connectTimeoutMs, "failed to connect");
-    }
-    this.#sent = true;
+    const assigned = new Promise((resolve) => request.once("socket", resolve));
+    const connected = new Promise<void>((resolve) => request.once("socket", (socket) => this.#track(socket, resolve)));
+    // Node buffers the request until the socket connects. Under msw and nock, the socket doesn't
+    // connect until the request has been written.
     request.end(send.body);
-    const response = await step<http.IncomingMessage>(
-      (done) => request.once("response", done),
-      send.silenceMs,
-      "no response",
-    );
+    await step(assigned, Infinity, "no connection available");
+    if (!this.#sent) await step(connected, transport.connectTimeoutMs, "failed to connect");
+    this.#sent = true;
+    const response = await step(responded, send.silenceMs, "no response");
     this.status = response.statusCode;
     this.headers = response.headers;
     this.#chunks = response[Symbol.asyncIterator]();
     return this;
+  }
+
+  /** Marks the request as sent in the same tick in which Node starts to write it. */
+  #track(socket: http.Socket, onConnect: () => void): void {
+    const connected = () => {
+      this.#sent = true;
+      // An interceptor's socket has no handle to unref until it connects.
+      socket.unref();
+      onConnect();
+    };
+    if (!socket.connecting) return connected();
+    socket.unref();
+    socket.once(this.transport.secure ? "secureConnect" : "connect", connected);
   }
 
   /** Returns the next chunk of the body, or undefined at the end of the body. */
@@ -162,6 +181,8 @@ export class Exchange {
       // With TLS 1.3, the server rejects a client certificate after the client considers the
       // handshake complete.
       if (/^ERR_SSL_.*ALERT_.*(CERTIFICATE|UNKNOWN_CA)/.test(code)) this.#sent = false;
+      // An interceptor may report a connection before it has opened the real one.
+      if (["connect", "getaddrinfo"].includes(Object(error).syscall) || code === "ECONNREFUSED") this.#sent = false;
       if (code === "ECONNREFUSED") throw this.#fault(CONNECTION_REFUSED);
       throw this.#fault(messageOf(error) + hint(code, this.transport.secure && !this.#sent));
     });

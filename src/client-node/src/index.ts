@@ -27,7 +27,7 @@ export {
   VersionConflict,
 } from "./errors.js";
 export { type Json, JsonText, type Values } from "./json.js";
-export { LiveConfig, type LiveOptions, type Logger, type Target } from "./live.js";
+export { LiveConfig, type LiveOptions, type Logger, type RefreshOptions, type Target } from "./live.js";
 export type {
   Approval,
   Bookmark,
@@ -59,6 +59,7 @@ export type {
 } from "./options.js";
 export { type ChatRequest, Prompt } from "./prompt.js";
 export type { Snapshot } from "./snapshot.js";
+export { LiveTenants, type TenantOptions } from "./tenants/live.js";
 export { Ops, Txn } from "./txn.js";
 export { version } from "./version.js";
 export { Watch } from "./watch.js";

@@ -1,17 +1,18 @@
 // A live config loads a namespace once, keeps it up to date with a watch and serves reads from
 // memory.
 
-import { CacheFile } from "./cache.js";
 import { Client } from "./client.js";
-import { InvalidOption, LlmConfigError } from "./errors.js";
-import { Syncer } from "./follow.js";
-import { freeze, isPlain, members, read, Values, write } from "./json.js";
-import { checkOptions, milliseconds, Optional } from "./options.js";
+import type { LlmConfigError } from "./errors.js";
+import { NamespaceSyncer as Syncer } from "./follow-namespace.js";
+import type { Values } from "./json.js";
+import { fixedValuesJson, liveSettings, refreshSettings } from "./live-options.js";
+import type { Optional } from "./options.js";
+import { type Prompt, promptIn } from "./prompt.js";
 import { Reporter } from "./report.js";
-import { now, Scope } from "./scope.js";
-import { check, targetText } from "./share.js";
+import { now } from "./scope.js";
+import { targetText } from "./share.js";
 import type { Snapshot } from "./snapshot.js";
-import type { Item } from "./state.js";
+import { fixedState } from "./state.js";
 import { serializeCalls } from "./uptake.js";
 import { View } from "./view.js";
 
@@ -38,7 +39,9 @@ export type LiveOptions<T = Values> = Optional<{
   cacheFile: string;
   /** A 32-byte key used to encrypt the cache file. */
   cacheKey: Uint8Array;
-  /** Timeout for the initial load. Defaults to 5 seconds with a usable cache file, or the client's `timeoutMs`. */
+  /** Values to start with if neither the cluster nor a cache file is available. Every start validates them. */
+  fallback: object;
+  /** Timeout for the initial load. Defaults to 5 seconds with a cache file or fallback, or the client's `timeoutMs`. */
   startTimeoutMs: number;
   /** Called with the initial snapshot and after every update. */
   onChange: (snapshot: Snapshot<T>) => unknown;
@@ -52,10 +55,12 @@ export type LiveOptions<T = Values> = Optional<{
   name: string;
 }>;
 
-const CALLBACKS = ["parse", "onChange", "onError"] as const;
-const OPTIONS = ["env", "reveal", "cacheFile", "cacheKey", "startTimeoutMs", "logger", "report", "name", ...CALLBACKS];
-const ALIASES = new Map([["dev", "development"], ["stage", "staging"], ["prod", "production"]]);
-const ENVIRONMENTS = ["base", ...ALIASES.values(), "edge"];
+export type RefreshOptions = Optional<{
+  /** Values that were confirmed within this time aren't reloaded. Pass 0 to always reload. Defaults to 10 seconds. */
+  maxAgeMs: number;
+  /** How long to wait for the cluster. Defaults to 5 seconds. */
+  timeoutMs: number;
+}>;
 
 /** Stops syncing when a live config is garbage-collected, unless it still has listeners. */
 const finalizers = new FinalizationRegistry<{ view: View<any>; syncer: Syncer<any> }>(({ view, syncer }) => {
@@ -93,24 +98,9 @@ export class LiveConfig<T = Values> {
   ): Promise<LiveConfig<T>>;
   static start(client: Client | object, namespace: string, options?: LiveOptions): Promise<LiveConfig>;
   static async start<T>(client: object, namespace: string, options: LiveOptions<T> = {}): Promise<LiveConfig<T>> {
-    checkOptions(options, OPTIONS);
-    const { env: envName = "base", reveal = false, cacheFile, cacheKey, startTimeoutMs } = options;
-    const { report = true, name = "" } = options;
-    const env = ALIASES.get(envName) ?? envName;
-    if (!ENVIRONMENTS.includes(env)) {
-      const hint = "For a custom environment, use a layer (see docs/concepts/environments-and-layers.md)";
-      const expected = ENVIRONMENTS.join(", ");
-      throw new InvalidOption(`env: unknown environment "${env}"; expected one of: ${expected}. ${hint}`);
-    }
-    const invalid = CALLBACKS.find((option) => options[option] !== undefined && typeof options[option] !== "function");
-    if (invalid) throw new TypeError(`${invalid}: must be a function`);
-    if (typeof reveal !== "boolean") throw new TypeError("reveal: must be true or false");
-    if (typeof report !== "boolean") throw new TypeError("report: must be true or false");
-    if (typeof name !== "string") throw new TypeError("name: must be a string");
-    if (cacheKey !== undefined && cacheFile === undefined) throw new InvalidOption("cacheKey: requires cacheFile");
-    if (startTimeoutMs !== undefined) milliseconds("startTimeoutMs", startTimeoutMs);
-    const cache = cacheFile === undefined ? undefined : new CacheFile(cacheFile, { namespace, env, reveal }, cacheKey);
+    const { env, cache, report, name, startTimeoutMs, fallbackJson } = liveSettings(namespace, options);
     const view = new View(namespace, env, options);
+    if (fallbackJson) view.setFallback(fallbackJson);
     if (client instanceof Client) {
       const reporter = report ? new Reporter(client.core, view, name) : undefined;
       const syncer = new Syncer(client.core, view, cache, reporter);
@@ -140,8 +130,7 @@ export class LiveConfig<T = Values> {
 
   /** Returns the snapshot for a target, such as a user, with the new values from any rollouts that include it. */
   snapshotFor(target: Target): Snapshot<T> {
-    const text = targetText(target);
-    return text === undefined ? this.snapshot : this.#view.current!.of(text);
+    return this.#view.current!.of(targetText(target));
   }
 
   /** Returns the parsed configuration for a target. Rollout assignment is consistent across processes and SDKs. */
@@ -154,8 +143,13 @@ export class LiveConfig<T = Values> {
     return this.snapshotFor(target).values;
   }
 
-  /** The source of the current values. After an offline start, this is `cache` until the cluster responds. */
-  get source(): "cluster" | "cache" {
+  /** Returns a target's version of a prompt, such as `prompt/greet`. Throws `ParseError` if there is no such prompt. */
+  prompt(key: string, target?: Target): Prompt {
+    return promptIn(this.snapshotFor(target), this.#view.namespace, key);
+  }
+
+  /** After an offline start, this is `cache` or `fallback` until the cluster responds. */
+  get source(): "cluster" | "cache" | "fallback" {
     return this.snapshot.source;
   }
 
@@ -169,7 +163,7 @@ export class LiveConfig<T = Values> {
    * under 10 seconds.
    *
    * For cached values, this is the time since the cache file was saved, according to the local
-   * clock.
+   * clock. For fallback values, this is `Infinity`.
    */
   get ageMs(): number {
     return now() - this.#view.confirmedAt;
@@ -191,36 +185,27 @@ export class LiveConfig<T = Values> {
     return () => void listeners.delete(wrapper);
   };
 
+  /**
+   * Reloads the values unless the cluster has confirmed them recently. Call this at the start of each request if
+   * the process can be frozen, as in a serverless function.
+   *
+   * Returns false if the cluster is unavailable or its values are invalid. The last valid values remain readable.
+   */
+  async refresh(options: RefreshOptions = {}): Promise<boolean> {
+    const { maxAgeMs, timeoutMs } = refreshSettings(options);
+    return (!this.#syncer || (await this.#syncer.refresh(maxAgeMs, timeoutMs))) && !this.#view.isRejecting;
+  }
+
   /** Waits for the live config to reach a revision. Returns false on timeout or if the live config is closed. */
   async waitForRevision(revision: number, timeoutMs: number): Promise<boolean> {
-    milliseconds("timeoutMs", timeoutMs);
-    const view = this.#view;
-    let wake = () => {};
-    const reached = new Promise<void>((resolve) => {
-      wake = () => void ((view.revision >= revision || view.closed) && resolve());
-    });
-    view.waiters.add(wake);
-    wake();
-    await new Scope([]).wait(reached, timeoutMs);
-    view.waiters.delete(wake);
-    return this.revision >= revision;
+    return this.#view.waitForRevision(revision, timeoutMs);
   }
 
   /** Replaces all values to simulate an update. Only available if the live config was started with fixed values. */
   replaceValues(values: object): void {
-    if (this.#syncer) {
-      throw new TypeError("replaceValues: only available with fixed values; write to the cluster instead");
-    }
-    if (!isPlain(values)) throw new TypeError("values: must be a plain object; pass a Client to read from a cluster");
+    const json = fixedValuesJson(values, this.#syncer !== undefined);
     const { namespace, env } = this.#view;
-    const revision = this.revision + 1;
-    const json = write(values, "values");
-    check(read(json) as Values);
-    const items = new Map<string, Item>();
-    for (const [key, text] of members(json)) {
-      items.set(key, { value: freeze(read(text)), text, env, version: revision, layer: "", rolloutId: 0 });
-    }
-    this.#view.apply({ namespace, environment: env, items, revision, cluster: "", etag: "", text: "" });
+    this.#view.apply(fixedState(json, "values", namespace, env, this.revision + 1));
   }
 
   /** Stops watching and reporting, and waits for any in-progress cache write. The last values remain readable. */

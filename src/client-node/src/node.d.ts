@@ -62,6 +62,7 @@ declare module "node:http" {
     connecting: boolean;
     once(event: "connect" | "secureConnect", listener: () => void): void;
     unref(): void;
+    destroy(): void;
   }
   interface IncomingMessage extends AsyncIterable<Uint8Array> {
     statusCode: number;
@@ -76,6 +77,7 @@ declare module "node:http" {
   }
   class Agent {
     constructor(options: { keepAlive?: boolean; maxSockets?: number; maxFreeSockets?: number; timeout?: number });
+    freeSockets: Record<string, Socket[]>;
     createConnection: (options: object) => Socket;
     destroy(): void;
   }

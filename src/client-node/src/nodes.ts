@@ -41,7 +41,7 @@ export class Nodes {
       const url = parse(endpoint);
       if (url) return url;
       // Don't include the endpoint in the message, because it may contain a password.
-      const expected = "[http://|https://]HOST:PORT, e.g. 127.0.0.1:8080";
+      const expected = "HOST:PORT or http[s]://HOST[:PORT], e.g. 127.0.0.1:8080";
       throw new InvalidOption(`endpoints: endpoint ${index + 1} is invalid; expected ${expected}`);
     });
     this.scheme = tls || parsed.some(({ scheme }) => scheme === "https") ? "https" : "http";
@@ -139,7 +139,9 @@ export class Nodes {
 
 function parse(endpoint: unknown): { scheme: string | undefined; address: string } | undefined {
   if (typeof endpoint !== "string" || endpoint.length > ADDRESS_BYTES_MAX) return undefined;
-  const [, scheme, host, port] = /^(?:(https?):\/\/)?([\w.-]+|\[[\w:.]+\]):(\d+)\/?$/.exec(endpoint.trim()) ?? [];
+  const match = /^(?:(https?):\/\/)?([\w.-]+|\[[\w:.]+\])(?::(\d+))?\/?$/.exec(endpoint.trim());
+  const [, scheme, host, explicitPort] = match ?? [];
+  const port = explicitPort ?? (scheme && (scheme === "https" ? 443 : 80));
   if (!Number(port)) return undefined;
   try {
     return { scheme, address: `${new URL(`http://${host}:${port}`).hostname}:${Number(port)}` };

@@ -1,7 +1,8 @@
 // Runs the application's `parse` function and formats its errors without leaking secrets.
 
+import { singleton } from "./copies.js";
 import { messageOf, ParseError } from "./errors.js";
-import { copy, freeze, Values } from "./json.js";
+import { freeze, Values } from "./json.js";
 import { type Issue, ISSUES_MAX, issuesOf } from "./problem.js";
 
 /** A parse failure. `detail` is shown to the application, and `issues` is reported to the server. */
@@ -10,18 +11,29 @@ export class ParseFailure {
 }
 
 /** Maps object values back to their keys, so that prompt errors can include the key. */
-export const keys = new WeakMap<object, string>();
+export const keys = singleton("keys", () => new WeakMap<object, string>());
 
 export function named(values: Values): Values {
   for (const [key, value] of Object.entries(values)) if (typeof value === "object" && value) keys.set(value, key);
   return values;
 }
 
-/** Calls `parse` on a copy of the values, and returns the result or the failure. */
-export function parsed<T>(parse: (values: Values) => T, values: Values, secret: boolean): { value: T } | ParseFailure {
+/**
+ * Calls `parse` on `input`, which is `values` or a copy of them, and returns the result or the failure.
+ *
+ * @param copies - The objects that make up the copy. Other objects in the result belong to the application, and
+ * aren't frozen.
+ */
+export function parsed<T>(
+  parse: (values: Values) => T,
+  values: Values,
+  input: Values,
+  secret: boolean,
+  copies?: ReadonlySet<object>,
+): { value: T } | ParseFailure {
   try {
-    const value = parse(named(copy(values)));
-    if (typeof Object(value).then !== "function") return { value: freeze(value) };
+    const value = parse(input);
+    if (typeof Object(value).then !== "function") return { value: copies ? freeze(value, copies) : value };
     Promise.resolve(value).catch(() => {});
     const kind = "returned a promise; pass a function that is not async";
     return new ParseFailure(`parse: ${kind}`, [{ path: "parse", kind }]);

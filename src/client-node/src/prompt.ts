@@ -1,8 +1,11 @@
 // Prompt templates with `{{name}}` variables and message placeholders.
 
+import { identify } from "./copies.js";
 import { ParseError } from "./errors.js";
-import { copy, freeze, isObject, Json, Values } from "./json.js";
+import { forStringify } from "./exact.js";
+import { copy, freeze, isFrozenValue, isObject, markFrozen, Values } from "./json.js";
 import { keys } from "./parse.js";
+import type { Snapshot } from "./snapshot.js";
 
 const SPACE = String.raw`\p{White_Space}*`;
 // Letters, digits, `_`, `.` and `-`. Any non-ASCII character except whitespace counts as a letter,
@@ -15,6 +18,8 @@ const BRACES = new RegExp(String.raw`(\\?)\{\{(?!\{)(?:(${SPACE}(${NAME})${SPACE
 const PIECE = /^[^\x00-\x1f\x7f-\x9f]{0,24}/u;
 // Conditionals and loops from other template languages, such as Handlebars and Go templates.
 const CONTROL_TAG = /^\{\{[ ~-]*(?:[#/^]|(?:if|else|range) )/;
+const NOT_A_PROMPT = "a prompt must be an object with a list of messages";
+const NO_PARAMS: Values = Object.freeze({});
 
 /** Chat completion parameters. The types are loose so that the object can be passed to any provider's SDK. */
 export interface ChatRequest {
@@ -24,8 +29,14 @@ export interface ChatRequest {
   [param: string]: any;
 }
 
-/** A prompt template, e.g. `new Prompt(live.values["prompt/greet"])`. */
+/** A prompt template, e.g. `live.prompt("prompt/greet", userId)`. */
 export class Prompt {
+  /** The entry's key without the `prompt/` prefix. Set by a live config's `prompt` method. */
+  readonly name: string | undefined;
+  /** The label of this version, such as `production@7` or `rollout@2`. Set by a live config's `prompt` method. */
+  readonly variant: string | undefined;
+  /** OpenTelemetry span attributes that identify the prompt and variant. Set by a live config's `prompt` method. */
+  readonly attributes: Readonly<Record<string, string>> = {};
   readonly messages: readonly Values[];
   readonly model: string | undefined;
   readonly params: Values;
@@ -37,17 +48,19 @@ export class Prompt {
     const key = keys.get(Object(value));
     this.#entry = key ? `${key}: ` : "";
     if (!isObject(value) || !Array.isArray(value.messages) || !value.messages.every(isObject)) {
-      throw new ParseError(`${this.#entry}a prompt must be an object with a list of messages`);
+      throw new ParseError(`${this.#entry}${NOT_A_PROMPT}`);
     }
-    this.messages = freeze(copy(value.messages as Values[]));
+    const isFrozen = isFrozenValue(value);
+    this.messages = (isFrozen ? value.messages : freeze(copy(value.messages))) as Values[];
     this.model = typeof value.model === "string" ? value.model : undefined;
-    this.params = freeze(isObject(value.params) ? copy(value.params as Values) : {});
+    const params = isObject(value.params) ? (value.params as Values) : NO_PARAMS;
+    this.params = isFrozen ? params : freeze(copy(params));
     this.#variables = isObject(value.variables) ? value.variables : undefined;
   }
 
   /**
-   * Renders the prompt as chat completion parameters. The returned object is a copy and is safe to
-   * modify.
+   * Renders the prompt as chat completion parameters. The result is safe to modify, but its
+   * placeholder messages are the objects that you passed.
    *
    * Variables (`{{name}}`) accept strings, numbers and booleans, and placeholders accept arrays of
    * messages. Substituted strings aren't expanded recursively, and unused values are ignored.
@@ -58,11 +71,14 @@ export class Prompt {
     const messages = this.messages.flatMap((message, index): unknown[] => {
       const path = `${this.#entry}/messages/${index}`;
       if (message.type === "placeholder" && typeof message.name === "string") return list(path, message.name, args);
-      const fill = (part: Json) => copy(part, (text) => this.#fill(text, path, args));
-      const parts = Object.entries(message).map(([name, part]) => [name, name === "content" ? fill(part) : copy(part)]);
-      return [Object.fromEntries(parts)];
+      const rendered: Record<string, unknown> = copy(message, forStringify);
+      if (typeof message.content === "object" || typeof rendered.content === "string") {
+        rendered.content = copy(message.content, forStringify, (text) => this.#fill(text, path, args));
+      }
+      return [rendered];
     });
-    return { ...copy(this.params), ...(this.model !== undefined && { model: this.model }), messages } as ChatRequest;
+    const model = this.model !== undefined && { model: this.model };
+    return Object.assign(copy(this.params, forStringify), { ...model, messages }) as ChatRequest;
   }
 
   #fill(text: string, path: string, args: Args): string {
@@ -81,6 +97,27 @@ export class Prompt {
   }
 }
 
+identify({ Prompt });
+
+/** @internal Returns a snapshot's prompt with its trace labels. The stored value isn't copied. */
+export function promptIn(snapshot: Snapshot<unknown>, namespace: string, key: string): Prompt {
+  if (!Object.hasOwn(snapshot.values, key)) {
+    const hint = Object.hasOwn(snapshot.values, `prompt/${key}`) ? `; did you mean prompt/${key}?` : "";
+    throw new ParseError(`${key}: entry not found in ${namespace}${hint}`);
+  }
+  const value = snapshot.values[key];
+  if (!isObject(value)) throw new ParseError(`${key}: ${NOT_A_PROMPT}`);
+  const [name, variant] = [key.replace(/^prompt\//, ""), snapshot.variant(key)];
+  const attributes = {
+    "gen_ai.prompt.name": name,
+    "feature_flag.key": key,
+    ...(variant && { "feature_flag.result.variant": variant }),
+    "feature_flag.set.id": namespace,
+    "feature_flag.provider.name": "llm-config",
+  };
+  return Object.assign(new Prompt(markFrozen(value)), { name, variant, attributes });
+}
+
 type Args = ReadonlyMap<string, unknown>;
 
 /** Builds an error without the "failed to parse configuration" prefix, because the caller's arguments are at fault. */
@@ -93,7 +130,9 @@ function argumentError(path: string, name: string, args: Args, expected: string)
 
 function list(path: string, name: string, args: Args): unknown[] {
   const value = args.get(name);
-  if (Array.isArray(value) && value.every(isObject)) return copy(value);
+  // `isObject` would reject message classes that define `Symbol.toStringTag`.
+  const isMessage = (item: unknown) => typeof item === "object" && item !== null && !Array.isArray(item);
+  if (Array.isArray(value) && value.every(isMessage)) return value;
   throw argumentError(path, name, args, "a list of messages");
 }
 

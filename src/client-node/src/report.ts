@@ -5,14 +5,15 @@ import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import { basename } from "node:path";
 import { pathOf } from "./api.js";
+import { singleton } from "./copies.js";
 import type { Core } from "./core.js";
 import type { HttpResponse } from "./http.js";
 import { isJson } from "./json.js";
 import type { Node } from "./nodes.js";
 import { Report, Schedule } from "./schedule.js";
 import { now, Scope, Stop } from "./scope.js";
+import type { Status } from "./status.js";
 import { version } from "./version.js";
-import type { View } from "./view.js";
 
 const NAME_BYTES_MAX = 128;
 const PROBLEM_BYTES_MAX = 256;
@@ -34,13 +35,12 @@ export class Reporter {
   #acceptedBy: Node | undefined;
   #wake = () => {};
 
-  constructor(private readonly core: Core, private readonly view: View<any>, name: string) {
+  constructor(private readonly core: Core, private readonly view: Status<any>, name: string) {
     const fullName = name || process.env.LLM_CONFIG_CLIENT_NAME || `${scriptName()}/${hostname()}`;
     this.#name = truncate(fullName, NAME_BYTES_MAX);
     this.#path = pathOf(["clients", view.namespace, randomBytes(8).toString("hex")]);
     const configured = core.nodes.all.filter((node) => !node.learned);
     this.#node = configured[Math.floor(Math.random() * configured.length)]!;
-    view.tracker.settled = () => this.changed();
   }
 
   /** Called after an update is applied or rejected. */
@@ -57,7 +57,7 @@ export class Reporter {
 
   /** Sends reports until the scope is stopped or the process exits, then deregisters. Never rejects. */
   async run(parent: Scope): Promise<void> {
-    const scope = parent.and(processExit());
+    const scope = parent.and(singleton("processExit", processExit));
     let sending = Promise.resolve();
     while (!scope.stopped) {
       const waitMs = this.#schedule.due - now();
@@ -71,14 +71,14 @@ export class Reporter {
   }
 
   #report(): Report & Record<string, unknown> {
-    const { tracker, position, rejection } = this.view;
+    const { problem, rejections, ...position } = this.view.report();
     return {
       name: this.#name,
       sdk: `node ${version}`,
-      ...(tracker.lastApplied ?? position),
-      ...(rejection && {
-        problem: truncate(rejection.problem, PROBLEM_BYTES_MAX),
-        refused_revision: rejection.revision,
+      ...position,
+      ...(problem && { problem: truncate(problem, PROBLEM_BYTES_MAX) }),
+      ...(rejections && {
+        rejections: rejections.map((each) => ({ ...each, problem: truncate(each.problem, PROBLEM_BYTES_MAX) })),
       }),
     };
   }
@@ -111,15 +111,13 @@ export class Reporter {
   }
 }
 
-let exitStop: Stop | undefined;
-
 /** Returns a `Stop` that fires when the event loop has drained. */
 function processExit(): Stop {
-  if (exitStop) return exitStop;
+  const exitStop = new Stop();
   // Do nothing if there are other listeners: they may keep the process running, and deregistering
   // would make Node call them twice.
-  process.prependListener("beforeExit", () => process.listenerCount("beforeExit") === 1 && exitStop?.stop(undefined));
-  return (exitStop = new Stop());
+  process.prependListener("beforeExit", () => process.listenerCount("beforeExit") === 1 && exitStop.stop(undefined));
+  return exitStop;
 }
 
 function scriptName(): string {

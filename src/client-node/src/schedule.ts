@@ -17,7 +17,10 @@ const SILENCE_MS = 300_000;
 /** A client report. Other fields are only compared for equality. */
 export interface Report {
   readonly revision: number;
+  readonly cluster?: string;
   readonly problem?: string;
+  /** The rejected tenants of a multi-tenant live config, and the revisions that they are served. */
+  readonly rejections?: readonly { tenant: string; problem: string; revision: number }[];
 }
 
 /** Tracks changes, reports and responses to compute when the next report is due. The first is due immediately. */
@@ -40,12 +43,15 @@ export class Schedule {
   /** Schedules an early report on change. A revision-only change is ignored unless the server requested a report. */
   changed(now: number, report: Report): void {
     const soon = now + between(...CHANGE_DELAY_MS);
+    const sentProblems = problemsOf(this.#sent);
     // A newly rejected rollout never waits, because the cluster must pause it.
-    if (report.problem?.startsWith(PREFIX) && report.problem !== this.#sent.problem) {
+    if (problemsOf(report).some((problem) => problem.startsWith(PREFIX) && !sentProblems.includes(problem))) {
       this.#rejectionDue = Math.min(this.#rejectionDue, soon);
     }
-    const { revision } = this.#sent.revision < this.requestedRevision ? report : this.#sent;
-    if (JSON.stringify({ ...report, revision }) === JSON.stringify(this.#sent) || this.#changeDue !== Infinity) return;
+    const isRequested = this.#sent.revision < this.requestedRevision;
+    const relevant = (name: string, value: unknown) => (name === "revision" && !isRequested ? undefined : value);
+    const isSame = JSON.stringify(report, relevant) === JSON.stringify(this.#sent, relevant);
+    if (isSame || this.#changeDue !== Infinity) return;
     this.#changeDue = Math.max(soon, this.#lastChangeReport + CHANGE_GAP_MS);
   }
 
@@ -73,6 +79,11 @@ export class Schedule {
       this.#planned = now + SILENCE_MS;
     }
   }
+}
+
+/** Returns the problem of the client itself, and of each rejected tenant followed by its name. */
+function problemsOf({ problem = "", rejections = [] }: Report): string[] {
+  return [problem, ...rejections.map((each) => `${each.problem}\0${each.tenant}`)];
 }
 
 function between(min: number, max: number): number {

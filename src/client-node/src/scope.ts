@@ -1,6 +1,7 @@
 // Timeouts and cancellation. Every wait has a timeout and can be canceled by `close` or an abort
 // signal. Sockets never keep the process alive; only the timers of foreground waits do.
 
+import { identify } from "./copies.js";
 import type { Signal } from "./options.js";
 
 /** A cancellation source, owned by a client, watch, live config or abort signal. */
@@ -30,7 +31,9 @@ export class Stop {
   }
 }
 
-export const TIMED_OUT = Symbol("timed out");
+identify({ Stop });
+
+export const TIMED_OUT = Symbol.for("llm-config-client/timed out");
 
 export class Scope {
   constructor(private readonly stops: readonly Stop[], private readonly background = false) {}

@@ -45,15 +45,15 @@ export function isRollout(value: unknown): value is { value: Json; from: Json; s
 }
 
 /** Validates the rollouts in a set of fixed values, rejecting any that the server would reject. */
-export function check(values: Values): void {
+export function check(values: Values, option: string): void {
   for (const [name, value] of Object.entries<unknown>(values)) {
     if (!name.startsWith(PREFIX) || !isObject(value) || !("share" in value)) continue;
     const isValidShare = isRollout(value) && value.share >= 0 && value.share <= 100;
     if (!isValidShare || !Number.isInteger(value.from) || Number(value.from) < 0) {
-      throw new InvalidOption(`values: ${name}: a rollout requires value, from (a version) and share (0 to 100)`);
+      throw new InvalidOption(`${option}: ${name}: a rollout requires value, from (a version) and share (0 to 100)`);
     }
     const key = name.slice(PREFIX.length);
-    if (!Object.hasOwn(values, key)) throw new InvalidOption(`values: ${name}: entry ${key} not found`);
+    if (!Object.hasOwn(values, key)) throw new InvalidOption(`${option}: ${name}: entry ${key} not found`);
   }
 }
 

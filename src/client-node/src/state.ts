@@ -1,9 +1,9 @@
 // Applies watch events to a resolved namespace, so that only changed entries need to be
 // transferred.
 
-import { freeze, Json, JsonText, members, write } from "./json.js";
+import { freeze, Json, JsonText, members, read, Values, write } from "./json.js";
 import type { Resolved, WatchEvent } from "./models.js";
-import { PREFIX } from "./share.js";
+import { check, PREFIX } from "./share.js";
 
 export interface Item {
   readonly value: Json;
@@ -39,9 +39,24 @@ export function stateOf({ values, sources, versions, namespaces, rolloutIds, ...
   return { ...metadata, items };
 }
 
+/** Builds a state from the JSON of values that the application passed as `option`. */
+export function fixedState(json: string, option: string, namespace: string, env: string, revision: number): State {
+  check(read(json) as Values, option);
+  const items = new Map<string, Item>();
+  for (const [key, text] of members(json)) {
+    items.set(key, { value: freeze(read(text)), text, env, version: revision, layer: "", rolloutId: 0 });
+  }
+  return { namespace, environment: env, items, revision, cluster: "", etag: "", text: "" };
+}
+
 /** Extracts one field from every item, indexed by key. Empty values are omitted. */
 export function column<T>(items: ReadonlyMap<string, Item>, field: (item: Item) => T): Record<string, T> {
-  return Object.fromEntries([...items].map(([key, item]) => [key, field(item)]).filter(([, value]) => value));
+  const fields: [string, T][] = [];
+  items.forEach((item, key) => {
+    const value = field(item);
+    if (value) fields.push([key, value]);
+  });
+  return Object.fromEntries(fields);
 }
 
 /** Serializes the state in the format of a resolve response. */

@@ -1,6 +1,7 @@
 // Transaction builders.
 
 import { CHANGE, ENTRY, fieldsOf, stored } from "./api.js";
+import { identify } from "./copies.js";
 import { InvalidOption } from "./errors.js";
 import type { ChangeOptions, EntryOptions, EnvOption } from "./options.js";
 
@@ -72,6 +73,8 @@ export class Txn {
     return { namespace: first.namespace, env: first.env, document: { operations, compare: withEnv(this.#compare) } };
   }
 }
+
+identify({ Txn });
 
 /** Catches a common mistake in untyped code: passing the `Ops` returned by a method chain instead of the `Txn`. */
 export function checkTxn(txn: Txn): Txn {

@@ -7,7 +7,7 @@ import { describe } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { inspect, isDeepStrictEqual } from "node:util";
 import { gzipSync } from "node:zlib";
-import { Prompt, Txn, version } from "../dist/index.js";
+import { LiveTenants, Prompt, Txn, version } from "../dist/index.js";
 import { Schedule } from "../dist/schedule.js";
 import { Cluster, cut, problem, reply, silence } from "./fake.js";
 import { RealCluster } from "./real.js";
@@ -15,7 +15,7 @@ import { reaches, ROOT, settings, tempDir, test, text } from "./support.js";
 
 const TOKEN = /"(?:\\.|[^"\\])*"|[\w.*/-]+:|./g;
 const STEP = /^(?:(until) |repeat (\d+) )?([\w.]+)(.*?)(?: -> (.*))?$/;
-const SECONDS = /^(\w*timeout|watch_silence|discovery_interval|bookmark)(_seconds)?$/;
+const SECONDS = /^(\w*timeout|max_age|watch_silence|discovery_interval|bookmark)(_seconds)?$/;
 const PARSERS = {
   settings,
   tuned(values) {
@@ -141,6 +141,14 @@ function commands(nodes, directory) {
       return it.live;
     },
     followValues: (values, options) => it.follow("n", options, values),
+    async followTenants(pattern, { parse, ...options } = {}, source = it.client) {
+      Object.assign(options, { onError: (error) => it.errors.push(error), logger: { warn() {}, info() {} } });
+      const live = await LiveTenants.start(source, pattern, { ...options, parse: PARSERS[parse] });
+      nodes.t.defer(() => live.close());
+      return (it.live = live);
+    },
+    followTenantValues: (values, options) => it.followTenants("t/*,n", options, values),
+    rejectedTenants: () => [...it.live.errors().keys()].sort(),
     close: () => it.live.close().then(() => it.live),
     waitForRevision: (revision, seconds) => it.live.waitForRevision(revision, seconds * 1000),
     sync: () => reaches(it.live, nodes.revision).then(() => it.live),
@@ -168,9 +176,9 @@ function commands(nodes, directory) {
     // Cluster commands
     async realNode() {
       const real = await (await RealCluster.start(nodes.t)).ready();
-      const url = `http://${real.endpoints}/api/v1/clients?namespace=n&env=production&consistency=linearizable`;
+      const url = `http://${real.endpoints}/api/v1/clients?env=production&consistency=linearizable&namespace=`;
       it.client = real.connect();
-      it.clients = async () => (await (await fetch(url)).json()).items;
+      it.clients = async (namespace = "n") => (await (await fetch(url + namespace)).json()).items;
     },
     nodes: (changed) => Object.assign(nodes, changed),
     async members(...ids) {

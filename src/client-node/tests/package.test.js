@@ -5,27 +5,57 @@ import { cpSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { version } from "../dist/index.js";
 import { RealCluster } from "./real.js";
-import { install, PACKAGE, ROOT, run, tempDir, test, text } from "./support.js";
+import { install, PACKAGE, ROOT, run, tempDir, test, text, TOOLS } from "./support.js";
 
 const HERE = join(ROOT, "src/client-node");
 
-async function checkConnects(t, home) {
-  const { endpoints } = await RealCluster.start(t);
-  const use = `
-    const client = new Client("${endpoints}", { timeoutMs: 60000 });
-    client.set("n", "k", "read").then(() => LiveConfig.start(client, "n")).then((live) => console.log(live.values.k));`;
-  writeFileSync(join(home, "app.mjs"), `import { Client, LiveConfig } from "llm-config-client";${use}`);
-  writeFileSync(join(home, "app.cjs"), `const { Client, LiveConfig } = require("llm-config-client");${use}`);
-  for (const file of process.features.require_module ? ["app.mjs", "app.cjs"] : ["app.mjs"]) {
-    assert.equal((await run(process.execPath, [file], { cwd: home })).stdout, "read\n");
-  }
+/** The body of an application that returns "read NotFound". */
+const application = (endpoints) => `async function main() {
+  const client = new Client("${endpoints}", { timeoutMs: 60000 });
+  await client.set("n", "prompt/p", { messages: [{ content: "{{verb}}" }] });
+  const live = await LiveConfig.start(client, "n", { fallback: {} });
+  const error = await client.get("n", "missing").catch((error) => error);
+  await live.close();
+  return live.prompt("prompt/p").request({ verb: "read" }).messages[0].content + " " + error.name;
+}`;
+const IMPORT = 'import { Client, LiveConfig } from "llm-config-client";';
+const REQUIRE = 'const { Client, LiveConfig } = require("llm-config-client");';
+
+async function checkRuns(cwd, ...args) {
+  assert.equal((await run(process.execPath, args, { cwd })).stdout, "read NotFound\n");
 }
 
-test("installs from a tarball and connects", async (t) => {
+async function checkConnects(t, home) {
+  const main = application((await RealCluster.start(t)).endpoints);
+  for (const [file, head] of [["app.mjs", IMPORT], ["app.cjs", REQUIRE]]) {
+    writeFileSync(join(home, file), `${head}${main} main().then(console.log);`);
+    await checkRuns(home, file);
+  }
+  if (process.features.require_module) await checkRuns(home, "--no-experimental-require-module", "app.cjs");
+}
+
+test("installs from a tarball and connects, also from minified bundles", async (t) => {
   const home = await install(t, process.env[PACKAGE]);
   assert.deepEqual(readdirSync(join(home, "node_modules")), [".package-lock.json", "llm-config-client"]);
   await checkConnects(t, home);
+  for (const source of ["app.mjs", "app.cjs"]) {
+    for (const [format, bundle] of [["esm", "bundle.mjs"], ["cjs", "bundle.cjs"]]) {
+      const flags = ["--bundle", "--minify", "--platform=node", `--format=${format}`, `--outfile=${bundle}`];
+      await run("esbuild", [source, ...flags], { cwd: home });
+      await checkRuns(home, bundle);
+    }
+  }
 }, PACKAGE);
+
+test("works in a default Jest project", async (t) => {
+  const cwd = await install(t, process.env[PACKAGE]);
+  const main = application((await RealCluster.start(t)).endpoints);
+  const check = 'test("reads", () => expect(main()).resolves.toBe("read NotFound"), 60000);';
+  writeFileSync(join(cwd, "app.test.js"), REQUIRE + main + check);
+  const jest = join(process.env[TOOLS], "jest/bin/jest.js");
+  const { stderr } = await run(process.execPath, [jest, "--cacheDirectory", tempDir(t)], { cwd });
+  assert.match(stderr, /Tests: +1 passed/);
+}, PACKAGE, TOOLS);
 
 /** Creates a git repository from the current sources, including uncommitted changes. */
 async function repository(t) {
@@ -56,7 +86,7 @@ test("typings work without casts", async (t) => {
   cpSync(join(HERE, "tests/types"), cwd, { recursive: true });
   const strict = ["--noEmit", "--strict", "--exactOptionalPropertyTypes", "--module", "node16", "--target", "es2022"];
   await Promise.all([
-    run("tsc", [...strict, "--lib", "es2022", "application.mts"], { cwd }),
+    run("tsc", [...strict, "--lib", "es2022", "application.mts", "commonjs.cts"], { cwd }),
     run("tsc", [...strict, "--lib", "es2022,dom", "--skipLibCheck", "platform.mts"], { cwd }),
   ]);
   // Global declarations could conflict with @types/node.

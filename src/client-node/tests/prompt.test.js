@@ -1,8 +1,8 @@
 // Tests for prompt rendering.
 
 import assert from "node:assert/strict";
-import { LiveConfig, Prompt } from "../dist/index.js";
-import { rollout, ROOT, test, text } from "./support.js";
+import { JsonText, LiveConfig, LiveTenants, Prompt } from "../dist/index.js";
+import { rollout, ROOT, script, test, text } from "./support.js";
 
 const fromValues = (values) => LiveConfig.start(values, "n", { logger: { warn() {}, info() {} } });
 const promptOf = (content) => ({ messages: [{ content }] });
@@ -14,17 +14,66 @@ test("matches the shared prompt test vectors", () => {
   }
 });
 
+test("renders the same request JSON as the other SDKs", async () => {
+  const cases = JSON.parse(text(ROOT, "tests/sdk-cases/prompt-requests.json"));
+  const source = `for (const { prompt, variables } of ${JSON.stringify(cases)}) {
+    const parse = (values) => new sdk.Prompt(values.p);
+    const live = await sdk.LiveConfig.start({ p: new sdk.JsonText(prompt) }, "n", { parse });
+    for (const each of [live.value, live.prompt("p")]) {
+      console.log(JSON.stringify({ ...each.request(JSON.parse(variables)) }));
+    }
+  }`;
+  const expected = cases.map(({ request }) => `${request}\n`.repeat(2)).join("");
+  assert.equal((await script(`delete JSON.rawJSON; ${source}`)).stdout, expected.replace(/\d{19,}/g, Number));
+  // Node 20 has `JSON.rawJSON` behind a flag, and Node 18 doesn't have it.
+  if (parseInt(process.versions.node) < 20) return;
+  const flags = JSON.rawJSON ? [] : ["--harmony-json-parse-with-source"];
+  assert.equal((await script(source, ...flags)).stdout, expected);
+});
+
+test("a request with integer-like keys can be cloned and modified", async () => {
+  const params = new JsonText('{"a":{"2":0,"1":0},"b":{"toJSON":0,"1":0}}');
+  const { a, b } = (await fromValues({ p: { messages: [], params } })).prompt("p").request();
+  assert.deepEqual(structuredClone(a), a);
+  a[0] = 0;
+  assert.equal(JSON.stringify([a, b]), '[{"2":0,"1":0,"0":0},{"toJSON":0,"1":0}]');
+});
+
+test("passes placeholder items through untouched", () => {
+  const history = [{ role: "user", content: "{{q}}" }, new (class { [Symbol.toStringTag] = "AIMessage"; })()];
+  const { messages } = new Prompt({ messages: [{ type: "placeholder", name: "history" }] }).request({ history });
+  assert.ok(messages !== history && history.every((message, index) => message === messages[index]));
+});
+
+test("a live config returns a user's prompt with its trace attributes", async () => {
+  const values = { k: 1, "prompt/greet": promptOf("old"), "rollout/prompt/greet": rollout(promptOf("new")) };
+  const live = await fromValues(values);
+  const [stable, candidate] = [live.prompt("prompt/greet"), live.prompt("prompt/greet", "u")];
+  assert.deepEqual([stable.name, stable.variant, candidate.request()], ["greet", "base@1", promptOf("new")]);
+  assert.deepEqual(candidate.attributes, {
+    "gen_ai.prompt.name": "greet",
+    "feature_flag.key": "prompt/greet",
+    "feature_flag.result.variant": "rollout@1",
+    "feature_flag.set.id": "n",
+    "feature_flag.provider.name": "llm-config",
+  });
+  assert.throws(() => live.prompt("greet"), /^ParseError: .*greet: entry not found in n; did you mean prompt.greet/);
+  assert.throws(() => live.prompt("k"), /^ParseError: .*k: a prompt must be an object/);
+  const tenants = await LiveTenants.start({ n: values, "t/x": { "prompt/greet": promptOf("own") } }, "t/*,n");
+  const variants = ["x", "y"].map((tenant) => tenants.prompt(tenant, "prompt/greet", "u").variant);
+  assert.deepEqual(variants, ["t/x:base@1", "n:rollout@1"]);
+});
+
 test("mutating a request does not affect later requests", () => {
   const toolCall = { role: "assistant", tool_calls: [{ id: "1", function: { name: "f" } }] };
   const userMessage = (question) => ({ role: "user", content: [{ type: "text", text: question }] });
   const params = { tools: [{ type: "function" }], metadata: { app: "shop" } };
-  const history = [{ role: "user", content: "hi", metadata: {} }];
-  const messages = [userMessage("{{q}}"), toolCall, { type: "placeholder", name: "history" }];
+  const messages = [userMessage("{{q}}"), toolCall];
   const prompt = new Prompt({ messages, params });
-  const expected = structuredClone({ ...params, messages: [userMessage("a"), toolCall, ...history] });
+  const expected = structuredClone({ ...params, messages: [userMessage("a"), toolCall] });
   const mutate = (value) => typeof value === "object" && (Object.values(value).forEach(mutate), (value.added = 1));
   for (let round = 0; round < 2; round++) {
-    const request = prompt.request({ q: "a", history });
+    const request = prompt.request({ q: "a" });
     assert.deepEqual(request, expected);
     mutate(request);
   }

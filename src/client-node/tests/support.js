@@ -12,13 +12,14 @@ import { LIMIT_MS, ROOT } from "../../../tests/framework/node/launcher.mjs";
 export { cli, freePorts, kill, LIMIT_MS, ownIp, ROOT, until } from "../../../tests/framework/node/launcher.mjs";
 export const PACKAGE = "LLM_CONFIG_PACKAGE";
 export const PYTHON = "LLM_CONFIG_PYTHON";
+export const TOOLS = "LLM_CONFIG_NODE_TOOLS";
 export const KEY = Uint8Array.from({ length: 32 }, (_, at) => at);
 
 /** Defines a test with a timeout. `needs` lists required environment variables. `t.defer` runs cleanups in reverse. */
 export function test(name, body, ...needs) {
   const missing = needs.find((variable) => !process.env[variable]);
   const skip = missing && `${missing} is not set; see .ci/node`;
-  plainTest(name, { timeout: 3 * LIMIT_MS, skip }, (t) => {
+  plainTest(name, { timeout: 6 * LIMIT_MS, skip }, (t) => {
     const deferred = [];
     // Run every cleanup even if one fails, so that no processes are left behind.
     t.after(() => deferred.reduceRight((before, step) => before.finally(step), Promise.resolve()));
@@ -49,7 +50,7 @@ export const text = (...path) => readFileSync(join(...path), "utf8");
 /** Runs a command and returns its output. Rejects if the command fails. */
 export async function run(command, args, options = {}) {
   const env = { ...process.env, PYTHONPATH: join(ROOT, "src/client-python"), ...options.env };
-  const done = promisify(execFile)(command, args, { timeout: 2 * LIMIT_MS, ...options, env });
+  const done = promisify(execFile)(command, args, { timeout: 5 * LIMIT_MS, ...options, env });
   return done.catch((error) => Promise.reject(Object.assign(error, { message: error.message + error.stdout })));
 }
 

@@ -46,6 +46,28 @@ test("new connections use rotated certificates", async (t) => {
   assert.equal((await client.get("n", "k")).value, 2, "should keep using the last valid certificate");
 });
 
+test("reads environment variables only if no endpoints are passed", async (t) => {
+  const { home, tls, nodes } = await startTlsCluster(t);
+  const { env } = process;
+  t.defer(() => (process.env = env));
+  process.env = {};
+  assert.throws(() => new Client(), /^InvalidOption: .*set LLM_CONFIG_ENDPOINTS/);
+  process.env = {
+    LLM_CONFIG_ENDPOINTS: `${nodes.endpoints}\r`,
+    LLM_CONFIG_TOKEN: "variable\r",
+    LLM_CONFIG_TLS_CA: tls.caFile,
+    LLM_CONFIG_TLS_CERT: tls.certificateFile,
+    LLM_CONFIG_TLS_KEY: tls.keyFile,
+  };
+  const clients = [new Client(), new Client(undefined, { token: "option" }), nodes.connect({ tls })];
+  writeFileSync((process.env.LLM_CONFIG_TOKEN_FILE = join(home, "token")), "\ufefffile\r\n");
+  assert.throws(() => new Client(), /both set; unset one/);
+  process.env.LLM_CONFIG_TOKEN = "";
+  for (const client of [...clients, new Client()]) await client.set("n", "k", 1).finally(() => client.close());
+  const sent = nodes.writes().map(({ headers }) => headers.authorization);
+  assert.deepEqual(sent, ["Bearer variable", "Bearer option", undefined, "Bearer file"]);
+});
+
 test("sends nothing to an untrusted server", async (t) => {
   const { nodes, tls } = await startTlsCluster(t);
   const [plain, wrongHost] = [await Cluster.start(t), await Cluster.start(t, { createServer: nodes.createServer })];

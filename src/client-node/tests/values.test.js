@@ -31,6 +31,15 @@ test("parses unrepresentable numbers as strings", () => {
   deepEqual(read(text), [2 ** 53 - 1, "9007199254740993", "-10000000000000000000", 0.12345678901234567, "1e999"]);
 });
 
+test("writes large numbers and integer-like keys back as they were read", () => {
+  const text = '{"seed":9223372036854775807,"2":[1e999,"9223372036854775807"],"1":{"b":1,"0":2}}';
+  const value = read(text);
+  equal(write(value), text);
+  deepEqual(structuredClone(value), value);
+  delete value[2];
+  equal(write(Object.assign(value, { seed: "x", 0: 0 })), '{"seed":"x","1":{"b":1,"0":2},"0":0}');
+});
+
 test("reports the path of unserializable values", () => {
   const loop = [];
   loop.push(loop);
@@ -51,10 +60,15 @@ test("reports the path of unserializable values", () => {
 test("parses and validates endpoints", () => {
   const { all } = new Nodes("http://Node-1:8080/, [::1]:80,node-1:8080,", false, 1);
   deepEqual(all.map(({ address }) => address), ["node-1:8080", "[::1]:80"]);
-  const bad = "node http://node ftp://node:1 node:x node:1/path a:canary@node:1 :5 node:0 node:1? node:99999";
-  for (const endpoints of [undefined, "", [], [7], "no de:1", ...bad.split(" ")]) {
+  const bad = "node http://node: ftp://node:1 node:x node:1/path a:canary@node:1 :5 node:0 node:1? node:99999";
+  for (const endpoints of [null, "", [], [7], "no de:1", ...bad.split(" ")]) {
     throws(() => new Client(endpoints), /^InvalidOption: endpoints: (?!.*canary)/);
   }
+});
+
+test("an endpoint's port defaults to the port of its scheme", () => {
+  const addresses = ["https://a/", "http://[::1]"].map((endpoint) => new Nodes(endpoint, false, 1).all[0].address);
+  deepEqual(addresses, ["a:443", "[::1]:80"]);
 });
 
 test("rejects mixed TLS and plaintext endpoints", () => {

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { inspect } from "node:util";
-import { InvalidOption, LiveConfig, ParseError } from "../dist/index.js";
+import { InvalidOption, LiveConfig, ParseError, Prompt } from "../dist/index.js";
 import { bucket, includesTarget, isRollout } from "../dist/share.js";
 import { Cluster } from "./fake.js";
 import { failure, reaches, rollout, ROOT, settings, test, text, until } from "./support.js";
@@ -68,11 +68,41 @@ test("parses an invalid combination of rollouts only once", async () => {
   equal(parsed, 4, "once for the stable values, once per rollout and once for the combination");
 });
 
+function withRollouts(count) {
+  const values = { greet: { messages: [] }, limits: { rpm: 1 } };
+  for (let n = 0; n < count; n++) Object.assign(values, { [`n${n}`]: 0, [`rollout/n${n}`]: rollout(1, 50) });
+  return values;
+}
+
+test("doesn't copy unchanged values if there are too many combinations to cache", async () => {
+  for (const count of [9, 20]) {
+    const live = await fromValues(withRollouts(count), { parse: ({ greet }) => new Prompt(greet) });
+    const copies = new Set(Array.from({ length: 1000 }, (_, user) => live.valueFor(user).messages));
+    ok(copies.size <= count + 2, "one for the stable values, one per rollout and one for all combinations");
+  }
+});
+
+test("parse can reject or modify a combination that isn't cached", async () => {
+  const raw = await fromValues(withRollouts(10));
+  for (const parse of [
+    (values) => (values.n0 && values.n1 ? assert.fail("mutually exclusive") : values),
+    (values) => (values.n0 && values.n1 && values.limits.rpm++, values),
+    // This function doesn't run in strict mode.
+    new Function("values", "values.limits.rpm += values.n0; return values"),
+  ]) {
+    const live = await fromValues(withRollouts(10), { parse });
+    for (let user = 0; user < 400; user++) {
+      const expected = await Promise.resolve(structuredClone(raw.valuesFor(user))).then(parse).catch(() => live.value);
+      deepEqual(live.valueFor(user), expected);
+    }
+  }
+});
+
 test("values are deeply frozen", async (t) => {
   const nodes = await Cluster.start(t);
   const content = { limits: { rpm: 1 }, tools: [{ name: "mail" }] };
   nodes.putTogether("n", { limits: content.limits });
-  const live = await nodes.live("n", { parse: (values) => ({ ...values }) });
+  const live = await nodes.live("n", { parse: (values) => values });
   await reaches(live, nodes.putTogether("n", { tools: content.tools, "rollout/limits": rollout({ rpm: 1 }) }));
   for (const values of [live.values, live.value, live.valuesFor("u"), live.valueFor("u")]) {
     for (const part of [values, values.limits, values.tools, values.tools[0]]) {
@@ -81,6 +111,16 @@ test("values are deeply frozen", async (t) => {
     structuredClone(values).tools.push(1);
     deepEqual(JSON.parse(JSON.stringify(values)), content);
   }
+});
+
+test("doesn't freeze the application's objects", async () => {
+  const stats = { calls: 0 };
+  for (const parse of [(values) => ({ ...values, stats }), (values) => Object.assign(values, { stats })]) {
+    const { value } = await fromValues({ limits: {} }, { parse });
+    value.stats.calls++;
+    ok(Object.isFrozen(value.limits));
+  }
+  equal(stats.calls, 2);
 });
 
 test("parse receives a copy of the values", async () => {

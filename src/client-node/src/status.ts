@@ -1,0 +1,143 @@
+// The revision and errors that single-namespace and multi-tenant live configs share.
+
+import { LlmConfigError, NotSent } from "./errors.js";
+import type { LiveOptions } from "./live.js";
+import { milliseconds } from "./options.js";
+import { describe } from "./parse.js";
+import type { Report } from "./schedule.js";
+import { now, Scope } from "./scope.js";
+import { type Parser, RejectedUpdate } from "./snapshot.js";
+
+/** The placeholder the server returns for masked secrets. */
+export const MASK = "********";
+/** Error sources, in priority order for `lastError`. */
+const PARTS = ["state", "rollout", "link", "cache"] as const;
+/** Log to stderr, because the application may use stdout for its own protocol. */
+const STANDARD_ERROR = { warn: toStandardError, info: toStandardError };
+
+function toStandardError(message: string): void {
+  console.warn(`llm-config: ${message}`);
+}
+
+type Part = typeof PARTS[number];
+
+export abstract class Status<T> {
+  /** Callbacks to run when a revision is confirmed or the live config is closed. */
+  readonly waiters = new Set<() => void>();
+  readonly errors = new Map<Part, LlmConfigError>();
+  readonly reveal: boolean;
+  readonly parser: Parser<T>;
+  revision = 0;
+  confirmedAt = -Infinity;
+  closed = false;
+  readonly #options: Pick<LiveOptions<T>, "onError" | "logger">;
+  /** Masked keys that have already been logged. */
+  readonly #masked = new Set<string>();
+
+  constructor(readonly namespace: string, readonly env: string, options: LiveOptions<T>) {
+    const { parse, reveal = false, onError, logger } = options;
+    this.reveal = reveal;
+    this.#options = { onError, logger };
+    this.parser = { parse, secret: reveal };
+  }
+
+  /** The parsed `fallback` option, if any. */
+  abstract fallback: object | undefined;
+
+  /** Returns the part of the client report that describes the current state. */
+  abstract report(): Report;
+
+  get lastError(): LlmConfigError | undefined {
+    return PARTS.map((part) => this.errors.get(part)).find((error) => error);
+  }
+
+  /** Whether older values are being served because the latest state was rejected. */
+  get isRejecting(): boolean {
+    return this.errors.has("state");
+  }
+
+  async waitForRevision(revision: number, timeoutMs: number): Promise<boolean> {
+    milliseconds("timeoutMs", timeoutMs);
+    let wake = () => {};
+    const reached = new Promise<void>((resolve) => {
+      wake = () => void ((this.revision >= revision || this.closed) && resolve());
+    });
+    this.waiters.add(wake);
+    wake();
+    await new Scope([]).wait(reached, timeoutMs);
+    this.waiters.delete(wake);
+    return this.revision >= revision;
+  }
+
+  /** Describes the empty state of a cluster that has replaced the known cluster. */
+  dataLoss(revision: number): RejectedUpdate<LlmConfigError> {
+    const message =
+      `connected to a different cluster with no entries for ${this.namespace}; keeping the last known values. ` +
+      "Restore a backup or import the entries. If the namespace should be empty, set an entry and delete it";
+    const problem = "connected to a different cluster with no entries for this namespace";
+    return new RejectedUpdate(new LlmConfigError(message), problem, revision);
+  }
+
+  warnAboutEmpty(): void {
+    this.#log("warn", `no entries found in environment ${this.env}; check the namespace name`);
+  }
+
+  /** Records that nothing changed up to `revision`. */
+  confirmUnchanged(revision: number): void {
+    if (!this.errors.has("state")) this.confirm(Math.max(revision, this.revision), now());
+  }
+
+  /** Records that the state is current as of `revision`. The revision only decreases after a restore. */
+  confirm(revision: number, at: number): void {
+    this.revision = revision;
+    this.confirmedAt = at;
+    this.waiters.forEach((wake) => wake());
+  }
+
+  end(): void {
+    this.closed = true;
+    this.waiters.forEach((wake) => wake());
+  }
+
+  failed(part: Part, error: LlmConfigError): void {
+    const before = this.errors.get(part);
+    this.errors.set(part, error);
+    // Report each outage once, even though the address and timing in the message vary between
+    // attempts.
+    if ((before instanceof NotSent && error instanceof NotSent) || before?.message === error.message) return;
+    this.announce(error);
+  }
+
+  /** Logs an error and passes it to `onError`. */
+  announce(error: LlmConfigError): void {
+    this.#log("warn", error.message);
+    guarded(() => this.#options.onError?.(error), (fault) => this.logFault(fault));
+  }
+
+  clear(part: Part): void {
+    const error = this.errors.get(part);
+    this.errors.delete(part);
+    if (error) this.#log("info", `recovered from: ${error.message}`);
+  }
+
+  /** Logs each masked key once. */
+  warnAboutMasked(masked: readonly string[]): void {
+    if (this.reveal) return;
+    const newKeys = masked.filter((key) => !this.#masked.has(key) && this.#masked.add(key)).join(", ");
+    if (!newKeys) return;
+    this.#log("warn", `secrets are masked as ${MASK}: ${newKeys}; pass reveal: true to read them`);
+  }
+
+  logFault(error: unknown): void {
+    this.#log("warn", `callback failed: ${describe(error, this.reveal)}`);
+  }
+
+  #log(level: "warn" | "info", message: string): void {
+    guarded(() => (this.#options.logger ?? STANDARD_ERROR)[level](`${this.namespace}: ${message}`), () => {});
+  }
+}
+
+/** Runs an application callback, catching exceptions and rejections so that they can't stop syncing or the process. */
+function guarded(callback: () => unknown, failed: (error: unknown) => void): void {
+  new Promise((resolve) => resolve(callback())).catch(failed);
+}

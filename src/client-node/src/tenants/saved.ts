@@ -1,0 +1,57 @@
+// The body of a multi-tenant cache file. The Python SDK uses the same format. Each distinct layer is
+// stored once, and is referenced by its index.
+
+import { Malformed } from "../decode.js";
+import type { Position } from "../uptake.js";
+import { EMPTY, itemsOf, Layer, layerOf, Row, SHARED, TenantState } from "./layers.js";
+
+/** The current entries, and each tenant's last valid state. */
+export interface Saved extends Position {
+  readonly shared: Layer;
+  readonly tenants: ReadonlyMap<string, { own: Layer; valid: TenantState | undefined }>;
+}
+
+type SavedState = [own: number, shared: number, revision: number, cluster: string];
+
+interface Document {
+  revision: number;
+  shared: number;
+  layers: Row[][];
+  tenants: [name: string, own: number, valid: SavedState | null][];
+}
+
+export function encodeSaved({ revision, shared, tenants }: Saved): string {
+  const indexes = new Map<Layer, number>();
+  const index = (layer: Layer) => indexes.get(layer) ?? indexes.set(layer, indexes.size).size - 1;
+  const document: Omit<Document, "layers"> = { revision, shared: index(shared), tenants: [] };
+  for (const [name, { own, valid }] of tenants) {
+    document.tenants.push([
+      name,
+      index(own),
+      valid ? [index(valid.own), index(valid.shared), valid.revision, valid.cluster] : null,
+    ]);
+  }
+  return `{"layers":[${[...indexes.keys()]}],${JSON.stringify(document).slice(1)}`;
+}
+
+export function decodeSaved(body: string, cluster: string): Saved {
+  try {
+    const document: Document = JSON.parse(body);
+    const layers = document.layers.map(layerOf);
+    // Fail now instead of on a later read.
+    layers.forEach(itemsOf);
+    const at = (index: number): Layer => {
+      if (!layers[index]) throw new RangeError();
+      return layers[index]!;
+    };
+    const tenants = new Map([[SHARED, { own: EMPTY, valid: undefined as TenantState | undefined }]]);
+    for (const [name, own, valid] of document.tenants) {
+      const state = valid && { own: at(valid[0]), shared: at(valid[1]), revision: valid[2], cluster: valid[3] };
+      tenants.set(name, { own: at(own), valid: state ?? undefined });
+    }
+    return { shared: at(document.shared), tenants, revision: document.revision, cluster };
+  } catch {
+    // Discard the error, because its message may quote the file.
+    throw new Malformed("file is corrupt: invalid tenant list");
+  }
+}

@@ -1,0 +1,77 @@
+// The errors and the client report of a multi-tenant live config.
+
+import { type LlmConfigError, ParseError } from "../errors.js";
+import type { Report } from "../schedule.js";
+import { PREFIX } from "../share.js";
+import type { RejectedUpdate } from "../snapshot.js";
+import { MASK, Status } from "../status.js";
+import { Changes, Pattern, Row, SHARED } from "./layers.js";
+import { Table } from "./table.js";
+
+/** Maximum number of tenants to list in a client report. */
+const REJECTIONS_MAX = 32;
+
+export class TenantView<T> extends Status<T> {
+  readonly table = new Table(new Pattern(this.namespace, this.env), this.parser);
+  /** Set while the empty state of a different cluster is being rejected. */
+  lost: RejectedUpdate<LlmConfigError> | undefined;
+  /** A separate table keeps fallback values out of the cache file and client reports. */
+  fallback: Table<T> | undefined;
+
+  /** The table that the application reads. */
+  get served(): Table<T> {
+    return this.fallback ?? this.table;
+  }
+
+  setFallback(json: string): void {
+    const table = new Table(this.table.pattern, this.parser);
+    table.apply(table.pattern.fixedChanges(json, "fallback", 0), 0, "", true);
+    table.source = "fallback";
+    Array.from(table.sweep());
+    const [{ tenant = SHARED, error = table.startError() } = {}] = table.rejections();
+    if (error) throw new ParseError(`fallback: ${tenant && `tenant ${tenant}: `}${error.detail}`);
+    this.fallback = table;
+  }
+
+  /** Drops the fallback once a start without it would succeed. */
+  retireFallback(): void {
+    if (!this.fallback || this.table.tenants.size === 0) return;
+    const error = this.table.startError();
+    if (error) this.failed("state", error);
+    else this.fallback = undefined;
+  }
+
+  apply(changes: Changes, revision: number, cluster: string, replace: boolean): void {
+    const rows = [...changes.values()].flat().filter((row) => row.includes(MASK)).map((row): Row => JSON.parse(row));
+    this.warnAboutMasked(rows.flatMap(([, , key, json]) => (json === `"${MASK}"` ? key : [])));
+    this.table.apply(changes, revision, cluster, replace);
+    this.lost = undefined;
+    this.retireFallback();
+    if (!this.fallback) this.clear("state");
+  }
+
+  /** Reports all new rejections as one error, because a shared value can affect every tenant. */
+  announceNewErrors(): void {
+    const [first, ...rest] = this.table.takeNewErrors();
+    if (!first) return;
+    const [name, { detail, revision }] = first;
+    const subject = name === SHARED ? "shared layers" : `tenant ${name}`;
+    const others = rest.length > 0 ? ` (and ${rest.length} more)` : "";
+    this.announce(new ParseError(`${subject}${others}: ${detail}`, revision));
+  }
+
+  report(): Report & { refused_revision?: number } {
+    const { cluster, checkedRevision } = this.table;
+    // Rejected candidates come first, because the cluster must pause their rollouts.
+    const rank = ({ problem }: { problem: string }) => (problem.startsWith(PREFIX) ? 0 : 1);
+    const all = this.table.rejections().sort((a, b) => rank(a) - rank(b) || (a.tenant < b.tenant ? -1 : 1));
+    const omitted = all.splice(REJECTIONS_MAX);
+    const rejections = all.map(({ error: _error, ...listed }) => listed);
+    const report = { cluster, revision: checkedRevision, rejections };
+    if (this.lost) return { ...report, problem: this.lost.problem, refused_revision: this.lost.revision };
+    if (!omitted[0]) return report;
+    // The node applies the overall problem to every tenant that isn't listed.
+    const revision = omitted.reduce((lowest, each) => Math.min(lowest, each.revision), checkedRevision);
+    return { ...report, revision, problem: omitted[0].problem, refused_revision: checkedRevision };
+  }
+}
