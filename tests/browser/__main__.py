@@ -8,8 +8,8 @@ from pathlib import Path
 
 from playwright.sync_api import ConsoleMessage, expect, sync_playwright
 
-from . import approvals, sign_in, sso_guide, stories
-from .data import fill
+from . import administration, approvals, authoring, on_call, proxy, sign_in, snippets, sso_guide, stories
+from .data import fill, remove_clients
 from .glewlwyd import glewlwyd
 from .nodes import running
 from .pages import Inspector
@@ -41,16 +41,22 @@ def main(chromium_path: str, firefox_path: str, glewlwyd_path: str, directory: s
             inspector.inspect(user.page, "sign-in")
             user.sign_in(nodes.new_token("grace", "admin")["token"])
             inspector.inspect_all(user.page, nodes.nodes[0].url)
+            remove_clients(nodes)
             stories.handles_incident(user)
+            on_call.rolls_back_rejected_entry(user)
+            snippets.run_all(user)
             stories.edits_and_rolls_back(user)
             stories.restores_draft_after_reload(user)
             stories.finds_and_promotes(user)
+            authoring.proposes_long_prompt(user)
+            administration.sets_up_team(user)
             plain = User(chromium.new_page(java_script_enabled=False), nodes)
             plain.open("")
             plain.sign_in(nodes.token)
             stories.creates_entries_without_javascript(plain)
             stories.preserves_draft(User(chromium.new_context().new_page(), nodes, inspector.inspect), "chromium")
             sign_in.with_mock_issuer(chromium, inspector)
+            proxy.works_under_prefix(chromium, inspector)
             sso_guide.follow(chromium, inspector)
             approvals.run_recipe(chromium, inspector)
         # Disable the back/forward cache to verify that back navigation works without it.

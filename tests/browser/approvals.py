@@ -41,7 +41,7 @@ def run_recipe(browser: Browser, inspector: Inspector) -> None:
 
         assert "approved: score" in run_doc_block("evaluate.py")
         ben.open("")
-        for name in (BUTTON, "u-ben", "Proposals"):
+        for name in (BUTTON, "u-ben", "Proposals 1 pending"):
             ben.press(name)
         ben.inspect(ben.page, "proposals")
         ben.press("shorter")
@@ -49,6 +49,8 @@ def run_recipe(browser: Browser, inspector: Inspector) -> None:
         ben.expect_text("score 0.99")
         ben.inspect(ben.page, "change")
         ben.press("Approve")
+        ben.inspect(ben.page, "change-confirmation")
+        ben.press("Approve and apply")
         ben.expect_text("Applied")
         ben.inspect(ben.page, "change-done")
 

@@ -98,3 +98,9 @@ def fill(nodes: Nodes) -> None:
         report = {"name": f"chat/pod-{number}", "sdk": "node 0.2.0", "cluster": "", "revision": 1, "problem": problem}
         nodes.call("PUT", f"clients/shop%2Fassistant/{number}?env=production", report)
     nodes.put("timeout", 600, token=ben, env="production", comment="hotfix")
+
+
+def remove_clients(nodes: Nodes) -> None:
+    """Removes the sample reports, which would otherwise expire at an arbitrary point in a scenario."""
+    for number in range(3):
+        nodes.call("DELETE", f"clients/shop%2Fassistant/{number}?env=production")

@@ -49,11 +49,11 @@ class Nodes(Cluster):
 
 
 @contextmanager
-def running(*options: str) -> Iterator[Nodes]:
-    """Starts a cluster with the sign-in `options`. The identity provider redirects back to the second node."""
+def running(*options: str, console_url: str = "") -> Iterator[Nodes]:
+    """Starts a cluster with the sign-in `options`. By default, the console URL points to the second node."""
     with tempfile.TemporaryDirectory() as directory:
         nodes = Nodes(Path(directory), *options, auth=True)
         for node in nodes.nodes:
-            node.command.append(f"--console-url={nodes.console_url}")
+            node.command.append(f"--console-url={console_url or nodes.console_url}")
         with nodes:
             yield nodes

@@ -11,9 +11,13 @@ SHOP = "shop%2Fassistant"
 # (name, path, expected text)
 PAGES = [
     ("overview", "", "Paused"),
+    # Client reports expire, so this page comes early.
+    ("clients", "clients", "Environment"),
     ("revision", "revision?revision=1", "1 change"),
     ("namespaces", "namespaces", "shop/assistant"),
     ("entries", f"ns/{SHOP}?env=production", "Rollouts"),
+    ("all-environments", f"ns/{SHOP}", "Inherited from base"),
+    ("layers", f"layers?layers=billing,{SHOP}", "default-model"),
     ("directories", "ns/models", "azure/"),
     ("no-entries", "ns/none", "No entries"),
     ("checked", f"ns/{SHOP}?check=1", "Schema violations"),
@@ -24,13 +28,14 @@ PAGES = [
     ("limits", f"e/{SHOP}/limits?env=production", "off (false)"),
     ("long-value", f"e/{SHOP}/long", "has been truncated"),
     ("secret", f"e/{SHOP}/api-key", "Reveal"),
-    ("deleted", f"e/{SHOP}/gone", "Restore version 1"),
+    ("deleted", f"e/{SHOP}/gone", "Restore…"),
+    ("rollback", f"rollback/{SHOP}/prompt%2Fgreet", "Roll back to version 1"),
     ("schema", f"schema/{SHOP}/prompt%2Fgreet", "x-prompt"),
-    ("difference", f"difference/{SHOP}/prompt%2Fgreet?from=1", "Roll back to version 1"),
+    ("difference", f"difference/{SHOP}/prompt%2Fgreet?from=1", "Preview rollback"),
     ("long-difference", f"difference/{SHOP}/prompt%2Fsupport?from=42&to=45", "unchanged lines"),
     ("environments", f"compare/{SHOP}", "Promote selected"),
     ("new", "new", "Type"),
-    ("edit", f"edit/{SHOP}/prompt%2Fsupport", "Message 2"),
+    ("edit", f"edit/{SHOP}/prompt%2Fsupport", "Add tool"),
     ("edit-model", f"edit/{SHOP}/model%2Fchat", "Deployment 2"),
     ("edit-router", f"edit/{SHOP}/router%2Fmain", "context_window_fallbacks"),
     ("edit-secret", f"edit/{SHOP}/api-key", "Save secret"),
@@ -38,18 +43,21 @@ PAGES = [
     ("rollouts", "rollouts", "alertname=LlmErrors"),
     ("rollout", f"rollout/{SHOP}/max-tokens?env=production", "Advance to 50%"),
     ("rollout-paused", f"rollout/{SHOP}/timeout?env=production", "Resume"),
-    ("clients", "clients", "Environment"),
+    ("no-clients", "clients?namespace=none", "No clients match"),
     ("search", "search?q=gpt-4o", "support/triage"),
     ("deleted-entries", "search?deleted=1", "gone"),
     ("cluster", "cluster", "Failure tolerance"),
     ("audit", "audit", "config.set"),
     ("access", "access", "bootstrap"),
+    ("access-bans", "access?tab=bans", "No banned addresses"),
+    ("manual", "manual", "Get started"),
+    ("manual-page", "manual/reference/errors", "INVALID_ARGUMENT"),
     ("missing", WORD, "there is no path"),
     ("word-list", "ns/words", WORD),
     ("word-search", f"search?q={WORD}", WORD),
     *(
         (f"word-{page}", f"{page}/words/{WORD}?from=1", WORD)
-        for page in ("e", "edit", "difference", "rollout", "delete")
+        for page in ("e", "edit", "difference", "rollout", "delete", "rollback")
     ),
 ]
 
@@ -69,7 +77,7 @@ class Inspector:
         # Colors depend only on the color scheme and layout only on the width, so two combinations
         # suffice.
         checked = [("dark", 320), ("light", 1440)]
-        for scheme, width in ([("light", 320), ("dark", 1440)] if self.directory else []) + checked:
+        for scheme, width in ([("light", 375), ("dark", 375), ("dark", 1440)] if self.directory else []) + checked:
             page.emulate_media(color_scheme="dark" if scheme == "dark" else "light")
             page.set_viewport_size({"width": width, "height": 900})
             if page.evaluate("document.documentElement.scrollWidth > document.documentElement.clientWidth"):

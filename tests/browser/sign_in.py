@@ -51,12 +51,17 @@ def with_mock_issuer(browser: Browser, inspector: Inspector) -> None:
             tab.press("u-ben")
             expect_signed_in(tab, "", "ben@example.com")
         ben.press("Access")
+        ben.press("Role bindings")
         ben.fill("Binding name", "ada")
         ben.fill("Email address, group or subject", "ada@example.com")
-        ben.page.locator("form", has_text="New role binding").get_by_label("editor").check()
+        ben.page.locator("form", has_text="New role binding").get_by_label("viewer").check()
         ben.press("Create binding")
         ben.expect_text("Created the binding ada")
         ben.inspect(ben.page, "access-sso-users")
+        ben.press("Edit ada")
+        ben.page.get_by_label("editor").check()
+        ben.inspect(ben.page, "access-edit-binding")
+        ben.press("Save binding")
 
         for name in (BUTTON, "u-ada"):
             ada.press(name)
@@ -78,6 +83,7 @@ def with_mock_issuer(browser: Browser, inspector: Inspector) -> None:
         terminal.login(ada, lambda: ada.press("u-ada"))
         assert "ada@example.com" in terminal.run("llm-config whoami")
 
+        ben.press("Blocked users")
         ben.fill("User name or subject", "ada@example.com")
         ben.press("Block user")
         ben.inspect(ben.page, "access-blocked")

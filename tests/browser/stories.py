@@ -51,15 +51,12 @@ def edits_and_rolls_back(user: User) -> None:
     expect(user.page.locator("var")).to_have_text(["{{shop}}", "history", "{{question}}"])
     user.press("Edit")
     text = user.page.get_by_label("Text", exact=True).first.input_value()
-    user.fill("Text", text.replace("brief", "{{mood}}"))
-    user.fill("model", "none")
-    user.expect_text("mood is not declared in variables", "#verdict")
+    user.fill("Text", text.replace("brief", "{{mood}"))
+    user.expect_text("invalid placeholder", "#verdict")
     user.page.get_by_label("Comment").press("Enter")
     user.expect_text("Fix the following errors")
     user.inspect(user.page, "invalid")
     user.fill("Text", text.replace("brief", "cheerful"))
-    user.expect_text("model/none not found", "#verdict")
-    user.fill("model", "chat")
     user.expect_text("matches the schema", "#verdict")
     user.fill("Sample for shop", "Ada's Books")
     user.expect_text("You are a support agent for Ada's Books.", "#result")
@@ -68,7 +65,8 @@ def edits_and_rolls_back(user: User) -> None:
     expect(user.page.locator("del, ins")).to_have_text(["brief", "cheerful"])
     user.inspect(user.page, "review")
     user.press("Save to base")
-    user.press("Compare with current: version 2")
+    user.press("Roll back")
+    expect(user.page.locator("del, ins")).to_have_text(["cheerful", "brief"])
     user.press("Roll back to version 2")
     user.expect_text("Be kind, and be brief.")
 
@@ -80,7 +78,7 @@ def restores_draft_after_reload(user: User) -> None:
     user.page.reload()
     user.press("Restore draft")
     user.expect_input("typed later")
-    user.expect_text("Message 4")
+    expect(user.page.get_by_role("group", name="Message 4")).to_be_visible()
 
 
 def creates_entries_without_javascript(user: User) -> None:
@@ -99,7 +97,8 @@ def creates_entries_without_javascript(user: User) -> None:
         assert user.nodes.get(key)["value"] == value
     user.open(f"edit/{SHOP}/prompt%2Fnew")
     user.fill("Text", "Hello {{name}}")
-    user.press("Add variables")
+    user.press("Add tool")
+    user.fill("Name", "find_order")
     user.fill("Sample for name", "世界")
     user.press("Update preview")
     user.expect_text("Hello 世界", "#result")
@@ -120,13 +119,17 @@ def handles_incident(user: User) -> None:
     user.press("Rollouts")
     user.expect_text("Reason: overtaken", "[aria-label='Recently ended']")
     user.inspect(user.page, "rollouts-ended")
-    for name in ("Rollout 1 of max-tokens", "Pause", "Resume", "Advance to 50%", "Promote", "version 2", "rollout 1"):
+    for name in ("Rollout 1 of max-tokens", "Pause", "Resume", "Advance to 50%", "Promote…"):
+        user.press(name)
+    user.expect_text("from 50% to 100% of users")
+    user.inspect(user.page, "rollout-promotion")
+    for name in ("Promote to all users", "version 2", "rollout 1"):
         user.press(name)
     user.expect_text("Promoted")
     user.inspect(user.page, "rollout-promoted")
     assert "responses are truncated" in user.nodes.get("max-tokens", "production")["comment"]
     user.open(f"e/{SHOP}/streaming")
-    for name in ("Delete", "Delete", "shop/assistant", "Deleted entries", "Restore streaming", "Restore version 1"):
+    for name in ("Delete", "Delete", "Namespaces", "Deleted entries", "Restore streaming", "Restore version 1"):
         user.press(name)
     assert user.nodes.get("streaming")["value"] is True
 
@@ -139,7 +142,7 @@ def finds_and_promotes(user: User) -> None:
         ("quota", "limits"),
     ]:
         user.open("cluster")
-        user.fill("Search all entries", query)
+        user.page.keyboard.type(f"/{query}")
         user.page.keyboard.press("Enter")
         user.expect_text(key)
     user.open(f"ns/{SHOP}")
@@ -147,6 +150,8 @@ def finds_and_promotes(user: User) -> None:
     for key in ("limits", "prompt/greet"):
         user.page.get_by_label(f"Promote {key}").check()
     user.press("Promote selected to production")
+    user.inspect(user.page, "environments-confirmation")
+    user.press("Promote to production")
     limits, greet = (user.nodes.get(key, "production") for key in ("limits", "prompt/greet"))
     assert (limits["value"]["rpm"], limits["revision"]) == (900, greet["revision"])
 

@@ -1,0 +1,54 @@
+"""An on-call engineer finds a stuck application and rolls back the entry that it rejects, in two clicks."""
+
+from dataclasses import dataclass
+
+from launcher import until
+from llm_config import Client, LiveConfig
+from playwright.sync_api import expect
+
+from .stories import User
+
+NAMESPACE = "checkout"
+CLIENT = "checkout/pod-x2k1"
+
+
+@dataclass(frozen=True)
+class Settings:
+    retries: int
+    banner: str = ""
+
+
+def rolls_back_rejected_entry(user: User) -> None:
+    """Requires a signed-in user who can roll back entries."""
+    nodes, page = user.nodes, user.page
+    problem = page.locator(".notice", has_text=CLIENT)
+
+    def overview_has_problem() -> bool:
+        user.open("")
+        return problem.count() > 0
+
+    nodes.put("retries", 3, NAMESPACE)
+    # The application and the console use different nodes.
+    with Client(nodes.nodes[2].url, token=nodes.token) as client:
+        until(lambda: client.get(NAMESPACE, "retries", consistency="linearizable"), "the node has the entry")
+        with LiveConfig(client, NAMESPACE, env="production", parse=Settings, name=CLIENT) as live:
+            nodes.put("retries", "five", NAMESPACE, comment="retry more often")
+            nodes.put("retries", "5", NAMESPACE, comment="use digits")
+            nodes.put("banner", "Sale", NAMESPACE, env="production", comment="winter sale")
+            until(overview_has_problem, "the overview shows the stuck client")
+            assert live.value == Settings(3)
+            expect(page.locator(".notice.good")).to_have_count(0)
+            expect(problem).to_be_in_viewport(ratio=1)
+            expect(problem).to_contain_text("Cause: retries in base")
+            user.inspect(page, "overview-incident")
+
+            clicks = [
+                problem.get_by_role("link", name="Review rollback"),
+                page.get_by_role("button", name="Roll back to version 1"),
+            ]
+            for target in clicks:
+                with page.expect_event("load"):
+                    target.click()
+
+            until(lambda: live.value == Settings(3, "Sale"), "the application recovers")
+            until(lambda: not overview_has_problem(), "the overview no longer shows the client")
