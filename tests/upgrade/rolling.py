@@ -36,3 +36,10 @@ def check_states_match(cluster: Cluster, upgraded: Node) -> None:
         until(partial(has_agreed, time.time()), "the nodes compare their states")
     for node in cluster.nodes:
         assert metrics(node, "llm_config_state_differs") == [0, 0, 0], f"as seen by node {node.number}"
+
+
+def wait_for_new_format(cluster: Cluster) -> None:
+    until(
+        lambda: any("command format format=6" in node.log.read_text() for node in cluster.nodes),
+        "command format 6 is active",
+    )

@@ -1,6 +1,5 @@
 """Upgrades three nodes, one at a time, while rollouts that the last release started are in progress."""
 
-import hashlib
 import json
 import subprocess
 import time
@@ -12,8 +11,9 @@ from typing import Any
 
 import pytest
 import released
+from assignment import receives_candidate
 from launcher import Cluster, Node, clean_environment, cli, server, until
-from rolling import check_states_match, restart
+from rolling import check_states_match, restart, wait_for_new_format
 
 USERS = [f"user-{number}" for number in range(200)]
 # Enough steps that the timed rollouts outlast the upgrade.
@@ -22,12 +22,7 @@ TIMED_KEYS = ["timed", "timed-inherited"]
 
 
 def users_at(key: str, percent: int) -> set[str]:
-    """Returns the users who receive the candidate. This is independent of the SDKs under test."""
-
-    def bucket(user: str) -> int:
-        return int.from_bytes(hashlib.sha256(f"{key}\0{user}".encode()).digest()[:4], "big") * 10_000 >> 32
-
-    return {user for user in USERS if bucket(user) < percent * 100}
+    return {user for user in USERS if receives_candidate(key, user, percent)}
 
 
 @dataclass
@@ -160,10 +155,7 @@ def test_rollouts_finish_after_rolling_upgrade(shop: Shop) -> None:
     check_states_match(cluster, second)
 
     restart(last, server())
-    until(
-        lambda: any("command format format=6" in node.log.read_text() for node in cluster.nodes),
-        "command format 6 is active",
-    )
+    wait_for_new_format(cluster)
     states = {"manual": "running", "inherited": "running", "outdated": "paused", "aborted": "aborted"}
     states |= {"promoted": "promoted", "timed": "running", "timed-inherited": "running"}
     assert {key: shop.get(f"rollouts/shop/{key}")["state"] for key in states} == states
