@@ -8,10 +8,13 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
 use llm_config_tests::Node;
+use procfs::Current as _;
 use tempfile::TempDir;
 
+use crate::deployment::text;
 use crate::process::file_system;
-use crate::system::{Link, Reads, System};
+use crate::security;
+use crate::system::{Authorization, Link, Reads, Remote, System, etcd};
 
 pub const NODES: usize = 3;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,37 +36,72 @@ pub struct ClusterArgs {
     data_dir: Option<PathBuf>,
 }
 
+impl ClusterArgs {
+    pub fn server(&self) -> anyhow::Result<PathBuf> {
+        self.server.clone().context("--server is required")
+    }
+
+    pub fn create_data_dir(&self) -> anyhow::Result<TempDir> {
+        let parent = self.data_dir.clone().unwrap_or_else(std::env::temp_dir);
+        TempDir::with_prefix_in("llm-config-load-", &parent)
+            .with_context(|| format!("failed to create a data directory in {}", parent.display()))
+    }
+}
+
 #[derive(Debug)]
 pub struct Cluster {
     system: System,
     binary: PathBuf,
     servers: llm_config_tests::Cluster,
+    credentials: Remote,
 }
 
 impl Cluster {
     /// Starts the nodes and waits until each one accepts a write.
     pub async fn start(system: System, cluster_args: &ClusterArgs) -> anyhow::Result<Self> {
-        let binary = match system {
-            System::Etcd => cluster_args.etcd.clone().context("--etcd is required")?,
-            _ => cluster_args.server.clone().context("--server is required")?,
-        };
-        let parent = cluster_args.data_dir.clone().unwrap_or_else(std::env::temp_dir);
-        let data = TempDir::with_prefix_in("llm-config-load-", &parent).with_context(|| {
-            format!("failed to create a data directory in {}", parent.display())
-        })?;
-        let servers = llm_config_tests::Cluster::new_in(NODES as u64, data);
-        let mut cluster = Self { system, binary, servers };
-        for node in 0..NODES {
-            cluster.spawn(node)?;
+        Self::new(system, cluster_args)?.serve().await
+    }
+
+    /// Like [`Self::start`], but with tokens and TLS.
+    pub async fn start_secure(system: System, cluster_args: &ClusterArgs) -> anyhow::Result<Self> {
+        let mut cluster = Self::new(system, cluster_args)?;
+        cluster.credentials = security::configure(system, &mut cluster.servers)?;
+        let mut cluster = cluster.serve().await?;
+        let node = Remote { authorization: Authorization(None), ..cluster.addresses().remove(0) };
+        if system == System::Etcd {
+            let token = etcd::enable_auth(node.connect().await?, text(20)).await?;
+            cluster.credentials.authorization = Authorization(Some(token.parse()?));
+            cluster.wait_until_writable().await?;
         }
-        cluster.wait_until_writable().await?;
+        let anonymous_read = Link::open(system, &node).await?.get(0, Reads::Linearizable).await;
+        anyhow::ensure!(anonymous_read.is_err(), "the cluster accepted a read without a token");
         Ok(cluster)
     }
 
-    pub fn addresses(&self) -> Vec<String> {
+    fn new(system: System, cluster_args: &ClusterArgs) -> anyhow::Result<Self> {
+        let binary = match system {
+            System::Etcd => cluster_args.etcd.clone().context("--etcd is required")?,
+            _ => cluster_args.server()?,
+        };
+        let servers =
+            llm_config_tests::Cluster::new_in(NODES as u64, cluster_args.create_data_dir()?);
+        Ok(Self { system, binary, servers, credentials: Remote::default() })
+    }
+
+    async fn serve(mut self) -> anyhow::Result<Self> {
+        for node in 0..NODES {
+            self.spawn(node)?;
+        }
+        self.wait_until_writable().await?;
+        Ok(self)
+    }
+
+    pub fn addresses(&self) -> Vec<Remote> {
         let http = self.system == System::LlmConfigHttp;
         let address = |node: &Node| if http { node.ports.http } else { node.ports.grpc };
-        self.servers.nodes.iter().map(|node| address(node).to_string()).collect()
+        let remote =
+            |node| Remote { address: address(node).to_string(), ..self.credentials.clone() };
+        self.servers.nodes.iter().map(remote).collect()
     }
 
     pub fn pids(&self) -> Vec<i32> {
@@ -75,7 +113,11 @@ impl Cluster {
         let cores = std::thread::available_parallelism()?;
         let disk = file_system(self.servers.dir.path());
         let disk = disk.as_deref().unwrap_or("an unknown file system");
-        Ok(format!("{NODES} nodes on {cores} cores shared with the load generator, data on {disk}"))
+        let cpus = procfs::CpuInfo::current()?;
+        let model = cpus.model_name(0).unwrap_or("unknown model");
+        Ok(format!(
+            "{NODES} nodes and the load generator on {cores} cores ({model}), data on {disk}"
+        ))
     }
 
     pub async fn link(&self, node: usize) -> anyhow::Result<Link> {
@@ -148,7 +190,8 @@ impl Cluster {
     }
 
     fn etcd_command(&self, node: usize) -> anyhow::Result<Command> {
-        let url = |address| format!("http://{address}");
+        let scheme = if self.credentials.ca.is_some() { "https" } else { "http" };
+        let url = |address| format!("{scheme}://{address}");
         let peers =
             self.servers.nodes.iter().map(|node| format!("{}={}", node.id, url(node.ports.raft)));
         let peers = peers.collect::<Vec<_>>().join(",");
@@ -161,7 +204,9 @@ impl Cluster {
         command.args(["--advertise-client-urls", &url(node.ports.grpc)]);
         command.args(["--listen-peer-urls", &url(node.ports.raft)]);
         command.args(["--initial-advertise-peer-urls", &url(node.ports.raft)]);
-        command.arg("--data-dir").arg(&node.data_dir);
+        // This is the default since etcd 3.6. The older default doubles etcd's memory usage.
+        command.args(["--snapshot-count", "10000"]);
+        command.arg("--data-dir").arg(&node.data_dir).args(&node.extra_args);
         Ok(command)
     }
 

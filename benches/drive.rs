@@ -20,7 +20,7 @@ use crate::delivery::Deliveries;
 use crate::histogram::{Histogram, Quantiles};
 use crate::pace::{Arrivals, Window};
 use crate::process;
-use crate::system::{Link, Reads, System, Target, choose};
+use crate::system::{Link, NAMESPACE, Reads, Remote, System, Target, choose};
 use crate::values::{NUMBERED_BYTES_MIN, numbered, random};
 
 /// With a single shared connection, HTTP/2 flow control would become the bottleneck.
@@ -107,6 +107,12 @@ pub struct Outcome {
     pub unanswered: u64,
     /// The number of acknowledged writes that at least one watcher didn't receive.
     pub undelivered: u64,
+}
+
+impl Outcome {
+    pub fn failures(&self) -> u64 {
+        self.errors + self.unanswered + self.undelivered
+    }
 }
 
 #[derive(Debug, Default)]
@@ -205,7 +211,7 @@ impl Client {
 /// Runs a workload against `nodes`, measuring the resource usage of the processes in `pids`.
 pub async fn run(
     system: System,
-    nodes: &[String],
+    nodes: &[Remote],
     load: Load,
     scale: Scale,
     pids: &[i32],
@@ -217,7 +223,7 @@ pub async fn run(
     let links = connect(system, &choose(system, nodes, load.target).await?, load.clients).await?;
     let mut watches = Vec::with_capacity(load.watchers);
     for mut link in connect(system, nodes, load.watchers).await? {
-        watches.push(link.watch().await?);
+        watches.push(link.watch(NAMESPACE).await?);
     }
 
     let first = Instant::now();
@@ -282,7 +288,7 @@ pub async fn run(
 }
 
 /// Writes every key once.
-pub async fn preload(system: System, nodes: &[String], scale: Scale) -> anyhow::Result<()> {
+pub async fn preload(system: System, nodes: &[Remote], scale: Scale) -> anyhow::Result<()> {
     let links = connect(system, nodes, PRELOAD_IN_FLIGHT).await?;
     stream::iter((0..scale.keys).zip(links.iter().cycle()).map(Ok))
         .try_for_each_concurrent(PRELOAD_IN_FLIGHT, |(key, link)| {
@@ -294,7 +300,7 @@ pub async fn preload(system: System, nodes: &[String], scale: Scale) -> anyhow::
 }
 
 /// Opens one link per client, spread evenly across the nodes. gRPC links share connections.
-async fn connect(system: System, nodes: &[String], clients: usize) -> anyhow::Result<Vec<Link>> {
+async fn connect(system: System, nodes: &[Remote], clients: usize) -> anyhow::Result<Vec<Link>> {
     let shared = clients.div_ceil(CLIENTS_PER_CONNECTION).next_multiple_of(nodes.len().max(1));
     let connections = if system == System::LlmConfigHttp { clients } else { shared.min(clients) };
     let mut links = Vec::with_capacity(clients);
@@ -321,20 +327,20 @@ mod tests {
 
     /// Starts a mock node that delays request number `slow` by `pause` and responds to all others
     /// immediately.
-    async fn node(slow: u64, pause: Duration) -> Vec<String> {
+    async fn node(slow: u64, pause: Duration) -> Vec<Remote> {
         let requests = Arc::new(AtomicU64::new(0));
         let handler = move || {
             let number = requests.fetch_add(1, Ordering::Relaxed);
             async move { tokio::time::sleep(if number == slow { pause } else { Duration::ZERO }).await }
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
+        let address = Remote::plaintext(listener.local_addr().unwrap());
         let router = axum::Router::new().fallback(handler);
         tokio::spawn(async move { axum::serve(listener, router).await });
         vec![address]
     }
 
-    async fn outcome(nodes: &[String], load: Load) -> Outcome {
+    async fn outcome(nodes: &[Remote], load: Load) -> Outcome {
         run(System::LlmConfigHttp, nodes, load, SCALE, &[]).await.unwrap()
     }
 
@@ -375,7 +381,7 @@ mod tests {
     #[tokio::test]
     async fn counts_connection_failures_as_errors() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let nodes = [listener.local_addr().unwrap().to_string()];
+        let nodes = [Remote::plaintext(listener.local_addr().unwrap())];
         drop(listener);
         let result = outcome(&nodes, Load { rate: Some(100), ..PUT }).await;
         assert_eq!((result.operations, result.errors), (0, 100), "{result:?}");

@@ -1,18 +1,27 @@
 //! `llm-config-load`, a load generator for LLM Config Manager and etcd.
 
+mod api;
+mod application;
 mod clients;
 mod cluster;
 mod compare;
 mod delivery;
+mod deployment;
 mod drive;
 mod failover;
 mod fan_out;
+mod growth;
 mod histogram;
+mod idle_watchers;
+mod meter;
 mod pace;
 mod process;
+mod propagation;
 mod report;
 mod rows;
+mod security;
 mod system;
+mod targets;
 mod values;
 
 use clap::{Args, Parser, Subcommand};
@@ -21,7 +30,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::cluster::{Cluster, ClusterArgs};
 use crate::drive::{Load, Outcome, Scale};
 use crate::report::Record;
-use crate::system::{Link, System};
+use crate::system::{Link, Remote, System};
+
+/// The checkout that this binary was built from. Some benchmarks run its scripts and SDKs.
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Generate load on a cluster and report throughput, latency and server resource usage
 ///
@@ -43,6 +55,10 @@ enum Command {
     Compare(compare::Options),
     /// Measure the server overhead of client reports
     Clients(clients::Options),
+    /// Compare the cost of each operation at the usual size and at ten times that size
+    Growth(growth::Options),
+    /// Check large scenarios, such as simultaneous starts, against their targets
+    Targets(targets::Options),
 }
 
 #[derive(Debug, Args)]
@@ -86,13 +102,12 @@ async fn main() -> anyhow::Result<()> {
         match cli.command {
             Command::Table(table) => measure_all(table).await,
             Command::Run(run) => measure_one(run).await,
+            Command::Growth(options) => growth::run(&options).await,
+            Command::Targets(options) => targets::run(&options).await,
             Command::Clients(options) => {
                 clients::run(&options).await.map(|cost| println!("{cost}"))
             }
-            Command::Compare(options) => {
-                println!("{}", compare::run(&options).await?.join("\n"));
-                Ok(())
-            }
+            Command::Compare(options) => compare::run(&options).await,
         }
     };
     // On Ctrl-C, dropping the future stops the servers and removes their data.
@@ -124,6 +139,7 @@ async fn measure_one(run: Run) -> anyhow::Result<()> {
         let cluster = Cluster::start(system, &cluster_args).await?;
         measure("run", system, &cluster.addresses(), load, scale, &cluster.pids()).await?
     } else {
+        let endpoints: Vec<_> = endpoints.iter().map(Remote::plaintext).collect();
         measure("run", system, &endpoints, load, scale, &pids).await?
     };
     println!("\n{}\n{}", report::HEAD, report::row("run", &outcome));
@@ -133,7 +149,7 @@ async fn measure_one(run: Run) -> anyhow::Result<()> {
 async fn measure(
     name: &str,
     system: System,
-    nodes: &[String],
+    nodes: &[Remote],
     load: Load,
     scale: Scale,
     pids: &[i32],

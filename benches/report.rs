@@ -8,6 +8,9 @@ use crate::system::System;
 pub const HEAD: &str = "| load | ops/s | p50 ms | p99 ms | p99.9 ms | server CPU µs/op | RSS MiB | errors |\n\
      |---|--:|--:|--:|--:|--:|--:|--:|";
 
+/// The names and values of the measures from one run.
+pub type Measures = Vec<(&'static str, f64)>;
+
 /// The JSON output for one run.
 #[derive(Debug, Serialize)]
 pub struct Record<'a> {
@@ -33,7 +36,7 @@ pub fn row(name: &str, outcome: &Outcome) -> String {
         outcome.server_cpu_us_per_op,
         mib,
     ];
-    let errors = outcome.errors + outcome.unanswered + outcome.undelivered;
+    let errors = outcome.failures();
     format!("| {name} | {} | {errors} |", cells.map(number).join(" | "))
 }
 
@@ -44,6 +47,15 @@ pub fn number(value: Option<f64>) -> String {
         Some(value) => format!("{value:.0}"),
         None => "–".to_owned(),
     }
+}
+
+pub fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied()
+}
+
+pub fn verdict(passed: bool) -> &'static str {
+    if passed { "ok" } else { "**failed**" }
 }
 
 #[cfg(test)]

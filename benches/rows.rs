@@ -11,6 +11,7 @@ const PUT: Load = Load {
     rate: None,
     watchers: 0,
 };
+pub const PUT_ALL: Load = Load { target: Target::All, ..PUT };
 const GET: Load = Load { target: Target::All, reads_percent: 100, ..PUT };
 
 pub const LOADS: [(&str, Load); 12] = [
@@ -18,7 +19,7 @@ pub const LOADS: [(&str, Load); 12] = [
     ("put-1-followers", Load { clients: 1, target: Target::Followers, ..PUT }),
     ("put-16-all", Load { clients: 16, target: Target::All, ..PUT }),
     ("put-64-leader", PUT),
-    ("put-64-all", Load { target: Target::All, ..PUT }),
+    ("put-64-all", PUT_ALL),
     ("put-256-leader", Load { clients: 256, ..PUT }),
     ("put-256-all", Load { clients: 256, target: Target::All, ..PUT }),
     ("get-64-linearizable", GET),
@@ -32,6 +33,11 @@ pub const LOADS: [(&str, Load); 12] = [
 /// longest stalls.
 const TAIL: &str = "tail";
 
+/// Returns true if `--rows` lists the row or is not set.
+pub fn is_selected(selection: &[String], row: &str) -> bool {
+    selection.is_empty() || selection.iter().any(|name| name == row)
+}
+
 pub fn scale(row: &str, scale: Scale) -> Scale {
-    if row == TAIL { Scale { value_bytes: 1024, seconds: 40, ..scale } } else { scale }
+    if row == TAIL { Scale { value_bytes: 1024, seconds: 30, ..scale } } else { scale }
 }

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures::{StreamExt as _, future, stream};
-use tonic::transport::Channel;
 
+use super::remote::Connection;
 use super::{NAMESPACE, Reads, Status, Watch, name};
 use crate::values::number_in;
 
@@ -17,17 +17,17 @@ mod pb {
 
 #[derive(Debug, Clone)]
 pub struct Link {
-    kv: pb::kv_client::KvClient<Channel>,
+    kv: pb::kv_client::KvClient<Connection>,
     /// The channel for infrequent requests, whose clients are created on demand.
-    channel: Channel,
+    channel: Connection,
 }
 
 impl Link {
-    pub fn new(channel: Channel) -> Self {
+    pub fn new(channel: Connection) -> Self {
         Self { kv: pb::kv_client::KvClient::new(channel.clone()), channel }
     }
 
-    fn cluster(&self) -> pb::cluster_client::ClusterClient<Channel> {
+    fn cluster(&self) -> pb::cluster_client::ClusterClient<Connection> {
         pb::cluster_client::ClusterClient::new(self.channel.clone())
     }
 
@@ -61,9 +61,9 @@ impl Link {
         Ok(())
     }
 
-    pub async fn watch(&self) -> anyhow::Result<Watch> {
-        // This range covers the prefix `bench/load/`, because `0` follows `/` in ASCII.
-        let (key, range_end) = (format!("{NAMESPACE}/").into(), format!("{NAMESPACE}0").into());
+    pub async fn watch(&self, namespace: &str) -> anyhow::Result<Watch> {
+        // This range covers the prefix `NAMESPACE/`, because `0` follows `/` in ASCII.
+        let (key, range_end) = (format!("{namespace}/").into(), format!("{namespace}0").into());
         let create = pb::WatchCreateRequest { key, range_end };
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
         let request = pb::WatchRequest { request_union: Some(create) };
@@ -80,6 +80,17 @@ impl Link {
             })
             .boxed())
     }
+}
+
+/// Creates the root user, enables authentication and returns a token.
+pub async fn enable_auth(connection: Connection, password: String) -> anyhow::Result<String> {
+    let mut auth = pb::auth_client::AuthClient::new(connection);
+    let login = pb::Login { name: "root".into(), password };
+    auth.user_add(login.clone()).await?;
+    auth.role_add(pb::Role { name: "root".into() }).await?;
+    auth.user_grant_role(pb::Grant { user: "root".into(), role: "root".into() }).await?;
+    auth.auth_enable(pb::Empty {}).await?;
+    Ok(auth.authenticate(login).await?.into_inner().token)
 }
 
 fn path(key: usize) -> Bytes {

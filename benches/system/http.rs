@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use hyper::http::request::Builder;
 use hyper::{Method, Request};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -18,15 +19,15 @@ pub struct Link {
 
 impl Link {
     pub fn new(address: &str) -> Self {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        let client = Client::builder(TokioExecutor::new()).build(connector);
-        Self { client, address: address.to_owned() }
+        Self { client: client(), address: address.to_owned() }
     }
 
     pub async fn put(&self, key: usize, value: Bytes) -> anyhow::Result<()> {
         let body = [b"{\"value\":", &value[..], b"}"].concat();
-        self.send(Method::PUT, &path(key), body.into()).await.map(drop)
+        let idempotency_key = uuid::Uuid::new_v4().to_string();
+        let request =
+            Request::builder().method(Method::PUT).header("idempotency-key", idempotency_key);
+        self.send_request(request, &path(key), body.into()).await.map(drop)
     }
 
     pub async fn get(&self, key: usize, reads: Reads) -> anyhow::Result<()> {
@@ -57,8 +58,16 @@ impl Link {
 
     /// Sends a request and returns the response body. Fails on a non-2xx status.
     pub async fn send(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Bytes> {
-        let request = Request::builder()
-            .method(method)
+        self.send_request(Request::builder().method(method), path, body).await
+    }
+
+    async fn send_request(
+        &self,
+        request: Builder,
+        path: &str,
+        body: Bytes,
+    ) -> anyhow::Result<Bytes> {
+        let request = request
             .uri(format!("http://{}{path}", self.address))
             .header("content-type", "application/json")
             .body(Full::new(body))?;
@@ -68,6 +77,12 @@ impl Link {
         anyhow::ensure!(status.is_success(), "{status}: {}", String::from_utf8_lossy(&body));
         Ok(body)
     }
+}
+
+pub fn client() -> Client<HttpConnector, Full<Bytes>> {
+    let mut connector = HttpConnector::new();
+    connector.set_nodelay(true);
+    Client::builder(TokioExecutor::new()).build(connector)
 }
 
 fn path(key: usize) -> String {

@@ -5,21 +5,21 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use llm_config_client::v1;
 use llm_config_tests::Ports;
-use tonic::transport::Channel;
 use v1::cluster_service_client::ClusterServiceClient;
 use v1::config_service_client::ConfigServiceClient;
 
+use super::remote::Connection;
 use super::{NAMESPACE, Reads, Status, Watch, name};
 use crate::values::number_in;
 
 #[derive(Debug, Clone)]
 pub struct Link {
-    config: ConfigServiceClient<Channel>,
-    cluster: ClusterServiceClient<Channel>,
+    config: ConfigServiceClient<Connection>,
+    cluster: ClusterServiceClient<Connection>,
 }
 
 impl Link {
-    pub fn new(channel: Channel) -> Self {
+    pub fn new(channel: Connection) -> Self {
         Self {
             config: ConfigServiceClient::new(channel.clone()),
             cluster: ClusterServiceClient::new(channel),
@@ -28,7 +28,10 @@ impl Link {
 
     pub async fn put(&mut self, key: usize, value: Bytes) -> anyhow::Result<()> {
         let (namespace, key) = (NAMESPACE.to_owned(), name(key));
-        self.config.set(v1::SetRequest { namespace, key, value, ..Default::default() }).await?;
+        let idempotency_key = uuid::Uuid::now_v7().to_string();
+        let request =
+            v1::SetRequest { namespace, key, value, idempotency_key, ..Default::default() };
+        self.config.set(request).await?;
         Ok(())
     }
 
@@ -68,8 +71,8 @@ impl Link {
         Ok(())
     }
 
-    pub async fn watch(&mut self) -> anyhow::Result<Watch> {
-        let request = v1::WatchRequest { namespace: NAMESPACE.to_owned(), ..Default::default() };
+    pub async fn watch(&mut self, namespace: &str) -> anyhow::Result<Watch> {
+        let request = v1::WatchRequest { namespace: namespace.to_owned(), ..Default::default() };
         let messages = self.config.watch(request).await?.into_inner();
         Ok(messages
             .map(|message| {

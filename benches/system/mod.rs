@@ -1,11 +1,12 @@
 //! A common interface to the systems under test.
 //!
-//! LLM Config Manager is called through generated stubs instead of its SDK. This keeps the
-//! comparison fair, since the etcd stubs have no retries or idempotency keys.
+//! Both systems are called through generated stubs, without retries. Writes to LLM Config Manager
+//! have an idempotency key, like writes from its SDKs. etcd has no equivalent.
 
-mod etcd;
+pub mod etcd;
 pub mod http;
 mod llm_config;
+mod remote;
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use clap::ValueEnum;
 use futures::stream::BoxStream;
 use llm_config_tests::Ports;
 use serde::Serialize;
-use tonic::transport::{Channel, Endpoint};
+
+pub use self::remote::{Authorization, Remote};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const GRPC_ONLY: &str = "this operation is only supported over gRPC";
@@ -71,11 +73,11 @@ pub enum Link {
 }
 
 impl Link {
-    pub async fn open(system: System, address: &str) -> anyhow::Result<Self> {
+    pub async fn open(system: System, node: &Remote) -> anyhow::Result<Self> {
         Ok(match system {
-            System::LlmConfig => Self::LlmConfig(llm_config::Link::new(channel(address).await?)),
-            System::LlmConfigHttp => Self::Http(http::Link::new(address)),
-            System::Etcd => Self::Etcd(etcd::Link::new(channel(address).await?)),
+            System::LlmConfig => Self::LlmConfig(llm_config::Link::new(node.connect().await?)),
+            System::LlmConfigHttp => Self::Http(http::Link::new(&node.address)),
+            System::Etcd => Self::Etcd(etcd::Link::new(node.connect().await?)),
         })
     }
 
@@ -132,12 +134,12 @@ impl Link {
         }
     }
 
-    /// Watches all keys.
-    pub async fn watch(&mut self) -> anyhow::Result<Watch> {
+    /// Watches all keys in a namespace.
+    pub async fn watch(&mut self, namespace: &str) -> anyhow::Result<Watch> {
         match self {
-            Self::LlmConfig(link) => link.watch().await,
+            Self::LlmConfig(link) => link.watch(namespace).await,
             Self::Http(_) => anyhow::bail!(GRPC_ONLY),
-            Self::Etcd(link) => link.watch().await,
+            Self::Etcd(link) => link.watch(namespace).await,
         }
     }
 }
@@ -145,9 +147,9 @@ impl Link {
 /// Returns the addresses of the nodes that match `target`.
 pub async fn choose(
     system: System,
-    nodes: &[String],
+    nodes: &[Remote],
     target: Target,
-) -> anyhow::Result<Vec<String>> {
+) -> anyhow::Result<Vec<Remote>> {
     let mut selected = Vec::new();
     for node in nodes {
         let matches = match target {
@@ -157,17 +159,8 @@ pub async fn choose(
         };
         selected.extend(matches.then(|| node.clone()));
     }
-    anyhow::ensure!(!selected.is_empty(), "no node in {nodes:?} matches {target:?}");
+    anyhow::ensure!(!selected.is_empty(), "no node matches {target:?}");
     Ok(selected)
-}
-
-async fn channel(address: &str) -> anyhow::Result<Channel> {
-    Endpoint::from_shared(format!("http://{address}"))?
-        .tcp_nodelay(true)
-        .connect_timeout(TIMEOUT)
-        .connect()
-        .await
-        .with_context(|| format!("cannot connect to {address}"))
 }
 
 fn name(key: usize) -> String {

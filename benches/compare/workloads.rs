@@ -1,0 +1,144 @@
+//! The workloads in the comparison, and the measures that each one reports.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+
+use super::Options;
+use super::table::THROUGHPUT;
+use crate::cluster::{Cluster, NODES};
+use crate::drive::{self, Load, Outcome, Scale};
+use crate::failover::{self, Failure};
+use crate::meter::millis;
+use crate::propagation::{self, Sdk};
+use crate::report::{Measures, median};
+use crate::rows::{self, LOADS, PUT_ALL};
+use crate::system::{Link, Reads, System};
+use crate::{fan_out, idle_watchers, process};
+
+const STORE_VALUE_BYTES: u32 = 1024;
+/// Time allowed for all nodes to finish their work before memory usage is read.
+const SETTLE: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone, Copy)]
+pub enum Workload {
+    Load(Load),
+    /// A load with tokens and TLS.
+    Secure(Load),
+    Propagation(Sdk),
+    FanOut,
+    IdleWatchers,
+    Failover(Failure),
+    EmptyStore,
+    FullStore,
+}
+
+impl Workload {
+    pub fn all() -> impl Iterator<Item = (&'static str, Self)> {
+        LOADS.into_iter().map(|(name, load)| (name, Self::Load(load))).chain([
+            ("put-64-all-tls", Self::Secure(PUT_ALL)),
+            ("propagation-rust", Self::Propagation(Sdk::Rust)),
+            ("propagation-python", Self::Propagation(Sdk::Python)),
+            ("propagation-node", Self::Propagation(Sdk::Node)),
+            ("fan-out", Self::FanOut),
+            ("idle-watchers", Self::IdleWatchers),
+            ("leader-kill", Self::Failover(Failure::Kill)),
+            ("leader-silent", Self::Failover(Failure::Silence)),
+            ("empty-store", Self::EmptyStore),
+            ("full-store", Self::FullStore),
+        ])
+    }
+
+    pub async fn measure(
+        self,
+        name: &str,
+        system: System,
+        options: &Options,
+    ) -> anyhow::Result<Measures> {
+        let mut cluster = match self {
+            Self::Secure(_) => Cluster::start_secure(system, &options.cluster_args).await?,
+            _ => Cluster::start(system, &options.cluster_args).await?,
+        };
+        match self {
+            Self::Load(load) | Self::Secure(load) => {
+                let (nodes, scale) = (cluster.addresses(), rows::scale(name, options.scale));
+                drive::preload(system, &nodes, scale).await?;
+                measures(load, &drive::run(system, &nodes, load, scale, &cluster.pids()).await?)
+            }
+            Self::Propagation(sdk) => propagation::measure(&mut cluster, system, sdk).await,
+            Self::FanOut => fan_out::measure(&cluster, system).await,
+            Self::IdleWatchers => idle_watchers::measure(&cluster, options.idle_watchers).await,
+            Self::Failover(failure) => {
+                let outage = median(failover::outages_ms(&mut cluster, failure).await?);
+                Ok(vec![("ms without writes", outage.context("no trials were run")?)])
+            }
+            Self::EmptyStore => Ok(vec![memory(&cluster).await?]),
+            Self::FullStore => full_store(&mut cluster, system, options).await,
+        }
+    }
+}
+
+fn measures(load: Load, outcome: &Outcome) -> anyhow::Result<Measures> {
+    ensure!(outcome.failures() == 0 && outcome.operations > 0, "requests failed: {outcome:?}");
+    let measures = [
+        (THROUGHPUT, load.rate.is_none().then_some(outcome.ops_per_second)),
+        ("p50 ms", outcome.latency.p50_ms),
+        ("p99 ms", outcome.latency.p99_ms),
+        ("CPU µs/op", outcome.server_cpu_us_per_op),
+        ("last watcher p99 ms", outcome.last_watcher.p99_ms),
+    ];
+    Ok(measures.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
+}
+
+async fn memory(cluster: &Cluster) -> anyhow::Result<(&'static str, f64)> {
+    tokio::time::sleep(SETTLE).await;
+    let total = cluster.pids().into_iter().map(process::rss_mib).sum::<anyhow::Result<f64>>()?;
+    Ok(("RSS MiB/node", total / NODES as f64))
+}
+
+/// Loads a large data set. Then measures memory usage, writes to a full change log, the time for a
+/// restarted node to serve a linearizable read, and the time for a replacement node to catch up.
+async fn full_store(
+    cluster: &mut Cluster,
+    system: System,
+    options: &Options,
+) -> anyhow::Result<Measures> {
+    let scale = Scale { keys: options.store_keys, value_bytes: STORE_VALUE_BYTES, ..options.scale };
+    let nodes = cluster.addresses();
+    drive::preload(system, &nodes, scale).await?;
+    let memory = memory(cluster).await?;
+    let puts = drive::run(system, &nodes, PUT_ALL, scale, &cluster.pids()).await?;
+    let mut measures = measures(PUT_ALL, &puts)?;
+    // This key is written last, so a node that has it has caught up.
+    let (leader, last) = (cluster.leader().await?, scale.keys);
+    cluster.link(leader).await?.put(last, "0".into()).await?;
+    let follower = (leader + 1) % NODES;
+    cluster.stop(follower)?;
+    let started_at = Instant::now();
+    cluster.spawn(follower)?;
+    let get = async |mut link: Link| link.get(last, Reads::Linearizable).await;
+    cluster.retry(follower, get).await?;
+    let restart = millis(started_at.elapsed());
+    let catch_up = millis(cluster.replace(follower, last).await?.elapsed());
+    measures.extend([memory, ("restart ms", restart), ("catch-up ms", catch_up)]);
+    Ok(measures)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_failed_request_fails_the_workload() {
+        let clean = || Outcome { operations: 1000, ops_per_second: 500.0, ..Outcome::default() };
+        assert_eq!(measures(PUT_ALL, &clean()).unwrap(), [(THROUGHPUT, 500.0)]);
+        for failed in [
+            Outcome { errors: 1, ..clean() },
+            Outcome { unanswered: 1, ..clean() },
+            Outcome { undelivered: 1, ..clean() },
+            Outcome::default(),
+        ] {
+            assert!(measures(PUT_ALL, &failed).is_err(), "{failed:?}");
+        }
+    }
+}
