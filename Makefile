@@ -51,6 +51,8 @@ SIM_ARGS ?= sweep
 BUGS_ARGS ?=
 # Scenarios for `make kubernetes-e2e`. Defaults to all scenarios.
 SCENARIOS ?=
+# Arguments for `make soak`. Example: SOAK_ARGS='--minutes 240 --seed 7'
+SOAK_ARGS ?=
 
 .PHONY: help
 help: ## show this help
@@ -170,16 +172,17 @@ verify-python:
 verify-node:
 	@.ci/node check
 
-# Lint and type-check the Python code in monitoring/.
+# Lint and type-check the Python code in monitoring/, and unit-test the soak test's verdict.
 .PHONY: verify-monitoring
 verify-monitoring:
 	@.ci/monitoring check
+	@tests/soak/run check
 
 # Type-check the console's JavaScript.
 .PHONY: verify-script
 verify-script:
 	@command -v tsc >/dev/null || .ci/deps node-typescript
-	tsc --noEmit --allowJs --checkJs --strict --noUnusedLocals --target es2022 src/console/assets/editor.js
+	tsc --noEmit --allowJs --checkJs --strict --noUnusedLocals --target es2022 src/console/assets/*.js
 
 .PHONY: deny
 deny: ## check licenses, sources, banned crates and known advisories with cargo-deny
@@ -247,8 +250,13 @@ release: deps ## build the release binaries
 
 .PHONY: load
 bench bench-compare bench-profile load: PROFILE := release
-load: release
-	$(CARGO) build --locked --release --package llm-config-benches
+load: deps
+	$(CARGO) build --locked --release --package llm-config-server --package llm-config-cli --package llm-config-benches --bins
+
+.PHONY: soak
+soak: PROFILE := release
+soak: release ## check for leaks, lost writes and false alerts under load and faults (60 minutes). SOAK_ARGS='--help'
+	@tests/soak/run $(SOAK_ARGS)
 
 .PHONY: package
 package: release ## build and test the release artifacts (some require root and Docker)
@@ -264,8 +272,11 @@ bench: load ## benchmark a local three-node cluster. BENCH_ARGS='run --help'
 	@"$(BIN)/llm-config-load" $(BENCH_ARGS)
 
 .PHONY: bench-compare
-bench-compare: load ## compare performance with etcd under the same load (15 minutes)
-	@etcd="$$(.ci/etcd)"; LLM_CONFIG_ETCD="$$etcd" "$(BIN)/llm-config-load" compare $(COMPARE_ARGS)
+bench-compare: load ## compare performance with etcd under the same load (25 minutes)
+	@.ci/deps openssl
+	@.ci/node pack "$(CARGO_TARGET_DIR)/node" >/dev/null
+	@etcd="$$(.ci/etcd)"; python="$$(.ci/python-environment src/client-python/requirements-test.txt)"; \
+		PATH="$$python/bin:$$PATH" LLM_CONFIG_ETCD="$$etcd" "$(BIN)/llm-config-load" compare $(COMPARE_ARGS)
 
 .PHONY: bench-profile
 bench-profile: load ## profile server CPU usage. PROFILE_ARGS='--reads-percent 95'
