@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: llm-config-manager
     app.kubernetes.io/instance: llm-config-manager
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
   annotations:
     # Keep the backups when the release is uninstalled.
@@ -26,7 +26,7 @@ metadata:
   labels:
     app.kubernetes.io/name: llm-config-manager
     app.kubernetes.io/instance: llm-config-manager
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
     app.kubernetes.io/component: backup
 spec:
@@ -41,7 +41,7 @@ spec:
       labels:
         app.kubernetes.io/name: llm-config-manager
         app.kubernetes.io/instance: llm-config-manager
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/component: backup
     spec:
@@ -52,7 +52,7 @@ spec:
           labels:
             app.kubernetes.io/name: llm-config-manager
             app.kubernetes.io/instance: llm-config-manager
-            app.kubernetes.io/version: "0.2.0"
+            app.kubernetes.io/version: "0.3.0"
             app.kubernetes.io/managed-by: kubectl
             app.kubernetes.io/component: backup
         spec:
@@ -70,7 +70,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: llm-config-manager:0.2.0
+              image: llm-config-manager:0.3.0
               imagePullPolicy: IfNotPresent
               resources:
                 limits:

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: llm-config-manager
     app.kubernetes.io/instance: llm-config-manager
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
     app.kubernetes.io/component: node
 spec:
@@ -37,7 +37,7 @@ spec:
       labels:
         app.kubernetes.io/name: llm-config-manager
         app.kubernetes.io/instance: llm-config-manager
-        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/component: node
       annotations:
@@ -78,7 +78,7 @@ spec:
               app.kubernetes.io/component: node
       containers:
         - name: llm-config-manager
-          image: llm-config-manager:0.2.0
+          image: llm-config-manager:0.3.0
           imagePullPolicy: IfNotPresent
           command: [/bin/sh, /etc/llm-config/start.sh]
           env:
