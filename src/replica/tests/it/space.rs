@@ -12,7 +12,13 @@ use crate::support::{Cluster, address, delete, eventually, set, set_large, test_
 const QUOTA: u64 = 96 << 20;
 
 fn tuning() -> Tuning {
-    Tuning { storage_quota_bytes: QUOTA, disk_reserve_bytes: 0, ..crate::support::tuning() }
+    Tuning {
+        storage_quota_bytes: QUOTA,
+        disk_reserve_bytes: 0,
+        // These snapshots are too large for the 1 KiB chunks that other tests use.
+        snapshot_chunk_bytes: Tuning::default().snapshot_chunk_bytes,
+        ..crate::support::tuning()
+    }
 }
 
 fn key(number: u64) -> String {

@@ -431,10 +431,17 @@ impl Cluster {
     }
 
     pub fn digests(&self) -> Vec<[u8; 32]> {
-        self.running().map(|replica| digest(&replica.view()).unwrap()).collect()
+        // Hashing a large state is slow, so take all views before the state changes again.
+        let views: Vec<_> = self.running().map(Replica::view).collect();
+        views.iter().map(|view| digest(view).unwrap()).collect()
     }
 
     pub async fn converged(&self) {
+        eventually("every node has applied the same entries", || {
+            let applied: Vec<_> = self.running().map(|node| node.status().applied_index).collect();
+            applied.windows(2).all(|pair| pair[0] == pair[1])
+        })
+        .await;
         let equal = || self.digests().windows(2).all(|pair| pair[0] == pair[1]);
         eventually("every node has the same state", equal).await;
     }
