@@ -71,9 +71,11 @@ build: deps ## build the server and the CLI
 run: build ## start a local three-node cluster (Ctrl-C to stop)
 	@exec "$(LLM_CONFIG_SERVER)" dev $(ARGS)
 
+# The Rust tests saturate two CPUs, so other tests would time out if they ran at the same time.
 .PHONY: test
-test: test-build ## run the Rust, Python, Node and compatibility tests concurrently
-	@.ci/stages rust-test python-test 'node-test doc-test' compat-test
+test: test-build ## run the Rust, Python, Node and compatibility tests
+	@status=0; .ci/stages 'rust-test doc-test' || status=1; \
+		.ci/stages python-test 'node-test compat-test' && exit $$status
 
 .PHONY: test-build
 test-build: deps
