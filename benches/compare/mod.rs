@@ -6,7 +6,7 @@ mod table;
 mod workloads;
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context as _;
@@ -50,6 +50,10 @@ pub struct Options {
 
 /// Runs the selected benchmarks and prints the results. A failed request stops the run.
 pub async fn run(options: &Options) -> anyhow::Result<()> {
+    if let Some(path) = &options.publish {
+        // Reject a wrong file now, instead of after the long run.
+        with_results(path, "")?;
+    }
     let caption = caption(&options.cluster_args).await?;
     let (mut lines, mut order) = (Vec::new(), [0, 1]);
     for (name, workload) in Workload::all().filter(|(name, _)| is_selected(&options.rows, name)) {
@@ -71,10 +75,16 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
     let results = format!("{caption}\n\n{}", table::markdown(&lines));
     println!("{results}");
     if let Some(path) = &options.publish {
-        fs::write(path, table::replace_results(&fs::read_to_string(path)?, &results)?)?;
+        fs::write(path, with_results(path, &results)?)?;
         fs::write(path.with_file_name("benchmarks.svg"), chart::svg(&lines))?;
     }
     Ok(())
+}
+
+/// Returns the page at `path` with its results replaced.
+fn with_results(path: &Path, results: &str) -> anyhow::Result<String> {
+    let page = fs::read_to_string(path).with_context(|| path.display().to_string())?;
+    table::replace_results(&page, results)
 }
 
 /// Identifies the versions, the commit and the machine.
