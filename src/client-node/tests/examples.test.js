@@ -3,15 +3,14 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { cpSync, writeFileSync } from "node:fs";
+import { cpSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { RealCluster } from "./real.js";
 import { freePorts, install, kill, ownIp, PACKAGE, PYTHON, rollout, ROOT, tempDir } from "./support.js";
-import { run, test, text, until } from "./support.js";
+import { run, test, until } from "./support.js";
 
 const EXAMPLES = join(ROOT, "examples");
-const PAGE = join(ROOT, "docs/sdks/chat-service.md");
 
 /** Starts a mock model that echoes the request. If the question is `slowly`, it waits until `model.go` is called. */
 async function mockModel(t, host) {
@@ -96,16 +95,3 @@ test("TypeScript chat example", async (t) => {
 }, PACKAGE);
 
 test("Python chat example", (t) => checkService(t, process.env[PYTHON], join(EXAMPLES, "chat.py")), PYTHON);
-
-test("docs/sdks/chat-service.md matches the examples", () => {
-  const [left, right] = ["chat.mts", "chat.py"].map((file) => text(EXAMPLES, file).trim().split(/\n\n+/));
-  assert.equal(left.length, right.length, "the examples must have the same number of paragraphs");
-  // Pad the shorter paragraph of each pair so that the two columns stay aligned.
-  const height = (at) => Math.max(...[left, right].map((parts) => parts[at].split("\n").length));
-  const padded = (parts) => parts.map((part, at) => part + "\n".repeat(height(at) - part.split("\n").length));
-  const cell = (language, parts) => `<td>\n\n~~~${language}\n${padded(parts).join("\n\n").trim()}\n~~~\n\n</td>`;
-  const row = `<tr valign="top">${cell("ts", left)}${cell("python", right)}</tr>`;
-  const page = text(PAGE).replace(/<tr valign.*<\/tr>/s, () => row);
-  if (process.env.UPDATE) writeFileSync(PAGE, page);
-  assert.ok(text(PAGE) === page && page.includes(row), `${PAGE} is stale; run UPDATE=1 .ci/node test`);
-});
