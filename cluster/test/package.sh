@@ -29,7 +29,8 @@ check_wheels() {
 check_chart() {
     local helm
     helm=$(cluster/test/tools.sh)/helm
-    local options=(--kube-version 1.33.0 --set monitoring.dashboards.enabled=true)
+    # Without an existing Secret, each rendering generates a different join token.
+    local options=(--kube-version 1.33.0 --set monitoring.dashboards.enabled=true --set auth.joinTokenSecret=join-token)
     "$helm" template llm-config "$packages"/llm-config-manager-*.tgz "${options[@]}" >"$work/manifests"
     diff "$work/manifests" <("$helm" template llm-config cluster/helm/llm-config-manager "${options[@]}")
 }
