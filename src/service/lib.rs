@@ -81,8 +81,8 @@ pub use request::{
     Consistency, ListRequest, Listed, PageOptions, ReadOptions, Target, environment,
 };
 pub use rollouts::{
-    ListRolloutsRequest, RolloutAction, RolloutAnswer, RolloutScheduler, RolloutState,
-    RolloutStatus, StartRolloutRequest, UpdateRolloutRequest,
+    ListRolloutsRequest, RolloutAction, RolloutAnswer, RolloutOverview, RolloutScheduler,
+    RolloutState, RolloutStatus, StartRolloutRequest, UpdateRolloutRequest,
 };
 pub use schemas::requests::*;
 pub use secrets::index::KeyStatus;

@@ -15,7 +15,7 @@ use crate::cache::Cache;
 use crate::clients::{Clients, LastChanges};
 use crate::entries::summaries::Summaries;
 use crate::metrics::Metrics;
-use crate::rollouts::RolloutWrites;
+use crate::rollouts::{RolloutUrgencies, RolloutWrites};
 use crate::secrets::index::KeyIndex;
 use crate::watch::{WatchHub, WatchLimits};
 use crate::workflows::Workflows;
@@ -31,6 +31,7 @@ pub struct Shared {
     metrics: Arc<Metrics>,
     pub(crate) workflows: Workflows,
     pub(crate) rollout_writes: RolloutWrites,
+    pub(crate) rollout_urgencies: RolloutUrgencies,
     pub(crate) key_index: Mutex<KeyIndex>,
     /// `started` is the revision being published and `published` is the last completed revision.
     /// They are equal when idle.
@@ -55,6 +56,7 @@ impl Shared {
             metrics,
             workflows: Workflows::default(),
             rollout_writes: RolloutWrites::default(),
+            rollout_urgencies: RolloutUrgencies::default(),
             key_index: Mutex::default(),
             started: AtomicU64::new(0),
             published: AtomicU64::new(0),
@@ -107,6 +109,7 @@ impl Observer for Shared {
         self.last_changes.applied(revision, changes);
         self.workflows.applied(changes);
         self.rollout_writes.applied(changes);
+        self.rollout_urgencies.applied(changes);
         self.summaries.applied(changes);
         self.update_cache(revision, |cache| cache.applied(changes));
         self.hub.publish(revision, changes);
@@ -122,6 +125,7 @@ impl Observer for Shared {
         self.last_changes.reset();
         self.workflows.reset();
         self.rollout_writes.increment();
+        self.rollout_urgencies.reset();
         self.summaries.reset();
         self.update_cache(revision, Cache::reset);
         self.hub.reset(revision);
@@ -130,6 +134,7 @@ impl Observer for Shared {
     fn clear_cache(&self, actor: &str) -> u64 {
         let entries = self.cache.size().entries as u64;
         self.cache.reset();
+        self.rollout_urgencies.reset();
         self.summaries.reset();
         tracing::info!(by = %actor, entries, "cleared cache");
         entries

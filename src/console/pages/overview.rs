@@ -5,9 +5,7 @@ use llm_config_domain::rollouts::{rollout, subject};
 use llm_config_domain::{Action, Entry};
 use llm_config_service::clients::{ClientProblems, ProblemFilter};
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{
-    ClusterHealth, HistoryRequest, ListRolloutsRequest, RolloutState, RolloutStatus, Target,
-};
+use llm_config_service::{ClusterHealth, HistoryRequest, RolloutOverview, Target};
 use maud::{Markup, html};
 
 use super::{browse, sample_data};
@@ -28,7 +26,6 @@ const REVISIONS: usize = 8;
 const REVISIONS_EXPANDED: usize = 50;
 /// The number of proposals and of rollouts to list.
 const LISTED: usize = 5;
-const ROLLOUTS_CHECKED: u64 = 1_000;
 const CHANGES_MAX: usize = 1_000;
 const COLUMNS: [&str; 6] = ["Entry", "Change", "Comment", "Updated", "Revision", "Action"];
 
@@ -36,14 +33,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let service = &call.service;
     let clients = service.client_problems(&call.context(), ProblemFilter::All).await?;
     let health = Health::read(&call).await?;
-    let request = ListRolloutsRequest {
-        page: from_cursor(None, ROLLOUTS_CHECKED),
-        ..ListRolloutsRequest::default()
-    };
-    let active = service.list_rollouts(&call.context(), request).await?;
-    let (paused, mut running): (Vec<_>, Vec<_>) =
-        active.items.into_iter().partition(|status| status.state == RolloutState::Paused);
-    running.sort_by_key(|status| !rollouts::needs_attention(status));
+    let active = service.rollout_overview(&call.context(), LISTED).await?;
     let pending = service
         .changes(&call.context(), "", String::new(), from_cursor(None, LISTED as u64))
         .await?;
@@ -53,7 +43,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         problem.actions = html! { a.button href=(link(&["cluster"], &[])) { "View cluster" } };
     }
     problems.extend(attention::clients(&call, &clients.items, SHOWN));
-    problems.extend(paused_rollouts(&paused, active.next_cursor.is_some()));
+    problems.extend(paused_rollouts(&active));
     problems.extend(attention::unknown_clients(&clients));
     problems.extend(expiring_tokens(&call).await?);
     problems.sort_by_key(|problem| !problem.is_critical);
@@ -69,13 +59,13 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         (recent)
         (proposals::list("Pending proposals", &pending.items))
         (next_page("All proposals", pending.next_cursor.map(|_| link(&["changes"], &[]))))
-        (rollouts::list("Active rollouts", &running[..running.len().min(LISTED)]))
-        (next_page("All rollouts", (running.len() > LISTED).then(|| link(&["rollouts"], &[]))))
+        (rollouts::list("Active rollouts", &active.running))
+        (next_page("All rollouts", (active.running_count > LISTED).then(|| link(&["rollouts"], &[]))))
     };
     Ok(Page::new("Overview").actions(browse::new_entry(&call)).render(&call, &main))
 }
 
-fn paused_rollouts(paused: &[RolloutStatus], is_incomplete: bool) -> Vec<Banner> {
+fn paused_rollouts(active: &RolloutOverview) -> Vec<Banner> {
     let banner = |title, explanation, label: &str, url: String| Banner {
         is_critical: false,
         title,
@@ -83,7 +73,7 @@ fn paused_rollouts(paused: &[RolloutStatus], is_incomplete: bool) -> Vec<Banner>
         actions: html! { a.button href=(url) { (label) } },
         runbook: "guides/rollouts#pause-and-resume".into(),
     };
-    let shown = paused.iter().take(SHOWN).map(|status| {
+    let shown = active.paused.iter().take(SHOWN).map(|status| {
         let (at, url) = (&status.address, rollout_link(&status.address, status.step.rollout_id()));
         let title = html! {
             "Paused: " a href=(url) { "Rollout " (status.id) " of " (text(truncate(at.key.as_str(), 100))) }
@@ -95,9 +85,12 @@ fn paused_rollouts(paused: &[RolloutStatus], is_incomplete: bool) -> Vec<Banner>
         };
         banner(title, explanation, "View rollout", url)
     });
+    let hidden = active.paused_count.saturating_sub(shown.len());
     let rest = [
-        (paused.len() > SHOWN).then(|| count(paused.len() - SHOWN, "more paused rollout")),
-        is_incomplete.then(|| "There are too many rollouts to check them all here".to_owned()),
+        (hidden > 0).then(|| count(hidden, "more paused rollout")),
+        active
+            .is_incomplete
+            .then(|| "There are too many rollouts to check them all here".to_owned()),
     ];
     let summary =
         |title: String| banner(text(title), html! {}, "View rollouts", link(&["rollouts"], &[]));

@@ -1,19 +1,22 @@
 //! Rollouts, which serve a candidate value to a growing percentage of users.
 //!
 //! The state machine keeps each rollout's ID and state (`llm_config_domain::rollouts`). This module
-//! reads that state (`status`), performs the actions that users request (`actions`, `alerts`), and
-//! takes timed steps on the leader (`scheduler`). Both kinds of step use the transactions in `steps`
-//! and first ask whether a client rejects the candidate (`gate`).
+//! reads that state (`status`, `overview`), performs the actions that users request (`actions`,
+//! `alerts`), and takes timed steps on the leader (`scheduler`). Both kinds of step use the
+//! transactions in `steps` and first ask whether a client rejects the candidate (`gate`).
 
 mod actions;
 mod alerts;
 mod gate;
+mod overview;
 mod scheduler;
 mod status;
 mod steps;
 mod validate;
 
 pub use actions::{RolloutAction, RolloutAnswer, StartRolloutRequest, UpdateRolloutRequest};
+pub use overview::RolloutOverview;
+pub(crate) use overview::RolloutUrgencies;
 pub use scheduler::RolloutScheduler;
 pub(crate) use scheduler::RolloutWrites;
 pub use status::{ListRolloutsRequest, RolloutState, RolloutStatus};

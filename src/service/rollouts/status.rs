@@ -213,18 +213,34 @@ impl Service {
     pub(super) async fn with_schema_check(
         &self,
         context: &Context,
-        status: RolloutStatus,
+        mut status: RolloutStatus,
     ) -> Result<RolloutStatus> {
-        if status.state != RolloutState::Running || !self.replica().status().has_quorum {
-            return Ok(status);
+        self.try_schema_check(context, &mut status).await?;
+        Ok(status)
+    }
+
+    /// Returns false if the check had to be skipped. Checking references requires a leader, but reads
+    /// must work without one.
+    pub(super) async fn try_schema_check(
+        &self,
+        context: &Context,
+        status: &mut RolloutStatus,
+    ) -> Result<bool> {
+        if status.state != RolloutState::Running {
+            return Ok(true);
+        }
+        if !self.replica().status().has_quorum {
+            return Ok(false);
         }
         let violations = match self.check_candidate(context, &status.address, &status.value).await {
-            // Checking references requires a leader, but reads must work without one.
-            Err(error) if error.retryable() => Vec::new(),
+            Err(error) if error.retryable() => return Ok(false),
             violations => violations?,
         };
-        let Some(first) = violations.first() else { return Ok(status) };
-        let reason = format!("schema violation at {}: {}", first.path, first.message);
-        Ok(RolloutStatus { state: RolloutState::Paused, reason, next_at_ms: None, ..status })
+        if let Some(first) = violations.first() {
+            status.state = RolloutState::Paused;
+            status.reason = format!("schema violation at {}: {}", first.path, first.message);
+            status.next_at_ms = None;
+        }
+        Ok(true)
     }
 }

@@ -5,6 +5,7 @@ mod browsing;
 mod confirmations;
 mod manual;
 mod on_call;
+mod overview_rollouts;
 mod prefix;
 mod prompts;
 mod signed_out;
