@@ -7,14 +7,15 @@ use crate::report::median;
 
 const QUIET_POLL: Duration = Duration::from_millis(1);
 const QUIET_TIMEOUT: Duration = Duration::from_secs(5);
-/// The idle time of a longer operation is extrapolated.
+/// Idle cost is not extrapolated beyond this window, because that would multiply any background work
+/// that starts in it.
 const IDLE_WINDOW_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Sample {
     /// CPU milliseconds, unless the benchmark states another unit.
     pub cost: f64,
-    /// The cost of an idle period of the same length.
+    /// The cost of an idle period of the same length, up to [`IDLE_WINDOW_MAX`].
     pub idle: f64,
     pub response_bytes: f64,
 }
@@ -47,7 +48,8 @@ pub async fn sample(
         bytes += operation().await?;
     }
     let (after, elapsed) = (quiet_cpu_ms(pid).await?, started_at.elapsed());
-    let idle = cpu_percent(&[pid], elapsed.min(IDLE_WINDOW_MAX)).await? / 100.0 * millis(elapsed);
+    let window = elapsed.min(IDLE_WINDOW_MAX);
+    let idle = cpu_percent(&[pid], window).await? / 100.0 * millis(window);
     let [cost, idle, response_bytes] =
         [after - before, idle, bytes as f64].map(|total| total / f64::from(calls));
     Ok(Sample { cost, idle, response_bytes })
