@@ -1,7 +1,7 @@
 //! Tests for the storage quota, the disk reserve and running out of disk space.
 //!
-//! When run as root, the tests mount a small tmpfs. Otherwise they fall back to a file size limit,
-//! which makes the same writes fail.
+//! The full disk test mounts a small tmpfs, which requires root. The file size limit test makes the
+//! same writes fail for any user.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -25,7 +25,7 @@ impl Disk {
         if result.is_ok_and(|status| status.success()) {
             return Some(Self { path: path.to_owned() });
         }
-        eprintln!("cannot mount tmpfs; falling back to a file size limit");
+        eprintln!("skipped: cannot mount tmpfs");
         None
     }
 }
@@ -48,6 +48,31 @@ fn put_large(node: &Node, number: usize) -> Option<u16> {
     Some(node.put(&format!("key-{number}"), &value)?.status)
 }
 
+/// Writes values, starting at key `count`, until the node exits. Returns the total number of
+/// acknowledged writes.
+fn write_until_exit(node: &mut Node, mut count: usize) -> usize {
+    while node.running() {
+        assert!(count < 200, "writes should have failed by now");
+        match put_large(node, count) {
+            Some(201) => count += 1,
+            // The write failed or its outcome is unknown.
+            _ => std::thread::sleep(std::time::Duration::from_millis(50)),
+        }
+    }
+    node.expect_exit(1);
+    count
+}
+
+/// Restarts the node and checks that it has the first `count` values and accepts writes.
+fn assert_recovers(node: &mut Node, count: usize) {
+    node.serve();
+    for number in 0..count {
+        let value = node.read(&format!("key-{number}")).expect("acknowledged write was lost");
+        assert!(value.as_str().unwrap().starts_with(&format!("{number:08}x")));
+    }
+    node.put_with_retry("after", "1");
+}
+
 #[test]
 fn applies_quota_and_reserve_flags() {
     // The reserve is larger than any real disk.
@@ -64,13 +89,10 @@ fn applies_quota_and_reserve_flags() {
 #[test]
 fn full_disk_stops_node_without_data_loss() {
     let mut cluster = Cluster::new(1);
-    let disk = Disk::mount(&cluster.nodes[0].data_dir, 256);
+    let Some(_disk) = Disk::mount(&cluster.nodes[0].data_dir, 256) else { return };
     let node = &mut cluster.nodes[0];
     node.extra_args = vec!["--storage-quota=0".to_owned(), "--disk-reserve=0".to_owned()];
     let filler = node.data_dir.join("filler");
-    if disk.is_none() {
-        node.file_bytes_max = Some(16 * MIB as u64);
-    }
     node.serve();
     for number in 0..8 {
         assert_eq!(put_large(node, number), Some(201));
@@ -85,31 +107,26 @@ fn full_disk_stops_node_without_data_loss() {
             .unwrap();
         assert!(!status.success(), "dd should have run out of space");
     };
-    if disk.is_some() {
-        fill();
-    }
-    let mut count = 8;
-    while node.running() && count < 200 {
-        match put_large(node, count) {
-            Some(201) => count += 1,
-            // The write failed or its outcome is unknown.
-            _ => std::thread::sleep(std::time::Duration::from_millis(50)),
-        }
-    }
+    fill();
+    let count = write_until_exit(node, 8);
+    // Simulate a supervisor restarting the node while the disk is still full. Fill any space that
+    // was freed on exit first.
+    fill();
+    node.start();
     node.expect_exit(1);
-    if disk.is_some() {
-        // Simulate a supervisor restarting the node while the disk is still full. Fill any space
-        // that was freed on exit first.
-        fill();
-        node.start();
-        node.expect_exit(1);
-    }
-    drop(std::fs::remove_file(&filler));
-    node.file_bytes_max = None;
+    std::fs::remove_file(&filler).unwrap();
+    assert_recovers(node, count);
+}
+
+#[test]
+fn file_size_limit_stops_node_without_data_loss() {
+    let mut cluster = Cluster::new(1);
+    let node = &mut cluster.nodes[0];
+    // The limit must be smaller than a Raft log segment.
+    node.file_bytes_max = Some(6 * MIB as u64);
     node.serve();
-    for number in 0..count {
-        let value = node.read(&format!("key-{number}")).expect("acknowledged write was lost");
-        assert!(value.as_str().unwrap().starts_with(&format!("{number:08}x")));
-    }
-    node.put_with_retry("after", "1");
+    let count = write_until_exit(node, 0);
+    assert!(count > 0, "no write was acknowledged before the node exited");
+    node.file_bytes_max = None;
+    assert_recovers(node, count);
 }
