@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use llm_config_tests::{Cluster, Node};
+use llm_config_tests::{Cluster, Node, wait_until};
 
 const MIB: usize = 1 << 20;
 
@@ -51,14 +51,13 @@ fn put_large(node: &Node, number: usize) -> Option<u16> {
 /// Writes values, starting at key `count`, until the node exits. Returns the total number of
 /// acknowledged writes.
 fn write_until_exit(node: &mut Node, mut count: usize) -> usize {
-    while node.running() {
+    wait_until("a failed write stops the node", || {
         assert!(count < 200, "writes should have failed by now");
-        match put_large(node, count) {
-            Some(201) => count += 1,
-            // The write failed or its outcome is unknown.
-            _ => std::thread::sleep(std::time::Duration::from_millis(50)),
+        if put_large(node, count) == Some(201) {
+            count += 1;
         }
-    }
+        !node.running()
+    });
     node.expect_exit(1);
     count
 }
