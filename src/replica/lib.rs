@@ -53,6 +53,7 @@ pub use observer::Observer;
 pub use platform::wall_clock_ms;
 pub use replica::Replica;
 pub use status::{EngineStats, Member, Probe, Readings, Replay, Role, SpaceStats, Stats, Status};
+pub use storage::directory::is_generated_name;
 pub use storage::engine::Op;
 pub use storage::enrollment::{Disk, Enrollment};
 pub use storage::view::View;

@@ -337,3 +337,20 @@ fn recover_rejects_running_node_and_missing_directory() {
     assert_eq!(recover(&absent, &[]).0, Some(3));
     assert!(!absent.exists());
 }
+
+#[test]
+fn restore_and_startup_keep_the_operators_files() {
+    let (source, mut target) = (Cluster::started(1), Cluster::new(1));
+    let root = target.nodes[0].data_dir.clone();
+    std::fs::create_dir_all(root.join("backups")).unwrap();
+    let backup = root.join("restore-monday.backup");
+    create(&source, &backup);
+    let (code, _, errors) = restore(&backup, &target.nodes[0]);
+    assert_eq!(code, Some(0), "{errors}");
+
+    let copies =
+        ["restore-1", "state-copy", "snapshot-20261228", "receive-x"].map(|name| root.join(name));
+    copies.iter().for_each(|copy| std::fs::create_dir(copy).unwrap());
+    target.serve();
+    assert!(backup.exists() && copies.iter().all(|copy| copy.exists()));
+}

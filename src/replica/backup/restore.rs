@@ -31,7 +31,8 @@ use crate::failpoint::crash_point;
 use crate::format::DIRECTORY_FORMAT;
 use crate::platform::owner::chown_to_owner_of;
 use crate::storage::directory::{
-    Directory, Identity, RESTORE_PREFIX, RESTORED, SNAPSHOT_POINTER, STATE_POINTER, sync_dir,
+    Directory, GENERATED_PREFIXES, Identity, RESTORE_PREFIX, RESTORED, SNAPSHOT_POINTER,
+    STATE_POINTER, is_generated_name, sync_dir,
 };
 use crate::storage::engine::Op;
 use crate::storage::log;
@@ -92,12 +93,12 @@ const IDENTITY: &str = "identity";
 /// See [`StartError`].
 pub fn restore(archive: &Path, target: &RestoreTarget) -> Result<Restored, StartError> {
     check(target)?;
-    check_empty(&target.data_dir)?;
+    check_empty(&target.data_dir, archive)?;
     let source = verify(archive).map_err(|error| archive_error(archive, &error))?;
     let plan = Plan::new(archive, source, target)?;
     let directory = Directory::lock(&target.data_dir)?;
     // Check again now that the lock keeps other processes from writing to the directory.
-    check_empty(&target.data_dir)?;
+    check_empty(&target.data_dir, archive)?;
     let start_error = |error: RestoreError| match error {
         RestoreError::Archive(error) => archive_error(archive, &error),
         RestoreError::Io(error) => StartError::Runtime(format!(
@@ -173,9 +174,9 @@ fn check(target: &RestoreTarget) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Returns an error if the directory contains anything other than leftovers from an interrupted
-/// restore.
-fn check_empty(root: &Path) -> Result<(), StartError> {
+/// Returns an error if the directory contains anything other than the backup itself and leftovers
+/// from an interrupted restore.
+fn check_empty(root: &Path, archive: &Path) -> Result<(), StartError> {
     let names = match names(root) {
         Ok(names) => names,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -183,24 +184,28 @@ fn check_empty(root: &Path) -> Result<(), StartError> {
     };
     // A node cannot start while a restore is in progress, so any files next to the staging
     // directory came from that restore.
-    let has_partial_restore =
-        !names.contains(IDENTITY) && names.iter().any(|name| name.starts_with(RESTORE_PREFIX));
-    let unexpected: Vec<&str> = names
-        .iter()
-        .map(String::as_str)
-        .filter(|name| !has_partial_restore || !is_restore_file(name))
-        .collect();
+    let has_staging = names.iter().any(|name| is_generated_name(name, RESTORE_PREFIX));
+    let has_partial_restore = has_staging && !names.contains(IDENTITY);
+    let archive = archive.canonicalize().unwrap_or_default();
+    let is_expected = |name: &str| {
+        let has_archive =
+            root.join(name).canonicalize().is_ok_and(|path| archive.starts_with(path));
+        match is_restore_file(name) {
+            true => has_partial_restore && !has_archive,
+            false => has_archive,
+        }
+    };
+    let unexpected: Vec<&str> =
+        names.iter().map(String::as_str).filter(|name| !is_expected(name)).collect();
     match unexpected.first() {
         None => Ok(()),
         // The identity file is moved last, so this restore completed. The node removes the staging
         // directory on startup.
-        Some(_) if names.iter().any(|name| name.starts_with(RESTORE_PREFIX)) => {
-            Err(StartError::DataDir(format!(
-                "{}: directory is not empty: a restore has already completed here; start the node, or use a different \
+        Some(_) if has_staging && !has_partial_restore => Err(StartError::DataDir(format!(
+            "{}: directory is not empty: a restore has already completed here; start the node, or use a different \
                  --data-dir",
-                root.display()
-            )))
-        }
+            root.display()
+        ))),
         Some(first) => Err(StartError::DataDir(format!(
             "{}: directory is not empty (found {first}); a restore requires an empty directory, so move the \
              contents elsewhere or use a different --data-dir",
@@ -221,15 +226,17 @@ fn names(root: &Path) -> io::Result<BTreeSet<String>> {
 }
 
 fn is_restore_file(name: &str) -> bool {
-    [RESTORE_PREFIX, "state-", "snapshot-"].iter().any(|start| name.starts_with(start))
-        || [LOG, WATERMARK, STATE_POINTER, SNAPSHOT_POINTER].contains(&name)
+    GENERATED_PREFIXES.iter().any(|prefix| is_generated_name(name, prefix))
+        || [LOG, WATERMARK, IDENTITY, STATE_POINTER, SNAPSHOT_POINTER].contains(&name)
 }
 
 /// Removes the files left by an interrupted restore. The staging directory is removed last, because
 /// its presence marks the restore as incomplete.
 fn remove_leftovers(root: &Path) -> io::Result<()> {
-    let (staging_dirs, moved): (Vec<String>, Vec<String>) =
-        names(root)?.into_iter().partition(|name| name.starts_with(RESTORE_PREFIX));
+    let (staging_dirs, moved): (Vec<String>, Vec<String>) = names(root)?
+        .into_iter()
+        .filter(|name| is_restore_file(name))
+        .partition(|name| is_generated_name(name, RESTORE_PREFIX));
     for name in moved.into_iter().chain(staging_dirs) {
         let path = root.join(&name);
         if path.is_dir() {

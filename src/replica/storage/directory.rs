@@ -40,6 +40,10 @@ const STATE_PREFIX: &str = "state-";
 const SNAPSHOT_PREFIX: &str = "snapshot-";
 /// The name prefix for the staging directory of a restore.
 pub(crate) const RESTORE_PREFIX: &str = "restore-";
+/// The prefixes of all directories that [`Directory::fresh`] names. The staging directory is last,
+/// because it marks the others as leftovers of a restore and must outlive them.
+pub(crate) const GENERATED_PREFIXES: [&str; 4] =
+    [STATE_PREFIX, SNAPSHOT_PREFIX, "receive-", RESTORE_PREFIX];
 /// The prefix of a restored node's bootstrap digest. It prevents the node from bootstrapping a
 /// cluster together with nodes that were not restored.
 pub(crate) const RESTORED: &str = "restored:";
@@ -262,7 +266,7 @@ impl Directory {
         }
         for entry in fs::read_dir(&self.root)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if name.starts_with(STATE_PREFIX) {
+            if is_generated_name(&name, STATE_PREFIX) {
                 return Err(corruption_error(format!(
                     "{STATE_POINTER} and {SNAPSHOT_POINTER} are missing; to use {name}, write that name to {STATE_POINTER}"
                 )));
@@ -277,9 +281,8 @@ impl Directory {
         for entry in fs::read_dir(&self.root)? {
             let path = entry?.path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            let is_managed = [STATE_PREFIX, SNAPSHOT_PREFIX, "receive-", RESTORE_PREFIX]
-                .iter()
-                .any(|start| name.starts_with(start));
+            let is_managed =
+                GENERATED_PREFIXES.iter().any(|prefix| is_generated_name(name, prefix));
             if is_managed && is_dir(&path) && !live.iter().flatten().any(|live| *live == path) {
                 fs::remove_dir_all(&path)?;
             }
@@ -370,10 +373,18 @@ pub(super) fn identity_in(root: &Path) -> Result<Option<Identity>, StartError> {
     }
 }
 
+/// Returns whether `name` is `prefix` followed by a random ID. Operators keep their own files in the
+/// data directory, so a prefix alone doesn't show that the server created a file.
+#[must_use]
+pub fn is_generated_name(name: &str, prefix: &str) -> bool {
+    let is_id = |id: &str| Uuid::try_parse(id).is_ok_and(|uuid| uuid.simple().to_string() == id);
+    name.strip_prefix(prefix).is_some_and(is_id)
+}
+
 /// Returns whether a directory contains an incomplete restore.
 pub(super) fn restore_is_unfinished(root: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(root)? {
-        if entry?.file_name().to_string_lossy().starts_with(RESTORE_PREFIX) {
+        if is_generated_name(&entry?.file_name().to_string_lossy(), RESTORE_PREFIX) {
             return Ok(true);
         }
     }

@@ -8,8 +8,9 @@ use std::io;
 use std::path::Path;
 
 use super::directory::{
-    CORRUPTION_MARKER, Directory, IDENTITY, Identity, REMOVED, RESTORE_PREFIX, SNAPSHOT_POINTER,
-    STATE_POINTER, identity_in, is_dir, restore_is_unfinished, sync_dir,
+    CORRUPTION_MARKER, Directory, GENERATED_PREFIXES, IDENTITY, Identity, REMOVED,
+    SNAPSHOT_POINTER, STATE_POINTER, identity_in, is_dir, is_generated_name, restore_is_unfinished,
+    sync_dir,
 };
 use crate::cluster::bootstrap;
 use crate::error::StartError;
@@ -165,17 +166,16 @@ fn lock_unless_member(root: &Path) -> Result<Directory, StartError> {
     }
 }
 
-/// Deletes the log and the state. A staging directory goes last, because it marks the other files
-/// as leftovers of a restore.
+/// Deletes the log and the state.
 fn remove_data(root: &Path) -> io::Result<()> {
     let files = [STATE_POINTER, SNAPSHOT_POINTER, CORRUPTION_MARKER, JOINING];
     for name in files.into_iter().chain(["log", "watermark", "confirmed"]) {
         remove(root, name)?;
     }
-    for prefix in ["state-", "snapshot-", "receive-", RESTORE_PREFIX] {
+    for prefix in GENERATED_PREFIXES {
         for entry in fs::read_dir(root)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if name.starts_with(prefix) {
+            if is_generated_name(&name, prefix) {
                 remove(root, &name)?;
             }
         }
@@ -207,7 +207,9 @@ mod tests {
         assert_eq!(Disk::inspect(root).unwrap(), Disk::Empty);
         enrollment(4).write(root).unwrap();
         assert_eq!(Enrollment::pending(root), Some(2));
-        for name in ["log", "state-1", "backups", "notes"] {
+        let state = format!("state-{}", uuid::Uuid::new_v4().simple());
+        let names = ["log", &state, "backups", "notes", "state-1", "restore-monday"];
+        for name in names {
             std::fs::create_dir(root.join(name)).unwrap();
         }
         let error = enrollment(5).write(root).unwrap_err();
@@ -219,8 +221,8 @@ mod tests {
         enrollment(5).write(root).unwrap();
         let member = Disk::Member { node_id: 5, is_bootstrapping: false };
         assert_eq!(Disk::inspect(root).unwrap(), member);
-        let kept = ["log", "state-1", "backups", "notes"].map(|name| root.join(name).exists());
-        assert_eq!(kept, [false, false, true, true]);
+        let kept = names.map(|name| root.join(name).exists());
+        assert_eq!(kept, [false, false, true, true, true, true]);
     }
 
     #[test]

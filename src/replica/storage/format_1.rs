@@ -82,13 +82,21 @@ pub(crate) fn sweep(directory: &Directory) -> io::Result<()> {
     }
     for entry in fs::read_dir(&log_dir)? {
         let path = entry?.path();
-        let is_copy = path.extension().is_some_and(|extension| extension == segments::EXTENSION);
-        if !is_copy && !path.ends_with(CURRENT) && !is_dir(&path) {
+        if path.file_name().is_some_and(|name| is_database_file(&name.to_string_lossy()))
+            && !is_dir(&path)
+        {
             fs::remove_file(path)?;
         }
     }
     // Remove this file last, so that an interrupted cleanup is resumed on the next startup.
     fs::remove_file(log_dir.join(CURRENT))
+}
+
+/// Returns whether RocksDB generates this file name. `CURRENT` is excluded.
+fn is_database_file(name: &str) -> bool {
+    let pattern = name.replace(|char: char| char.is_ascii_digit(), "");
+    let numbered = [".log", ".sst", ".dbtmp", "MANIFEST-", "OPTIONS-", "LOG.old."];
+    numbered.contains(&pattern.as_str()) || ["IDENTITY", "LOCK", "LOG"].contains(&name)
 }
 
 fn remove_copy(log_dir: &Path) -> io::Result<()> {

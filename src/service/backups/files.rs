@@ -10,12 +10,15 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use llm_config_archive::Reader;
+use llm_config_replica::is_generated_name;
 
 /// The largest ten-digit Unix timestamp (in the year 2286).
 const SECONDS_MAX: u64 = 9_999_999_999;
 const DIGITS: usize = 10;
 const EXTENSION: &str = ".backup";
 pub(super) const TEMPORARY: &str = ".tmp-";
+/// The file that stores a backup while `bootstrap --from` uploads it.
+pub const UPLOAD_FILE: &str = ".tmp-restore";
 /// Maximum number of backups in a listing. This exceeds any retention setting, so it only bounds
 /// memory use when the directory contains extra files.
 const LISTED_MAX: usize = 10_000;
@@ -92,7 +95,8 @@ pub(super) fn retain(dir: &Path, cluster_id: &str, keep: usize) -> io::Result<()
 pub(super) fn sweep(dir: &Path) -> io::Result<()> {
     for entry in entries(dir)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(TEMPORARY) {
+        let name = entry.file_name();
+        if name == UPLOAD_FILE || is_generated_name(&name.to_string_lossy(), TEMPORARY) {
             fs::remove_file(entry.path())?;
         }
     }
@@ -136,6 +140,7 @@ mod tests {
     fn retention_ignores_other_clusters_and_unrelated_files() {
         let dir = tempfile::tempdir().unwrap();
         let others = [
+            ".tmp-6000e21501e042f5ba986a36bfb39daf",
             ".tmp-1",
             "notes.txt",
             "8199999999-20270115T080000Z-r11.backup.part",

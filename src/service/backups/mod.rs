@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 
-pub use files::{Kept, stamp};
+pub use files::{Kept, UPLOAD_FILE, stamp};
 pub use stream::{BackupChunks, BackupStream};
 
 const BACKUP_DIR: &str = "backups";

@@ -29,7 +29,7 @@ pub(crate) const BOOTSTRAP_ROUTE: &str = "/internal/v1/bootstrap";
 pub(crate) const BOOTSTRAP_CONTENT_TYPE: &str = "application/octet-stream";
 /// Where an upload is stored. A restore ignores this directory, and a node deletes files with this
 /// prefix at startup.
-const UPLOAD: [&str; 2] = ["backups", ".tmp-restore"];
+const UPLOAD: [&str; 2] = ["backups", llm_config_service::backups::UPLOAD_FILE];
 
 struct Bootstrapper {
     settings: Settings,

@@ -177,7 +177,7 @@ async fn scheduled_backups_run_and_delete_incomplete_files() {
     let node = single_node().await;
     let dir = node.dir.path().join("node-1/backups");
     std::fs::create_dir(&dir).unwrap();
-    std::fs::write(dir.join(".tmp-left"), "half").unwrap();
+    std::fs::write(dir.join(".tmp-6000e21501e042f5ba986a36bfb39daf"), "half").unwrap();
     let closing = tokio_util::sync::CancellationToken::new();
     let backups = node.service.backups().clone();
     let running = tokio::spawn(backups.run(Some(Duration::from_secs(1)), closing.clone()));
