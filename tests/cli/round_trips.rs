@@ -57,3 +57,22 @@ fn dotenv_file_sync_keeps_last_valid_file() {
     cli.ok("delete n a-b");
     cli.wait_for_text(".env", "B='2'");
 }
+
+#[test]
+fn replacing_with_an_export_keeps_secrets() {
+    let cli = Cli::start();
+    cli.ok("set n k 1");
+    cli.ok("set n key hidden --string --secret");
+    for (options, format) in [("", "json"), ("-o yaml", "yaml"), ("--format dotenv", "dotenv")] {
+        let export = cli.ok(&format!("export n {options}")).stdout;
+        for mode in ["--yes", "--propose why"] {
+            let import =
+                cli.pipe(&format!("import n - --format {format} --replace {mode}"), &export);
+            import.exits(0, "0 deleted").says("kept the secrets that are not in the file: \"key\"");
+        }
+    }
+    cli.ok("get n key --reveal").prints("hidden");
+
+    cli.pipe("import n - --replace --yes --secret", r#"{"other":"x"}"#).exits(0, "2 deleted");
+    cli.ok("delete n --prefix other --yes").says("1 deleted");
+}

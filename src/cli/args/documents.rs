@@ -81,10 +81,10 @@ pub(crate) struct Import {
     /// Allow empty secrets.
     #[arg(long)]
     pub(crate) allow_empty: bool,
-    /// Delete keys that are not in the file, including secrets. Prompts for confirmation.
+    /// Delete keys that are not in the file. Prompts for confirmation.
     ///
-    /// A rollout is deleted only if its entry is deleted, and proposals are never deleted. With
-    /// --format, only keys that the format can represent are deleted.
+    /// Secrets are deleted only with --secret. A rollout is deleted only if its entry is deleted, and
+    /// proposals are never deleted. With --format, only keys that the format can represent are deleted.
     #[arg(long)]
     pub(crate) replace: bool,
     /// Limit --replace to keys with this prefix.

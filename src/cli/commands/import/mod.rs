@@ -99,6 +99,7 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         format: import.format,
         rollouts: import.include_rollouts,
         proposals: false,
+        secrets: import.secret,
     };
     let options = ApplyOptions {
         deletes: import.replace.then_some(scope),
@@ -163,7 +164,13 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
         secret: false,
     };
     let options = ApplyOptions {
-        deletes: Some(Scope { prefix, format: None, rollouts: true, proposals: true }),
+        deletes: Some(Scope {
+            prefix,
+            format: None,
+            rollouts: true,
+            proposals: true,
+            secrets: true,
+        }),
         skip_confirmation: args.yes,
         empty_secrets: false,
         several_transactions: args.in_parts,
@@ -200,14 +207,20 @@ async fn apply(
             bail!("{}; nothing was written", Layout::Entries.too_large(&step.key));
         }
         let mask_count = plan.masked;
-        let report_masked = || {
+        let report_secrets = || {
             if mask_count > 0 {
                 say!("secrets that are masked in the file were left unchanged ({mask_count})");
+            }
+            if !plan.kept.is_empty() {
+                let keys = list(plan.kept.iter().map(String::as_str));
+                say!(
+                    "kept the secrets that are not in the file: {keys}; use `delete` to remove a secret"
+                );
             }
         };
         if options.dry_run {
             plan.preview.print(session.output)?;
-            report_masked();
+            report_secrets();
             let mut parts = parts(plan.steps).into_iter();
             if let Some(part) = parts.next() {
                 let (compare, success) =
@@ -223,7 +236,7 @@ async fn apply(
         // Skip the confirmation prompt, since approvers review the deletes.
         if let Some(why) = options.propose {
             say!("{}", plan.preview.counts());
-            report_masked();
+            report_secrets();
             if plan.steps.is_empty() {
                 say!("no changes; nothing was proposed");
                 return Ok(());
@@ -256,7 +269,7 @@ async fn apply(
                 progress.keys.contains(key)
             })
             .await;
-            report_masked();
+            report_secrets();
             return Ok(());
         }
         let after = snapshot(client, destination).await?;

@@ -68,13 +68,17 @@ pub(super) struct Scope<'a> {
     pub(super) rollouts: bool,
     /// Whether pending proposals are deleted.
     pub(super) proposals: bool,
+    /// Whether secrets are deleted. Exports omit secrets, so a missing secret is normally not a
+    /// deletion.
+    pub(super) secrets: bool,
 }
 
 impl Scope<'_> {
     fn contains(self, key: &str, current: &Current) -> bool {
         key.starts_with(self.prefix)
+            && (self.secrets || !current.entry.secret)
             && match self.format {
-                // LiteLLM exports omit secrets, so a missing secret is not a deletion.
+                // A LiteLLM file references its secrets instead of containing them.
                 Some(FileFormat::Litellm) => litellm::has(key) && !current.entry.secret,
                 Some(FileFormat::Langfuse) => key.starts_with(langfuse::KEY),
                 _ => true,
@@ -90,6 +94,8 @@ pub(super) struct Plan {
     pub(super) masked: usize,
     /// Keys that are masked in the file but are not stored secrets, so their values are unknown.
     pub(super) unknown: Vec<String>,
+    /// Keys of secrets that are missing from the file, but are not deleted.
+    pub(super) kept: Vec<String>,
     /// Keys of secrets that would be empty.
     pub(super) blank: Vec<String>,
 }
@@ -159,6 +165,14 @@ pub(super) fn plan(
                 Some(Workflow::Proposal) if !scope.proposals => false,
                 _ => should_delete(key),
             };
+            let with_secrets = Scope { secrets: true, ..scope };
+            if !should_delete
+                && current.entry.secret
+                && !keys.contains(key.as_str())
+                && with_secrets.contains(key, current)
+            {
+                plan.kept.push(key.clone());
+            }
             if !should_delete || done.contains(key) {
                 continue;
             }
@@ -239,7 +253,8 @@ mod tests {
     const DESTINATION: Destination<'_> =
         Destination { namespace: "n", environment: "base", comment: "why", secret: false };
 
-    const ALL: Scope<'_> = Scope { prefix: "", format: None, rollouts: false, proposals: false };
+    const ALL: Scope<'_> =
+        Scope { prefix: "", format: None, rollouts: false, proposals: false, secrets: true };
 
     fn raw(text: &str) -> Box<RawValue> {
         serde_json::from_str(text).unwrap()
