@@ -317,7 +317,7 @@ impl Token {
 
     /// Applies the token's scope to the grants of its roles.
     pub fn permissions(&self, grants: Vec<Grant>) -> Permissions {
-        let permissions = Permissions { grants, within: self.scope.clone() };
+        let permissions = Permissions::new(grants, self.scope.clone());
         if self.inherits { permissions.with_inherited_reads() } else { permissions }
     }
 
@@ -381,9 +381,16 @@ pub struct Permissions {
     pub grants: Vec<Grant>,
     /// The principal's scope, which limits every grant.
     pub within: Scope,
+    /// The permissions without the reads that inheritance adds, or `None` if it adds nothing.
+    pub direct: Option<Box<Permissions>>,
 }
 
 impl Permissions {
+    /// Restricts grants to a principal's scope.
+    pub fn new(grants: Vec<Grant>, within: Scope) -> Self {
+        Self { grants, within, direct: None }
+    }
+
     /// Returns whether `action` is allowed in the given namespace and environment.
     pub fn allow(&self, action: Action, namespace: &Namespace, environment: Environment) -> bool {
         self.grant(action, |scope| scope.contains(namespace, environment))
@@ -576,7 +583,7 @@ mod tests {
     }
 
     fn permissions(actions: &[Action], role_scope: Scope, within: Scope) -> Permissions {
-        Permissions { grants: vec![Grant { actions: actions.to_vec(), scope: role_scope }], within }
+        Permissions::new(vec![Grant { actions: actions.to_vec(), scope: role_scope }], within)
     }
 
     use Environment::{Base, Production};
@@ -624,10 +631,10 @@ mod tests {
     #[test]
     fn cluster_wide_action_requires_unrestricted_scope() {
         let admin = Role::built_in()[0].grants.clone();
-        let all = Permissions { grants: admin.clone(), within: Scope::default() };
+        let all = Permissions::new(admin.clone(), Scope::default());
         assert!(all.allow_everywhere(Action::Auth));
         for within in [scope(&["a"], &[]), scope(&[], &[Base])] {
-            assert!(!Permissions { grants: admin.clone(), within }.allow_everywhere(Action::Auth));
+            assert!(!Permissions::new(admin.clone(), within).allow_everywhere(Action::Auth));
         }
     }
 

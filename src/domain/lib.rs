@@ -39,6 +39,7 @@ pub mod query;
 mod record;
 mod requests;
 pub mod restore;
+mod reveal;
 pub mod rollouts;
 mod rotation;
 pub mod schemas;

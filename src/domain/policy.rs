@@ -75,7 +75,7 @@ pub fn current_permissions<R: Reader + ?Sized>(
         (Some(token), None) => return Ok(Some(token.permissions(grants(reader, &token.roles)?))),
         (None, None) => {
             let grants = grants(reader, &authority.roles)?;
-            return Ok(Some(Permissions { grants, within: Scope::default() }));
+            return Ok(Some(Permissions::new(grants, Scope::default())));
         }
     };
     Ok(access.ok().map(|access| access.permissions))

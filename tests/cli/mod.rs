@@ -11,6 +11,7 @@ mod files;
 mod harness;
 mod hints;
 mod identity;
+mod inherited_secrets;
 mod inspect;
 mod mcp;
 mod ops;

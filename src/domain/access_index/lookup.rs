@@ -85,7 +85,7 @@ impl AccessIndex {
     /// Returns the permissions that roles grant within a scope. Unknown roles are ignored.
     pub fn permissions(&self, roles: &[String], within: Scope) -> Permissions {
         let roles = roles.iter().filter_map(|name| self.role(name));
-        Permissions { grants: roles.flat_map(|role| role.grants).collect(), within }
+        Permissions::new(roles.flat_map(|role| role.grants).collect(), within)
     }
 
     /// Returns the address's ban if it is active.
@@ -122,8 +122,7 @@ impl AccessIndex {
     /// Returns whether the operation would leave no token with permission to manage tokens.
     pub fn leaves_no_administrator(&self, operation: &Operation, now_ms: u64) -> bool {
         let grants_auth = |role: Role| {
-            Permissions { grants: role.grants, within: Scope::default() }
-                .allow_everywhere(Action::Auth)
+            Permissions::new(role.grants, Scope::default()).allow_everywhere(Action::Auth)
         };
         let is_admin_role = |name: &str| self.role(name).is_some_and(grants_auth);
         let is_admin_without = |token: &Token, lost_role: &str| {

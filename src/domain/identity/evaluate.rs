@@ -80,7 +80,7 @@ pub fn evaluate<R: Reader + ?Sized>(
     bindings.retain(|binding| !binding.is_expired(now_ms));
     for binding in &bindings {
         let (grants, within) = (grants(reader, &binding.roles)?, binding.scope.clone());
-        parts.push(Permissions { grants, within }.with_inherited_reads());
+        parts.push(Permissions::new(grants, within).with_inherited_reads());
     }
     let permissions = Permissions::union(parts);
     if permissions.grants.is_empty() {

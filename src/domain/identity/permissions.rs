@@ -75,7 +75,8 @@ impl Permissions {
     }
 
     /// Adds `read` in the environments that the principal's environments inherit from. Also adds
-    /// `reveal` there, unless the roles exclude those environments.
+    /// `reveal` there, unless the roles exclude those environments. [`Self::can_reveal`] limits
+    /// that permission to the values that are actually inherited.
     #[must_use]
     pub fn with_inherited_reads(mut self) -> Self {
         let inherited = self.within.inherited_environments();
@@ -99,8 +100,14 @@ impl Permissions {
             }
         }
         grants.extend(additions);
+        let direct = Some(Box::new(self.clone()));
         self.within.environments.extend(inherited);
-        Self { grants, ..self }
+        Self { grants, direct, ..self }
+    }
+
+    /// Returns the permissions without those that [`Self::with_inherited_reads`] added.
+    pub fn without_inherited(&self) -> &Self {
+        self.direct.as_deref().unwrap_or(self)
     }
 
     /// Returns the permissions that at least one of `parts` has.
@@ -108,15 +115,25 @@ impl Permissions {
         if parts.len() == 1 {
             return parts.remove(0);
         }
-        Self { grants: parts.iter().flat_map(Self::scoped_grants).collect(), ..Self::default() }
+        let direct = parts.iter().any(|part| part.direct.is_some()).then(|| {
+            Box::new(Self::union(parts.iter().map(Self::without_inherited).cloned().collect()))
+        });
+        Self {
+            grants: parts.iter().flat_map(Self::scoped_grants).collect(),
+            direct,
+            ..Self::default()
+        }
     }
 
     /// Removes the permissions that `limit` doesn't have.
     pub(super) fn limited_to(self, limit: &Self) -> Self {
+        let direct = (self.direct.is_some() || limit.direct.is_some()).then(|| {
+            Box::new(self.without_inherited().clone().limited_to(limit.without_inherited()))
+        });
         let limits = limit.scoped_grants();
         let grants = self.grants.iter();
         let grants =
             grants.flat_map(|grant| limits.iter().filter_map(|limit| grant.intersect(limit)));
-        Self { grants: grants.collect(), ..self }
+        Self { grants: grants.collect(), direct, ..self }
     }
 }

@@ -90,7 +90,7 @@ impl Service {
             self.authorize(context, &[AUTH]).await?;
             let grants = request.grants.iter().map(grant).collect::<Result<Vec<_>, _>>()?;
             let role = Role { name: request.name, description: request.description, grants };
-            let requested = Permissions { grants: role.grants.clone(), within: Scope::default() };
+            let requested = Permissions::new(role.grants.clone(), Scope::default());
             self.check_can_grant(context, &requested).await?;
             let operation = Operation::PutRole(role.clone());
             self.prevent_lockout(context, &operation).await?;
@@ -169,7 +169,8 @@ impl Service {
         context: &Context,
         requested: &Permissions,
     ) -> Result<()> {
-        match context.caller.rights.first_missing(requested) {
+        let own = &context.caller.rights;
+        match own.first_missing(requested).or_else(|| own.first_missing_reveal(requested)) {
             None => Ok(()),
             Some(excess) => {
                 let need = format!(

@@ -86,7 +86,16 @@ impl Service {
                 owner,
             };
             self.valid_command(context, Operation::CreateToken(token.clone()), None)?;
-            let granted = access.policy().token_rights(&token);
+            let mut granted = access.policy().token_rights(&token);
+            // A creator without access to the inherited environments can still grant the requested ones.
+            if context.caller.rights.first_missing(&granted).is_some() {
+                token.inherits = false;
+                granted = granted.without_inherited().clone();
+            }
+            if token.personal_owner().is_some() {
+                // The owner's limit on inherited secrets applies whenever the token is used.
+                granted.direct = Some(Box::default());
+            }
             self.check_can_grant(context, &granted).await?;
             let operation = Operation::CreateToken(token.clone());
             self.administer(context, operation, AuditKind::AuthTokenCreate, "").await?;

@@ -57,8 +57,11 @@ impl Service {
                 },
                 revision: Some(revision),
             })?;
-            let plaintext =
-                if request.reveal { self.reveal_entry(context, &entry).await? } else { None };
+            let plaintext = if request.reveal {
+                self.reveal_entry(context, &entry, address.environment).await?
+            } else {
+                None
+            };
             Ok(GetAnswer { entry, revealed: plaintext, revision })
         };
         self.counted_in(context, "get", env_label, work).await

@@ -95,7 +95,7 @@ impl Service {
             self.await_published(context, revision).await?;
             let mut revealed = BTreeMap::new();
             if !summary.secrets.is_empty() {
-                revealed = Box::pin(self.reveal_resolved(context, &summary)).await?;
+                revealed = Box::pin(self.reveal_resolved(context, &summary, &lookup)).await?;
             }
             Ok(ResolveAnswer {
                 layers: lookup.scope.layers,
@@ -189,6 +189,7 @@ impl Service {
         &self,
         context: &Context,
         summary: &Summary,
+        lookup: &Lookup,
     ) -> Result<BTreeMap<Key, Plaintext>> {
         let (mut secrets, view) = (summary.secrets.clone(), self.replica().view());
         // Key rotation replaces ciphertexts and deletes their keys without a new revision.
@@ -198,7 +199,9 @@ impl Service {
             }
         }
         drop(view);
-        let plaintexts = self.reveal(context, &secrets).await?;
+        // A previewed proposal can delete an override that still hides a secret.
+        let resolved_in = lookup.proposal.is_none().then_some(lookup.scope.environment);
+        let plaintexts = self.reveal(context, &secrets, resolved_in).await?;
         Ok(secrets.into_iter().map(|(address, _)| address.key).zip(plaintexts).collect())
     }
 }

@@ -1,7 +1,10 @@
 //! Lists the entries that a multi-tenant client starts from.
 
+use std::collections::HashMap;
+
 use llm_config_domain::tenants::{Position, TenantPattern};
-use llm_config_domain::{Address, Entry, query};
+use llm_config_domain::{Address, Entry, Permissions, query};
+use llm_config_replica::View;
 
 use super::read::needs;
 use crate::error::{Result, ServiceError};
@@ -63,21 +66,31 @@ impl Service {
             let staleness_ms =
                 staleness(self.replica())?.as_millis().try_into().unwrap_or(u64::MAX);
             let is_first = position.is_none();
+            let permissions = self.rights(context)?;
             let reading = self.on_view(context, move |view, revision| {
-                Ok((pattern.page(view, environment, position, limit)?, revision))
+                let (entries, next) = pattern.page(view, environment, position, limit)?;
+                let mut entries = match request.reveal {
+                    true => select_secrets(view, &permissions, entries)?,
+                    false => entries.into_iter().map(|entry| (entry, false)).collect(),
+                };
+                if request.reveal && request.after_revision.is_some() {
+                    skip_transient_masks(&mut entries);
+                }
+                Ok((entries, next, revision))
             });
-            let ((entries, next), revision) = reading.await?;
+            let (entries, next, revision) = reading.await?;
             if is_first && entries.is_empty() {
                 self.check_absence()?;
             }
 
-            let secrets = entries.iter().filter(|_| request.reveal).filter_map(|entry| {
+            let secrets = entries.iter().filter(|(_, reveal)| *reveal).filter_map(|(entry, _)| {
                 Some((entry.address.clone(), entry.value.as_ref()?.sealed()?.clone()))
             });
             let secrets: Vec<_> = secrets.collect();
-            let mut plaintexts = self.reveal(context, &secrets).await?.into_iter();
-            let items = entries.into_iter().map(|entry| {
-                let plaintext = if entry.is_secret() { plaintexts.next() } else { None };
+            let mut plaintexts =
+                self.reveal(context, &secrets, Some(environment)).await?.into_iter();
+            let items = entries.into_iter().map(|(entry, reveal)| {
+                let plaintext = if reveal { plaintexts.next() } else { None };
                 (entry, plaintext)
             });
             let next_cursor = next.map(|next| listing.cursor(&format_position(&cluster, next)));
@@ -95,6 +108,36 @@ impl Service {
         }
         Err(ServiceError::not_ready("multi-tenant configs require all nodes to be upgraded"))
     }
+}
+
+/// Pairs each entry with whether to reveal it. An overridden secret stays masked if the caller only
+/// inherits `reveal`, and is listed again when its override is deleted.
+fn select_secrets(
+    view: &View,
+    permissions: &Permissions,
+    entries: Vec<Entry>,
+) -> Result<Vec<(Entry, bool)>> {
+    let mut selected = Vec::with_capacity(entries.len());
+    for change in entries {
+        for entry in permissions.exposed_secret(view, &change)?.into_iter().chain([change]) {
+            let reveal = entry.is_secret()
+                && (!permissions.inherits_reveal(&entry.address)
+                    || permissions.can_reveal(view, &entry.address, entry.version)?);
+            selected.push((entry, reveal));
+        }
+    }
+    Ok(selected)
+}
+
+/// Removes a masked secret that a later change replaces or overrides. Clients apply one revision at a
+/// time, so they would briefly serve the mask as the value.
+fn skip_transient_masks(changes: &mut Vec<(Entry, bool)>) {
+    let name = |entry: &Entry| (entry.address.namespace.clone(), entry.address.key.clone());
+    let latest: HashMap<_, _> =
+        changes.iter().map(|(entry, _)| (name(entry), entry.revision)).collect();
+    changes.retain(|(entry, reveal)| {
+        *reveal || !entry.is_secret() || latest[&name(entry)] <= entry.revision
+    });
 }
 
 fn format_position(cluster: &str, Position { revision, after }: Position) -> String {

@@ -10,8 +10,8 @@ use std::time::Instant;
 
 use futures::future::try_join_all;
 use llm_config_domain::{
-    Action, Address, AuditKind, AuditTarget, Command, DataKey as StoredKey, Entry, JsonValue, MASK,
-    Need, Operation, Rejection, RequestId, Sealed, Value, key_ring, limits, query,
+    Action, Address, AuditKind, AuditTarget, Command, DataKey as StoredKey, Entry, Environment,
+    JsonValue, MASK, Need, Operation, Rejection, RequestId, Sealed, Value, key_ring, limits, query,
 };
 
 use super::{
@@ -176,11 +176,30 @@ impl Service {
     }
 
     /// Decrypts secrets in order. The access is recorded in the audit log before they are returned.
+    ///
+    /// `resolved_in` is the environment that resolved to these secrets. If that is the caller's own
+    /// environment, they aren't resolved again, so a concurrent write can't cause a denial.
     pub(crate) async fn reveal(
         &self,
         context: &Context,
         entries: &[(Address, Sealed)],
+        resolved_in: Option<Environment>,
     ) -> Result<Vec<Plaintext>> {
+        let permissions = self.rights(context)?;
+        for (at, sealed) in entries.iter().filter(|(at, _)| permissions.inherits_reveal(at)) {
+            let is_own =
+                |env| permissions.without_inherited().allow(Action::Reveal, &at.namespace, env);
+            if !resolved_in.is_some_and(is_own)
+                && !permissions.can_reveal(&self.replica().view(), at, sealed.version)?
+            {
+                let need = format!(
+                    "{}; inherited access doesn't cover overridden secrets or earlier versions",
+                    Need::at(Action::Reveal, at)
+                );
+                let (caller, address) = (&context.caller, Some(at.clone()));
+                return Err(self.deny_at(caller, Some(Action::Reveal), need, address).await);
+            }
+        }
         let needs: Vec<_> = entries.iter().map(|(at, _)| Need::at(Action::Reveal, at)).collect();
         self.authorize(context, &needs).await?;
         // Decrypt first so that the audit log only lists secrets that were actually readable.
@@ -208,9 +227,13 @@ impl Service {
         &self,
         context: &Context,
         entry: &Entry,
+        resolved_in: Environment,
     ) -> Result<Option<Plaintext>> {
         let Some(sealed) = entry.value.as_ref().and_then(Value::sealed) else { return Ok(None) };
-        Ok(self.reveal(context, &[(entry.address.clone(), sealed.clone())]).await?.pop())
+        Ok(self
+            .reveal(context, &[(entry.address.clone(), sealed.clone())], Some(resolved_in))
+            .await?
+            .pop())
     }
 }
 

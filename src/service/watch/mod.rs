@@ -106,12 +106,16 @@ pub struct Filter {
 }
 
 impl Filter {
+    fn is_tenant_pattern(&self) -> bool {
+        self.layers.is_some() && !self.namespace_prefix.is_empty()
+    }
+
     fn accepts(&self, change: &Change) -> bool {
         let address = &change.entry.address;
         let has_prefix = address.namespace.as_str().starts_with(&self.namespace_prefix);
         // A tenant pattern sets both layers and a prefix, and matches either.
         let has_namespace = self.layers.as_ref().map_or(has_prefix, |layers| {
-            layers.contains(&address.namespace) || has_prefix && !self.namespace_prefix.is_empty()
+            layers.contains(&address.namespace) || has_prefix && self.is_tenant_pattern()
         });
         has_namespace
             && self.environment.is_none_or(|environment| environment == address.environment)
@@ -335,7 +339,7 @@ impl Watcher {
             }
             if let Some(batch) = self.pending.pop_front() {
                 self.next = batch.revision.saturating_add(1);
-                let changes = self.select(&batch);
+                let changes = self.select(&batch)?;
                 if !changes.is_empty() {
                     self.hub.metrics.watch_events(changes.len());
                     self.unreported.get_or_insert(batch.revision);
@@ -376,8 +380,18 @@ impl Watcher {
         self.subscription.filter.accepts(change) && self.scope.shows(&change.entry.address)
     }
 
-    fn select(&self, batch: &WatchBatch) -> Vec<Change> {
-        batch.changes.iter().filter(|change| self.accepts(change)).cloned().collect()
+    fn select(&self, batch: &WatchBatch) -> Result<Vec<Change>> {
+        let mut changes = Vec::new();
+        for change in batch.changes.iter().filter(|change| self.accepts(change)) {
+            // A multi-tenant client reads plaintext only after an event for the secret itself.
+            if self.subscription.filter.is_tenant_pattern() {
+                changes.extend(
+                    self.scope.exposed_secret(change)?.filter(|secret| self.accepts(secret)),
+                );
+            }
+            changes.push(change.clone());
+        }
+        Ok(changes)
     }
 
     /// Buffers the pulled batches after reserving memory for them and for their encoded form.

@@ -59,7 +59,7 @@ impl Service {
                 required.clone(),
                 filter.environment,
             )
-            .with_session_check(self.replica());
+            .with_storage(self.replica());
             if let Some(need) = scope.denied() {
                 let environment = filter.environment.unwrap_or(Environment::Base);
                 let address = required.as_ref().map(|layers| layers[0].any_key(environment));

@@ -117,7 +117,7 @@ fn one_more_record_has_constant_cost() {
 
 #[test]
 fn queries_skip_other_tenants() {
-    let permissions = Permissions { grants: role("t").grants, within: Scope::default() };
+    let permissions = Permissions::new(role("t").grants, Scope::default());
     assert_flat(|store| {
         records_read(store, |state| {
             assert!(identity::subject_token(state, "t").unwrap().is_some());

@@ -65,7 +65,7 @@ impl Caller {
             Caller {
                 name: ANONYMOUS.into(),
                 principal: "".into(),
-                rights: Arc::new(Permissions { grants, within: Scope::default() }),
+                rights: Arc::new(Permissions::new(grants, Scope::default())),
                 proof: Proof::Anonymous,
                 authority: None,
                 kind: CallerKind::Person,

@@ -1,7 +1,7 @@
 //! Rechecks a watch's permissions whenever a record that they depend on changes, and closes the
 //! watch if access is revoked.
 
-use llm_config_domain::{Action, Address, Environment, Layers, Namespace};
+use llm_config_domain::{Action, Address, Change, Environment, Layers, Namespace};
 use llm_config_replica::{Replica, wall_clock_ms};
 use tokio::sync::watch;
 
@@ -17,7 +17,6 @@ pub struct WatchScope {
     environment: Option<Environment>,
     subscription: Subscription,
     changes: watch::Receiver<()>,
-    /// Set if the caller has a session.
     replica: Option<Replica>,
 }
 
@@ -50,10 +49,18 @@ impl WatchScope {
         });
     }
 
-    /// Also closes the watch when the caller signs out.
-    pub(crate) fn with_session_check(self, replica: &Replica) -> Self {
-        let session = self.caller.claims().and_then(|claims| claims.session.as_ref());
-        Self { replica: session.map(|_| replica.clone()), ..self }
+    /// Enables the checks that read storage: whether the caller has signed out, and whether a
+    /// deletion exposes a secret.
+    pub(crate) fn with_storage(self, replica: &Replica) -> Self {
+        Self { replica: Some(replica.clone()), ..self }
+    }
+
+    /// See [`llm_config_domain::Permissions::exposed_secret`].
+    pub(crate) fn exposed_secret(&self, change: &Change) -> Result<Option<Change>> {
+        let Some(replica) = self.replica.as_ref().filter(|_| change.entry.deleted()) else {
+            return Ok(None);
+        };
+        Ok(self.caller.rights.exposed_secret(&replica.view(), &change.entry)?.map(Change::of))
     }
 
     pub fn denied(&self) -> Option<String> {
@@ -83,7 +90,9 @@ impl WatchScope {
             return Ok(());
         }
         self.changes.mark_unchanged();
-        if let Some(replica) = &self.replica {
+        if let Some(replica) = &self.replica
+            && self.caller.claims().is_some_and(|claims| claims.session.is_some())
+        {
             self.caller = self.access.refresh_session(&self.caller, &replica.view(), now_ms)?;
         }
         self.subscribe(now_ms);

@@ -35,7 +35,9 @@ A scope restricts a role's grant or a token to certain namespaces and environmen
 - If both the grant and the token have a scope, a request must be within both scopes.
 - A cluster-wide permission takes effect only if neither the grant nor the token has a scope.
 - A read that inherits values from other environments requires `read` in each of those environments. A token or
-  binding that you restrict to an environment gets this permission automatically.
+  binding that you restrict to an environment gets this permission automatically, if you have it yourself.
+- Such a token or binding can reveal an inherited secret only while its own environment resolves to that secret.
+  Overridden secrets and earlier versions require `reveal` in the environment that stores them.
 - You can grant only the permissions that you have yourself.
 ";
 

@@ -155,3 +155,28 @@ async fn only_people_count_and_only_assigned_names_are_checks() {
         assert_eq!(approve(&node, &approver, &proposal).await.expect(200)["waits_for"], missing);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn development_binding_and_its_tokens_cannot_reveal_the_overridden_key() {
+    let (issuer, node) = start().await;
+    for (role, actions) in [("app", json!(["read", "reveal"])), ("issuer", json!(["auth"]))] {
+        let body = json!({"grants": [{"actions": actions}]});
+        node.put_as(ROOT, &format!("/api/v1/auth/roles/{role}"), &body).await.expect(200);
+    }
+    bind(&node, "app", "app", json!({"user": "u-1", "environments": ["development"]})).await;
+    bind(&node, "issuer", "issuer", json!({"user": "u-1"})).await;
+    for (key, env) in [("key", "base"), ("key", "development"), ("shared", "base")] {
+        let secret = json!({"value": env, "secret": true, "env": env});
+        node.put_as(ROOT, &format!("/api/v1/configs/app/{key}"), &secret).await.expect(201);
+    }
+    let ada = session(&node, &issuer, json!({})).await;
+    let with_base = json!({"roles": ["app"], "environments": ["base", "development"]});
+    request_token(&node, &ada, merged(json!({"service": true}), &with_base)).await.expect(403);
+    let service = json!({"roles": ["app"], "environments": ["development"], "service": true});
+    for token in
+        [create_token(&node, &ada, with_base).await, create_token(&node, &ada, service).await, ada]
+    {
+        node.get_as(&token, "/api/v1/configs/app/key?reveal=true").await.expect(403);
+        node.get_as(&token, "/api/v1/configs/app/shared?reveal=true").await.expect(200);
+    }
+}

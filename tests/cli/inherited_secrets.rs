@@ -1,0 +1,99 @@
+//! Tests that a token for one environment reveals only the secrets that the environment resolves to.
+
+use llm_config_client::{Client, Environment, v1};
+use llm_config_tests::wait_until;
+use serde_json::Value;
+
+use super::harness::Cli;
+
+/// Stores `key` in three environments and `shared` in base, and creates the token `kiosk` for edge.
+fn start() -> Cli {
+    let cli = Cli::secured();
+    for environment in ["base", "production", "edge"] {
+        cli.ok(&format!("set shop key sk-{environment} --string --secret --env {environment}"));
+    }
+    cli.ok("set shop shared sk-old --string --secret");
+    cli.ok("set shop shared sk-shared --string --secret");
+    cli.ok("role put app --grant read,reveal");
+    cli.add_token("kiosk", "--role app --env edge");
+    cli
+}
+
+#[test]
+fn overridden_secrets_and_earlier_versions_are_denied() {
+    let cli = start();
+    let reveal = |line: &str| cli.pipe(&format!("--token-file kiosk {line} --reveal"), "");
+    let proposal = cli.ok("delete shop key --env edge --propose why").stdout;
+    for line in [
+        &format!("resolve shop --env edge --change {proposal}"),
+        "get shop key",
+        "get shop key --env production",
+        "get shop key --env production --resolve",
+        "get other,shop key --env production --resolve",
+        "get shop shared --version 1",
+        "resolve shop --env production",
+        "resolve other,shop",
+    ] {
+        reveal(line).exits(1, "PERMISSION_DENIED").omits("sk-");
+    }
+    reveal("resolve shop --env edge").ok().prints("sk-edge").prints("sk-shared");
+    reveal("get shop shared").ok().prints("sk-shared");
+    cli.ok("--token-file kiosk get shop key --env production").prints("********");
+
+    cli.ok("delete shop key --env edge");
+    reveal("get shop key --env production").ok().prints("sk-production");
+    reveal("get shop key").exits(1, "PERMISSION_DENIED");
+}
+
+#[test]
+fn tenants_receive_a_masked_secret_when_its_override_is_deleted() {
+    let (cli, runtime) = (start(), tokio::runtime::Runtime::new().unwrap());
+    let client =
+        Client::builder().endpoint(&cli.endpoints).token(cli.read("kiosk")).build().unwrap();
+    let list = |after_revision| {
+        let (namespace, environment) = ("t/*,shop".into(), "edge".into());
+        let request = v1::ListTenantEntriesRequest {
+            namespace,
+            environment,
+            after_revision,
+            reveal: true,
+            ..Default::default()
+        };
+        let mut request = tonic::Request::new(request);
+        let bearer = format!("Bearer {}", cli.read("kiosk"));
+        request.metadata_mut().insert("authorization", bearer.parse().unwrap());
+        let page = runtime.block_on(async {
+            let url = format!("http://{}", cli.endpoints);
+            let channel = tonic::transport::Endpoint::new(url).unwrap().connect_lazy();
+            v1::tenant_service_client::TenantServiceClient::new(channel)
+                .list_tenant_entries(request)
+                .await
+        });
+        let items = page.unwrap().into_inner().items;
+        Vec::from_iter(
+            items.iter().map(|entry| serde_json::from_slice::<String>(&entry.value).unwrap()),
+        )
+    };
+    assert_eq!(list(None), ["********", "sk-shared", "********", "sk-edge"]);
+    assert_eq!(list(Some(0)), ["sk-edge", "sk-shared"]);
+
+    let live = client.namespace("t/*,shop").environment(Environment::Edge).live::<Value>();
+    let tenants = runtime.block_on(live.reveal().tenants()).unwrap();
+    let key = || tenants.get("a").unwrap()["key"].clone();
+    for (deleted, expected) in [("edge", "sk-production"), ("production", "sk-base")] {
+        let before = key();
+        cli.ok(&format!("delete shop key --env {deleted}"));
+        wait_until("the deletion arrives", || key() != before);
+        assert_eq!(key(), expected);
+    }
+}
+
+#[test]
+fn provisioner_without_base_creates_a_token_without_base() {
+    let cli = start();
+    cli.ok("role put provisioner --grant auth --grant read@shop:production");
+    cli.add_token("ci", "--role provisioner");
+    cli.add_token("web", "--token-file ci --role viewer --namespace shop --env production");
+    cli.ok("--token-file web get shop key --env production");
+    cli.fails("--token-file web get shop key", 1, "PERMISSION_DENIED");
+}
