@@ -155,3 +155,24 @@ fn litellm_import_matches_litellm_parser() {
     replace.exits(0, "1 added, 0 changed, 2 deleted");
     assert_eq!(cli.get("prompt/greet").status, 200);
 }
+
+#[test]
+fn dry_runs_mask_plaintext_credentials() {
+    let cli = Cli::start();
+    let models = "model_list: [{model_name: m, litellm_params: {model: gpt, api_key: SECRET}}]";
+    for (format, file) in [
+        ("litellm", models),
+        ("dotenv", "MODEL=gpt\nOPENAI_API_KEY=SECRET\nDB=postgres://u:SECRET@db/x"),
+        ("json", r#"{"client": {"model": "gpt", "headers": {"x-api-key": "SECRET"}}}"#),
+    ] {
+        let import = |options: &str, file: &str| {
+            cli.pipe(&format!("import n - --format {format} {options}"), file).ok().omits("SECRET")
+        };
+        for output in ["table", "json", "yaml"] {
+            import(&format!("--dry-run -o {output}"), file).prints("gpt").prints("********");
+        }
+        import("", file);
+        import("--dry-run", &file.replace("SECRET", "SECRET2")).prints("******** (changed)");
+    }
+    cli.pipe("import n - --replace --dry-run", "{}").ok().prints("5 deleted").omits("SECRET");
+}

@@ -12,26 +12,11 @@ use serde_json::value::RawValue;
 
 use crate::formats::warnings::Warnings;
 use crate::formats::yaml;
+use crate::output::redact::is_credential;
 
 pub(crate) const MODELS: &str = "model_list";
 const NAME: &str = "model_name";
 const KEY: &str = "model/";
-/// Field name suffixes that indicate a credential.
-const CREDENTIALS: [&str; 11] = [
-    "api_key",
-    "secret",
-    "secret_key",
-    "access_key",
-    "master_key",
-    "password",
-    "access_token",
-    "api_token",
-    "auth_token",
-    "auth_value",
-    "authorization",
-];
-/// The prefix that LiteLLM uses for environment variable references.
-const VARIABLE: &str = "os.environ/";
 
 const PLAINTEXT_CREDENTIAL: &str = "this credential is visible to anyone who can read the entry; use os.environ/NAME and set NAME in LiteLLM's environment";
 const INCLUDE: &str = "included files are not imported automatically; import them separately";
@@ -83,21 +68,6 @@ fn warn_about_credentials(tree: &Tree, path: &str, warnings: &mut Warnings) {
         }
         Tree::Plain(_) | Tree::String(_) => {}
     }
-}
-
-/// Returns true if a string looks like an API key or password, based on its field name or contents.
-pub(crate) fn is_credential(name: &str, text: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    !text.is_empty()
-        && !text.contains(VARIABLE)
-        && (CREDENTIALS.iter().any(|end| name.ends_with(end)) || has_password(text))
-}
-
-/// Returns true for a URL with a password, such as `postgresql://user:password@host/database`.
-fn has_password(text: &str) -> bool {
-    let host = text.split_once("://").and_then(|(_, rest)| rest.split(['/', ' ']).next());
-    let user = host.and_then(|host| host.rsplit_once('@'));
-    user.is_some_and(|(user, _)| user.contains(':'))
 }
 
 /// Groups deployments by model name, preserving their order.

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::args::Format;
+use crate::output::redact::mask_credentials;
 use crate::output::view::EntryView;
 use crate::output::{Output, Paint, cell, name, sanitize};
 
@@ -60,6 +61,9 @@ impl Preview {
             }
             (Some(_), Some(_)) => "change",
         };
+        let old = before.filter(|_| !was_secret).map(|state| &*state.value);
+        let new = after.filter(|_| !is_secret).map(|(value, _)| value);
+        let [old, new] = mask_credentials(key, [old, new]);
         self.changes.push(Change {
             action,
             namespace: namespace.to_owned(),
@@ -67,8 +71,8 @@ impl Preview {
             environment: environment.to_owned(),
             version: before.map_or(0, |state| state.version),
             secret,
-            before: before.filter(|_| !was_secret).map(|state| state.value.clone()),
-            after: after.filter(|_| !is_secret).map(|(value, _)| value.to_owned()),
+            before: old,
+            after: new,
         });
     }
 

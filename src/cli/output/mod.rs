@@ -7,6 +7,7 @@ macro_rules! say {
 }
 
 pub(crate) mod diff;
+pub(crate) mod redact;
 pub(crate) mod view;
 
 use std::borrow::Cow;

@@ -18,7 +18,6 @@ use crate::commands::workflow::Workflow;
 use crate::commands::{changes, value};
 use crate::error::{Usage, rejected_operation};
 use crate::formats::document::{self, Entries};
-use crate::formats::litellm;
 use crate::formats::size::Layout;
 use crate::output;
 use crate::session::{Session, dry_run};
@@ -79,7 +78,8 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         );
     }
     let is_credential = |(key, value): &&(String, Box<RawValue>)| {
-        value.get().starts_with('"') && litellm::is_credential(key, value.get().trim_matches('"'))
+        value.get().starts_with('"')
+            && output::redact::is_credential(key, value.get().trim_matches('"'))
     };
     let credential_keys: Vec<&str> = match import.secret {
         true => Vec::new(),
