@@ -8,6 +8,7 @@ use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue, MetadataMap};
 use tonic::{Request, Response, Status};
 use tracing::Instrument as _;
 
+use crate::cache_fallback::CacheFallback;
 use crate::connect_error::describe_hangup;
 use crate::discovery::Discovery;
 use crate::error::{Error, Rejection};
@@ -16,6 +17,7 @@ use crate::nodes::Nodes;
 use crate::options::Options;
 use crate::retry::{Failure, backoff, classify};
 use crate::token::{Bearer, Credential, Retry};
+use crate::v1::cluster_service_client::ClusterServiceClient;
 use crate::v1::config_service_client::ConfigServiceClient;
 use crate::v1::{self, Consistency, Entry, ReadOptions};
 
@@ -46,6 +48,7 @@ pub struct Client {
     fail_fast: bool,
     force: bool,
     bypass: Option<Arc<str>>,
+    cache_fallback: Option<Arc<CacheFallback>>,
 }
 
 #[derive(Debug)]
@@ -190,6 +193,7 @@ impl Client {
             fail_fast: false,
             force: false,
             bypass: None,
+            cache_fallback: None,
         })
     }
 
@@ -215,6 +219,36 @@ impl Client {
     #[must_use]
     pub fn bypass(&self, reason: &str) -> Self {
         Self { bypass: Some(reason.into()), ..self.clone() }
+    }
+
+    /// Returns a clone of this client whose reads are linearizable unless they have read options.
+    /// Without a quorum, the client calls `warn` and reads from a node's cache.
+    #[doc(hidden)] // for the CLI, which starts a new session for every command
+    #[must_use]
+    pub fn prefer_linearizable(&self, warn: fn()) -> Self {
+        let fallback = CacheFallback::new(self.shared.options.timeout, warn);
+        Self { cache_fallback: Some(Arc::new(fallback)), ..self.clone() }
+    }
+
+    /// Returns whether at least one node responds, and no responding node has a leader.
+    async fn has_lost_quorum(&self, timeout: Duration) -> bool {
+        let mut has_response = false;
+        for address in self.nodes().addresses() {
+            let attempt = |link, request| async move {
+                ClusterServiceClient::new(link).status(request).await
+            };
+            let call =
+                self.call_out_of_band(Some(&address), None, timeout, v1::StatusRequest {}, attempt);
+            match call.await.1 {
+                Ok(status) if status.leader_id.is_some() => return false,
+                Ok(_) => {
+                    has_response = true;
+                    self.nodes().mark_healthy(&address);
+                }
+                Err(_) => self.nodes().mark_unresponsive(&address),
+            }
+        }
+        has_response
     }
 
     /// Returns the highest revision this client has seen. Reads in this session never return older
@@ -301,13 +335,39 @@ impl Client {
         dry_run(TxnRequest) -> TxnResponse;
     }
 
+    pub(crate) async fn read<Req, Resp, F, Fut>(
+        &self,
+        effect: &Effect,
+        mut request: Req,
+        attempt: F,
+    ) -> Result<Response<Resp>, Error>
+    where
+        Req: Read,
+        F: Fn(Link, Request<Req>) -> Fut,
+        Fut: Future<Output = Result<Response<Resp>, Status>>,
+    {
+        if let Some(fallback) = &self.cache_fallback
+            && request.options().is_none()
+            && !fallback.is_active()
+        {
+            let mut latest = request.clone();
+            *latest.options() = Some(linearizable(None));
+            tokio::select! {
+                result = self.read_in_session(effect, latest, &attempt) => return result,
+                () = Box::pin(fallback.activate_when(|timeout| self.has_lost_quorum(timeout))) => {}
+            }
+            self.shared.failed_reads.store(0, Ordering::Relaxed);
+        }
+        self.read_in_session(effect, request, &attempt).await
+    }
+
     /// Performs a read with session consistency.
     ///
     /// If the cluster was restored from a backup, it may be behind the session's revision, and
     /// reads that wait for that revision would keep timing out. To recover, every other read is
     /// made linearizable after two consecutive failures, which reveals the cluster's actual
     /// revision.
-    pub(crate) async fn read<Req, Resp, F, Fut>(
+    async fn read_in_session<Req, Resp, F, Fut>(
         &self,
         effect: &Effect,
         mut request: Req,

@@ -40,6 +40,7 @@
 
 mod backup;
 mod builder;
+mod cache_fallback;
 mod changes;
 mod client;
 mod connect_error;

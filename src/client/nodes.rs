@@ -164,6 +164,10 @@ impl Nodes {
         state.nodes.iter_mut().min_by_key(rank).map(Node::pick)
     }
 
+    pub(crate) fn addresses(&self) -> Vec<Arc<str>> {
+        self.lock().nodes.iter().map(|node| Arc::clone(&node.address)).collect()
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.lock().nodes.len()
     }

@@ -2,6 +2,7 @@
 
 mod backups;
 mod commands;
+mod consistency;
 mod contexts;
 mod documents;
 mod edit;

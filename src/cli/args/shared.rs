@@ -30,9 +30,16 @@ impl Consistency {
 
 #[derive(Debug, Args)]
 pub(crate) struct Read {
-    /// Read consistency.
-    #[arg(long, value_enum, default_value_t = Consistency::Cached)]
-    pub(crate) consistency: Consistency,
+    /// Read consistency. By default, reads are linearizable, and fall back to cached with a warning
+    /// if the cluster has no quorum.
+    #[arg(long, value_enum)]
+    consistency: Option<Consistency>,
+}
+
+impl Read {
+    pub(crate) fn options(&self) -> Option<v1::ReadOptions> {
+        self.consistency.map(Consistency::options)
+    }
 }
 
 #[derive(Debug, Args)]

@@ -64,7 +64,7 @@ async fn list(session: &Session, args: ListAudit) -> anyhow::Result<()> {
     let request = v1::ListAuditRequest {
         oldest_first,
         limit: limit.min(PAGE_LIMIT),
-        read: Some(read.consistency.options()),
+        read: read.options(),
         ..request(filter)?
     };
     let mut records: Vec<AuditRecordView> = Vec::new();

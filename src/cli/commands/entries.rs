@@ -26,7 +26,7 @@ pub(crate) async fn get(session: &Session, args: args::Get) -> anyhow::Result<()
         namespace: args.target.namespace,
         key: args.target.key,
         environment: session.global.environment(),
-        read: Some(args.read.consistency.options()),
+        read: args.read.options(),
         resolve: args.resolve,
         version: args.version,
         reveal: args.reveal,
@@ -94,7 +94,7 @@ pub(crate) async fn delete(session: &Session, args: args::DeleteEntries) -> anyh
 
 pub(crate) async fn list(session: &Session, args: args::ListEntries) -> anyhow::Result<()> {
     let args::ListEntries { list: args, all } = args;
-    let read = args.read.consistency.options();
+    let read = args.read.options();
     let mut entries = pagination::all(async |cursor| {
         let request = v1::ListRequest {
             namespace: args.namespace.clone(),
@@ -102,7 +102,7 @@ pub(crate) async fn list(session: &Session, args: args::ListEntries) -> anyhow::
             prefix: args.prefix.clone(),
             limit: PAGE_LIMIT,
             cursor,
-            read: Some(read),
+            read,
         };
         let page = session.client.list(request).await?;
         Ok((page.items, page.next_cursor))
@@ -120,13 +120,13 @@ pub(crate) async fn list(session: &Session, args: args::ListEntries) -> anyhow::
 }
 
 pub(crate) async fn namespaces(session: &Session, args: args::Namespaces) -> anyhow::Result<()> {
-    let read = args.read.consistency.options();
+    let read = args.read.options();
     let items = pagination::all(async |cursor| {
         let request = v1::ListNamespacesRequest {
             prefix: args.prefix.clone(),
             limit: NAMESPACES_PAGE_LIMIT,
             cursor,
-            read: Some(read),
+            read,
         };
         let page = session.client.list_namespaces(request).await?;
         Ok((page.items, page.next_cursor))
@@ -146,7 +146,7 @@ pub(crate) async fn namespaces(session: &Session, args: args::Namespaces) -> any
 }
 
 pub(crate) async fn history(session: &Session, args: args::ReadTarget) -> anyhow::Result<()> {
-    let read = args.read.consistency.options();
+    let read = args.read.options();
     let result = pagination::all(async |cursor| {
         let request = v1::HistoryRequest {
             namespace: args.target.namespace.clone(),
@@ -154,7 +154,7 @@ pub(crate) async fn history(session: &Session, args: args::ReadTarget) -> anyhow
             environment: session.global.environment(),
             limit: PAGE_LIMIT,
             cursor,
-            read: Some(read),
+            read,
         };
         let page = session.client.history(request).await?;
         Ok((page.items, page.next_cursor))
@@ -290,7 +290,7 @@ pub(crate) async fn diff(session: &Session, args: args::Diff) -> anyhow::Result<
         to: args.to,
         environment_from: args.env_from.unwrap_or_default(),
         environment_to: args.env_to.unwrap_or_default(),
-        read: Some(args.read.consistency.options()),
+        read: args.read.options(),
     };
     let response = session.client.diff(request).await?;
     let view = DiffView {
@@ -307,7 +307,7 @@ pub(crate) async fn resolve(session: &Session, args: args::Resolve) -> anyhow::R
     let request = v1::ResolveRequest {
         namespace: args.namespace,
         environment: session.global.environment(),
-        read: Some(args.read.consistency.options()),
+        read: args.read.options(),
         reveal: args.reveal,
     };
     // The previewed proposal may be the one that starts a rollout.

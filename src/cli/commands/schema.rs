@@ -60,7 +60,7 @@ async fn get(session: &Session, args: ReadTarget) -> anyhow::Result<()> {
     let request = v1::GetSchemaRequest {
         namespace: args.target.namespace,
         key: args.target.key,
-        read: Some(args.read.consistency.options()),
+        read: args.read.options(),
     };
     let response = session.client.get_schema(request).await?;
     let schema = Schema::from(response.schema.context("the response is missing the schema")?);
@@ -75,14 +75,14 @@ async fn get(session: &Session, args: ReadTarget) -> anyhow::Result<()> {
 }
 
 async fn list(session: &Session, args: List) -> anyhow::Result<()> {
-    let read = args.read.consistency.options();
+    let read = args.read.options();
     let schemas = pagination::all(async |cursor| {
         let request = v1::ListSchemasRequest {
             namespace: args.namespace.clone(),
             prefix: args.prefix.clone(),
             limit: PAGE_LIMIT,
             cursor,
-            read: Some(read),
+            read,
         };
         let page = session.client.list_schemas(request).await?;
         Ok((page.items, page.next_cursor))

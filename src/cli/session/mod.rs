@@ -74,7 +74,12 @@ impl Session {
             Credentials { token_file: Some(path), .. } => options.token_file(path),
             Credentials { token: None, token_file: None } => options,
         };
-        let mut client = Client::with_options(&global.endpoints, options.clone())?;
+        let mut client = Client::with_options(&global.endpoints, options.clone())?
+            .prefer_linearizable(|| {
+                say!(
+                    "warning: the cluster has no quorum; trying a cached read, which can be stale"
+                );
+            });
         if let Some(reason) = command.bypass_reason() {
             client = client.bypass(reason);
         }

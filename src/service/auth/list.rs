@@ -27,6 +27,7 @@ impl Service {
     /// Lists all tokens that the caller manages, sorted by ID.
     pub async fn tokens(&self, context: &Context) -> Result<Vec<Token>> {
         let work = async {
+            self.try_catch_up(context).await;
             let Some(user) = self.authorize_tokens(context).await? else {
                 return self.on_view(context, |view, _| Ok(policy::tokens(view)?)).await;
             };
@@ -173,6 +174,7 @@ impl Service {
     ) -> Result<Vec<T>> {
         let work = async {
             self.authorize(context, &[AUTH]).await?;
+            self.try_catch_up(context).await;
             self.on_view(context, move |view, _| read(view)).await
         };
         self.counted(context, operation, work).await

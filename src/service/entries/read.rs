@@ -132,6 +132,16 @@ impl Service {
         Ok(())
     }
 
+    /// Catches up before a read that has no consistency option, so that a script sees its own writes.
+    /// Without a leader, the read uses the local state.
+    pub(crate) async fn try_catch_up(&self, context: &Context) {
+        if self.replica().leader_id().is_some() {
+            // Leave time for the read itself.
+            let timeout = context.deadline.saturating_duration_since(Instant::now()) / 2;
+            drop(self.catch_up(Instant::now() + timeout).await);
+        }
+    }
+
     /// Waits until the applied state meets the freshness requirements, or returns an error.
     async fn await_freshness(&self, context: &Context, read: &ReadOptions) -> Result<()> {
         let replica = self.replica();

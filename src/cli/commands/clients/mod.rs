@@ -17,12 +17,12 @@ pub(crate) use wait::{Written, wait};
 
 pub(crate) async fn run(session: &Session, args: Clients) -> anyhow::Result<()> {
     // A lagging node would report a stale revision to wait for.
-    let consistency = args.wait.limit.map_or(args.read.consistency, |_| Consistency::Linearizable);
+    let read = args.wait.limit.map(|_| Consistency::Linearizable.options()).or(args.read.options());
     let request = v1::ListClientsRequest {
         namespace: args.namespace.unwrap_or_default(),
         environment: session.global.env.clone().unwrap_or_default(),
         state: args.state.unwrap_or_default(),
-        read: Some(consistency.options()),
+        read,
     };
     let first = list(&session.client, &request).await?;
     let Some(mut condition) = WaitCondition::of(&args.wait, first.revision, Write::Any) else {

@@ -13,7 +13,7 @@ use llm_config_client::v1::txn_op::{Delete, Op};
 use llm_config_client::{Environment, Error, v1};
 use llm_config_values::rollout::{Labels, PREFIX};
 
-use crate::args::{Consistency, ProposeOrWait, Rollouts, StartRollout, Target, UpdateRollout};
+use crate::args::{ProposeOrWait, Rollouts, StartRollout, Target, UpdateRollout};
 use crate::commands::changes;
 use crate::commands::clients::{self, Written};
 use crate::error::rejection;
@@ -51,7 +51,7 @@ async fn execute(session: &Session, command: Rollouts) -> anyhow::Result<()> {
             print(session, response.map_err(explain_not_found)?).map(drop)
         }
         Rollouts::Resume { update, .. } => {
-            let before = fetch(session, &update.target, None, Consistency::Linearizable).await?;
+            let before = fetch(session, &update.target, None).await?;
             print(session, client.resume_rollout(request(session, update)).await?)?;
             let reason = one_line(&before.reason);
             say!(
@@ -104,24 +104,19 @@ pub(crate) fn alert_labels(labels: Labels) -> v1::AlertLabels {
     v1::AlertLabels { labels: labels.into_iter().collect() }
 }
 
-async fn fetch(
-    session: &Session,
-    target: &Target,
-    id: Option<u64>,
-    consistency: Consistency,
-) -> anyhow::Result<v1::Rollout> {
+async fn fetch(session: &Session, target: &Target, id: Option<u64>) -> anyhow::Result<v1::Rollout> {
     let request = v1::GetRolloutRequest {
         namespace: target.namespace.clone(),
         key: target.key.clone(),
         environment: session.global.environment(),
         id,
-        read: Some(consistency.options()),
+        read: None,
     };
     session.client.get_rollout(request).await.map_err(explain_not_found)
 }
 
 async fn get(session: &Session, target: Target, id: Option<u64>) -> anyhow::Result<()> {
-    let rollout = fetch(session, &target, id, Consistency::Cached).await?;
+    let rollout = fetch(session, &target, id).await?;
     session.output.print_text(&RolloutView::from(rollout.clone()), |_| show::details(&rollout))
 }
 
