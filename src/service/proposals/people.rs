@@ -54,7 +54,8 @@ impl Person {
     }
 
     /// Returns whether `caller` is this person or uses one of their personal tokens. A token without
-    /// an owner is identified by its name. Always returns false if authentication is disabled.
+    /// an owner is identified by its name, and `ada` is the same person as `ada@example.com`. Always
+    /// returns false if authentication is disabled.
     pub fn is(&self, caller: &Caller) -> bool {
         match (&self.user, &caller.user) {
             _ if caller.principal.is_empty() => false,
@@ -63,7 +64,11 @@ impl Person {
             }
             (None, Some(user)) if self.legacy_subject() == Some(&user.subject) => true,
             _ => {
-                *self.principal == *caller.principal || self.name.eq_ignore_ascii_case(&caller.name)
+                *self.principal == *caller.principal
+                    || self.name.eq_ignore_ascii_case(&caller.name)
+                    || caller.kind != CallerKind::Service
+                        && (is_mailbox_of(&self.name, &caller.name)
+                            || is_mailbox_of(&caller.name, &self.name))
             }
         }
     }
@@ -71,6 +76,10 @@ impl Person {
     fn legacy_subject(&self) -> Option<&str> {
         self.principal.strip_prefix("jwt:")
     }
+}
+
+fn is_mailbox_of(name: &str, email: &str) -> bool {
+    email.split_once('@').is_some_and(|(mailbox, _)| name.eq_ignore_ascii_case(mailbox))
 }
 
 impl Approval {

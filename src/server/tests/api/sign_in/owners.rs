@@ -116,13 +116,22 @@ async fn authors_cannot_approve_with_another_credential() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_equal_token_names_are_one_person() {
+async fn unowned_token_is_the_person_with_its_name_or_mailbox() {
     let (issuer, node) = start().await;
     let alex = || create_token(&node, ROOT, json!({"name": "alex"}));
     let proposal = propose(&node, &alex().await).await;
     approve(&node, &alex().await, &proposal).await.problem(403, "PERMISSION_DENIED");
     let partner = issuer.token(&json!({"email": "alex@partner.example"}));
+    approve(&node, &partner, &proposal).await.problem(403, "PERMISSION_DENIED");
+
+    let proposal = propose(&node, &partner).await;
+    approve(&node, &alex().await, &proposal).await.problem(403, "PERMISSION_DENIED");
+    let namesake = issuer.token(&json!({"sub": "u-2", "email": "alex@example.com"}));
+    approve(&node, &namesake, &proposal).await.expect(200);
+
+    let proposal = propose(&node, ROOT).await;
     approve(&node, &partner, &proposal).await.expect(200);
+    assert_contains(&approve(&node, &alex().await, &proposal).await.text(), "twice");
 }
 
 #[tokio::test(flavor = "multi_thread")]
