@@ -41,3 +41,14 @@ fn manages_bindings_blocks_and_logins() {
     cli.pipe("login --no-browser", &format!("lcs_{:072}", 0)).exits(1, "the login code is invalid");
     assert_contains(&cli.ok("logout").stderr, "not logged in");
 }
+
+#[test]
+fn revoking_a_subject_token_warns_about_groups() {
+    let cli = Cli::secured();
+    let revoke = |options: &str| {
+        let token = cli.json(&format!("token create ada --role viewer {options}"));
+        cli.ok(&format!("token revoke {}", token["id"].as_str().unwrap()))
+    };
+    revoke("--subject ada@example.com").says("warning: ada@example.com still has any access");
+    revoke("").omits("warning");
+}

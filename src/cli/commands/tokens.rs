@@ -21,14 +21,29 @@ pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()
             session.output.print(&tokens, |tokens| tokens_table(tokens))
         }
         Tokens::Revoke { id, force } => {
+            let subject = subject(session, &id).await;
             session
                 .forced(force.force)
                 .revoke_token(v1::RevokeTokenRequest { id: id.clone() })
                 .await?;
             say!("revoked token {id}");
+            if let Some(subject) = subject {
+                say!(
+                    "warning: {subject} still has any access that their groups grant; to remove all access, run `llm-config user block`"
+                );
+            }
             Ok(())
         }
     }
+}
+
+/// Returns the user that a token was created for with `--subject`. A slow lookup is abandoned, because
+/// a revocation can be urgent.
+async fn subject(session: &Session, id: &str) -> Option<String> {
+    let list = session.client.list_tokens(v1::ListTokensRequest {});
+    let tokens =
+        tokio::time::timeout(std::time::Duration::from_secs(2), list).await.ok()?.ok()?.items;
+    TokenView::from(tokens.into_iter().find(|token| token.id == id)?).subject
 }
 
 /// Returns the environments from `--environments` or `--env`.

@@ -140,7 +140,15 @@ impl Preview<'_> {
     fn check_subject_token(&self, token: &Token) -> Result<()> {
         match self.owner_permissions(token)? {
             Some([before, after]) if before.first_missing(&after).is_none() => Ok(()),
-            _ => at_risk(format!(
+            // The user hasn't signed in since the upgrade. Offboarding must not leave their token valid.
+            None => {
+                tracing::warn!(
+                    token = token.id,
+                    "revoking a subject token; the user's groups apply again"
+                );
+                Ok(())
+            }
+            Some(_) => at_risk(format!(
                 "revoking this token lets the groups of {} apply again, which can grant more access; to remove all access, first run `llm-config user block`",
                 token.name
             )),

@@ -105,3 +105,14 @@ async fn expired_token_blocks_subject_whatever_the_email() {
     bind(&node, "ada", "admin", json!({"user": "u-1"})).await;
     assert_eq!(role_of(&node, &without_email).await, "none");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn token_of_an_unknown_user_is_revoked_without_force() {
+    let (issuer, node) = start().await;
+    let body = json!({"name": "ada", "roles": ["editor"], "subject": "ada@example.com"});
+    let created = node.post_as(ROOT, TOKENS, &body).await.expect(201);
+    node.delete_as(ROOT, &format!("{TOKENS}/{}", created["id"].as_str().unwrap()))
+        .await
+        .expect(204);
+    assert_eq!(role_of(&node, &issuer.token(&json!({"groups": []}))).await, "none");
+}
