@@ -112,7 +112,12 @@ impl Access {
     }
 
     pub fn knows_somebody(&self) -> bool {
-        self.inner.jwt.is_some() || self.policy().meta.as_ref().is_some_and(|meta| meta.tokens > 0)
+        // With an issuer, a cluster can work without tokens once its bootstrap token is revoked.
+        let has_issuer = self.inner.jwt.is_some();
+        self.policy()
+            .meta
+            .as_ref()
+            .is_some_and(|meta| meta.tokens > 0 || has_issuer && meta.bootstrapped)
     }
 
     /// Returns whether the policy has been loaded. No caller can be authenticated until then.

@@ -224,3 +224,15 @@ async fn id_token_cookie_with_retired_key_leads_to_sign_in() {
         assert_contains(response.header(redirect), "/console/sign-in");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_with_an_issuer_is_not_ready_before_its_bootstrap_token() {
+    let issuer = Issuer::start(ClientAuth::Basic).await;
+    let node = single_node_with(|options| {
+        options.auth = true;
+        options.security.jwt = Some(settings(&issuer.url, None));
+    })
+    .await;
+    assert!(!node.service.ready());
+    node.get_as(ROOT, WHOAMI).await.problem(503, "NOT_READY");
+}
