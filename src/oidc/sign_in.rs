@@ -143,6 +143,16 @@ impl SignIn {
             .ok_or_else(|| SignInError::Refused { reason: reason.into(), is_guess: false })
     }
 
+    /// Like [`Self::complete`], but returns only the ID token.
+    pub async fn redeem(
+        &self,
+        verifier: &JwtVerifier,
+        attempt: &Attempt<'_>,
+        code: &str,
+    ) -> Result<String, SignInError> {
+        Ok(self.complete(verifier, attempt, code).await?.id_token)
+    }
+
     /// Exchanges an authorization code for an ID token and verifies that the token belongs to this
     /// attempt. A name or groups that the token omits are read from the UserInfo endpoint.
     pub async fn complete(
