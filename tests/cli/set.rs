@@ -100,3 +100,15 @@ fn reads_files_and_reports_empty_input() {
     cli.ok("set n k - --string").says("warning: stdin is empty");
     cli.ok("set n k - --string --allow-empty").omits("warning");
 }
+
+#[test]
+fn recreating_a_deleted_secret_warns() {
+    let cli = Cli::start();
+    cli.ok("set n url hidden --string --secret").omits("warning");
+    for line in ["set n url public --string", "import n -"] {
+        cli.ok("delete n url");
+        let write = || cli.pipe(line, r#"{"url": "public"}"#).ok();
+        write().says("replaces a deleted secret");
+        write().omits("warning");
+    }
+}

@@ -131,6 +131,9 @@ impl Write<'_> {
                 "warning: replaced the description and tags, because keeping them requires the `read` permission"
             );
         }
+        if self.request.secret.is_none() && response.created && entry.secret {
+            value::warn_recreated_secret(&entry.key);
+        }
         if self.request.secret == Some(true) {
             plaintext_history::warn(&session.client, &entry).await;
         }

@@ -72,6 +72,12 @@ pub(crate) fn read_document(path: &Path, format: Option<FileFormat>) -> anyhow::
     })
 }
 
+pub(crate) fn warn_recreated_secret(key: &str) {
+    say!(
+        "warning: {key:?} replaces a deleted secret, so it is stored as a secret and applications read it masked; to store plaintext, use `set --secret=false`"
+    );
+}
+
 /// Warns about a blank string from stdin, which usually comes from an empty file or a failed
 /// command.
 pub(crate) fn warn_if_blank(json: &str) {

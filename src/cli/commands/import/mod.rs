@@ -305,7 +305,8 @@ async fn write(
     let count = parts.len();
     for (index, part) in parts.into_iter().enumerate() {
         let keys: Vec<String> = part.iter().map(|step| step.key.clone()).collect();
-        let new = part.iter().filter(|step| step.compare.version == 0).count();
+        let is_new: Vec<bool> = part.iter().map(|step| step.compare.version == 0).collect();
+        let new = is_new.iter().filter(|is_new| **is_new).count();
         let deletes = part
             .iter()
             .filter(|step| matches!(step.op.op, Some(v1::txn_op::Op::Delete(_))))
@@ -323,6 +324,15 @@ async fn write(
         })?;
         if !response.succeeded {
             return Ok(false);
+        }
+        for (result, is_new) in response.results.iter().zip(is_new) {
+            if let Some(entry) = &result.entry
+                && is_new
+                && entry.secret
+                && !destination.secret
+            {
+                value::warn_recreated_secret(&entry.key);
+            }
         }
         progress.added += new;
         progress.deleted += deletes;
