@@ -5,7 +5,8 @@
 
 use std::fmt;
 
-use crate::identity::{self, Owner, UserId};
+use crate::feature::Feature;
+use crate::identity::{Owner, UserId};
 use crate::limits;
 use crate::names::{Address, Environment, InvalidArgument, Key, Namespace, check_line};
 
@@ -98,9 +99,9 @@ impl Action {
     /// Returns the oldest command and record format that has this action.
     fn format(self) -> u8 {
         match self {
-            Self::Bypass => 6,
-            Self::Abort => 5,
-            Self::Propose | Self::Approve => 4,
+            Self::Bypass => Feature::ApprovalPolicies.format(),
+            Self::Abort => Feature::RolloutLifecycles.format(),
+            Self::Propose | Self::Approve => Feature::Proposals.format(),
             _ => 2,
         }
     }
@@ -339,9 +340,13 @@ impl Token {
     /// Returns the oldest command and record format that can represent this token.
     pub(crate) fn format(&self) -> u8 {
         if self.inherits || self.owner != Owner::Unowned {
-            return identity::FORMAT;
+            return Feature::TokenOwners.format();
         }
-        if matches!(self.credential, Credential::Subject(_)) { 4 } else { 2 }
+        if matches!(self.credential, Credential::Subject(_)) {
+            Feature::SubjectTokens.format()
+        } else {
+            2
+        }
     }
 
     pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {

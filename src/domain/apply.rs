@@ -23,6 +23,7 @@ use crate::command::{
 };
 use crate::entry::Change;
 use crate::event::{AuditEvent, AuditKind, AuditTarget, REVOKED_TOKEN};
+use crate::feature::Feature;
 use crate::identity::{self, IdentityOperation};
 use crate::keys;
 use crate::limits;
@@ -241,7 +242,11 @@ fn execute<R: Reader + ?Sized>(
 /// persist forever.
 fn log_time(meta: &Meta, time_ms: u64) -> u64 {
     let is_far_ahead = time_ms.saturating_add(limits::TIME_STEP_BACK_MS) < meta.last_time_ms;
-    if meta.active_format >= 3 && is_far_ahead { time_ms } else { time_ms.max(meta.last_time_ms) }
+    if meta.supports(Feature::ClockRecovery) && is_far_ahead {
+        time_ms
+    } else {
+        time_ms.max(meta.last_time_ms)
+    }
 }
 
 fn replay_result<R: Reader + ?Sized>(
@@ -324,8 +329,12 @@ fn execute_operation<R: Reader + ?Sized>(
         }
         Operation::Sweep => Ok(sweep::run(writer.store, &mut writer.meta)?),
         Operation::Upgrade(format) => {
-            if writer.meta.active_format < identity::FORMAT && *format >= identity::FORMAT {
+            let activates =
+                |feature: Feature| feature.is_in(*format) && !writer.meta.supports(feature);
+            if activates(Feature::BanIndex) {
                 bans::build_index(writer.store)?;
+            }
+            if activates(Feature::TokenOwners) {
                 policy::build_index(writer.store)?;
             }
             writer.meta.active_format = writer.meta.active_format.max(*format);

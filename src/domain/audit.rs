@@ -15,6 +15,7 @@ use sha2::{Digest, Sha256};
 
 use crate::command::AuditRetention;
 use crate::event::{AuditEvent, AuditKind, AuditRecord, AuditTarget};
+use crate::feature::Feature;
 use crate::keys;
 use crate::limits;
 use crate::meta::{AuditMeta, Meta};
@@ -22,9 +23,6 @@ use crate::overlay::Overlay;
 use crate::query::{self, Page, QueryResult};
 use crate::record::{self, Record as _};
 use crate::store::{Order, Reader, StoreError};
-
-/// The command format that introduced the audit index and [`crate::Operation::Sweep`].
-pub const INDEX_FORMAT: u8 = 6;
 
 /// Hashes the encoded record with its `hash` field cleared.
 fn record_hash(record: &record::Audit) -> [u8; 32] {
@@ -73,7 +71,7 @@ pub(crate) fn maintain<R: Reader + ?Sized>(
 ) -> Result<(), StoreError> {
     let start = meta.audit.start;
     evict(store, meta, record_count)?;
-    if meta.active_format >= INDEX_FORMAT {
+    if meta.supports(Feature::AuditIndex) {
         index::remove(store, start..meta.audit.start);
         index::extend(store, &mut meta.audit, record_count)?;
     }

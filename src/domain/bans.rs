@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::command::{Ban, BanOrder};
+use crate::feature::Feature;
 use crate::keys;
 use crate::limits;
 use crate::meta::Meta;
@@ -14,9 +15,6 @@ use crate::overlay::Overlay;
 use crate::query::QueryResult;
 use crate::record::Record as _;
 use crate::store::{self, Reader, StoreError};
-
-/// The format that introduced the index of bans by expiration time.
-const INDEX_FORMAT: u8 = 6;
 
 /// Bans an address. An active ban is left unchanged, since several nodes may request the same ban.
 pub(crate) fn ban<R: Reader + ?Sized>(
@@ -50,7 +48,7 @@ pub(crate) fn ban<R: Reader + ?Sized>(
         since_ms: now_ms,
     };
     store.put(keys::ban(&ban.address), ban.to_bytes());
-    if meta.active_format >= INDEX_FORMAT {
+    if meta.supports(Feature::BanIndex) {
         index(store, &ban);
     }
     meta.bans_revision += 1;
@@ -82,7 +80,7 @@ fn evict_expired<R: Reader + ?Sized>(
 ) -> Result<(), StoreError> {
     let end = keys::ban_expiry(meta.last_time_ms.saturating_add(1), "");
     let mut indexed = Overlay::new(&*store);
-    if meta.active_format < INDEX_FORMAT {
+    if !meta.supports(Feature::BanIndex) {
         build_index(&mut indexed)?;
     }
     let (range, limit) = ((keys::ban_expiry(0, ""), end), limits::EVICTIONS_PER_COMMAND_MAX);

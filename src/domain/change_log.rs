@@ -14,6 +14,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::entry::Entry;
+use crate::feature::Feature;
 use crate::key_ring;
 use crate::keys;
 use crate::limits;
@@ -129,7 +130,7 @@ pub(crate) fn evict<R: Reader + ?Sized>(
                 next = Some(row.revision);
                 break;
             }
-            if meta.active_format >= 3 {
+            if meta.supports(Feature::Purging) {
                 purge_key(store, &address, version)?;
             }
         }

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::feature::Feature;
 use crate::keys;
 pub use crate::keys::data_key_owner;
 use crate::meta::Meta;
@@ -18,9 +19,6 @@ use crate::record::Record as _;
 use crate::sealed::{DataKey, Sealed};
 use crate::store::{self, Order, Reader, StoreError};
 
-/// The command format that introduced [`crate::KeyRotation`].
-pub const ROTATION_FORMAT: u8 = 6;
-
 /// Rejects a new secret whose data key has been replaced or is due for replacement. This happens
 /// if the node that encrypted the secret had not applied the rotation yet.
 pub(crate) fn check_current_key<R: Reader + ?Sized>(
@@ -29,7 +27,7 @@ pub(crate) fn check_current_key<R: Reader + ?Sized>(
     address: &Address,
     sealed: &Sealed,
 ) -> QueryResult<()> {
-    if meta.active_format < ROTATION_FORMAT {
+    if !meta.supports(Feature::KeyRotation) {
         return check_key(reader, address, sealed);
     }
     let generation = meta.key_rotation.generation;

@@ -23,6 +23,7 @@ pub mod details;
 mod diff;
 pub mod entry;
 pub mod event;
+mod feature;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod identity;
@@ -68,6 +69,7 @@ pub use details::Details;
 pub use diff::diff;
 pub use entry::{Change, ChangeKind, Entry};
 pub use event::{AuditEvent, AuditKind, AuditRecord, AuditTarget};
+pub use feature::Feature;
 pub use layers::Layers;
 pub use meta::Meta;
 pub use names::{Address, Environment, InvalidArgument, Key, Namespace};

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::command::DecodeError;
 use crate::entry::Entry;
+use crate::feature::Feature;
 use crate::names::{Address, InvalidArgument};
 use crate::wire;
 
@@ -286,7 +287,7 @@ impl Applied {
                 | Outcome::SchemaDeleted { .. },
             ) => true,
             Ok(_) => false,
-            Err(Rejection::Protected { .. }) => return crate::approvals::FORMAT,
+            Err(Rejection::Protected { .. }) => return Feature::ApprovalPolicies.format(),
             Err(
                 Rejection::Unauthenticated
                 | Rejection::PermissionDenied { .. }

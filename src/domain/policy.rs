@@ -8,6 +8,7 @@
 
 use crate::access::{Grant, Permissions, Role, Scope, Token, built_in_role_error, check_role_name};
 use crate::command::{Authorization, Command};
+use crate::feature::Feature;
 use crate::identity;
 use crate::identity::write::{index_subject_token, remove_token, store_token};
 use crate::keys;
@@ -33,7 +34,7 @@ pub(crate) fn reauthorize<R: Reader + ?Sized>(
     else {
         return Ok(());
     };
-    let now_ms = if meta.active_format >= 3 { time_ms } else { meta.last_time_ms };
+    let now_ms = if meta.supports(Feature::ClockRecovery) { time_ms } else { meta.last_time_ms };
     if authority.expires_at_ms != 0 && authority.expires_at_ms <= now_ms {
         return Err(Rejection::Unauthenticated.into());
     }
@@ -118,7 +119,7 @@ pub(crate) fn create_token<R: Reader + ?Sized>(
     if self::token(&*writer.store, &token.id)?.is_some() {
         return Err(Rejection::TokenExists { id: token.id.clone() }.into());
     }
-    let is_upgraded = writer.meta.active_format >= identity::FORMAT;
+    let is_upgraded = writer.meta.supports(Feature::TokenOwners);
     let limit = tokens_max(&writer.meta);
     if !is_upgraded && writer.meta.tokens >= limit {
         evict_expired(writer.store, &mut writer.meta)?;
@@ -140,9 +141,9 @@ pub(crate) fn create_token<R: Reader + ?Sized>(
 
 /// Returns the maximum number of tokens in the active format.
 pub fn tokens_max(meta: &Meta) -> u64 {
-    match meta.active_format {
-        ..identity::FORMAT => limits::TOKENS_MAX_BEFORE_FORMAT_6,
-        _ => limits::TOKENS_MAX,
+    match meta.supports(Feature::LargeTables) {
+        false => limits::TOKENS_MAX_BEFORE_FORMAT_6,
+        true => limits::TOKENS_MAX,
     }
 }
 
@@ -186,9 +187,9 @@ pub(crate) fn put_role<R: Reader + ?Sized>(
     role: &Role,
 ) -> QueryResult<Outcome> {
     if self::role(&*writer.store, &role.name)?.is_none() {
-        let limit = match writer.meta.active_format {
-            ..identity::FORMAT => limits::ROLES_MAX_BEFORE_FORMAT_6,
-            _ => limits::ROLES_MAX,
+        let limit = match writer.meta.supports(Feature::LargeTables) {
+            false => limits::ROLES_MAX_BEFORE_FORMAT_6,
+            true => limits::ROLES_MAX,
         };
         Rejection::check_capacity("number of roles", writer.meta.roles, limit)?;
         writer.meta.roles += 1;

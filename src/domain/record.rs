@@ -10,29 +10,21 @@ use prost::Message;
 
 use crate::command::{Ban, Node, RemovedNode};
 use crate::event::AuditRecord;
+use crate::feature::Feature;
 use crate::meta::{AuditMeta, Meta};
 use crate::names::Address;
 use crate::sealed::{DataKey, KeyRotation};
 use crate::store::StoreError;
 use crate::wire;
 pub(crate) use crate::wire::Version;
-use crate::{keys, limits, rollouts};
+use crate::{keys, limits};
 
 /// The newest record format supported by this release. A node's `state_format` is raised when it
 /// first stores a record in a newer format.
 ///
-/// - Format 1 is the original format from release 0.1.
-/// - Format 2 adds secrets, tokens, roles, bans, keys, schemas and the audit log. Format 1 records
-///   decode unchanged.
-/// - Format 3 adds requesters and purged keys. The metadata record uses it once command format 3 is
-///   active.
-/// - Format 4 adds roles with proposal actions, subject tokens and proposal audit events. The
-///   metadata record uses it once command format 4 is active.
-/// - Format 5 adds rollout lifecycles, ended rollouts and roles with the `abort` action. The
-///   metadata record uses it once command format 5 is active, and after a restore.
-/// - Format 6 adds the records and audit events of command format 6. The metadata record uses it once
-///   that format is active.
-pub const RECORD_FORMAT: u8 = 6;
+/// Records and commands share their format numbers, which [`Feature`] lists. The metadata record uses
+/// the active format.
+pub const RECORD_FORMAT: u8 = crate::COMMAND_FORMAT;
 /// The oldest record format supported by this release.
 const RECORD_FORMAT_OLDEST: u8 = 1;
 
@@ -212,7 +204,7 @@ pub(crate) struct Requester {
 
 impl Record for Requester {
     const TABLE: &'static str = "requesters";
-    const FORMAT: u8 = 3;
+    const FORMAT: u8 = Feature::RequestEviction.format();
 }
 
 /// The highest purged version in a namespace and environment. New entries start above this version.
@@ -224,7 +216,7 @@ pub(crate) struct Forgotten {
 
 impl Record for Forgotten {
     const TABLE: &'static str = "forgotten";
-    const FORMAT: u8 = 3;
+    const FORMAT: u8 = Feature::Purging.format();
 }
 
 impl Record for Node {
@@ -271,7 +263,7 @@ impl Record for DataKey {
     const TABLE: &'static str = "data keys";
 
     fn format(&self) -> u8 {
-        if self.generation > 0 { crate::key_ring::ROTATION_FORMAT } else { Self::FORMAT }
+        if self.generation > 0 { Feature::KeyRotation.format() } else { Self::FORMAT }
     }
 }
 
@@ -457,7 +449,11 @@ impl Record for MetaRecord {
     const TABLE: &'static str = "meta";
 
     fn format(&self) -> u8 {
-        let oldest = if self.restored_revision > 0 { rollouts::FORMAT } else { Self::FORMAT };
+        let oldest = if self.restored_revision > 0 {
+            Feature::RolloutLifecycles.format()
+        } else {
+            Self::FORMAT
+        };
         u8::try_from(self.active_format).unwrap_or(u8::MAX).max(oldest)
     }
 }

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use crate::command::{Command, Operation, RequestId, TxnOp};
 use crate::details::Details;
 use crate::entry::Entry;
+use crate::feature::Feature;
 use crate::keys;
 use crate::limits;
 use crate::meta::Meta;
@@ -63,7 +64,7 @@ fn remove<R: Reader + ?Sized>(
     expiry: Vec<u8>,
 ) -> Result<(), StoreError> {
     let key = keys::requester(keys::expiring_actor(&expiry)?);
-    if meta.active_format >= 3
+    if meta.supports(Feature::RequestEviction)
         && let Some(bytes) = store.get(&key)?
     {
         let requester = Requester::from_bytes(bytes)?;
@@ -197,7 +198,7 @@ pub(crate) fn remember<R: Reader + ?Sized>(
     if let Some(time_ms) = stale_ms {
         store.delete(keys::request_expiry(time_ms, actor, &request.key));
     } else {
-        if meta.active_format >= 3 {
+        if meta.supports(Feature::RequestEviction) {
             make_room(store, meta, actor)?;
         } else if meta.requests >= limits::IDEMPOTENCY_ENTRIES_MAX {
             return Err(Rejection::IdempotencyTableFull.into());
@@ -265,7 +266,7 @@ pub(crate) fn replay<R: Reader + ?Sized>(
                 Some(entry) => Ok(Some(Arc::new(entry))),
                 // The key has been purged, but the tombstone can be rebuilt from the command and
                 // the request record.
-                None if deleted && meta.active_format >= 3 => {
+                None if deleted && meta.supports(Feature::Purging) => {
                     Ok(Some(rebuild_tombstone(command, address, version, record)))
                 }
                 None => Err(Rejection::Compacted { oldest_revision: meta.oldest_revision }.into()),

@@ -1,7 +1,8 @@
 //! Data key rotation: adding, rewrapping and deleting keys, and re-encrypting secrets.
 
 use crate::command::Reseal;
-use crate::key_ring::{ROTATION_FORMAT, check_key, data_key, latest, link, sealed_with, unlink};
+use crate::feature::Feature;
+use crate::key_ring::{check_key, data_key, latest, link, sealed_with, unlink};
 use crate::keys;
 use crate::limits;
 use crate::meta::Meta;
@@ -32,7 +33,7 @@ pub(crate) fn add<R: Reader + ?Sized>(
         return Err(Rejection::KeyVersion { latest }.into());
     }
     // A full key ring must still be rotatable, and the old key is deleted only after re-encryption.
-    let is_replacement = latest > 0 && writer.meta.active_format >= ROTATION_FORMAT;
+    let is_replacement = latest > 0 && writer.meta.supports(Feature::KeyRotation);
     let limit = limits::DATA_KEYS_MAX * if is_replacement { 2 } else { 1 };
     Rejection::check_capacity("number of data keys", writer.meta.data_keys, limit)?;
     let generation = writer.meta.key_rotation.generation;

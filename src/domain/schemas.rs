@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::command::{DeleteSchema, PutSchema, Schema};
+use crate::feature::Feature;
 use crate::keys;
 use crate::limits;
 use crate::meta::Meta;
@@ -31,7 +32,7 @@ pub(crate) fn put<R: Reader + ?Sized>(
     Rejection::check_version(current_version, put.expected_version)?;
     let is_new = existing.is_none();
     if is_new {
-        let limit = if meta.active_format >= 6 {
+        let limit = if meta.supports(Feature::LargeTables) {
             limits::SCHEMAS_MAX
         } else {
             limits::SCHEMAS_MAX_BEFORE_FORMAT_6
@@ -51,7 +52,7 @@ pub(crate) fn put<R: Reader + ?Sized>(
         key: put.key.clone(),
         schema: put.schema.clone(),
         // Schemas created before format 3 only apply to their exact key.
-        shared: meta.active_format >= 3 && is_shared(&put.key),
+        shared: meta.supports(Feature::WildcardSchemas) && is_shared(&put.key),
         version,
         created_at_ms,
         created_by,

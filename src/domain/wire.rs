@@ -9,15 +9,16 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
-use crate::approvals::{self, table::PolicyMessage};
+use crate::approvals::table::PolicyMessage;
 use crate::command::{
     self, AuditRetention, BanOrder, BootstrapCluster, Compact, DecodeError, DropDataKey, Node,
     Operation, Origin, TxnOp,
 };
 use crate::event::AuditKind;
+use crate::feature::Feature;
 use crate::limits;
 use crate::names::{self, Environment, InvalidArgument, Key, Namespace};
-use crate::rollouts::{self, Transition};
+use crate::rollouts::Transition;
 use crate::sealed::{DataKey, KeyRotation, Sealed, Value};
 use crate::step::Step;
 use crate::value::{JsonValue, ValueError};
@@ -34,19 +35,7 @@ pub(crate) use result::Applied;
 pub(crate) use schema::*;
 pub(crate) use security::*;
 
-/// The newest command and result format supported by this release.
-///
-/// - Format 1 is the original format from release 0.1.
-/// - Format 2 adds secrets, tokens, roles, bans, keys, schemas and origins. Commands with an origin
-///   are reauthorized and audited. Format 1 commands decode unchanged.
-/// - Format 3 adds [`Operation::Upgrade`]. Once it is active, deleted keys are purged, a full
-///   idempotency table evicts old keys, log time recovers from clock jumps, and schemas can use
-///   wildcards.
-/// - Format 4 adds proposal steps, proposal actions in roles, and tokens bound to a JWT subject.
-/// - Format 5 adds rollout transitions and the `abort` action in roles. Once it is active, writes to
-///   rollouts maintain their lifecycle.
-/// - Format 6 adds enforced approval policies, bypass reasons, role bindings, blocked users, sessions
-///   and token owners. It also adds background key rotation and the audit index.
+/// The newest command and result format supported by this release. See [`Feature`].
 pub const COMMAND_FORMAT: u8 = 6;
 /// The oldest format supported by this release. Still used for commands that need no newer
 /// features.
@@ -84,19 +73,19 @@ impl command::Command {
         let authority = self.origin.as_ref().and_then(|origin| origin.authority.as_ref());
         let has_user = authority.is_some_and(|authority| authority.user.is_some());
         let operation = match &self.operation {
-            _ if has_user => crate::identity::FORMAT,
-            Operation::Identity(_) => crate::identity::FORMAT,
+            Operation::Identity(_) => Feature::Users.format(),
             Operation::Record(events)
                 if events.iter().any(|event| event.kind == AuditKind::AuthSignIn) =>
             {
-                crate::identity::FORMAT
+                Feature::Users.format()
             }
-            _ if self.clearance().is_some() => approvals::FORMAT,
-            Operation::SetPolicy(_) => approvals::FORMAT,
+            Operation::SetPolicy(_) => Feature::ApprovalPolicies.format(),
             Operation::Set(set) => set.format(),
             Operation::Rollback(rollback) if rollback.resealed.is_none() => COMMAND_FORMAT_OLDEST,
-            Operation::Txn(command::Txn { transition: Some(_), .. }) => rollouts::FORMAT,
-            Operation::Txn(command::Txn { step: Some(_), .. }) => 4,
+            Operation::Txn(command::Txn { transition: Some(_), .. }) => {
+                Feature::RolloutLifecycles.format()
+            }
+            Operation::Txn(command::Txn { step: Some(_), .. }) => Feature::Proposals.format(),
             Operation::Txn(txn) => {
                 let formats = txn.success.iter().chain(&txn.failure).map(|op| match op {
                     TxnOp::Set(set) => set.format(),
@@ -104,23 +93,32 @@ impl command::Command {
                 });
                 formats.max().unwrap_or(COMMAND_FORMAT_OLDEST)
             }
-            Operation::AdvanceNotifications(_) => 6,
-            Operation::StartKeyRotation(_) => crate::key_ring::ROTATION_FORMAT,
-            Operation::Sweep => crate::audit::INDEX_FORMAT,
+            Operation::AdvanceNotifications(_) => Feature::Notifications.format(),
+            Operation::StartKeyRotation(_) => Feature::KeyRotation.format(),
+            Operation::Sweep => Feature::AuditIndex.format(),
             Operation::Delete(_)
             | Operation::Compact(_)
             | Operation::BootstrapCluster(_)
             | Operation::RegisterNode(_)
             | Operation::AddNode(_)
             | Operation::RemoveNode(_) => COMMAND_FORMAT_OLDEST,
-            Operation::Upgrade(format) => (*format).clamp(3, COMMAND_FORMAT),
+            Operation::Upgrade(format) => {
+                (*format).clamp(Feature::Upgrades.format(), COMMAND_FORMAT)
+            }
             Operation::PutRole(role) => role.format(),
             Operation::Bootstrap(token) | Operation::CreateToken(token) => token.format(),
-            Operation::PutSchema(put) if crate::schemas::is_shared(&put.key) => 3,
+            Operation::PutSchema(put) if crate::schemas::is_shared(&put.key) => {
+                Feature::WildcardSchemas.format()
+            }
             _ => 2,
         };
         let has_origin = self.origin.is_some() || !self.schemas.is_empty();
-        operation.max(if has_origin { 2 } else { COMMAND_FORMAT_OLDEST })
+        let envelope = [
+            has_origin.then_some(2),
+            has_user.then_some(Feature::Users.format()),
+            self.clearance().map(|_| Feature::ApprovalPolicies.format()),
+        ];
+        envelope.into_iter().flatten().fold(operation, u8::max)
     }
 
     /// Decodes and fully validates a command from an untrusted source.

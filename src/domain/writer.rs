@@ -11,6 +11,7 @@ use crate::change_log;
 use crate::command::{CheckedSchema, Command, Delete, Rollback, Set, TxnOp};
 use crate::details::Details;
 use crate::entry::{Change, Entry};
+use crate::feature::Feature;
 use crate::key_ring;
 use crate::keys;
 use crate::meta::Meta;
@@ -200,7 +201,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
     fn next_version(&self, address: &Address, head: Option<&Head>) -> Result<u64, StoreError> {
         let latest = match head {
             Some(head) => head.latest_version,
-            None if self.meta.active_format >= 3 => {
+            None if self.meta.supports(Feature::Purging) => {
                 query::forgotten_version(&*self.store, address)?
             }
             None => 0,

@@ -42,7 +42,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use http::HeaderValue;
-use llm_config_domain::{Clearance, Environment};
+use llm_config_domain::{Clearance, Environment, Feature, query};
 use llm_config_replica::{Observer as _, Replica, Status, View};
 
 use crate::admission::Admission;
@@ -307,6 +307,11 @@ impl Service {
             self.inner.metrics.error(operation, error.code());
         }
         result
+    }
+
+    /// Returns whether the cluster's active format includes a feature.
+    fn supports(&self, feature: Feature) -> Result<bool> {
+        Ok(query::meta(&self.replica().view())?.supports(feature))
     }
 
     fn view(&self) -> Result<(View, u64)> {

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::search::Search;
-use llm_config_domain::{COMMAND_FORMAT, Details, Entry, query};
+use llm_config_domain::{Details, Entry, Feature};
 use llm_config_values::schemas::{MODEL, PROMPT};
 use serde_json::{Value, json};
 
@@ -81,7 +81,7 @@ impl Service {
         caller.name = AUTHOR.into();
         // Each call gets its own deadline.
         let context = || self.context(caller.clone(), None);
-        self.await_latest_format().await?;
+        self.await_format().await?;
         self.catch_up(context().deadline).await?;
         let entries = self.entries_in_sample_namespace(&context()).await?;
         let request = ListSchemasRequest { namespace: NAMESPACE.into(), ..Default::default() };
@@ -128,11 +128,9 @@ impl Service {
 
     /// Waits for a new cluster to activate the command format that schemas and proposals need. After
     /// a timeout, the writes report what is missing.
-    async fn await_latest_format(&self) -> Result<()> {
+    async fn await_format(&self) -> Result<()> {
         let deadline = Instant::now() + FORMAT_TIMEOUT;
-        while query::meta(&self.replica().view())?.active_format < COMMAND_FORMAT
-            && Instant::now() < deadline
-        {
+        while !self.supports(Feature::ApprovalPolicies)? && Instant::now() < deadline {
             tokio::time::sleep(FORMAT_POLL_INTERVAL).await;
         }
         Ok(())

@@ -22,8 +22,6 @@ use crate::names::{Environment, InvalidArgument, Namespace, check_line};
 pub use guard::bypass_needs;
 pub use table::{above, all, first, is_check, within};
 
-/// The command and record format that introduced enforced policies.
-pub const FORMAT: u8 = 6;
 /// The name that selects all namespaces.
 pub const ALL_NAMESPACES: &str = "*";
 

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::{ALL_NAMESPACES, ApprovalPolicy, Approvals, FORMAT, PolicyScope, SetPolicy};
+use super::{ALL_NAMESPACES, ApprovalPolicy, Approvals, PolicyScope, SetPolicy};
+use crate::feature::Feature;
 use crate::names::{Environment, InvalidArgument, Namespace};
 use crate::outcome::{Outcome, Rejection};
 use crate::query::QueryResult;
@@ -64,7 +65,7 @@ struct Policies {
 
 impl Record for Policies {
     const TABLE: &'static str = "approval policies";
-    const FORMAT: u8 = FORMAT;
+    const FORMAT: u8 = Feature::ApprovalPolicies.format();
 }
 
 impl TryFrom<Policies> for Vec<ApprovalPolicy> {
@@ -162,7 +163,10 @@ pub(crate) fn set<R: Reader + ?Sized>(
     }
     if let Some(required) = &set.required {
         for name in &required.checks {
-            writer.store.put(keys::check_name(name), Bytes::from_static(&[FORMAT]));
+            writer.store.put(
+                keys::check_name(name),
+                Bytes::copy_from_slice(&[Feature::ApprovalPolicies.format()]),
+            );
         }
         record.policies.push(PolicyMessage {
             // The audit log keeps the comment.

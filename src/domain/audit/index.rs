@@ -15,7 +15,8 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use prost::Message;
 
-use super::{AuditQuery, INDEX_FORMAT};
+use super::AuditQuery;
+use crate::feature::Feature;
 use crate::keys;
 use crate::meta::AuditMeta;
 use crate::names::Namespace;
@@ -59,7 +60,7 @@ struct Summary {
 
 impl Record for Summary {
     const TABLE: &'static str = "audit index";
-    const FORMAT: u8 = INDEX_FORMAT;
+    const FORMAT: u8 = Feature::AuditIndex.format();
 }
 
 impl Summary {

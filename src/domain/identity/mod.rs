@@ -24,9 +24,6 @@ pub use tables::{
     subject_token, user, users, users_named, users_with_subject,
 };
 
-/// The command and record format that introduced the types in this module.
-pub const FORMAT: u8 = 6;
-
 /// A hash of a [`UserId`], short enough to be part of a session token.
 pub type UserKey = [u8; 16];
 

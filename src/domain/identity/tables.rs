@@ -6,8 +6,9 @@ use bytes::Bytes;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
-use super::{Binding, BindingKind, Block, FORMAT, Profile, User, UserId, UserKey, normalize_name};
+use super::{Binding, BindingKind, Block, Profile, User, UserId, UserKey, normalize_name};
 use crate::access::{Credential, Token};
+use crate::feature::Feature;
 use crate::query::{self, QueryResult};
 use crate::record::Record;
 use crate::store::{self, Order, Reader, StoreError};
@@ -49,17 +50,17 @@ pub(super) struct Reference {
 
 impl Record for Reference {
     const TABLE: &'static str = "identity index";
-    const FORMAT: u8 = FORMAT;
+    const FORMAT: u8 = Feature::Users.format();
 }
 
 impl Record for User {
     const TABLE: &'static str = "users";
-    const FORMAT: u8 = FORMAT;
+    const FORMAT: u8 = Feature::Users.format();
 }
 
 impl Record for Block {
     const TABLE: &'static str = "blocks";
-    const FORMAT: u8 = FORMAT;
+    const FORMAT: u8 = Feature::Users.format();
 }
 
 impl Binding {
@@ -179,9 +180,9 @@ pub fn users_with_subject<R: Reader + ?Sized>(
 
 /// Returns the subject token that was created for a user's name.
 pub fn subject_token<R: Reader + ?Sized>(reader: &R, name: &str) -> QueryResult<Option<Token>> {
-    let tokens = match query::meta(reader)?.active_format {
-        ..FORMAT => policy::tokens(reader)?,
-        _ => lookup(reader, keys::SUBJECT_TOKENS, Term::Name.hash("", name), wire::Token::read)?,
+    let tokens = match query::meta(reader)?.supports(Feature::TokenOwners) {
+        false => policy::tokens(reader)?,
+        true => lookup(reader, keys::SUBJECT_TOKENS, Term::Name.hash("", name), wire::Token::read)?,
     };
     let credential = Credential::Subject(normalize_name(name));
     Ok(tokens.into_iter().find(|token| token.credential == credential))

@@ -6,8 +6,9 @@ use llm_config_values::rollout::Rollout;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
-use super::{FORMAT, LOOKBACK_VERSIONS, rollout};
+use super::{LOOKBACK_VERSIONS, rollout};
 use crate::entry::Entry;
+use crate::feature::Feature;
 use crate::keys;
 use crate::limits;
 use crate::names::Address;
@@ -70,7 +71,7 @@ struct EndedRollout {
 
 impl Record for Ended {
     const TABLE: &'static str = "ended rollouts";
-    const FORMAT: u8 = FORMAT;
+    const FORMAT: u8 = Feature::RolloutLifecycles.format();
 }
 
 impl Ended {

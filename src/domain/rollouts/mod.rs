@@ -22,9 +22,6 @@ use crate::query::{self, QueryResult};
 use crate::sealed::Value;
 use crate::store::{Reader, StoreError};
 
-/// The command and record format that introduced lifecycles.
-pub const FORMAT: u8 = 5;
-
 /// The number of earlier versions that are searched for a rollout that has no lifecycle.
 const LOOKBACK_VERSIONS: u64 = 100;
 

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use llm_config_values::rollout::Rollout;
 
 use super::ended::{Ended, canonical, fingerprint, fingerprint_of};
-use super::{FORMAT, Lifecycle, Transition, lifecycle, plan, rollout, subject};
+use super::{Lifecycle, Transition, lifecycle, plan, rollout, subject};
 use crate::command::{Command, Operation, Set, Txn, TxnOp};
 use crate::entry::Entry;
+use crate::feature::Feature;
 use crate::meta::Meta;
 use crate::names::{Address, InvalidArgument};
 use crate::outcome::Rejection;
@@ -36,7 +37,7 @@ pub(crate) struct Write<'w> {
 
 impl<'c> Lifecycles<'c> {
     pub(crate) fn new(command: &'c Command, meta: &Meta) -> Self {
-        let is_active = meta.active_format >= FORMAT;
+        let is_active = meta.supports(Feature::RolloutLifecycles);
         Self { operation: &command.operation, is_active, promotions: BTreeMap::new() }
     }
 

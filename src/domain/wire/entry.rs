@@ -9,9 +9,10 @@ use super::{Address, COMMAND_FORMAT_OLDEST, DecodeError, address, required, valu
 use crate::command;
 use crate::details::Details;
 use crate::entry;
+use crate::feature::Feature;
 use crate::names;
 use crate::record::{Record, corrupt};
-use crate::rollouts::{self, Lifecycle};
+use crate::rollouts::Lifecycle;
 use crate::sealed::{Sealed, Value};
 use crate::store::StoreError;
 use crate::value::JsonValue;
@@ -188,7 +189,7 @@ impl Record for Version {
     const TABLE: &'static str = "versions";
 
     fn format(&self) -> u8 {
-        if self.rollout.is_some() { rollouts::FORMAT } else { Self::FORMAT }
+        if self.rollout.is_some() { Feature::RolloutLifecycles.format() } else { Self::FORMAT }
     }
 }
 

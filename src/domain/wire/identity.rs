@@ -4,6 +4,7 @@ use prost::Message;
 
 use super::{Scope, required};
 use crate::command::DecodeError;
+use crate::feature::Feature;
 use crate::identity::{self, BindingKind, Block, IdentityOperation, PutUser, UserId, UserSession};
 use crate::names::InvalidArgument;
 use crate::record::Record;
@@ -35,7 +36,7 @@ pub(crate) struct Binding {
 
 impl Record for Binding {
     const TABLE: &'static str = "bindings";
-    const FORMAT: u8 = identity::FORMAT;
+    const FORMAT: u8 = Feature::Users.format();
 }
 
 impl From<&identity::Binding> for Binding {

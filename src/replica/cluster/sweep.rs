@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{
-    AuditRetention, Command, Meta, Operation, Origin, audit, limits, query, sweep,
+    AuditRetention, Command, Feature, Meta, Operation, Origin, limits, query, sweep,
 };
 use openraft::async_runtime::watch::WatchReceiver as _;
 
@@ -42,7 +42,7 @@ pub(crate) async fn watch(node: &Arc<Node>) {
         let is_full = node.full().is_some() || node.full_peer().is_some();
         had_space |= !is_full;
         full_rounds = if is_full { full_rounds.saturating_add(1) } else { 0 };
-        if !node.leads() || node.local.state.active_format() < audit::INDEX_FORMAT {
+        if !node.leads() || !Feature::AuditIndex.is_in(node.local.state.active_format()) {
             continue;
         }
         if full_rounds >= FULL_ROUNDS {

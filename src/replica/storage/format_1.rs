@@ -14,6 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use llm_config_domain::Feature;
 use rocksdb::{DB, DBCompressionType, DBRecoveryMode, Options, ReadOptions, WriteOptions};
 
 use super::directory::{Directory, Identity, is_dir};
@@ -25,9 +26,6 @@ use crate::format::DIRECTORY_FORMAT;
 use crate::platform::fs;
 use crate::status::EngineStats;
 
-/// Release 0.2 supports command formats up to 2, so no member can be running it once this format is
-/// active.
-const MIGRATION_COMMAND_FORMAT: u8 = 3;
 /// A file that is present in every RocksDB directory.
 const CURRENT: &str = "CURRENT";
 /// The number of entry bytes to copy per batch.
@@ -42,7 +40,7 @@ pub(crate) fn open_log(
     let log_dir = directory.log();
     if identity.format < DIRECTORY_FORMAT {
         let old = RocksEngine::open(Arc::clone(directory))?;
-        if command_format < MIGRATION_COMMAND_FORMAT {
+        if !Feature::LogSegments.is_in(command_format) {
             return Ok(Arc::new(old));
         }
         let result = copy(&old, directory);

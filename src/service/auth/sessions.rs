@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use llm_config_domain::identity::{self, IdentityOperation, Session, UserId, UserKey, UserSession};
-use llm_config_domain::{AuditKind, Operation};
+use llm_config_domain::{AuditKind, Feature, Operation};
 use llm_config_replica::wall_clock_ms;
 
 use super::access::{Claims, Refusal, fingerprint, new_token};
@@ -48,7 +48,7 @@ fn challenge_for(verifier: &str) -> String {
 impl Service {
     /// Returns whether every member has been upgraded to a release that has sessions.
     pub fn supports_sessions(&self) -> bool {
-        self.inner.guards.access.policy().supports_users()
+        self.inner.guards.access.policy().supports(Feature::Users)
     }
 
     /// Returns the console page that authorizes a CLI login.

@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 use llm_config_domain::identity::{self, IdentityOperation, Owner, UserId, normalize_name};
-use llm_config_domain::{AuditKind, Credential, Operation, Token, policy, query};
+use llm_config_domain::{AuditKind, Credential, Feature, Operation, Token, policy, query};
 use llm_config_replica::wall_clock_ms;
 
 use super::access::{CallerKind, NewToken, new_token};
@@ -78,7 +78,8 @@ impl Service {
                 prefix,
                 credential,
                 roles: request.roles,
-                inherits: self.supports_sessions() && !scope.inherited_environments().is_empty(),
+                inherits: self.supports(Feature::TokenOwners)?
+                    && !scope.inherited_environments().is_empty(),
                 scope,
                 created_at_ms: 0,
                 created_by: context.caller.name.to_string(),
@@ -149,7 +150,7 @@ impl Service {
                 ));
             }
             _ if request.service => Owner::Service,
-            _ if !self.supports_sessions() => Owner::Unowned,
+            _ if !self.supports(Feature::TokenOwners)? => Owner::Unowned,
             (Some(name), _) => {
                 let issuer =
                     self.issuer().and_then(JwtVerifier::default_issuer).unwrap_or_default();
@@ -209,7 +210,7 @@ impl Service {
                 continue;
             }
             if is_full
-                && meta.active_format < identity::FORMAT
+                && !meta.supports(Feature::TokenOwners)
                 && access.policy().index.bound_tokens().any(|token| token.expires_at_ms != 0)
             {
                 return Err(ServiceError::LimitReached {

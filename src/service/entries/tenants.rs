@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use llm_config_domain::tenants::{Position, TenantPattern};
-use llm_config_domain::{Address, Entry, Permissions, query};
+use llm_config_domain::{Address, Entry, Feature, Permissions, query};
 use llm_config_replica::View;
 
 use super::read::needs;
@@ -14,9 +14,6 @@ use crate::request::{Listed, PageOptions, environment, named};
 use crate::secrets::Plaintext;
 use crate::watch::open::staleness;
 use crate::{Context, Service};
-
-/// The first command format whose nodes understand tenant patterns.
-const FORMAT: u8 = 6;
 
 /// The fields are documented in `tenant.proto`.
 #[derive(Debug, Clone, Default)]
@@ -103,7 +100,7 @@ impl Service {
     /// Fails while the cluster may have an older node. That node couldn't parse a multi-tenant
     /// client's report, so it could neither list clients nor advance rollouts.
     pub(crate) fn check_tenant_support(&self) -> Result<()> {
-        if query::meta(&self.replica().view())?.active_format >= FORMAT {
+        if self.supports(Feature::Tenants)? {
             return Ok(());
         }
         Err(ServiceError::not_ready("multi-tenant configs require all nodes to be upgraded"))

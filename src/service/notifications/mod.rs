@@ -12,7 +12,7 @@ mod webhook;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use llm_config_domain::{Command, Operation, query};
+use llm_config_domain::{Command, Feature, Operation, query};
 use llm_config_replica::{Role, wall_clock_ms};
 use tokio_util::sync::CancellationToken;
 
@@ -74,7 +74,7 @@ impl Notifier {
         // A new or deposed leader may not have applied the latest position yet.
         service.catch_up(service.deadline(None)).await?;
         let meta = query::meta(&replica.view())?;
-        if meta.active_format < self.advance().format() {
+        if !meta.supports(Feature::Notifications) {
             return Ok(ROUND_INTERVAL);
         }
         self.queue.retain(|event| event.revision >= meta.notify_from);

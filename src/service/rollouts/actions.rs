@@ -1,10 +1,10 @@
 //! Starts, advances, pauses, resumes, promotes and aborts rollouts on request.
 
 use bytes::Bytes;
-use llm_config_domain::rollouts::{FORMAT, Found, pause_reason, rollout, subject};
+use llm_config_domain::rollouts::{Found, pause_reason, rollout, subject};
 use llm_config_domain::{
-    Action, Address, AuditKind, Command, Details, JsonValue, Need, Operation, Transition, Txn,
-    TxnOp, applied_at, query,
+    Action, Address, AuditKind, Command, Details, Feature, JsonValue, Need, Operation, Transition,
+    Txn, TxnOp, applied_at, query,
 };
 use llm_config_values::rollout::{Labels, Next, PREFIX, Rollout, percent};
 use serde_json::Number;
@@ -368,7 +368,7 @@ impl Service {
         before: Option<RolloutStatus>,
     ) -> Result<Option<Found>> {
         // Plain writes start and abort rollouts until every member supports transitions.
-        if query::meta(&self.replica().view())?.active_format < FORMAT {
+        if !self.supports(Feature::RolloutLifecycles)? {
             txn.transition.take_if(|step| matches!(step, Transition::Start | Transition::Abort));
         }
         let request = identity.and_then(|identity| identity.request.clone());

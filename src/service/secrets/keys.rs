@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{
-    AuditKind, DataKey as StoredKey, KeyRotation, Meta, Operation, Rejection, RequestId, key_ring,
-    limits, query,
+    AuditKind, DataKey as StoredKey, Feature, KeyRotation, Meta, Operation, Rejection, RequestId,
+    key_ring, limits, query,
 };
 use llm_config_replica::View;
 use serde::Deserialize;
@@ -202,7 +202,7 @@ impl Service {
             self.update_keys(context.deadline, vec![Operation::AddDataKey(next)]).await?;
             count += 1;
         }
-        if meta.active_format < key_ring::ROTATION_FORMAT {
+        if !meta.supports(Feature::KeyRotation) {
             return self.replace_all_keys(context).await.map(|()| count);
         }
         let (last, master_id) = (meta.key_rotation, master.to_bytes().to_vec());

@@ -6,8 +6,8 @@ pub(crate) mod requests;
 use std::sync::Arc;
 
 use llm_config_domain::{
-    AuditKind, AuditQuery, Clearance, Command, Entry, Operation, Outcome, Rejection, RequestId,
-    Transition, Txn, TxnOp, TxnResult, UNREACHABLE_VERSION, approvals, audit, limits, query,
+    AuditKind, AuditQuery, Clearance, Command, Entry, Feature, Operation, Outcome, Rejection,
+    RequestId, Transition, Txn, TxnOp, TxnResult, UNREACHABLE_VERSION, audit, limits, query,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -53,9 +53,7 @@ impl Service {
     ) -> Result<Command> {
         let mut origin = context.caller.origin(self.replica().node_id());
         // Older members can't decode a clearance, and nothing is protected until they are upgraded.
-        if context.clearance.is_some()
-            && query::meta(&self.replica().view())?.active_format >= approvals::FORMAT
-        {
+        if context.clearance.is_some() && self.supports(Feature::ApprovalPolicies)? {
             origin.clearance.clone_from(&context.clearance);
         }
         let command = Command::new(context.caller.name.to_string(), operation).from_origin(origin);

@@ -1,10 +1,10 @@
 //! Tests that the state machine enforces approval policies.
 
-use llm_config_domain::approvals::{Approved, FORMAT};
+use llm_config_domain::approvals::Approved;
 use llm_config_domain::{
     Address, Applied, Approvals, BootstrapCluster, Clearance, Command, Delete, Environment,
-    JsonValue, MemoryStore, Operation, Origin, PolicyScope, Rejection, Set, SetPolicy, Transition,
-    Txn, TxnOp, query,
+    Feature, JsonValue, MemoryStore, Operation, Origin, PolicyScope, Rejection, Set, SetPolicy,
+    Transition, Txn, TxnOp, query,
 };
 
 const PLAN: &str = r#"{"value":2,"from":0,"share":10}"#;
@@ -37,7 +37,10 @@ impl Store {
     fn with(operations: impl IntoIterator<Item = Operation>) -> Self {
         let mut store = Self(MemoryStore::default());
         let cluster = BootstrapCluster { cluster_id: "c".into(), history_limit: 100 };
-        let setup = [Operation::BootstrapCluster(cluster), Operation::Upgrade(FORMAT)];
+        let setup = [
+            Operation::BootstrapCluster(cluster),
+            Operation::Upgrade(Feature::ApprovalPolicies.format()),
+        ];
         setup
             .into_iter()
             .chain(operations)
@@ -158,7 +161,13 @@ fn resume_does_not_override_an_emergency_fix() {
 
 #[test]
 fn older_members_never_receive_policies_or_clearances() {
-    assert_eq!(Command::new("ada", policy("shop", "base", 1)).format(), FORMAT);
+    assert_eq!(
+        Command::new("ada", policy("shop", "base", 1)).format(),
+        Feature::ApprovalPolicies.format()
+    );
     let origin = Origin { clearance: Some(Clearance::Scheduled(())), ..Origin::default() };
-    assert_eq!(Command::new("ada", delete("k", "base")).from_origin(origin).format(), FORMAT);
+    assert_eq!(
+        Command::new("ada", delete("k", "base")).from_origin(origin).format(),
+        Feature::ApprovalPolicies.format()
+    );
 }

@@ -5,8 +5,8 @@ use llm_config_domain::identity::{
     UserSession,
 };
 use llm_config_domain::{
-    Action, Authorization, Command, Credential, Environment, Grant, MemoryStore, Namespace,
-    Operation, Origin, Rejection, Scope, Token, limits, policy, query,
+    Action, Authorization, Command, Credential, Environment, Feature, Grant, MemoryStore,
+    Namespace, Operation, Origin, Rejection, Scope, Token, limits, policy, query,
 };
 
 use crate::security::{bootstrapped_store, run, set};
@@ -67,7 +67,7 @@ pub(crate) fn submit(store: &mut MemoryStore, operation: Operation) {
 fn store() -> MemoryStore {
     let mut store = bootstrapped_store();
     for operation in [
-        Operation::Upgrade(identity::FORMAT),
+        Operation::Upgrade(Feature::Users.format()),
         Operation::Identity(binding("editor", scope("team", Environment::Production))),
         Operation::Identity(IdentityOperation::PutUser(PutUser {
             profile: ada(),
@@ -76,7 +76,7 @@ fn store() -> MemoryStore {
         Operation::Identity(IdentityOperation::OpenSession(session(0))),
         Operation::CreateToken(Token { owner: Owner::User(ada().id), ..token("agent") }),
     ] {
-        assert_eq!(Command::new("root", operation.clone()).format(), identity::FORMAT);
+        assert_eq!(Command::new("root", operation.clone()).format(), Feature::Users.format());
         submit(&mut store, operation);
     }
     store

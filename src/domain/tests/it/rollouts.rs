@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use llm_config_domain::rollouts::{self, FORMAT};
+use llm_config_domain::rollouts::{self};
 use llm_config_domain::{
-    Action, Address, BootstrapCluster, Command, Compact, Compare, Delete, Entry, JsonValue,
-    Lifecycle, MemoryStore, Need, Operation, Order, Reader, Rejection, Rollback, Set, Step,
-    Transition, Txn, TxnOp, Writes, limits, query, restore,
+    Action, Address, BootstrapCluster, Command, Compact, Compare, Delete, Entry, Feature,
+    JsonValue, Lifecycle, MemoryStore, Need, Operation, Order, Reader, Rejection, Rollback, Set,
+    Step, Transition, Txn, TxnOp, Writes, limits, query, restore,
 };
 
 const STABLE: &str = "model";
@@ -154,7 +154,7 @@ impl Store {
 
 #[test]
 fn steps_and_promotion_share_one_id() {
-    let mut store = Store::new(FORMAT);
+    let mut store = Store::new(Feature::RolloutLifecycles.format());
     store.set(step(10));
     let started =
         Lifecycle { id: 1, started_revision: 2, resumed_revision: 2, ..Lifecycle::default() };
@@ -177,7 +177,7 @@ fn steps_and_promotion_share_one_id() {
 
 #[test]
 fn writing_another_value_is_not_a_promotion() {
-    let mut store = Store::new(FORMAT);
+    let mut store = Store::new(Feature::RolloutLifecycles.format());
     store.set(step(10));
     let operations = [TxnOp::Delete(delete(ROLLOUT)), TxnOp::Set(set(STABLE, "\"medium\""))];
     store.run(Operation::Txn(txn(operations)));
@@ -187,7 +187,7 @@ fn writing_another_value_is_not_a_promotion() {
 
 #[test]
 fn pause_lasts_until_resume() {
-    let mut store = Store::new(FORMAT);
+    let mut store = Store::new(Feature::RolloutLifecycles.format());
     store.set(step(10));
     assert_eq!(store.pause_reason(), None);
     store.run(pause("latency", step(10)));
@@ -200,7 +200,7 @@ fn pause_lasts_until_resume() {
 
 #[test]
 fn resume_keeps_id_on_new_stable_value() {
-    let mut store = Store::new(FORMAT);
+    let mut store = Store::new(Feature::RolloutLifecycles.format());
     store.set(step(10));
     store.set(set(STABLE, "\"medium\""));
     assert_eq!(store.pause_reason().as_deref(), Some("the entry is at version 2, not 1"));
@@ -216,7 +216,7 @@ fn resume_keeps_id_on_new_stable_value() {
 fn change_to_inherited_value_pauses() {
     let base = Address::parse("app", STABLE, "base").unwrap();
     let set_base = |json| Set { address: base.clone(), ..set(STABLE, json) };
-    let mut store = Store::empty(FORMAT);
+    let mut store = Store::empty(Feature::RolloutLifecycles.format());
     store.set(set_base("1"));
     store.set(plan(CANDIDATE, 0, 10));
     assert_eq!(store.pause_reason(), None);
@@ -225,7 +225,7 @@ fn change_to_inherited_value_pauses() {
     store.run(Operation::Delete(Delete { address: base.clone(), ..delete(STABLE) }));
     assert_eq!(store.pause_reason().as_deref(), Some("the entry was deleted"));
 
-    let mut overridden = Store::new(FORMAT);
+    let mut overridden = Store::new(Feature::RolloutLifecycles.format());
     overridden.set(step(10));
     overridden.set(set_base("2"));
     assert_eq!(overridden.pause_reason(), None);
@@ -234,7 +234,7 @@ fn change_to_inherited_value_pauses() {
 #[test]
 fn aborted_rollout_cannot_be_written_back() {
     for end in [abort(ROLLOUT), Operation::Delete(delete(ROLLOUT))] {
-        let mut store = Store::new(FORMAT);
+        let mut store = Store::new(Feature::RolloutLifecycles.format());
         store.set(step(10));
         store.run(end);
         store.assert_rejects_write_back();
@@ -250,7 +250,7 @@ fn aborted_rollout_cannot_be_written_back() {
 
 #[test]
 fn overwritten_rollout_has_ended() {
-    let mut store = Store::new(FORMAT);
+    let mut store = Store::new(Feature::RolloutLifecycles.format());
     store.set(step(10));
     store.set(plan("\"medium\"", 1, 10));
     assert_eq!(store.lifecycle().id, 2);
@@ -276,7 +276,7 @@ fn only_explicit_start_repeats_ended_rollout() {
         (Operation::Txn(approval), None),
         (Operation::Set(create), Some("it repeats rollout 1, which has ended")),
     ] {
-        let mut store = Store::new(FORMAT);
+        let mut store = Store::new(Feature::RolloutLifecycles.format());
         store.set(step(10));
         store.run(abort(ROLLOUT));
         store.run(start);
@@ -287,7 +287,7 @@ fn only_explicit_start_repeats_ended_rollout() {
 #[test]
 fn imported_rollout_that_has_advanced_starts_paused() {
     for (percent, is_paused) in [(10, false), (50, true)] {
-        let mut store = Store::new(FORMAT);
+        let mut store = Store::new(Feature::RolloutLifecycles.format());
         store.run(Operation::Txn(txn([TxnOp::Set(step(percent))])));
         assert_eq!(store.pause_reason().is_some(), is_paused, "{percent}");
     }
@@ -295,7 +295,7 @@ fn imported_rollout_that_has_advanced_starts_paused() {
 
 #[test]
 fn remembers_limited_number_of_ended_rollouts() {
-    let mut store = Store::new(FORMAT);
+    let mut store = Store::new(Feature::RolloutLifecycles.format());
     for candidate in 0..=limits::ENDED_ROLLOUTS_MAX {
         store.set(plan(&candidate.to_string(), 1, 10));
     }
@@ -306,10 +306,10 @@ fn remembers_limited_number_of_ended_rollouts() {
 
 #[test]
 fn rollout_that_ended_before_upgrade_cannot_be_written_back() {
-    let mut store = Store::new(FORMAT - 1);
+    let mut store = Store::new(Feature::RolloutLifecycles.format() - 1);
     store.set(step(10));
     store.run(Operation::Delete(delete(ROLLOUT)));
-    store.run(Operation::Upgrade(FORMAT));
+    store.run(Operation::Upgrade(Feature::RolloutLifecycles.format()));
     store.assert_rejects_write_back();
     store.assert_has_ended(rollback(ROLLOUT, 1));
 
@@ -322,10 +322,10 @@ fn rollout_that_ended_before_upgrade_cannot_be_written_back() {
 
 #[test]
 fn rollout_that_started_before_upgrade_keeps_its_label() {
-    let mut store = Store::new(FORMAT - 1);
+    let mut store = Store::new(Feature::RolloutLifecycles.format() - 1);
     store.set(step(10));
     store.set(step(50));
-    store.run(Operation::Upgrade(FORMAT));
+    store.run(Operation::Upgrade(Feature::RolloutLifecycles.format()));
     assert_eq!((store.latest(ROLLOUT).rollout_id(), store.pause_reason()), (None, None));
     store.set(step(100));
     assert_eq!(store.latest(ROLLOUT).rollout_id(), Some(2));
@@ -338,7 +338,7 @@ fn stores_rollouts_as_ordinary_entries_before_upgrade() {
     const ORDINARY: &str = "regular/model";
     let records = |key: &str| {
         let step = |percent| Set { address: address(key), ..step(percent) };
-        let mut store = Store::new(FORMAT - 1);
+        let mut store = Store::new(Feature::RolloutLifecycles.format() - 1);
         store.set(step(10));
         store.set(step(50));
         store.run(Operation::Delete(delete(key)));
@@ -356,11 +356,11 @@ fn stores_rollouts_as_ordinary_entries_before_upgrade() {
 
 #[test]
 fn restore_pauses_until_resume() {
-    for format in [FORMAT - 1, FORMAT] {
+    for format in [Feature::RolloutLifecycles.format() - 1, Feature::RolloutLifecycles.format()] {
         let mut original = Store::new(format);
         original.set(step(10));
         let mut store = original.restored();
-        store.run(Operation::Upgrade(FORMAT));
+        store.run(Operation::Upgrade(Feature::RolloutLifecycles.format()));
         store.set(step(50));
         assert_eq!(store.pause_reason().as_deref(), Some("the cluster was restored from a backup"));
         store.run(transition(Transition::Resume, TxnOp::Set(step(50))));
@@ -371,7 +371,7 @@ fn restore_pauses_until_resume() {
 
 #[test]
 fn rollout_started_after_restore_runs() {
-    let mut store = Store::new(FORMAT).restored();
+    let mut store = Store::new(Feature::RolloutLifecycles.format()).restored();
     store.set(step(10));
     assert_eq!(store.pause_reason(), None);
 }
@@ -380,14 +380,14 @@ fn rollout_started_after_restore_runs() {
 fn abort_cannot_delete_ordinary_entries() {
     assert_eq!(abort(ROLLOUT).needs(), [Need::at(Action::Abort, &address(ROLLOUT))]);
     assert!(Command::new("ada", abort(STABLE)).validate().is_err());
-    let mut store = Store::new(FORMAT);
+    let mut store = Store::new(Feature::RolloutLifecycles.format());
     store.set(set(ROLLOUT, r#"{"owner":"ada"}"#));
     assert_eq!(store.try_run(abort(ROLLOUT)), Err(Rejection::NotFound));
 }
 
 #[test]
 fn pause_and_resume_require_current_rollout() {
-    let mut store = Store::new(FORMAT);
+    let mut store = Store::new(Feature::RolloutLifecycles.format());
     store.set(step(10));
     assert_eq!(store.try_run(pause("latency", step(50))), Err(Rejection::NotFound));
     store.run(abort(ROLLOUT));

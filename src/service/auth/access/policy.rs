@@ -6,7 +6,7 @@ use std::sync::Arc;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use llm_config_domain::access_index::{AccessIndex, Holder};
 use llm_config_domain::identity::{self, Binding, BindingKind, Owner, UserId};
-use llm_config_domain::{Action, Credential, Meta, Need, Permissions, Scope, Token};
+use llm_config_domain::{Action, Credential, Feature, Meta, Need, Permissions, Scope, Token};
 use lru::LruCache;
 use parking_lot::RwLock;
 
@@ -48,9 +48,9 @@ impl Policy {
         self.meta.as_ref().map_or(u64::MAX, |meta| meta.policy_revision)
     }
 
-    /// Returns whether the active format has bindings, sessions and token owners.
-    pub(crate) fn supports_users(&self) -> bool {
-        self.meta.as_ref().is_some_and(|meta| meta.active_format >= identity::FORMAT)
+    /// Returns whether the active format includes a feature.
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
+        self.meta.as_ref().is_some_and(|meta| meta.supports(feature))
     }
 
     pub(crate) fn has_had_bindings(&self, issuer: &str) -> bool {

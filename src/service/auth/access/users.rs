@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use llm_config_domain::identity::{self, Denial, Profile, Session, UserAccess, UserId};
-use llm_config_domain::{Authorization, StoreError, Token, limits};
+use llm_config_domain::{Authorization, Feature, StoreError, Token, limits};
 
 use super::Access;
 use super::caller::{Caller, CallerKind, Proof};
@@ -99,7 +99,7 @@ impl Access {
         // Without bindings, the subject is the only name that a job can have as a required check.
         let is_named_by_issuer =
             !access.profile.roles.is_empty() && profile.display_name() == subject;
-        if policy.supports_users() {
+        if policy.supports(Feature::Users) {
             authority.user = Some(Box::new(access.profile));
             authority.session = claims.session.as_ref().map(|session| session.hash.clone());
         } else {

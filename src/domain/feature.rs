@@ -1,0 +1,111 @@
+//! The table of what each command and record format introduced.
+//!
+//! A cluster uses a feature only when its format is active, because an older node would fail to decode
+//! it or would compute a different state. Stored logs are replayed with the rules of their time, so
+//! a released row never changes. Formats 1 and 2 need no activation: format 1 has entries and
+//! membership, and format 2 adds secrets, access control, schemas and the audit log.
+
+use crate::meta::Meta;
+
+macro_rules! features {
+    ($($format:literal: $($(#[$doc:meta])* $name:ident),+;)+) => {
+        /// A command, record or rule that needs a minimum format.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $($($(#[$doc])* $name,)+)+
+        }
+
+        impl Feature {
+            #[cfg(test)]
+            const ALL: &[Self] = &[$($(Self::$name,)+)+];
+
+            /// Returns the format that introduced the feature.
+            pub const fn format(self) -> u8 {
+                match self {
+                    $($(Self::$name)|+ => $format,)+
+                }
+            }
+        }
+    };
+}
+
+features! {
+    3:
+    /// [`crate::Operation::Upgrade`] activates formats.
+    Upgrades,
+    /// Log time recovers from a clock jump, and credentials expire by the time of the command.
+    ClockRecovery,
+    /// A deleted entry is purged when its deletion leaves the change log.
+    Purging,
+    /// A full idempotency table evicts old keys.
+    RequestEviction,
+    /// A schema can apply to a key prefix.
+    WildcardSchemas,
+    /// Nodes move their Raft log from RocksDB to segment files.
+    LogSegments;
+
+    4:
+    /// Proposal steps, and the `propose` and `approve` actions.
+    Proposals,
+    /// Tokens that are bound to a JWT subject.
+    SubjectTokens;
+
+    5:
+    /// Rollout lifecycles and transitions, the `abort` action, and the restored revision.
+    RolloutLifecycles;
+
+    6:
+    /// Enforced approval policies, clearances and the `bypass` action.
+    ApprovalPolicies,
+    /// Users, role bindings, blocks and sessions.
+    Users,
+    /// Tokens have owners, can inherit reads, are indexed by subject, and are never evicted.
+    TokenOwners,
+    /// Higher limits for tokens, roles and schemas.
+    LargeTables,
+    /// Data keys are rotated in the background.
+    KeyRotation,
+    /// The audit index and [`crate::Operation::Sweep`].
+    AuditIndex,
+    /// Bans are indexed by expiration time.
+    BanIndex,
+    /// The webhook's position is replicated.
+    Notifications,
+    /// Nodes understand tenant patterns in client reports.
+    Tenants;
+}
+
+impl Feature {
+    /// Returns whether `format` includes the feature.
+    pub const fn is_in(self, format: u8) -> bool {
+        format >= self.format()
+    }
+}
+
+impl Meta {
+    /// Returns whether the cluster's active format includes a feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        feature.is_in(self.active_format)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_formats_never_change() {
+        let introduced_by = |format| {
+            let features = Feature::ALL.iter().filter(|feature| feature.format() == format);
+            format!("{:?}", Vec::from_iter(features))
+        };
+        let released = [
+            "[Upgrades, ClockRecovery, Purging, RequestEviction, WildcardSchemas, LogSegments]",
+            "[Proposals, SubjectTokens]",
+            "[RolloutLifecycles]",
+            "[ApprovalPolicies, Users, TokenOwners, LargeTables, KeyRotation, AuditIndex, BanIndex, Notifications, Tenants]",
+        ];
+        assert_eq!([3, 4, 5, 6].map(introduced_by), released);
+        assert_eq!(Feature::ALL.last().unwrap().format(), crate::COMMAND_FORMAT);
+    }
+}
