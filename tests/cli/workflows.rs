@@ -144,3 +144,18 @@ fn history_links_promoted_version_to_rollout() {
     assert_eq!(column(&cli.json("history n greeting"), "rollout_id"), json!([1, null]));
     assert_eq!(cli.json("get n greeting")["rollout_id"], 1);
 }
+
+#[test]
+fn create_only_write_restarts_an_aborted_rollout() {
+    let cli = with_rollout("base");
+    cli.ok("rollout abort n greeting");
+    let write = format!("set n rollout/greeting {ROLLOUT}");
+    let start = format!("{write} --expected-version 0 --idempotency-key start");
+    cli.fails(&write, 1, "has ended");
+    assert_eq!(cli.json(&start), cli.json(&start));
+    assert_eq!(cli.json("rollout get n greeting")["state"], "running");
+
+    cli.ok("rollout abort n greeting");
+    cli.ok("rollout start n greeting 2 --steps 10,10,100");
+    assert_eq!(cli.get("rollout/greeting").json()["value"]["steps"], json!([10, 100]));
+}

@@ -115,10 +115,14 @@ impl Write<'_> {
         let Self { session, details, .. } = self;
         let base_version = base.as_ref().map(|base| base.version);
         let base = base.unwrap_or_default();
+        // A create-only write would restart an ended rollout, which the user didn't request.
+        let is_rollout =
+            llm_config_values::rollout::is_rollout(&self.request.key, &self.request.value);
+        let condition = base_version.filter(|version| *version > 0 || !is_rollout);
         let request = v1::SetRequest {
             description: details.description.clone().unwrap_or(base.description),
             tags: details.tags().map_or(base.tags, <[String]>::to_vec),
-            expected_version: self.request.expected_version.or(base_version),
+            expected_version: self.request.expected_version.or(condition),
             ..self.request.clone()
         };
         if let Some(reason) = self.proposal_reason.clone() {

@@ -22,6 +22,8 @@ use crate::query::{self, QueryResult};
 use crate::sealed::Value;
 use crate::store::{Reader, StoreError};
 
+pub use write::with_explicit_start;
+
 /// The number of earlier versions that are searched for a rollout that has no lifecycle.
 const LOOKBACK_VERSIONS: u64 = 100;
 

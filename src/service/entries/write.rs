@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use llm_config_domain::{
     AuditKind, Compare, Delete, Operation, Outcome, QueryError, RequestId, Rollback, Set, Txn,
-    TxnOp, TxnResult, UNREACHABLE_VERSION, limits, query,
+    TxnOp, TxnResult, UNREACHABLE_VERSION, limits, query, rollouts,
 };
 
 use crate::error::{Result, ServiceError, unexpected};
@@ -200,10 +200,16 @@ impl Service {
             let is_sealed = secret.contains(&true);
             has_secrets.store(is_sealed, Ordering::Relaxed);
             let key = idempotency_key.clone().filter(|_| !is_sealed);
-            let command = self.command(context, plain.clone(), key)?;
+            let mut command = self.command(context, plain.clone(), key)?;
             command.validate()?;
             let check = self.check_values(context, &plain).await?;
             if !is_sealed {
+                if let Operation::Set(set) = &plain
+                    && rollouts::subject(&set.address).is_some()
+                    && let Some(start) = rollouts::with_explicit_start(&self.replica().view(), set)?
+                {
+                    command.operation = Operation::Txn(start);
+                }
                 return Ok((command, check));
             }
             // Use a keyed digest, because anyone who can read the log could brute-force a plain
@@ -270,6 +276,10 @@ fn set_response(Commit { outcome, revision, replayed }: Commit) -> Result<SetAns
         Outcome::Set { entry, created } => Ok(SetAnswer { entry, created, revision, replayed }),
         Outcome::RolledBack { entry } => {
             Ok(SetAnswer { entry, created: false, revision, replayed })
+        }
+        // The write restarted a rollout.
+        Outcome::Txn { ref results, .. } if let [TxnResult::Set(entry)] = &results[..] => {
+            Ok(SetAnswer { entry: entry.clone(), created: true, revision, replayed })
         }
         other => Err(unexpected(&other)),
     }

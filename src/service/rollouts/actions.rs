@@ -390,7 +390,8 @@ fn addresses(target: &Target) -> Result<(Address, Address)> {
 }
 
 fn rising_steps(steps: &[f64]) -> Result<Vec<Number>> {
-    let steps = if steps.is_empty() { &DEFAULT_STEPS } else { steps };
+    let mut steps = if steps.is_empty() { &DEFAULT_STEPS } else { steps }.to_vec();
+    steps.dedup();
     let numbers = steps.iter().map(|step| number("steps", *step)).collect::<Result<_>>()?;
     if let Some([earlier, later]) = steps.windows(2).find(|pair| pair[0] >= pair[1]) {
         let reason = format!("must increase, but {later} follows {earlier}");

@@ -145,7 +145,6 @@ async fn rejects_invalid_start() {
         (json!({"value": 1, "propose": " "}), "propose"),
         (json!({"value": 1, "abort_on": ["alertname=Errors"]}), "abort_on[0]"),
         (json!({"value": 1, "steps": [50, 10]}), "steps"),
-        (json!({"value": 1, "steps": [10, 10]}), "steps"),
         (json!({"value": 1, "steps": [0, 10]}), "steps"),
         (json!({"value": 1, "steps": [10, 101]}), "steps"),
     ] {

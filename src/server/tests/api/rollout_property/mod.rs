@@ -41,7 +41,7 @@ enum Situation {
     ImportRejected,
     ReformattedImportRejected,
     RollbackRejected,
-    DirectRestartPaused,
+    DirectRestart,
 }
 
 impl Situation {
@@ -60,7 +60,7 @@ impl Situation {
         Self::ImportRejected,
         Self::ReformattedImportRejected,
         Self::RollbackRejected,
-        Self::DirectRestartPaused,
+        Self::DirectRestart,
     ];
 }
 

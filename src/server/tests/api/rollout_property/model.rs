@@ -34,7 +34,6 @@ pub enum Pause {
     OwnChange,
     InheritedChange,
     Restore,
-    Repeat,
 }
 
 #[derive(Debug, Clone, Copy)]

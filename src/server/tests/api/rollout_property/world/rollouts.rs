@@ -36,8 +36,7 @@ impl World {
         let candidate = repeat.unwrap_or_else(|| self.new_value());
         let from = self.version(&self.target(site));
         let is_repeat = via == Via::DirectWrite && self.model.has_ended(site, candidate, from);
-        let pause = is_repeat.then_some(Pause::Repeat);
-        let rollout = Rollout { id: 0, candidate, from, percent: STEPS[0], pause };
+        let rollout = Rollout { id: 0, candidate, from, percent: STEPS[0], pause: None };
         let (service, context) = (&self.node().service, self.node().context());
         let id = match via {
             Via::Api => {
@@ -61,7 +60,7 @@ impl World {
         if let Ok(id) = id {
             self.model.start(site, Rollout { id, ..rollout });
             if is_repeat {
-                self.count(Situation::DirectRestartPaused);
+                self.count(Situation::DirectRestart);
             }
         }
     }
