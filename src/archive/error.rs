@@ -23,6 +23,14 @@ pub enum ArchiveError {
         /// The file's format version.
         format: u32,
     },
+    /// The checksums match, but this release can't read a record.
+    #[error("cannot restore this backup ({reason}); use {release}")]
+    Unsupported {
+        /// Why the record is unreadable.
+        reason: String,
+        /// The release that is needed.
+        release: String,
+    },
     /// The file is truncated.
     #[error(
         "backup is truncated after {bytes} bytes, probably by an interrupted write or copy; copy it again or use another backup"

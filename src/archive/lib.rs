@@ -14,8 +14,8 @@
 //! allowed.
 //!
 //! Callers should read a file in two passes: first with [`verify`], so that data from a truncated
-//! or corrupt file is never used, and then with [`Reader`]. Keys and values are opaque to this
-//! crate, which has no storage or network dependencies.
+//! or corrupt file is never used, and then with [`Reader`]. Only [`verify_restorable`] interprets
+//! keys and values, so an older CLI can still copy a newer cluster's backups.
 #![forbid(unsafe_code)]
 #![deny(missing_docs, clippy::unwrap_used, clippy::expect_used)]
 
@@ -25,10 +25,12 @@ mod format;
 pub mod fuzzing;
 mod manifest;
 mod reader;
+mod restorable;
 mod writer;
 
 pub use error::ArchiveError;
 pub use format::{BLOCK_BYTES, FORMAT, KEY_BYTES_MAX, MANIFEST_BYTES_MAX, VALUE_BYTES_MAX};
 pub use manifest::{Manifest, Summary};
 pub use reader::{Pair, Reader, verify};
+pub use restorable::{check_restorable, verify_restorable};
 pub use writer::Writer;

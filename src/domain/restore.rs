@@ -28,6 +28,15 @@ pub fn adopt(key: &[u8], value: &[u8], cluster_id: &str) -> Result<Option<Bytes>
     }
 }
 
+/// Checks that [`adopt`] accepts a record. Returns the revision if this is the metadata record.
+pub fn check(key: &[u8], value: &[u8]) -> Result<Option<u64>, StoreError> {
+    let adopted = adopt(key, value, "")?;
+    match keys::owner(key)? {
+        keys::Owner::Meta => Ok(Some(Meta::from_record(adopted)?.revision)),
+        keys::Owner::Store | keys::Owner::Nodes => Ok(None),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -68,7 +68,8 @@ pub struct Recover {
 /// Runs the `backup` command and returns its output. This function blocks.
 pub fn backup(command: &Backup) -> Result<String, StartError> {
     let Backup::Verify { file } = command;
-    let summary = llm_config_archive::verify(file).map_err(|error| to_start_error(file, &error))?;
+    let summary = llm_config_archive::verify_restorable(file)
+        .map_err(|error| to_start_error(file, &error))?;
     Ok(format_summary(&summary))
 }
 

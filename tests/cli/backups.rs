@@ -115,7 +115,8 @@ fn latest_never_chooses_between_clusters() {
     assert_eq!(backups[0]["created_at"], "2027-01-15T08:00:00Z");
     let ambiguous = cli.fails("backup download --from store latest copy", 1, "is ambiguous");
     ambiguous.says(newest).says(TIMER_NAME).omits(CHART_NAME);
-    assert_eq!(cli.json("backup verify copy")["cluster_id"], OTHER_CLUSTER);
+    let copy = llm_config_archive::verify(&cli.dir().join("copy")).unwrap();
+    assert_eq!(copy.manifest.cluster_id, OTHER_CLUSTER);
 }
 
 #[test]

@@ -354,3 +354,43 @@ fn restore_and_startup_keep_the_operators_files() {
     target.serve();
     assert!(backup.exists() && copies.iter().all(|copy| copy.exists()));
 }
+
+#[test]
+fn verify_rejects_what_restore_rejects() {
+    use llm_config_archive::{Reader, Writer};
+    let (source, target) = (Cluster::started(1), Cluster::new(1));
+    succeed(source.cli().args(["set", "n", "k", "1"]));
+    let [valid, file] = ["valid", "changed"].map(|name| source.dir.path().join(name));
+    create(&source, &valid);
+    for (fault, message) in [
+        ("newer record", "use release 9.1.0 or newer"),
+        ("newer table", "use release 9.1.0 or newer"),
+        ("wrong revision", "does not match the manifest"),
+        ("no records", "does not match the manifest"),
+    ] {
+        let (mut manifest, mut reader) =
+            Reader::open(std::fs::File::open(&valid).unwrap()).unwrap();
+        let mut records = Vec::new();
+        while let Some(pair) = reader.next_pair().unwrap() {
+            records.push((pair.key.to_vec(), pair.value.to_vec()));
+        }
+        manifest.product_version = "9.1.0".into();
+        match fault {
+            "newer record" => records[0].1[0] = llm_config_domain::RECORD_FORMAT + 1,
+            "newer table" => records.push((vec![0xfe], vec![1])),
+            "wrong revision" => manifest.revision += 1,
+            _ => records.clear(),
+        }
+        let mut writer = Writer::new(std::fs::File::create(&file).unwrap(), &manifest).unwrap();
+        records.iter().for_each(|(key, value)| writer.pair(key, value).unwrap());
+        writer.finish().unwrap();
+
+        let in_cli = finish(source.cli().args(["backup", "verify"]).arg(&file));
+        for ((code, _, errors), expected) in
+            [(in_cli, 1), (verify(&file), 3), (restore(&file, &target.nodes[0]), 3)]
+        {
+            assert!(code == Some(expected) && errors.contains(message), "{fault}: {errors}");
+        }
+        assert!(!target.nodes[0].data_dir.exists());
+    }
+}

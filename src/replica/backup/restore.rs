@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use llm_config_archive::{ArchiveError, Reader, Summary, verify};
+use llm_config_archive::{ArchiveError, Reader, Summary, verify_restorable};
 use llm_config_domain::query;
 use llm_config_domain::restore::adopt;
 use openraft::impls::BasicNode;
@@ -94,7 +94,7 @@ const IDENTITY: &str = "identity";
 pub fn restore(archive: &Path, target: &RestoreTarget) -> Result<Restored, StartError> {
     check(target)?;
     check_empty(&target.data_dir, archive)?;
-    let source = verify(archive).map_err(|error| archive_error(archive, &error))?;
+    let source = verify_restorable(archive).map_err(|error| archive_error(archive, &error))?;
     let plan = Plan::new(archive, source, target)?;
     let directory = Directory::lock(&target.data_dir)?;
     // Check again now that the lock keeps other processes from writing to the directory.
@@ -334,7 +334,7 @@ fn build(staging: &Arc<Directory>, plan: &Plan<'_>) -> Result<(), RestoreError> 
     Ok(())
 }
 
-/// Populates the state from the backup and validates it against the manifest.
+/// Populates the state from the backup.
 fn populate_state(state: &StateDb, plan: &Plan<'_>) -> Result<(), RestoreError> {
     let file = BufReader::with_capacity(1 << 20, File::open(plan.archive)?);
     let (_, mut reader) = Reader::open(file)?;
@@ -356,10 +356,6 @@ fn populate_state(state: &StateDb, plan: &Plan<'_>) -> Result<(), RestoreError> 
     batch.put(Bytes::from_static(APPLIED_KEY), record)?;
     batch.write()?;
     state.db().flush().map_err(rocks::io_error)?;
-    let expected = (Some(plan.cluster_id.clone()), plan.source.manifest.revision);
-    if (meta.cluster_id, meta.revision) != expected {
-        return Err(mismatch("the revision in the data does not match the manifest".into()).into());
-    }
     Ok(())
 }
 

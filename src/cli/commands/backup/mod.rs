@@ -35,9 +35,9 @@ pub(crate) async fn run(session: &Session, command: Backup) -> anyhow::Result<()
         Backup::Keep => keep(session).await,
         Backup::Verify { file } => {
             let result = if file == Path::new(PIPE) {
-                transfer::check(io::stdin().lock())
+                llm_config_archive::check_restorable(io::stdin().lock())
             } else {
-                llm_config_archive::verify(&file)
+                llm_config_archive::verify_restorable(&file)
             };
             show(&result.map_err(|e| archive_error(&file, e))?, session.output)
         }
@@ -198,8 +198,8 @@ fn show(summary: &Summary, output: Output) -> anyhow::Result<()> {
 }
 
 fn restore(args: &RestoreBackup) -> anyhow::Result<()> {
-    let summary =
-        llm_config_archive::verify(&args.file).map_err(|e| archive_error(&args.file, e))?;
+    let summary = llm_config_archive::verify_restorable(&args.file)
+        .map_err(|e| archive_error(&args.file, e))?;
     let ids = initial_member_ids(&args.initial_cluster)?;
     output::say_if_terminal(&format!(
         "backup verified (revision {} of cluster {}). Copy it to each new node and run:",

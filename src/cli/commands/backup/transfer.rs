@@ -118,7 +118,7 @@ pub(super) async fn copy(
     checked.context("failed to verify the downloaded backup")
 }
 
-pub(super) fn check(input: impl Read) -> Result<Summary, ArchiveError> {
+fn check(input: impl Read) -> Result<Summary, ArchiveError> {
     let (_, mut reader) = Reader::open(input)?;
     while reader.next_pair()?.is_some() {}
     reader.into_summary()
