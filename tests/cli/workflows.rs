@@ -159,3 +159,21 @@ fn create_only_write_restarts_an_aborted_rollout() {
     cli.ok("rollout start n greeting 2 --steps 10,10,100");
     assert_eq!(cli.get("rollout/greeting").json()["value"]["steps"], json!([10, 100]));
 }
+
+#[test]
+fn import_lowers_a_running_rollout_but_does_not_raise_it() {
+    let cli = with_rollout("base");
+    let percent = || cli.json("rollout get n greeting")["percent"].as_f64().unwrap();
+    let lowered = old_export().replace("50", "0");
+    cli.pipe(IMPORT, &lowered.replace("trial", "another")).exits(0, SKIPPED);
+    cli.pipe(&format!("{IMPORT} --dry-run"), &lowered).ok().prints("1 changed");
+    assert_eq!(percent(), 50.0);
+    cli.pipe(IMPORT, &lowered).exits(0, "from 50% to 0%").omits("skipped");
+    assert_eq!(percent(), 0.0);
+
+    let revision = cli.revision();
+    cli.pipe(IMPORT, &old_export().replace("stable", "new")).exits(1, "from 0% to 50%");
+    assert_eq!(cli.revision(), revision);
+    cli.pipe(&format!("{IMPORT} --include-rollouts"), &old_export()).ok();
+    assert_eq!(percent(), 50.0);
+}

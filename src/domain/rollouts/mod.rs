@@ -85,6 +85,11 @@ pub fn subject(address: &Address) -> Option<Address> {
     Some(Address { key, ..address.clone() })
 }
 
+/// Returns whether two values are the same rollout, regardless of their step and schedule.
+pub fn is_same(one: &Rollout<'_>, other: &Rollout<'_>) -> bool {
+    ended::fingerprint(one) == ended::fingerprint(other)
+}
+
 /// Parses an entry as a rollout.
 pub fn rollout(entry: &Entry) -> Option<Rollout<'_>> {
     plan(&entry.address, entry.value.as_ref()?)

@@ -2,19 +2,18 @@
 //! in a transaction that is conditional on the snapshot's versions.
 
 mod plan;
+mod workflows;
 
 use std::collections::HashSet;
 
 use anyhow::{Context as _, bail, ensure};
 use llm_config_client::{Client, v1};
 use llm_config_values::json::Tree;
-use llm_config_values::rollout::Rollout;
 use serde_json::value::RawValue;
 
 use crate::args::{DeleteEntries, Import};
 use crate::commands::export::{self, Snapshot};
 use crate::commands::txn::OPERATIONS_MAX;
-use crate::commands::workflow::Workflow;
 use crate::commands::{changes, value};
 use crate::error::{Usage, rejected_operation};
 use crate::formats::document::{self, Entries};
@@ -42,6 +41,8 @@ struct Progress {
 struct ApplyOptions<'a> {
     /// Entries in this scope are deleted if they are missing from the document.
     deletes: Option<Scope<'a>>,
+    /// The rollouts in the document, which can only lower the percentage of a running rollout.
+    rollouts: Entries,
     skip_confirmation: bool,
     empty_secrets: bool,
     several_transactions: bool,
@@ -62,7 +63,7 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         FILE_BYTES_MAX,
         document::entries,
     )?;
-    let entries = skip_workflows(entries, import);
+    let (entries, rollouts) = workflows::separate(entries, import);
     // Check the raw text first to avoid parsing most values.
     let is_corrupt = |value: &RawValue| {
         let text = value.get();
@@ -103,6 +104,7 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
     };
     let options = ApplyOptions {
         deletes: import.replace.then_some(scope),
+        rollouts,
         skip_confirmation: import.yes,
         empty_secrets: import.allow_empty,
         several_transactions: import.in_parts,
@@ -110,38 +112,6 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         propose: import.propose.why.as_deref(),
     };
     apply(session, &entries, destination, options).await
-}
-
-/// Removes rollouts and proposals from a file's entries, with a warning. Importing a rollout would
-/// start it, and the server rejects a direct write of a proposal.
-fn skip_workflows(mut entries: Entries, import: &Import) -> Entries {
-    let (mut rollouts, mut proposals) = (Vec::new(), Vec::new());
-    entries.retain(|(key, value)| {
-        match Workflow::of(&import.namespace(), key, value.get().as_bytes()) {
-            Some(Workflow::Rollout) if !import.include_rollouts => rollouts.push(key.clone()),
-            Some(Workflow::Proposal) => proposals.push(key.clone()),
-            Some(Workflow::Rollout) => {
-                let percent =
-                    Rollout::read(value.get().as_bytes()).map_or(0.into(), |plan| plan.share);
-                say!(
-                    "warning: importing {key:?} serves its value to {percent}% of users immediately"
-                );
-                return true;
-            }
-            None => return true,
-        }
-        false
-    });
-    for (keys, noun, hint) in [
-        (rollouts, "rollout", "use --include-rollouts to import rollouts"),
-        (proposals, "proposal", "proposals cannot be imported"),
-    ] {
-        if !keys.is_empty() {
-            let skipped = output::count(keys.len(), noun);
-            say!("warning: skipped {skipped}: {}; {hint}", list(keys.iter().map(String::as_str)));
-        }
-    }
-    entries
 }
 
 /// Returns the warning for credentials that are imported without `--secret`.
@@ -171,6 +141,7 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
             proposals: true,
             secrets: true,
         }),
+        rollouts: Entries::new(),
         skip_confirmation: args.yes,
         empty_secrets: false,
         several_transactions: args.in_parts,
@@ -192,7 +163,8 @@ async fn apply(
     let mut may_delete = options.skip_confirmation;
     let mut attempts = 0;
     loop {
-        let plan = plan(entries, &before, destination, options.deletes, &progress.keys);
+        let mut plan = plan(entries, &before, destination, options.deletes, &progress.keys);
+        workflows::lower_percentages(&mut plan, &options.rollouts, &before, destination)?;
         if !plan.unknown.is_empty() {
             bail!(
                 "the file contains a masked secret instead of a value for {}; these keys were not written",
