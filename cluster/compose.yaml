@@ -80,6 +80,7 @@ x-environment: &environment
   LLM_CONFIG_GRPC_ADDR: 0.0.0.0:50051
   LLM_CONFIG_RAFT_ADDR: 0.0.0.0:50061
   LLM_CONFIG_AUTH: "on"
+  LLM_CONFIG_AUTO_FINALIZE_AFTER: ${LLM_CONFIG_AUTO_FINALIZE_AFTER:-72h}
   LLM_CONFIG_BOOTSTRAP_TOKEN_FILE: /run/secrets/bootstrap-token
   LLM_CONFIG_MASTER_KEY_FILE: /run/secrets/master-key
   # Used by `docker compose exec llm-config-manager llm-config …`.

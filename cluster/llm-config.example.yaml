@@ -96,6 +96,10 @@ initial-cluster: 1=127.0.0.1:50061
 # Number of backups to retain (1 to 1000).
 #backup-keep: 7
 
+# Finalize an upgrade when every member has run the new release for this long, or `off`. Release 0.3.0
+# rejects this key, so set LLM_CONFIG_AUTO_FINALIZE_AFTER instead while you might still downgrade.
+#auto-finalize-after: 72h
+
 # Reject writes with STORAGE_FULL when the log, state and snapshots exceed this total size (at least
 # 64MiB). 0 disables the quota. See docs/operations/storage.md.
 #storage-quota: 8GiB

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     "llmconfig/v1/config.proto",
     "llmconfig/v1/change.proto",
     "llmconfig/v1/client.proto",
@@ -14,6 +14,7 @@ const FILES: [&str; 12] = [
     "llmconfig/v1/identity.proto",
     "llmconfig/v1/schema.proto",
     "llmconfig/v1/tenant.proto",
+    "llmconfig/v1/upgrade.proto",
     "llmconfig/internal/v1/raft.proto",
 ];
 

@@ -30,6 +30,8 @@ pub struct ClusterView {
     pub has_quorum: Option<bool>,
     pub version: String,
     pub members: Vec<MemberView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<UpgradeView>,
 }
 
 #[derive(Debug, Clone, Serialize, ToSchema)]
@@ -67,7 +69,7 @@ impl From<v1::Member> for MemberView {
     }
 }
 
-/// Leaves `has_quorum` unset, since the protobuf message has no such field.
+/// Leaves `has_quorum` and `upgrade` unset, since the protobuf message has no such fields.
 impl From<v1::StatusResponse> for ClusterView {
     fn from(status: v1::StatusResponse) -> Self {
         let members: Vec<MemberView> = all(status.members);
@@ -86,6 +88,7 @@ impl From<v1::StatusResponse> for ClusterView {
             has_quorum: None,
             version: status.version,
             members,
+            upgrade: None,
         }
     }
 }
@@ -101,5 +104,47 @@ document! {
         revision: u64,
         /// The creation time, as an RFC 3339 timestamp in UTC.
         created_at: String => time,
+    }
+}
+
+document! {
+    /// The state of an upgrade. Until it is finalized, nodes can go back to the previous release.
+    UpgradeView of Upgrade {
+        /// One of `pending`, `finalizing` or `finalized`.
+        state: String,
+        /// The format that the cluster uses.
+        active_format: u32,
+        /// The newest format of the responding node's release.
+        supported_format: u32,
+        /// The members that prevent finalization, each with the reason.
+        blockers: Vec<String>,
+        /// The time until automatic finalization, or null if it is turned off or blocked.
+        finalize_in_seconds: Option<u64>,
+        /// The file that this request saved in the responding node's `backups` directory.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        backup: Option<String>,
+        node_id: u64,
+    }
+}
+
+impl UpgradeView {
+    pub fn is_finalized(&self) -> bool {
+        self.active_format >= self.supported_format
+    }
+
+    /// Describes the state and the next step, for the CLI and the console.
+    pub fn summary(&self) -> String {
+        let Self { active_format, supported_format, .. } = self;
+        let next = match self.finalize_in_seconds.map(|seconds| seconds.div_ceil(60)) {
+            _ if self.is_finalized() => return format!("format {active_format}, finalized"),
+            _ if !self.blockers.is_empty() => self.blockers.join(", "),
+            _ if self.state == "finalizing" => "finalization is in progress".into(),
+            None => "automatic finalization is off, so run `llm-config cluster finalize`".into(),
+            Some(0) => "automatic finalization is due; if this persists, `llm-config cluster finalize` reports why".into(),
+            Some(minutes) => format!("automatic finalization in {}h {}m, or run `llm-config cluster finalize`", minutes / 60, minutes % 60),
+        };
+        format!(
+            "format {active_format}, upgrade to {supported_format} not finalized (downgrade is possible): {next}"
+        )
     }
 }

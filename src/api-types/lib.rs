@@ -25,7 +25,7 @@ pub use audit::{
 };
 pub use change::{Approval, Change, ChangeCondition, ChangeOperation, DecideBody, ProposeBody};
 pub use client::{ClientList, ClientView, ReportBody, TenantRejectionBody, UnansweredView};
-pub use cluster::{Addresses, BackupView, ClusterView, MemberView};
+pub use cluster::{Addresses, BackupView, ClusterView, MemberView, UpgradeView};
 pub use entry::{
     Diff, Entry, NamespaceItem, OpBody, OpName, Resolved, SetBody, replace_value, set_request,
 };

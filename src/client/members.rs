@@ -3,8 +3,10 @@
 use crate::client::{Client, Effect, calls};
 use crate::error::Error;
 use crate::link::Link;
+use crate::newer_calls::newer_calls;
 use crate::v1;
 use crate::v1::cluster_service_client::ClusterServiceClient;
+use crate::v1::upgrade_service_client::UpgradeServiceClient;
 
 impl Client {
     /// Returns the cluster status as seen by the responding node.
@@ -54,8 +56,21 @@ impl Client {
         /// didn't respond.
         clear_cache(ClearCacheRequest) -> ClearCacheResponse;
     }
+
+    newer_calls! {
+        upgrades, "upgrade finalization";
+        /// Returns the state of an upgrade.
+        call(Effect::Read) get_upgrade(GetUpgradeRequest) -> Upgrade;
+        /// Saves a backup, then activates the newest format. This cannot be undone. Repeat the call
+        /// until the state is `finalized`.
+        call(Effect::Change) finalize_upgrade(FinalizeUpgradeRequest) -> Upgrade;
+    }
 }
 
 fn cluster(channel: Link) -> ClusterServiceClient<Link> {
     ClusterServiceClient::new(channel)
+}
+
+fn upgrades(channel: Link) -> UpgradeServiceClient<Link> {
+    UpgradeServiceClient::new(channel)
 }

@@ -439,6 +439,9 @@ fn audit_event(
         Operation::DeleteSchema(DeleteSchema { namespace, key, .. }) => {
             (AuditKind::SchemaDelete, format!("schema of {key} in {namespace}"))
         }
+        Operation::Upgrade(format) if Feature::Finalization.is_in(*format) => {
+            (AuditKind::ClusterFinalize, format!("format {format}"))
+        }
         Operation::BootstrapCluster(_)
         | Operation::RegisterNode(_)
         | Operation::AddNode(_)

@@ -15,6 +15,7 @@ use crate::access::{Action, Need, Role, Token};
 use crate::approvals::{Clearance, SetPolicy};
 use crate::details::Details;
 use crate::event::AuditEvent;
+use crate::feature::Feature;
 use crate::identity::{IdentityOperation, Profile};
 use crate::limits;
 use crate::names::{Address, Environment, InvalidArgument, Key, Namespace, check_line};
@@ -592,6 +593,9 @@ impl Operation {
                 [Action::Bypass, Action::Write].map(|action| set.scope.need(action)).into()
             }
             Self::Compact(_) => vec![Need::Everywhere(Action::Cluster)],
+            Self::Upgrade(format) if Feature::Finalization.is_in(*format) => {
+                vec![Need::Everywhere(Action::Cluster)]
+            }
             Self::AdvanceNotifications(_) | Self::Sweep => Vec::new(),
             Self::Identity(operation) => operation.needs(),
             // A personal token never exceeds its owner's permissions.

@@ -1,6 +1,7 @@
 //! Data types for audit events. The hash chain is implemented in `audit`.
 
 use crate::access::{Action, Need};
+use crate::feature::Feature;
 use crate::limits;
 use crate::names::{Address, InvalidArgument, check_line};
 
@@ -81,11 +82,13 @@ pub enum AuditKind {
     PolicyDelete,
     /// A command bypassed an approval policy. The comment is the reason.
     PolicyBypass,
+    /// An upgrade was finalized.
+    ClusterFinalize,
 }
 
 impl AuditKind {
     /// All kinds, ordered by code.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 38] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -123,6 +126,7 @@ impl AuditKind {
         Self::PolicySet,
         Self::PolicyDelete,
         Self::PolicyBypass,
+        Self::ClusterFinalize,
     ];
 
     /// Returns the name used in the API.
@@ -165,6 +169,7 @@ impl AuditKind {
             Self::PolicySet => "policy.set",
             Self::PolicyDelete => "policy.delete",
             Self::PolicyBypass => "policy.bypass",
+            Self::ClusterFinalize => "cluster.finalize",
         }
     }
 
@@ -186,6 +191,15 @@ impl AuditKind {
     /// Returns the kind for a numeric code.
     pub fn from_code(code: u32) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.code() == code)
+    }
+
+    /// Returns the oldest format in which [`crate::Operation::Record`] can contain this kind.
+    pub(crate) fn format(self) -> u8 {
+        match self {
+            Self::ClusterFinalize => Feature::Finalization.format(),
+            Self::AuthSignIn => Feature::Users.format(),
+            _ => 2,
+        }
     }
 
     /// Returns the required action for events that are recorded before their operation runs, and

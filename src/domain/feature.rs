@@ -7,6 +7,10 @@
 
 use crate::meta::Meta;
 
+/// The newest format that a cluster activates as soon as every member supports it. A newer format
+/// waits until the upgrade is finalized.
+pub const LAST_AUTOMATIC_FORMAT: u8 = 6;
+
 macro_rules! features {
     ($($format:literal: $($(#[$doc:meta])* $name:ident),+;)+) => {
         /// A command, record or rule that needs a minimum format.
@@ -73,6 +77,10 @@ features! {
     Notifications,
     /// Nodes understand tenant patterns in client reports.
     Tenants;
+
+    7:
+    /// Activating a format requires the `cluster` permission and is audited.
+    Finalization;
 }
 
 impl Feature {

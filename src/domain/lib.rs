@@ -69,7 +69,7 @@ pub use details::Details;
 pub use diff::diff;
 pub use entry::{Change, ChangeKind, Entry};
 pub use event::{AuditEvent, AuditKind, AuditRecord, AuditTarget};
-pub use feature::Feature;
+pub use feature::{Feature, LAST_AUTOMATIC_FORMAT};
 pub use layers::Layers;
 pub use meta::Meta;
 pub use names::{Address, Environment, InvalidArgument, Key, Namespace};

@@ -14,7 +14,6 @@ use crate::command::{
     self, AuditRetention, BanOrder, BootstrapCluster, Compact, DecodeError, DropDataKey, Node,
     Operation, Origin, TxnOp,
 };
-use crate::event::AuditKind;
 use crate::feature::Feature;
 use crate::limits;
 use crate::names::{self, Environment, InvalidArgument, Key, Namespace};
@@ -36,7 +35,7 @@ pub(crate) use schema::*;
 pub(crate) use security::*;
 
 /// The newest command and result format supported by this release. See [`Feature`].
-pub const COMMAND_FORMAT: u8 = 6;
+pub const COMMAND_FORMAT: u8 = 7;
 /// The oldest format supported by this release. Still used for commands that need no newer
 /// features.
 pub(crate) const COMMAND_FORMAT_OLDEST: u8 = 1;
@@ -74,10 +73,8 @@ impl command::Command {
         let has_user = authority.is_some_and(|authority| authority.user.is_some());
         let operation = match &self.operation {
             Operation::Identity(_) => Feature::Users.format(),
-            Operation::Record(events)
-                if events.iter().any(|event| event.kind == AuditKind::AuthSignIn) =>
-            {
-                Feature::Users.format()
+            Operation::Record(events) => {
+                events.iter().map(|event| event.kind.format()).fold(2, u8::max)
             }
             Operation::SetPolicy(_) => Feature::ApprovalPolicies.format(),
             Operation::Set(set) => set.format(),

@@ -95,6 +95,9 @@ pub struct Tuning {
     /// The interval between state comparisons across nodes, measured in log time. Zero disables
     /// them.
     pub comparison_interval: Duration,
+    /// How long every member must run this release before the upgrade is due for finalization, or
+    /// `None` to wait for an operator.
+    pub auto_finalize_after: Option<Duration>,
 }
 
 impl Tuning {
@@ -133,6 +136,7 @@ impl Default for Tuning {
             log_bytes_max: 1 << 30,
             snapshot_chunk_bytes: 512 << 10,
             comparison_interval: Duration::from_secs(600),
+            auto_finalize_after: None,
         }
     }
 }

@@ -80,6 +80,9 @@ pub enum ProposeError {
     /// proposed.
     #[error("a cluster member is running an older release; the write was not applied")]
     OlderMember,
+    /// The command needs a format that is only activated by finalization; nothing was proposed.
+    #[error("the upgrade is not finalized; the write was not applied")]
+    NotFinalized,
     /// Too many proposals are in flight; nothing was proposed.
     #[error("too many writes in flight; the write was not applied")]
     Overloaded,

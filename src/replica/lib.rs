@@ -47,6 +47,7 @@ pub use backup::BackupError;
 pub use backup::recover::{Recovery, recover};
 pub use backup::restore::{RestoreTarget, Restored, restore};
 pub use cluster::membership::{MemberChange, MemberError};
+pub use cluster::upgrade::UpgradeStatus;
 pub use config::{Advertise, Config, Join, Tuning};
 pub use error::{ProposeError, ReadError, StartError};
 pub use observer::Observer;

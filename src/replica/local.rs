@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::cluster::comparison::Comparison;
+use crate::cluster::upgrade::Upgrade;
 use crate::config::{Join, Tuning};
 use crate::error::StartError;
 use crate::network::connections::{Connections, Link};
@@ -49,6 +50,7 @@ pub(crate) struct Local {
     pub(crate) clocks: Clocks,
     /// The report in each peer's last ping response, and when that ping was sent.
     pub(crate) reports: Mutex<BTreeMap<u64, (Instant, NodeReport)>>,
+    pub(crate) upgrade: Mutex<Upgrade>,
     pub(crate) addresses: Addresses,
     pub(crate) connections: Connections,
     pub(crate) comparison: Comparison,
@@ -95,6 +97,10 @@ impl Local {
         tuning: Tuning,
         state: Arc<state::Shared>,
     ) -> Self {
+        let is_new_cluster = state.cluster_id().is_none()
+            && identity.cluster_id.is_none()
+            && !identity.founding.is_empty();
+        let upgrade = Mutex::new(Upgrade::new(tuning.auto_finalize_after, is_new_cluster));
         Self {
             connections: Connections::new(secure.clone(), tuning.election_timeout_min),
             identity,
@@ -108,6 +114,7 @@ impl Local {
             leader_silence: LeaderSilence::default(),
             clocks: Clocks::default(),
             reports: Mutex::default(),
+            upgrade,
             addresses,
             comparison: Comparison::default(),
             followers: QuorumContact::default(),

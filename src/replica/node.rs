@@ -71,8 +71,12 @@ impl Counters {
             Err(ProposeError::StorageFull(_)) => Self::add(storage_full),
             Err(ProposeError::OutcomeUnknown) => Self::add(unknown),
             // Invalid commands, incomplete upgrades, and shutdowns are not counted.
-            Err(ProposeError::Invalid(_) | ProposeError::OlderMember | ProposeError::Failed(_)) => {
-            }
+            Err(
+                ProposeError::Invalid(_)
+                | ProposeError::OlderMember
+                | ProposeError::NotFinalized
+                | ProposeError::Failed(_),
+            ) => {}
         }
     }
 

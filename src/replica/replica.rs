@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use llm_config_archive::Summary;
 use llm_config_domain::{Applied, Command, Node as Registration};
-use llm_config_proto::internal::NodeReport;
 use llm_config_proto::internal::identify_reply::StopState;
+use llm_config_proto::internal::{IdentifyReply, NodeReport};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Raft, ServerState};
 use rocksdb::statistics::Ticker;
@@ -23,6 +23,7 @@ use crate::backup::BackupError;
 use crate::cluster::background::BackgroundTasks;
 use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
 use crate::cluster::membership::{self, MemberChange, MemberError};
+use crate::cluster::upgrade::{self, UpgradeStatus};
 use crate::cluster::{
     bootstrap, caches, clients, confirmed, log_retention, ping, reports, safe_stop,
 };
@@ -348,10 +349,27 @@ impl Replica {
     /// Returns the names of every other member's master keys, current key first, or `None` for a
     /// member that did not respond.
     pub async fn master_keys_of_others(&self) -> Vec<(u64, Option<Vec<String>>)> {
+        let replies = self.ping_others().await.into_iter();
+        replies.map(|(id, reply)| (id, reply.map(|reply| reply.master_keys))).collect()
+    }
+
+    /// Returns the state of the upgrade as of the last round of pings.
+    #[must_use]
+    pub fn upgrade_status(&self) -> UpgradeStatus {
+        let local = &self.inner.node.local;
+        local.upgrade.lock().status(local.state.active_format())
+    }
+
+    /// Pings every other member, and describes the ones that prevent finalization.
+    pub async fn upgrade_blockers(&self) -> Vec<String> {
+        let replies = self.ping_others().await;
+        upgrade::blockers(&replies.iter().map(|(id, reply)| (*id, reply.as_ref())).collect())
+    }
+
+    async fn ping_others(&self) -> Vec<(u64, Option<IdentifyReply>)> {
         let node = &self.inner.node;
         let replies = self.others().map(|Member { id, addresses, .. }| async move {
-            let reply = ping::ping_node(node, id, &addresses.raft).await.ok();
-            (id, reply.map(|reply| reply.master_keys))
+            (id, ping::ping_node(node, id, &addresses.raft).await.ok())
         });
         futures::future::join_all(replies).await
     }
@@ -584,7 +602,10 @@ impl Replica {
         let inserted_bytes = current.options().get_ticker_count(Ticker::BlockCacheBytesWrite);
         let insertions = current.options().get_ticker_count(Ticker::BlockCacheAdd);
         let cache_bytes = node.local.state.cache().get_usage() as u64;
+        let UpgradeStatus { active_format, finalize_in, .. } = self.upgrade_status();
         Stats {
+            active_format,
+            finalize_in,
             log_fsyncs: log.fsyncs.count(),
             log_entries_appended: load(&log.entries),
             log_bytes_appended: load(&log.bytes),

@@ -107,6 +107,10 @@ impl Status {
 /// Counters and gauges. Counters start at zero when the process starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Stats {
+    /// The command format that the cluster uses.
+    pub active_format: u8,
+    /// See [`crate::UpgradeStatus::finalize_in`].
+    pub finalize_in: Option<Duration>,
     /// The number of log fsyncs.
     pub log_fsyncs: u64,
     /// The number of log entries persisted.

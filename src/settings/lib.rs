@@ -63,6 +63,8 @@ const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// The default and minimum election timeout, as a multiple of the heartbeat interval.
 const HEARTBEATS_PER_ELECTION_TIMEOUT: u32 = 5;
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(15);
+const AUTO_FINALIZE_DEFAULT: Duration = Duration::from_secs(72 * 3600);
+const AUTO_FINALIZE_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 const BACKUP_INTERVAL_DEFAULT: Duration = Duration::from_secs(24 * 3600);
 const BACKUP_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const BACKUP_INTERVAL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
@@ -116,6 +118,8 @@ pub struct Settings {
     /// The interval between scheduled backups, or `None` if they are disabled.
     pub backup_interval: Option<Duration>,
     pub backup_keep: usize,
+    /// The delay before an upgrade is finalized automatically, or `None` to wait for an operator.
+    pub auto_finalize_after: Option<Duration>,
     /// The storage limit in bytes, above which the cluster rejects writes. 0 means unlimited.
     pub storage_quota: u64,
     /// The minimum free disk space in bytes, below which the cluster rejects writes.
@@ -167,6 +171,7 @@ impl Settings {
             election_timeout: HEARTBEAT_INTERVAL_DEFAULT * HEARTBEATS_PER_ELECTION_TIMEOUT,
             backup_interval: Some(BACKUP_INTERVAL_DEFAULT),
             backup_keep: BACKUP_KEEP_DEFAULT,
+            auto_finalize_after: Some(AUTO_FINALIZE_DEFAULT),
             storage_quota: STORAGE_QUOTA_DEFAULT,
             disk_reserve: DISK_RESERVE_DEFAULT,
             membership: MembershipSettings::default(),
@@ -225,6 +230,8 @@ impl Settings {
             election_timeout,
             backup_interval: optional(&raw.backup_interval, backup_interval)?
                 .unwrap_or(Some(BACKUP_INTERVAL_DEFAULT)),
+            auto_finalize_after: optional(&raw.auto_finalize_after, auto_finalize_after)?
+                .unwrap_or(Some(AUTO_FINALIZE_DEFAULT)),
             backup_keep: optional(&raw.backup_keep, |text| {
                 parse::number(text, 1, BACKUP_KEEP_MAX)
             })?
@@ -362,6 +369,13 @@ impl Serialize for Settings {
                 },
             ),
             ("backup-keep", json!(self.backup_keep)),
+            (
+                "auto-finalize-after",
+                match self.auto_finalize_after {
+                    Some(delay) => json!(format!("{}s", delay.as_secs())),
+                    None => json!("off"),
+                },
+            ),
             ("storage-quota", json!(self.storage_quota)),
             ("disk-reserve", json!(self.disk_reserve)),
         ];
@@ -451,6 +465,17 @@ fn backup_interval(text: &str) -> Result<Option<Duration>, String> {
     let interval = parse::duration(text, BACKUP_INTERVAL_MIN, BACKUP_INTERVAL_MAX)
         .map_err(|reason| format!("{reason}, or 0 to disable scheduled backups"))?;
     Ok(Some(Duration::from_secs(interval.as_secs())))
+}
+
+/// Parses the delay, truncated to whole seconds. Helm turns an unquoted `off` into `false`, and 0
+/// disables the other timers.
+fn auto_finalize_after(text: &str) -> Result<Option<Duration>, String> {
+    if matches!(text, "off" | "false" | "0") {
+        return Ok(None);
+    }
+    let delay = parse::duration(text, Duration::from_secs(1), AUTO_FINALIZE_MAX)
+        .map_err(|_| format!("invalid delay {text:?}: expected 1s to 366d, such as 72h, or off"))?;
+    Ok(Some(Duration::from_secs(delay.as_secs())))
 }
 
 /// Parses a log level. The more verbose levels may be compiled out.

@@ -224,6 +224,8 @@ options! {
             "Interval between scheduled backups to DATA_DIR/backups, e.g. 24h or 30m. 0 disables scheduled backups [default: 24h]" []
         backup_keep "backup-keep" "LLM_CONFIG_BACKUP_KEEP" "N"
             "Number of backups to retain in DATA_DIR/backups. Older backups are deleted after a new backup completes [default: 7]" []
+        auto_finalize_after "auto-finalize-after" "LLM_CONFIG_AUTO_FINALIZE_AFTER" "TIME|off"
+            "Finalize an upgrade when every member has run the new release for this long. Until then, nodes can go back to the previous release [default: 72h]" []
     }
     "Limits" {
         request_timeout "request-timeout" "LLM_CONFIG_REQUEST_TIMEOUT" "TIME"

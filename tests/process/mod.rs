@@ -16,6 +16,7 @@ mod disk_full;
 mod examples;
 mod exit;
 mod failures;
+mod finalize;
 mod hung_disk;
 mod import;
 mod live;

@@ -29,6 +29,7 @@ use llm_config_proto::v1::security_service_server::{
     self as security_server, SecurityServiceServer,
 };
 use llm_config_proto::v1::tenant_service_server::{self as tenant_server, TenantServiceServer};
+use llm_config_proto::v1::upgrade_service_server::{self as upgrade_server, UpgradeServiceServer};
 use llm_config_service::Service;
 use llm_config_service::admission::Permit;
 use llm_config_service::clients::REPORT_BYTES_MAX;
@@ -45,7 +46,7 @@ use crate::guarded_body::{GuardedBody, guard_body};
 use crate::request_id::RequestId;
 
 /// The services that report a health status. The empty name refers to the node as a whole.
-pub(super) const HEALTH_NAMES: [&str; 12] = [
+pub(super) const HEALTH_NAMES: [&str; 13] = [
     "",
     config_server::SERVICE_NAME,
     cluster_server::SERVICE_NAME,
@@ -56,6 +57,7 @@ pub(super) const HEALTH_NAMES: [&str; 12] = [
     change_server::SERVICE_NAME,
     client_server::SERVICE_NAME,
     policy_server::SERVICE_NAME,
+    upgrade_server::SERVICE_NAME,
     rollout_server::SERVICE_NAME,
     tenant_server::SERVICE_NAME,
 ];
@@ -80,6 +82,7 @@ struct Inner {
     change: ChangeServiceServer<Handlers>,
     client: ClientServiceServer<Handlers>,
     policy: PolicyServiceServer<Handlers>,
+    upgrade: UpgradeServiceServer<Handlers>,
     rollout: RolloutServiceServer<Handlers>,
     tenant: TenantServiceServer<Handlers>,
     /// Serves health checks and reflection, and rejects unknown methods.
@@ -114,6 +117,9 @@ pub fn gateway(service: &Service) -> (Gateway, HealthReporter) {
         client: ClientServiceServer::new(handlers.clone())
             .max_encoding_message_size(RESPONSE_BYTES_MAX),
         policy: PolicyServiceServer::new(handlers.clone())
+            .max_decoding_message_size(REQUEST_BYTES_MAX)
+            .max_encoding_message_size(RESPONSE_BYTES_MAX),
+        upgrade: UpgradeServiceServer::new(handlers.clone())
             .max_decoding_message_size(REQUEST_BYTES_MAX)
             .max_encoding_message_size(RESPONSE_BYTES_MAX),
         rollout: RolloutServiceServer::new(handlers.clone())
@@ -202,6 +208,7 @@ impl Inner {
             Some(change_server::SERVICE_NAME) => self.change.clone().call(request).await,
             Some(client_server::SERVICE_NAME) => self.client.clone().call(request).await,
             Some(policy_server::SERVICE_NAME) => self.policy.clone().call(request).await,
+            Some(upgrade_server::SERVICE_NAME) => self.upgrade.clone().call(request).await,
             Some(rollout_server::SERVICE_NAME) => self.rollout.clone().call(request).await,
             Some(tenant_server::SERVICE_NAME) => self.tenant.clone().call(request).await,
             _ => {

@@ -20,6 +20,7 @@ mod rollout;
 mod schema;
 mod security;
 mod tenant;
+mod upgrade;
 
 use std::time::Duration;
 

@@ -1,9 +1,11 @@
 //! Cluster status and maintenance endpoints.
 
 use http::StatusCode;
-use llm_config_api_types::{Addresses, ClusterView};
+use llm_config_api_types::{Addresses, ClusterView, UpgradeView};
 use llm_config_replica::Advertise;
 use llm_config_service::{CacheCleared, CompactAnswer, CompactRequest};
+use serde::Deserialize;
+use utoipa::ToSchema;
 
 use super::body::JsonBody;
 use super::call::Call;
@@ -22,8 +24,36 @@ pub(super) async fn cluster(call: Call) -> HandlerResult {
     let (revision, has_quorum) = (status.revision, Some(status.has_quorum));
     let leader =
         status.leader.clone().map(|Advertise { http, grpc, raft }| Addresses { http, grpc, raft });
-    let view = ClusterView { has_quorum, leader, ..convert::status(status).into() };
+    let upgrade = Some(call.service.upgrade_status().into());
+    let view = ClusterView { has_quorum, leader, upgrade, ..convert::status(status).into() };
     Ok(render::serialized(StatusCode::OK, revision, &view))
+}
+
+#[derive(Deserialize, ToSchema, Default)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FinalizeBody {
+    /// Don't save a backup on the responding node first.
+    #[serde(default)]
+    skip_backup: bool,
+}
+
+/// Finalize an upgrade
+///
+/// Saves a backup, then activates the newest format. Afterward, the previous release can't run.
+#[utoipa::path(
+    post, path = "/api/v1/cluster/finalize", tag = "cluster", operation_id = "finalizeUpgrade",
+    request_body = Option<FinalizeBody>,
+    responses(
+        (status = 200, description = "The upgrade is finalized", body = UpgradeView),
+        (status = 202, description = "The backup is still running; repeat the request", body = UpgradeView),
+        WriteErrors
+    )
+)]
+pub(super) async fn finalize(call: Call, body: JsonBody) -> HandlerResult {
+    let FinalizeBody { skip_backup } = body.optional()?;
+    let view =
+        UpgradeView::from(call.service.finalize_upgrade(&call.context(), skip_backup).await?);
+    Ok(call.respond(if view.is_finalized() { StatusCode::OK } else { StatusCode::ACCEPTED }, &view))
 }
 
 parameters! {

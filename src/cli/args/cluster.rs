@@ -88,6 +88,18 @@ pub(crate) enum Cluster {
     },
     /// Clear the cache on every node to free memory. Exits with code 1 if a node does not respond.
     ClearCache,
+    /// Finalize an upgrade. Afterward, nodes cannot go back to the previous release.
+    ///
+    /// Every member must be reachable and run the new release. A node saves a backup in its data
+    /// directory first. In a terminal, prompts for confirmation.
+    Finalize {
+        /// Skip the confirmation prompt.
+        #[arg(long)]
+        yes: bool,
+        /// Don't save a backup first. Use this if the node has no room for one.
+        #[arg(long)]
+        skip_backup: bool,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -1,15 +1,16 @@
 //! The `cluster` command, which manages cluster membership.
 
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use llm_config_api_types::{ClusterView, MemberView};
+use llm_config_api_types::{ClusterView, MemberView, UpgradeView};
 use llm_config_client::v1;
 use serde::Serialize;
 
 use crate::args::{AddMember, Cluster, Force, ReplaceMember};
 use crate::output::view::views;
-use crate::output::{cell, display_or_dash, or_dash, table, yes_or_no};
+use crate::output::{cell, confirm, display_or_dash, one_line, or_dash, table, yes_or_no};
 use crate::session::Session;
 
 const PROGRESS_DELAY: Duration = Duration::from_secs(5);
@@ -30,6 +31,11 @@ impl From<v1::ClearedCache> for ClearedView {
 /// Runs a `cluster` subcommand. Membership changes block until there is a leader, so this prints a
 /// notice if the request is slow.
 pub(crate) async fn run(session: &Session, command: Cluster) -> anyhow::Result<()> {
+    if matches!(command, Cluster::Finalize { yes: false, .. }) && io::stdin().is_terminal() {
+        let question =
+            "finalize the upgrade? Nodes can then no longer go back to the previous release.";
+        anyhow::ensure!(confirm(question)?, "the upgrade was not finalized; use --yes to confirm");
+    }
     let change = execute(session, command);
     tokio::pin!(change);
     tokio::select! {
@@ -43,6 +49,7 @@ pub(crate) async fn run(session: &Session, command: Cluster) -> anyhow::Result<(
 async fn execute(session: &Session, command: Cluster) -> anyhow::Result<()> {
     let (members, message) = match command {
         Cluster::ClearCache => return clear_cache(session).await,
+        Cluster::Finalize { skip_backup, .. } => return finalize(session, skip_backup).await,
         Cluster::List => {
             let view = ClusterView::from(session.client.cluster().await?);
             return session.output.print(&view, |view| members_table(&view.members));
@@ -100,6 +107,25 @@ async fn execute(session: &Session, command: Cluster) -> anyhow::Result<()> {
     session.output.print(&members, |members| members_table(members))?;
     say!("{message}");
     Ok(())
+}
+
+async fn finalize(session: &Session, skip_backup: bool) -> anyhow::Result<()> {
+    // Find the leader first, so that every request waits for the same backup.
+    session.client.status().await?;
+    let upgrade = loop {
+        let response = session.client.finalize_upgrade(v1::FinalizeUpgradeRequest { skip_backup });
+        let upgrade = UpgradeView::from(response.await?);
+        if upgrade.is_finalized() {
+            break upgrade;
+        }
+    };
+    if let Some(name) = &upgrade.backup {
+        say!(
+            "node {} saved backups/{name}, which the previous release can restore",
+            upgrade.node_id
+        );
+    }
+    session.output.print_text(&upgrade, |upgrade| one_line(&upgrade.summary()) + "\n")
 }
 
 async fn clear_cache(session: &Session) -> anyhow::Result<()> {

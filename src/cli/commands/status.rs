@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use llm_config_api_types::MemberView;
+use llm_config_api_types::{MemberView, UpgradeView};
 use llm_config_client::{Client, Error, Options, v1};
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,8 @@ pub(crate) struct StatusView {
     pub(crate) nodes: Vec<NodeRow>,
     pub(crate) endpoints: Vec<EndpointView>,
     members: Vec<MemberView>,
+    /// Null if every endpoint runs a release without finalization.
+    upgrade: Option<UpgradeView>,
 }
 
 /// The cluster state according to the most up-to-date node.
@@ -227,7 +229,16 @@ pub(crate) async fn collect_status(
             });
         join_all(refreshes).await;
     }
-    Ok(view(responses, &details))
+    let upgrades = clients.iter().zip(&responses).map(|((_, client), (_, response))| async move {
+        let rank = rank(response.as_ref().ok()?);
+        let upgrade = tokio::time::timeout(limit, client.get_upgrade(v1::GetUpgradeRequest {}));
+        Some((rank, upgrade.await.ok()?.ok()?))
+    });
+    let upgrade = join_all(upgrades).await.into_iter().flatten().max_by_key(|(rank, _)| *rank);
+    Ok(StatusView {
+        upgrade: upgrade.map(|(_, upgrade)| upgrade.into()),
+        ..view(responses, &details)
+    })
 }
 
 /// A member's status and health responses.
@@ -277,7 +288,7 @@ fn view(responses: Responses, details: &BTreeMap<u64, Detail>) -> StatusView {
             },
         })
         .collect();
-    StatusView { cluster, nodes, endpoints, members }
+    StatusView { cluster, nodes, endpoints, members, upgrade: None }
 }
 
 /// Strips the scheme from an endpoint.
@@ -365,12 +376,18 @@ fn text(view: &StatusView, paint: Paint) -> String {
             None => paint.bad("no leader"),
         };
         line(format!(
-            "cluster {}: {leader}, term {}, revision {}",
+            "cluster {}: {leader}, term {}, revision {}{}",
             or_dash(&cluster.cluster_id),
             cluster.term,
-            cluster.revision
+            cluster.revision,
+            view.upgrade
+                .as_ref()
+                .map_or_else(String::new, |upgrade| format!(", format {}", upgrade.active_format))
         ));
         line(quorum(cluster, paint));
+        if let Some(upgrade) = view.upgrade.as_ref().filter(|upgrade| !upgrade.is_finalized()) {
+            line(paint.warn(&one_line(&upgrade.summary())));
+        }
         line(String::new());
     }
     line(rows(view).trim_fmt());

@@ -1,6 +1,7 @@
 //! The cluster status page.
 
 use llm_config_api::http::HandlerResult;
+use llm_config_api_types::UpgradeView;
 use llm_config_service::{NodeHealth, Usage};
 use maud::{Markup, html};
 
@@ -34,6 +35,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             text(&member.version),
         ]
     });
+    let upgrade = UpgradeView::from(call.service.upgrade_status());
     let main = html! {
         @if problems.is_empty() { (health.no_problems("Cluster healthy.", "All nodes are reachable and have enough space.")) }
         @for problem in &problems { (problem) }
@@ -41,6 +43,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             (tolerance(status))
             @if let Some(leader) = status.leader_id { " Leader: node " (leader) ", term " (status.term) "." }
         }
+        p.notice[!upgrade.is_finalized()] { "The cluster uses " (upgrade.summary()) "." }
         (table("Members", ["Node", "Role", "Status", "Lag", "Disk", "Storage quota", "Version"], rows))
         @if health.cluster.includes_backups {
             (table("Backups", ["Node", "Latest backup", "Size", "Last attempt", "Last download"], nodes.iter().map(backup_row)))

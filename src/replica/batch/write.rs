@@ -98,6 +98,7 @@ impl Attempt {
                 ProposeError::NoLeader
                 | ProposeError::NotReady
                 | ProposeError::OlderMember
+                | ProposeError::NotFinalized
                 | ProposeError::Failed(_),
             ) => rejection(Reason::NotLeader, String::new()),
         };

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{
-    Applied, BootstrapCluster, COMMAND_FORMAT, Command, Node as Registration, Operation, Rejection,
+    Applied, BootstrapCluster, Command, Node as Registration, Operation, Rejection,
 };
-use llm_config_proto::internal as pb;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
@@ -19,7 +18,7 @@ use uuid::Uuid;
 use crate::cluster::ping::{PingError, ping_node};
 use crate::cluster::{
     bootstrap, comparison, confirmed, disk_stall, election, leader_failure, leader_transfer,
-    log_retention, membership, sweep,
+    log_retention, membership, sweep, upgrade,
 };
 use crate::error::StartError;
 use crate::node::{Counters, Node};
@@ -240,11 +239,9 @@ impl BackgroundTasks {
         if self.node.leads() {
             membership::resume_changes(&self.node).await;
         }
-        let supports_latest_format = |reply: &Result<pb::IdentifyReply, PingError>| {
-            reply.as_ref().is_ok_and(|reply| reply.command_format >= COMMAND_FORMAT.into())
-        };
-        if replies.iter().all(supports_latest_format) {
-            self.upgrade().await;
+        if !members.is_empty() {
+            let responses = replies.iter().map(|reply| reply.as_ref().ok());
+            self.upgrade(&peers.into_iter().zip(responses).collect()).await;
         }
     }
 
@@ -321,17 +318,17 @@ impl BackgroundTasks {
         }
     }
 
-    /// Activates the latest command format once every member can decode it. After that, nodes
-    /// running older releases can no longer join.
-    async fn upgrade(&self) {
-        let registry = self.node.local.state.registry();
-        if registry.active_format >= COMMAND_FORMAT || !self.node.leads() {
-            return;
-        }
-        if let Some(Applied { result: Ok(_), .. }) =
-            self.propose(Operation::Upgrade(COMMAND_FORMAT)).await
+    /// Updates the upgrade timer, and activates a format that needs no finalization once every member
+    /// can decode it.
+    async fn upgrade(&self, replies: &upgrade::Replies<'_>) {
+        let local = &self.node.local;
+        local.upgrade.lock().observe(replies, Instant::now());
+        let format = local.upgrade.lock().automatic_format(replies, local.state.active_format());
+        if let Some(format) = format.filter(|_| self.node.leads())
+            && let Some(Applied { result: Ok(_), .. }) =
+                self.propose(Operation::Upgrade(format)).await
         {
-            tracing::info!(format = COMMAND_FORMAT, "upgraded cluster command format");
+            tracing::info!(format, "upgraded cluster command format");
         }
     }
 

@@ -46,3 +46,4 @@ pub(crate) mod ping;
 pub(crate) mod reports;
 pub(crate) mod safe_stop;
 mod sweep;
+pub(crate) mod upgrade;

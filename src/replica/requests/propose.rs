@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use llm_config_domain::limits::COMMAND_BYTES_MAX;
-use llm_config_domain::{Applied, Command, Operation};
+use llm_config_domain::{Applied, Command, LAST_AUTOMATIC_FORMAT, Operation};
 
 use crate::batch::write::{Admitted, Attempt, Write};
 use crate::error::ProposeError;
@@ -92,12 +92,15 @@ pub(crate) async fn propose(
 /// the cluster's active command format, or 0 if the cluster predates format versions.
 fn check_format(command: &Command, active_format: u8) -> Result<(), ProposeError> {
     const LEGACY_FORMAT: u8 = 2;
-    // The leader only proposes an upgrade once every member can decode it.
+    // An upgrade is only proposed once every member can decode it.
     let is_upgrade = matches!(command.operation, Operation::Upgrade(_));
     if is_upgrade || command.format() <= active_format.max(LEGACY_FORMAT) {
         return Ok(());
     }
-    Err(ProposeError::OlderMember)
+    match command.format() {
+        ..=LAST_AUTOMATIC_FORMAT => Err(ProposeError::OlderMember),
+        _ => Err(ProposeError::NotFinalized),
+    }
 }
 
 /// Returns the error to report. If any attempt may have been appended, the outcome is unknown
@@ -173,5 +176,23 @@ mod tests {
             !is_rejected(Operation::Upgrade(3), 0),
             "an upgrade must be allowed under the old format"
         );
+    }
+
+    #[test]
+    fn newest_format_needs_finalization() {
+        let event = llm_config_domain::AuditEvent {
+            kind: llm_config_domain::AuditKind::ClusterFinalize,
+            actor: "a".into(),
+            principal: String::new(),
+            source: String::new(),
+            request_id: String::new(),
+            node: 1,
+            targets: Vec::new(),
+            comment: String::new(),
+            detail: String::new(),
+        };
+        let command = Command::new("a", Operation::Record(vec![event]));
+        assert_eq!(check_format(&command, 6), Err(ProposeError::NotFinalized));
+        assert_eq!(check_format(&command, 7), Ok(()));
     }
 }

@@ -558,6 +558,7 @@ impl Replication for Service {
         }
         let registry = local.state.registry();
         let disk = local.followers.disk(peer_identity::source(request.metadata()));
+        let upgrade_timer = Some(local.upgrade.lock().timer());
         Ok(Response::new(pb::IdentifyReply {
             node_id: local.node_id(),
             cluster_id: local.cluster_id().unwrap_or_default(),
@@ -590,6 +591,7 @@ impl Replication for Service {
             lagging: safe_stop::is_lagging(&self.node),
             unreachable: safe_stop::unreachable(&self.node),
             report,
+            upgrade_timer,
         }))
     }
 }

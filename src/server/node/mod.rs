@@ -205,6 +205,7 @@ impl Node {
         running.spawn(|closing| service.clone().run_rotation(closing));
         running.spawn(|closing| service.clone().run_rollouts(closing));
         running.spawn(|closing| service.clone().run_clients(closing));
+        running.spawn(|closing| service.clone().run_auto_finalization(closing));
         if let Some(notifier) = notifier {
             running.spawn(|closing| notifier.run(service.clone(), closing));
         }
@@ -342,6 +343,7 @@ fn tuning(settings: &Settings) -> Tuning {
         storage_quota_bytes: settings.storage_quota,
         disk_reserve_bytes: settings.disk_reserve,
         log_bytes_max: log_bytes_max(settings.storage_quota),
+        auto_finalize_after: settings.auto_finalize_after,
         heartbeat_interval: settings.heartbeat_interval,
         ..Tuning::default().with_election_timeout(settings.election_timeout)
     };

@@ -5,3 +5,4 @@ pub(crate) mod join;
 pub(crate) mod maintenance;
 pub(crate) mod members;
 mod retire;
+pub(crate) mod upgrade;

@@ -81,6 +81,9 @@ codes! {
     MEMBERSHIP_CONFLICT CONFLICT FailedPrecondition false "m" "Membership conflict"
         "Another membership change is in progress, or a member's state prevents the change."
         "Read `detail`, and check the members with `llm-config cluster list`.";
+    UPGRADE_PENDING CONFLICT FailedPrecondition false "wm" "Upgrade pending"
+        "The request needs a finalized upgrade, or the upgrade cannot be finalized yet."
+        "Read `detail`. Upgrade every member, then run `llm-config cluster finalize`.";
     QUORUM_AT_RISK CONFLICT FailedPrecondition false "m" "Quorum at risk"
         "The change could cause the cluster to lose quorum."
         "Bring the other nodes back up first, or override the check with `force`.";

@@ -64,6 +64,8 @@ pub enum ServiceError {
     RolloutConflict { reason: String },
     #[error("{reason}")]
     MembershipConflict { reason: String },
+    #[error("{reason}")]
+    UpgradePending { reason: String },
     /// The cluster could lose quorum. Can be overridden with `force`.
     #[error("{reason}; use `force` to proceed anyway")]
     QuorumAtRisk { reason: String },
@@ -203,6 +205,7 @@ impl ServiceError {
             E::IdempotencyKeyReused        => &codes::IDEMPOTENCY_KEY_REUSED,
             E::RolloutConflict { .. }      => &codes::ROLLOUT_CONFLICT,
             E::MembershipConflict { .. }   => &codes::MEMBERSHIP_CONFLICT,
+            E::UpgradePending { .. }       => &codes::UPGRADE_PENDING,
             E::QuorumAtRisk { .. }         => &codes::QUORUM_AT_RISK,
             E::AccessAtRisk { .. }         => &codes::ACCESS_AT_RISK,
             E::RevisionCompacted { .. }
@@ -385,6 +388,9 @@ impl ServiceError {
             ProposeError::OlderMember => ServiceError::not_ready(
                 "this request requires all cluster members to be upgraded to this release",
             ),
+            ProposeError::NotFinalized => ServiceError::UpgradePending {
+                reason: "this feature needs a finalized upgrade; upgrade every member, then run `llm-config cluster finalize`".into(),
+            },
             ProposeError::Overloaded => ServiceError::overloaded("too many writes in flight"),
             ProposeError::StorageFull(reason) => ServiceError::StorageFull { reason },
             ProposeError::OutcomeUnknown => ServiceError::OutcomeUnknown {
@@ -545,6 +551,7 @@ mod tests {
             (E::IdempotencyKeyReused, "IDEMPOTENCY_KEY_REUSED", 409, false, "no"),
             (E::RolloutConflict { reason: why() }, "ROLLOUT_CONFLICT", 409, false, "no"),
             (E::MembershipConflict { reason: why() }, "MEMBERSHIP_CONFLICT", 409, false, "no"),
+            (E::UpgradePending { reason: why() }, "UPGRADE_PENDING", 409, false, "no"),
             (E::QuorumAtRisk { reason: why() }, "QUORUM_AT_RISK", 409, false, "no"),
             (E::AccessAtRisk { reason: why() }, "ACCESS_AT_RISK", 409, false, "no"),
             (E::RevisionCompacted { oldest_revision: 7 }, "REVISION_COMPACTED", 410, false, "no"),
@@ -678,6 +685,7 @@ mod tests {
             (ProposeError::NoLeader, "NO_LEADER", "no"),
             (ProposeError::NotReady, "NOT_READY", "no"),
             (ProposeError::OlderMember, "NOT_READY", "no"),
+            (ProposeError::NotFinalized, "UPGRADE_PENDING", "no"),
             (ProposeError::Overloaded, "OVERLOADED", "no"),
             (ProposeError::StorageFull("node 1".into()), "STORAGE_FULL", "no"),
             (ProposeError::OutcomeUnknown, "OUTCOME_UNKNOWN", "unknown"),

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use llm_config_domain::Environment;
 use llm_config_domain::audit::AuditUsage;
+use llm_config_domain::{COMMAND_FORMAT, Environment};
 use llm_config_replica::{EngineStats, Readings, Role, Stats, Status, wall_clock_ms};
 use prometheus::proto::MetricFamily;
 
@@ -61,6 +61,12 @@ impl NodeSample {
         let mut families = vec![
             gauge("llm_config_ready", flag(self.ready)),
             gauge("llm_config_revision", status.revision as f64),
+            gauge("llm_config_format_active", stats.active_format.into()),
+            gauge("llm_config_format_supported", COMMAND_FORMAT.into()),
+            gauge(
+                "llm_config_upgrade_finalize_in_seconds",
+                stats.finalize_in.map_or(-1.0, |time| time.as_secs_f64()),
+            ),
             gauge("llm_config_raft_has_leader", flag(status.leader_id.is_some())),
             gauge("llm_config_raft_is_leader", flag(status.role == Role::Leader)),
             gauge("llm_config_raft_has_quorum", flag(status.has_quorum)),

@@ -22,7 +22,7 @@ const LIMIT_SCOPES: [&str; 2] = ["principal", "address"];
 const SECRET_ACCESS: [&str; 2] = ["reveal", "write"];
 
 /// Known audit record types. Any other type is counted as [`OTHER`] to limit cardinality.
-const AUDIT_TYPES: [&str; 36] = [
+const AUDIT_TYPES: [&str; 37] = [
     "access.denied",
     "admin.audit_retention",
     "admin.backup",
@@ -42,6 +42,7 @@ const AUDIT_TYPES: [&str; 36] = [
     "change.approve",
     "change.decline",
     "change.propose",
+    "cluster.finalize",
     "cluster.member_add",
     "cluster.member_demote",
     "cluster.member_promote",

@@ -302,6 +302,12 @@ impl ActiveChange {
                 reply.node_id
             ));
         }
+        let active_format = self.node.local.state.active_format();
+        if reply.command_format < active_format.into() {
+            return conflict(format!(
+                "the node at {address} runs a release that cannot read this cluster's format ({active_format}); upgrade that node first"
+            ));
+        }
         let cluster_id = self.node.local.cluster_id().unwrap_or_default();
         let incarnation = self.node.local.state.incarnation(id);
         if let Some(incarnation) =

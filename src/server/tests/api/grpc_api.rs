@@ -8,7 +8,7 @@ use tonic::Request;
 use crate::support::grpc::*;
 use crate::support::*;
 
-const SERVICES: [&str; 11] = [
+const SERVICES: [&str; 12] = [
     "llmconfig.v1.BackupService",
     "llmconfig.v1.ChangeService",
     "llmconfig.v1.ClientService",
@@ -20,6 +20,7 @@ const SERVICES: [&str; 11] = [
     "llmconfig.v1.SchemaService",
     "llmconfig.v1.SecurityService",
     "llmconfig.v1.TenantService",
+    "llmconfig.v1.UpgradeService",
 ];
 
 #[tokio::test(flavor = "multi_thread")]

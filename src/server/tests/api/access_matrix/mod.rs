@@ -104,6 +104,7 @@ DELETE /api/v1/cluster/members/{id}
 POST /api/v1/cluster/members/{id}/promote
 POST /api/v1/cluster/members/{id}/demote
 POST /api/v1/cluster/members/{id}/replace <- {"with": 78}
+POST /api/v1/cluster/finalize
 POST /api/v1/cluster/transfer-leader <- {"to": 77}
 POST /api/v1/admin/backup
 GET /api/v1/admin/backups
@@ -235,6 +236,8 @@ fn grpc_probes() -> Vec<Probe> {
         "ClusterService/MemberDemote": MemberDemoteRequest(id: UNKNOWN);
         "ClusterService/MemberRemove": MemberRemoveRequest(id: UNKNOWN);
         "ClusterService/MemberReplace": MemberReplaceRequest(old_id: UNKNOWN, new_id: 78_u64);
+        "UpgradeService/GetUpgrade": GetUpgradeRequest();
+        "UpgradeService/FinalizeUpgrade": FinalizeUpgradeRequest();
         "ClusterService/TransferLeader": TransferLeaderRequest(to: UNKNOWN);
         "ClusterService/ClearCache": ClearCacheRequest();
         "BackupService/Create": CreateBackupRequest();
