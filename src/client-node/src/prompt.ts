@@ -59,8 +59,8 @@ export class Prompt {
   }
 
   /**
-   * Renders the prompt as chat completion parameters. The result is safe to modify, but its
-   * placeholder messages are the objects that you passed.
+   * Renders the prompt as chat completion parameters. Plain objects and arrays are deep-copied, so the
+   * result is safe to modify. Class instances, such as a library's messages, are passed through.
    *
    * Variables (`{{name}}`) accept strings, numbers and booleans, and placeholders accept arrays of
    * messages. Substituted strings aren't expanded recursively, and unused values are ignored.
@@ -132,7 +132,7 @@ function list(path: string, name: string, args: Args): unknown[] {
   const value = args.get(name);
   // `isObject` would reject message classes that define `Symbol.toStringTag`.
   const isMessage = (item: unknown) => typeof item === "object" && item !== null && !Array.isArray(item);
-  if (Array.isArray(value) && value.every(isMessage)) return value;
+  if (Array.isArray(value) && value.every(isMessage)) return copy(value);
   throw argumentError(path, name, args, "a list of messages");
 }
 

@@ -39,8 +39,20 @@ test("a request with integer-like keys can be cloned and modified", async () => 
   assert.equal(JSON.stringify([a, b]), '[{"2":0,"1":0,"0":0},{"toJSON":0,"1":0}]');
 });
 
+test("copies the plain objects and arrays in a placeholder", () => {
+  const image = new Uint8Array(1);
+  const history = [{ role: "user", content: [{ text: "{{q}}" }, { image }] }];
+  const prompt = new Prompt({ messages: [{ type: "placeholder", name: "history" }] });
+  for (const account of ["a", "b"]) {
+    const [{ content }] = prompt.request({ history }).messages;
+    content[0].text += account;
+    assert.equal(content[0].text, `{{q}}${account}`);
+    assert.equal(content[1].image, image);
+  }
+});
+
 test("passes placeholder items through untouched", () => {
-  const history = [{ role: "user", content: "{{q}}" }, new (class { [Symbol.toStringTag] = "AIMessage"; })()];
+  const history = [new (class HumanMessage {})(), new (class { [Symbol.toStringTag] = "AIMessage"; })()];
   const { messages } = new Prompt({ messages: [{ type: "placeholder", name: "history" }] }).request({ history });
   assert.ok(messages !== history && history.every((message, index) => message === messages[index]));
 });

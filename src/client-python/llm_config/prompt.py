@@ -7,11 +7,9 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from decimal import Decimal
 from functools import partial
-from types import MappingProxyType
 from typing import Any
 
 from . import _json
-from ._frozen import FrozenDict
 from .errors import ParseError
 
 # Unicode whitespace. Python's `\s` also matches four control characters, which are excluded.
@@ -29,8 +27,6 @@ _CONTROL_TAG = re.compile(r"\{\{[ ~-]*(?:[#/^]|(?:if|else|range) )")
 # Checking for `dict` first avoids the slow check for an abstract class.
 _MAPPINGS = (dict, Mapping)
 _NOT_MESSAGES = (str, bytes, int, float, list, type(None))
-# LLM libraries need messages that they can modify and serialize.
-_READ_ONLY = (FrozenDict, MappingProxyType)
 
 WRONG = "a prompt must be an object with a list of messages"
 #: Set while values are being parsed. Maps the `id` of each mutable copy to its entry key.
@@ -118,7 +114,8 @@ class Prompt:
         """Renders the prompt and returns a new dict of chat completion arguments.
 
         Strings, numbers and booleans replace `{{variables}}`, and lists of messages replace
-        placeholders. Those messages can be any library's objects, and are not copied or modified.
+        placeholders. Messages that are mappings are deep-copied, so the result is safe to modify.
+        Other objects, such as a library's message classes, are passed through.
         Substituted strings are not expanded again, and unused values are ignored.
         Raises `ParseError` if a variable is missing or has the wrong type.
         """
@@ -213,7 +210,7 @@ def _value(path: str, name: str, values: Mapping[str, Any]) -> Any:
 def _list(path: str, name: str, values: Mapping[str, Any]) -> list[Any]:
     value = _value(path, name, values)
     if isinstance(value, (list, tuple)) and not any(isinstance(i, _NOT_MESSAGES) for i in value):
-        return [_copy(item) if type(item) in _READ_ONLY else item for item in value]
+        return [_copy(item) if isinstance(item, _MAPPINGS) else item for item in value]
     raise WrongValues(f"{path}: {name} must be a list of messages")
 
 

@@ -91,8 +91,20 @@ def test_string_enums_reach_the_cluster_as_their_values(nodes: Cluster) -> None:
     assert "Word" not in repr(nodes.requests + nodes.reports)
 
 
+@pytest.mark.parametrize("mapping", [dict, ReadOnly])
+def test_placeholder_dicts_are_copied(mapping: type[dict[str, Any]]) -> None:
+    image = object()
+    history = [mapping(role=Word.USER, content=[mapping(text="{{q}}"), image])]
+    prompt = Prompt({"messages": [HISTORY]})
+    for _ in range(2):
+        (message,) = prompt.request(history=history)["messages"]
+        assert message == {"role": "user", "content": [{"text": "{{q}}"}, image]}
+        assert message["role"] is Word.USER
+        message["content"][0]["text"] += " account"
+
+
 def test_placeholder_items_are_untouched() -> None:
-    history = [object(), ("human", "{{q}}"), {"role": Word.USER}]
+    history = [object(), ("human", "{{q}}")]
     messages = Prompt({"messages": [HISTORY]}).request(history=history)["messages"]
     assert list(map(id, messages)) == list(map(id, history))
     assert messages is not history
