@@ -71,7 +71,7 @@ export function snakeCase(name: string): string {
 
 /** Builds an object decoder. JSON field names default to the snake_case property name; `names` overrides them. */
 function shape<T>(
-  fields: { [Name in keyof T]: Decoder<T[Name]> },
+  fields: { [Name in keyof T]-?: Decoder<T[Name]> },
   names: { [Name in keyof T]?: string } = {},
 ): Decoder<T> {
   const all = (Object.keys(fields) as (keyof T & string)[]).map((name) => {

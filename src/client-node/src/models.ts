@@ -1,4 +1,8 @@
 // API response types.
+//
+// A field that is added to a released type must be optional, or existing test doubles stop compiling.
+// `rolloutId` and `rolloutIds` were required in 0.3.0, so applications read them without checking for
+// `undefined`. For an optional field, only the type `any` allows that.
 
 import type { Json, Values } from "./json.js";
 
@@ -21,8 +25,11 @@ export interface Entry {
   readonly description: string;
   readonly tags: readonly string[];
   readonly comment: string;
-  /** The rollout that this version is a step of, or whose promotion wrote this version. */
-  readonly rolloutId: number | null;
+  /**
+   * The rollout that this version is a step of, or whose promotion wrote this version. The client
+   * always sets a `number | null`. Test doubles can omit the field.
+   */
+  readonly rolloutId?: any;
 }
 
 /** A page of results. */
@@ -51,8 +58,11 @@ export interface Resolved {
   readonly versions: Readonly<Record<string, number>>;
   /** The source layer of each value. Empty if layers aren't used. */
   readonly namespaces: Readonly<Record<string, string>>;
-  /** The `rolloutId` of each value whose entry has one. */
-  readonly rolloutIds: Readonly<Record<string, number>>;
+  /**
+   * The `rolloutId` of each value whose entry has one. The client always sets a
+   * `Record<string, number>`. Test doubles can omit the field.
+   */
+  readonly rolloutIds?: any;
   readonly revision: number;
   readonly etag: string;
   /** The raw response body, with full numeric precision. */

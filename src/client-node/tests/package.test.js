@@ -86,7 +86,7 @@ test("typings work without casts", async (t) => {
   cpSync(join(HERE, "tests/types"), cwd, { recursive: true });
   const strict = ["--noEmit", "--strict", "--exactOptionalPropertyTypes", "--module", "node16", "--target", "es2022"];
   await Promise.all([
-    run("tsc", [...strict, "--lib", "es2022", "application.mts", "commonjs.cts"], { cwd }),
+    run("tsc", [...strict, "--lib", "es2022", "application.mts", "commonjs.cts", "doubles.mts"], { cwd }),
     run("tsc", [...strict, "--lib", "es2022,dom", "--skipLibCheck", "platform.mts"], { cwd }),
   ]);
   // Global declarations could conflict with @types/node.
