@@ -14,10 +14,10 @@ mkdir -p "$out"
 rendered=$(mktemp -d)
 trap 'rm -rf "$rendered"' EXIT
 
-# The manifests are applied repeatedly and committed, so they contain no bootstrap Job and no token.
-"$helm" template llm-config-manager "$root/cluster/helm/llm-config-manager" --namespace llm-config --skip-tests \
+# The manifests are committed, so they contain no token.
+"$helm" template llm-config-manager "$root/cluster/helm/llm-config-manager" --namespace llm-config --no-hooks \
     --set monitoring.serviceMonitor.enabled=true --set monitoring.prometheusRule.enabled=true \
-    --set bootstrap.enabled=false --set auth.joinTokenSecret=llm-config-join-token \
+    --set auth.joinTokenSecret=llm-config-join-token \
     --set monitoring.labels.release=kube-prometheus-stack \
     --output-dir "$rendered" >/dev/null
 
@@ -27,12 +27,14 @@ plain() {
     sed -e '/^# Source: /d' -e 's|managed-by: Helm$|managed-by: kubectl|' -e '1{/^---$/d}' -e 's/[[:space:]]*$//' "$1"
 }
 
-rm -rf "$out/monitoring" "$out"/*.yaml
-mkdir -p "$out/monitoring"
+rm -rf "$out/bootstrap" "$out/monitoring" "$out"/*.yaml
+mkdir -p "$out/bootstrap" "$out/monitoring"
 for file in "$rendered"/llm-config-manager/templates/*.yaml; do
     name=$(basename "$file")
     case $name in
     backup-binder.yaml) ;; # only needed for `helm --wait`
+    # The base is applied repeatedly, so it excludes the Job. With a fixed name, the Job runs only once.
+    bootstrap.yaml) plain "$file" | sed -E 's/(-bootstrap)-[0-9a-f]{6}$/\1/; /^# .*Helm runs/d' >"$out/bootstrap/job.yaml" ;;
     servicemonitor.yaml | prometheusrule.yaml) plain "$file" >"$out/monitoring/$name" ;;
     *) plain "$file" >"$out/$name" ;;
     esac
@@ -59,6 +61,7 @@ kustomization() {
     } >"$1/.kustomization"
     mv "$1/.kustomization" "$1/kustomization.yaml"
 }
-kustomization "$out" "Apply with: kubectl apply -k cluster/kubernetes"
+kustomization "$out" "Apply with: kubectl apply -k cluster/kubernetes (first installation: cluster/kubernetes-install)"
+kustomization "$out/bootstrap" "Creates an empty cluster. Included by cluster/kubernetes-install."
 kustomization "$out/monitoring" "Requires the Prometheus Operator. Apply with: kubectl apply -k cluster/kubernetes/monitoring" \
     ../../../monitoring/grafana

@@ -280,6 +280,18 @@ class Manifests(unittest.TestCase):
             self.assertEqual(schema_errors(document), [])
         self.assertEqual(consistency_errors(documents), [])
 
+    def test_only_install_overlay_bootstraps(self):
+        def build(directory):
+            command = [os.environ["KUBECTL"], "kustomize", ROOT / "cluster" / directory]
+            return list(yaml.safe_load_all(subprocess.check_output(command, timeout=60)))
+
+        install = build("kubernetes-install")
+        self.assertEqual([d for d in install if d["kind"] != "Job"], build("kubernetes"))
+        self.assertEqual(pod_specs(install)["bootstrap"], pod_specs(render({}))["bootstrap"])
+        # The finished Job must remain under the same name, or the next apply would run it again.
+        job = find_one(install, "Job", "llm-config-manager-bootstrap")
+        self.assertNotIn("ttlSecondsAfterFinished", job["spec"])
+
     def test_sidecar_example_is_valid(self):
         example = yaml.safe_load((ROOT / "cluster/examples/sidecar.yaml").read_text())
         kubernetes_validate.validate(example, "1.33", strict=True)
