@@ -450,6 +450,20 @@ class Upgrades(unittest.TestCase):
             with self.subTest(values), self.assertRaisesRegex(AssertionError, reason):
                 self.upgrade(values, StatefulSet=live | changes)
 
+    def test_keeps_placement_unless_it_is_set(self):
+        def placement(documents):
+            return [pod_specs(documents)["node"].get(field) for field in ("affinity", "topologySpreadConstraints")]
+
+        spread = {"placement": {"antiAffinity": "spread"}}
+        expected = placement(render(spread))
+        self.assertEqual(placement(self.upgrade()), expected)
+        for mode in "preferred", "required", "none", "spread":
+            with self.subTest(mode):
+                live = find_one(render({"placement": {"antiAffinity": mode}}), "StatefulSet")
+                self.assertEqual(placement(self.upgrade(StatefulSet=live)), placement([live]))
+                self.assertEqual(placement(self.upgrade(Pod=live["spec"]["template"])), placement([live]))
+                self.assertEqual(placement(self.upgrade(spread, StatefulSet=live)), expected)
+
     def test_keeps_join_token(self):
         self.assertEqual(find_one(self.upgrade(Secret={"data": {"token": "b2xk"}}), "Secret")["data"], {"token": "b2xk"})
 

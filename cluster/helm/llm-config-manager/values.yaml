@@ -213,8 +213,10 @@ placement:
   ## @param placement.antiAffinity How pods are placed on machines: `spread`, `required`, `preferred` or `none`
   ## With `spread`, pods share a machine only if every machine already has one. Cordoned and tainted machines count too,
   ## unless placement.nodeSelector excludes them. With `required`, pods never share a machine.
+  ## If empty, an installation uses `spread`, and `helm upgrade` keeps the running StatefulSet's placement. With Argo CD
+  ## or `helm template`, every render counts as an installation.
   ##
-  antiAffinity: spread
+  antiAffinity: ""
   ## @param placement.zoneSpread Policy when pods cannot be spread evenly across zones: `DoNotSchedule` or `ScheduleAnyway`
   ##
   zoneSpread: ScheduleAnyway

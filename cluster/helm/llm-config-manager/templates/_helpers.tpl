@@ -139,6 +139,27 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- end -}}
 
+{{- /* Returns the running StatefulSet's placement, or `spread` for a new installation. A pod with a local volume
+       can't move to another machine, so a stricter placement could leave it Pending. */ -}}
+{{- define "lcm.defaultAntiAffinity" -}}
+{{- $name := include "lcm.fullname" . -}}
+{{- $pod := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "template" "spec" dict -}}
+{{- if and (not $pod) .Release.IsUpgrade -}}
+{{- /* To grow the volumes, an operator deletes the StatefulSet and keeps its pods. */ -}}
+{{- $pod = lookup "v1" "Pod" .Release.Namespace (printf "%s-0" $name) | dig "spec" dict -}}
+{{- end -}}
+{{- $rules := dig "affinity" "podAntiAffinity" dict $pod -}}
+{{- if $rules.requiredDuringSchedulingIgnoredDuringExecution -}}
+required
+{{- else if $rules.preferredDuringSchedulingIgnoredDuringExecution -}}
+preferred
+{{- else if or (not $pod) (toJson $pod.topologySpreadConstraints | contains "kubernetes.io/hostname") -}}
+spread
+{{- else -}}
+none
+{{- end -}}
+{{- end -}}
+
 {{- define "lcm.configChecksum" -}}
 {{- printf "%s%s" (include "lcm.configFile" .) (.Files.Get "files/start.sh") | sha256sum -}}
 {{- end -}}

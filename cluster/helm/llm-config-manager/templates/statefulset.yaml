@@ -18,6 +18,7 @@
   mountPath: /tmp
 {{- end -}}
 {{- $quorumWait := int (dig "quorumWaitSeconds" 86400 .Values.shutdown) -}}
+{{- $antiAffinity := .Values.placement.antiAffinity | default (include "lcm.defaultAntiAffinity" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -84,7 +85,7 @@ spec:
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- if eq .Values.placement.antiAffinity "required" }}
+      {{- if eq $antiAffinity "required" }}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -92,7 +93,7 @@ spec:
               labelSelector:
                 matchLabels:
                   {{- include "lcm.selector" . | nindent 18 }}
-      {{- else if eq .Values.placement.antiAffinity "preferred" }}
+      {{- else if eq $antiAffinity "preferred" }}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -104,7 +105,7 @@ spec:
                     {{- include "lcm.selector" . | nindent 20 }}
       {{- end }}
       topologySpreadConstraints:
-        {{- if eq .Values.placement.antiAffinity "spread" }}
+        {{- if eq $antiAffinity "spread" }}
         # Cordoned machines still count, so a drained pod waits instead of joining another voter.
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
