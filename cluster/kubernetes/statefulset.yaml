@@ -41,7 +41,7 @@ spec:
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/component: node
       annotations:
-        checksum/config: 4c7ecb21f900e5f8ea32ccaadbe2ffc2f8bb1de15875a6dea98e6100c91b512c
+        checksum/config: 3661d15b50176898961e0257fd3db40ba73ddb900f3809d16e296a2015ef465a
     spec:
       serviceAccountName: llm-config-manager
       automountServiceAccountToken: false

@@ -584,6 +584,12 @@ class Scripts(unittest.TestCase):
             self.assertIn(f"--raft-tls-cert {self.tmp}/{name}.crt --raft-tls-key {self.tmp}/{name}.key",
                           self.run_pod("node", values).stdout)
 
+    def test_client_tls_certificate_does_not_replace_node_certificate(self):
+        values = {"tls": {"secret": "all"}, "raftTls": {"secret": "all"}}
+        for name in "tls", "node-1":
+            (self.tmp / f"{name}.crt").touch()
+            self.assertIn(f"--raft-tls-cert {self.tmp}/{name}.crt ", self.run_pod("node", values).stdout)
+
     def test_server_accepts_flags_and_config(self):
         self.stub("llm-config-manager", f'exec "{os.environ["LLM_CONFIG_SERVER"]}" "$@" --print-config')
         for values in {}, {"listenAddress": "[::]", "config": {"cache-bytes": "256MiB"}}, OPEN, {"tls": FULL["tls"]}:

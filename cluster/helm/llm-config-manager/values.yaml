@@ -118,7 +118,7 @@ raftTls:
   ## @param raftTls.secret Name of an existing Secret with the peer certificates. If empty, peer TLS is disabled
   ## The Secret must contain `ca.crt`, plus `tls.crt` and `tls.key` for the DNS name peer.llm-config, valid for both
   ## server and client authentication. Without `tls.crt`, each node uses `node-ID.crt` and `node-ID.key`, which you
-  ## must add for every new node ID.
+  ## must add for every new node ID. If this is the same Secret as tls.secret, `node-ID.crt` takes precedence.
   ##
   secret: ""
 

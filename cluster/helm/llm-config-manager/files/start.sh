@@ -19,6 +19,9 @@ node_id=${node_id:-$((ordinal + 1))}
 if [ -n "${RAFT_TLS_DIR:-}" ]; then
     pair=$RAFT_TLS_DIR/tls
     [ -e "$pair.crt" ] || pair=$RAFT_TLS_DIR/node-$node_id
+    if [ -n "${PREFER_NODE_CERT:-}" ] && [ -e "$RAFT_TLS_DIR/node-$node_id.crt" ]; then
+        pair=$RAFT_TLS_DIR/node-$node_id
+    fi
     if [ ! -e "$pair.crt" ]; then
         echo "start.sh: the Secret in raftTls.secret contains neither tls.crt nor node-$node_id.crt" >&2
         exit 2

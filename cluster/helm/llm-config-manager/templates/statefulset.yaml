@@ -171,6 +171,11 @@ spec:
             {{- if .Values.raftTls.secret }}
             - name: RAFT_TLS_DIR
               value: /var/run/secrets/llm-config-raft-tls
+            {{- if eq .Values.raftTls.secret .Values.tls.secret }}
+            # This Secret's tls.crt is for client connections, and might not be valid for peers.
+            - name: PREFER_NODE_CERT
+              value: "true"
+            {{- end }}
             {{- end }}
             # Used by `kubectl exec POD -- llm-config-manager bootstrap`.
             {{- include "lcm.bootstrapEnv" . | nindent 12 }}
