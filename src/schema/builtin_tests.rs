@@ -4,6 +4,7 @@ use llm_config_values::schemas::{MODEL, PROMPT, ROUTER};
 use serde_json::{Value, json};
 
 use super::Contract;
+use super::messages::REQUEST_PARAMS;
 
 /// Returns the sorted, deduplicated paths of all violations.
 fn violation_paths(schema: &str, value: &Value) -> Vec<String> {
@@ -181,6 +182,92 @@ fn accepts_valid_prompts() {
 }
 
 #[test]
+fn accepts_prompts_for_other_providers() {
+    let schema = json!({"type": "object"});
+    let params = [
+        json!({"system": "Hi", "top_k": 5, "thinking": {"type": "enabled"}, "timeout": 30}),
+        json!({"top_a": 1, "min_p": 1, "min_tokens": 1, "max_new_tokens": 1, "speed": "fast"}),
+        json!({"models": [], "moderations": {}, "stop_sequences": [], "reasoning": {}, "k": 1}),
+        json!({"tools": [{"name": "f", "input_schema": schema}], "tool_choice": {"type": "any"}}),
+        json!({"tools": [{"googleSearch": {}}, {"toolSpec": {}}], "tool_choice": "any"}),
+        json!({"tools": [{"type": "function", "name": "f", "parameters": schema}]}),
+        json!({"tools": [{"function": {"name": "a:f", "parameters": {"type": "OBJECT"}, "response": {}}}]}),
+        json!({"tool_choice": {"type": "function", "name": "f"}, "logprobs": 5, "logit_bias": []}),
+        json!({"tools": null, "tool_choice": null, "response_format": null}),
+        json!({"response_format": {"type": "grammar", "grammar": "root ::= a"}}),
+        json!({"response_format": {"type": "json_object", "json_schema": schema}}),
+        json!({"response_format": {"type": "json_schema", "json_schema": {"schema": schema}}}),
+        json!({"response_format": {"type": "json_schema", "schema": schema}}),
+    ];
+    let call = json!({"function": {"name": "f", "arguments": {}}});
+    let messages = [
+        json!([{"role": "user", "content": ["Hi", {"text": "Hi"}, {"cachePoint": {}}]}]),
+        json!([{"role": "assistant", "content": "", "tool_calls": [call]}, {"role": "tool", "content": ""}]),
+        json!([{"role": "tool", "content": "", "tool_name": "f"}]),
+        json!([{"role": "tool", "content": [{"type": "tool-result", "toolCallId": "a"}]}]),
+    ];
+    let messages = messages.map(|messages| json!({"messages": messages}));
+    let contract = Contract::read(PROMPT.as_bytes()).unwrap();
+    for prompt in params.map(with_params).iter().chain(&messages) {
+        assert_eq!(contract.violations(prompt), [], "{prompt}");
+        assert!(contract.can_run_inline(prompt), "{prompt}");
+    }
+}
+
+#[test]
+fn rejects_misspelled_params() {
+    let contract = Contract::read(PROMPT.as_bytes()).unwrap();
+    let names = "temperture tempurature temperatuer temperatures Temperature max_token MAX-TOKENS \
+                 maxCompletionTokens topP tool straem";
+    for name in names.split(' ') {
+        let violations = contract.violations(&with_params(json!({name: 1, "top_k": 1})));
+        let [violation] = &violations[..] else { panic!("{name}: {violations:?}") };
+        let expected = format!("`{name}` is not allowed; did you mean");
+        assert!(violation.message.starts_with(&expected), "{violation:?}");
+    }
+}
+
+/// Returns a regex for `name` with at most one typo: a missing character, two swapped characters,
+/// or an inserted or replaced character that matches `wildcard`.
+fn typo_pattern(name: &str, wildcard: &str) -> String {
+    let Some((first, rest)) = name.split_at_checked(1) else { return wildcard.to_owned() };
+    let swapped = rest.split_at_checked(1).map(|(second, tail)| format!("|{second}{first}{tail}"));
+    let (later, swapped) = (typo_pattern(rest, wildcard), swapped.unwrap_or_default());
+    format!("(?:{first}{later}|{wildcard}{first}?{rest}{swapped})")
+}
+
+/// The schema uses a pattern instead of a custom keyword, so that older nodes reject the same names.
+#[test]
+fn misspelling_pattern_covers_every_known_param() {
+    let schema: Value = serde_json::from_str(PROMPT).unwrap();
+    let rule = &schema["$defs"]["misspelled_param"];
+    let params = schema["properties"]["params"]["properties"].as_object().unwrap();
+    let mut names: Vec<_> = params.keys().filter(|name| params[*name] != false).collect();
+    names.sort();
+    let mut patterns = Vec::new();
+    for name in names {
+        assert!(rule["not"]["enum"].as_array().unwrap().contains(&json!(name)), "{name}");
+        // Another character often turns a short name into a real parameter: `top_k`, `speed`.
+        let wildcard = if name.len() < 8 { "" } else { r"\w?" };
+        // Compiled patterns have a size limit, so only the common names include typos.
+        let is_common = REQUEST_PARAMS.contains(&name.as_str());
+        patterns.push(if is_common { typo_pattern(name, wildcard) } else { name.clone() });
+    }
+    let pattern = patterns.join("|").replace("_?", "_").replace('_', "[-_]?");
+    let pattern = format!("(?i)^(?:{pattern})$");
+    assert!(rule["pattern"] == pattern, "set the pattern in prompt.json to {pattern:?}");
+}
+
+#[test]
+fn stored_schemas_without_other_params_keep_their_hints() {
+    let mut stored: Value = serde_json::from_str(PROMPT).unwrap();
+    stored["properties"]["params"]["additionalProperties"] = json!(false);
+    for (name, fix) in [("system", "the role `system`"), ("top_k", "under `extra_body`")] {
+        assert!(errors(&stored.to_string(), &with_params(json!({name: 1}))).contains(fix));
+    }
+}
+
+#[test]
 fn prompt_errors_have_a_field_and_a_fix() {
     let tool = |function: Value| {
         with_params(json!({"tools": [{"type": "function", "function": function}]}))
@@ -202,10 +289,8 @@ fn prompt_errors_have_a_field_and_a_fix() {
         (message(json!({"role": "user", "name": "{{a}}", "content": ""})), "/0/name", unfilled),
         (with_content("{% if a %}b{% endif %}"), content, "pass it as a variable"),
         (with_content("a\n{# note\n#}"), content, "line 2: \"{# note\" would be sent"),
-        (with_params(json!({"system": "Hi"})), "/params", "the role `system`"),
         (with_params(json!({"temprature": 1})), "/params", "did you mean `temperature`?"),
         (with_params(json!({"maxTokens": 1})), "/params", "did you mean `max_tokens`?"),
-        (with_params(json!({"top_k": 1})), "/params", "under `extra_body`"),
         (with_params(json!({"seed": "1"})), "/params/seed", "integer"),
         (with_params(json!({"tool_choice": "f"})), "/params/tool_choice", "none, auto, required"),
         (

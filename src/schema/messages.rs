@@ -12,8 +12,8 @@ use serde_json::Value;
 
 use crate::{VIOLATIONS_MAX, Violation, prompt_hints, truncate};
 
-/// Chat completion parameters that users tend to put at the top level of a prompt.
-const REQUEST_PARAMS: [&str; 16] = [
+/// Common chat completion parameters, which users tend to put at the top level of a prompt.
+pub(super) const REQUEST_PARAMS: [&str; 16] = [
     "frequency_penalty",
     "logit_bias",
     "max_completion_tokens",
@@ -110,6 +110,9 @@ fn message(error: &ValidationError<'_>, is_prompt_root: bool) -> String {
     match error.kind() {
         Kind::AdditionalProperties { unexpected } | Kind::UnevaluatedProperties { unexpected } => {
             unexpected_fields(unexpected, is_prompt_root)
+        }
+        Kind::PropertyNames { error } if matches!(error.kind(), Kind::FalseSchema) => {
+            format!("`{}` is not allowed", error.instance().as_str().unwrap_or_default())
         }
         Kind::FalseSchema => format!("{} is not allowed", subject()),
         Kind::Enum { options } => {

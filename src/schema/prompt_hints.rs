@@ -13,6 +13,9 @@ pub(super) fn hint(error: &ValidationError<'_>, params: &[&str]) -> Option<Strin
         (["params"], Kind::AdditionalProperties { unexpected }) => {
             return unknown_params(unexpected, params);
         }
+        (["params"], Kind::PropertyNames { error }) => {
+            return unknown_params(&[error.instance().as_str()?.to_owned()], params);
+        }
         (["params", "model" | "messages"], Kind::FalseSchema) => {
             return Some("move it to the top level".to_owned());
         }
