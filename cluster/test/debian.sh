@@ -175,7 +175,7 @@ restore() {
 }
 
 for node in 1 2 3; do on "$node" 'systemctl stop llm-config-manager; rm -r /var/lib/llm-config/*'; done
-restore "$WORK"/1/root/var/backups/llm-config/*.backup root llm-config root
+restore "$WORK"/1/root/var/backups/llm-config/llm-config-*.backup root llm-config root
 log "restore passed"
 
 # --- quorum loss

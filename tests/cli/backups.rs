@@ -145,19 +145,55 @@ fn systemd_script_expires_backups_by_age() {
     write_backup(&cli, &expired, &cluster_id);
     write_backup(&cli, &other, OTHER_CLUSTER);
 
+    run_systemd_script(&cli);
+    let files = files(&cli);
+    assert_eq!(files[2..], [other, recent, alias(&files[0])]);
+}
+
+#[test]
+fn nightly_backup_has_two_names_and_counts_once() {
+    let cli = Cli::start();
+    let store = cli.dir().join("store");
+    fs::create_dir(&store).unwrap();
+    run_systemd_script(&cli);
+    // The second run simulates a file system without hard links.
+    std::os::unix::fs::symlink("/bin/false", cli.dir().join("ln")).unwrap();
+    run_systemd_script(&cli);
+
+    let [second, first, first_alias, second_alias]: [String; 4] = files(&cli).try_into().unwrap();
+    for (name, other_name) in [(&first, &first_alias), (&second, &second_alias)] {
+        assert_eq!(&alias(name), other_name);
+        assert_eq!(fs::read(store.join(name)).unwrap(), fs::read(store.join(other_name)).unwrap());
+        assert_eq!(cli.mode(&format!("store/{other_name}")), 0o600);
+    }
+    assert_eq!(column(&cli.json("backup list --from store"), "name"), json!([second, first]));
+    cli.ok("backup download --from store latest copy").says(&second);
+    let [third, _] = create(&cli, "--keep 2");
+    assert_eq!(files(&cli), sorted([&third, &second, &second_alias]));
+
+    // Another cluster's backup from the same second is not an alias.
+    write_backup(&cli, &alias(&third), OTHER_CLUSTER);
+    let [fourth, _] = create(&cli, "--keep 1");
+    assert_eq!(files(&cli), [fourth, alias(&third)]);
+}
+
+fn alias(name: &str) -> String {
+    format!("llm-config-{}.backup", name.split('-').nth(1).unwrap())
+}
+
+fn run_systemd_script(cli: &Cli) {
     let binary = llm_config_tests::cli();
     let binaries = Path::new(binary.get_program()).parent().unwrap();
     let output = Command::new("/bin/sh")
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster/systemd/llm-config-backup"))
         .env_clear()
-        .env("PATH", binaries)
+        .env("PATH", format!("{}:{}:/usr/bin:/bin", cli.dir().display(), binaries.display()))
         .env("LLM_CONFIG_ENDPOINTS", &cli.endpoints)
         .env("BACKUP_DIR", cli.dir().join("store"))
         .env("BACKUP_KEEP_DAYS", "08")
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
-    assert_eq!(files(&cli)[2..], [other, recent]);
 }
 
 /// Lists a bucket with no environment variables other than the endpoint and `variables`.

@@ -2,8 +2,9 @@
 //!
 //! Backups are named `{9999999999 − seconds}-{YYYYMMDDTHHMMSSZ}-{cluster ID}-r{revision}.backup`,
 //! so the newest sorts first. For any other `*.backup` file, the manifest identifies the cluster.
+//! The systemd timer links or copies each backup to `llm-config-{YYYYMMDDTHHMMSSZ}.backup`, its alias.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -17,6 +18,7 @@ use crate::output::{display_or_dash, sanitize, table};
 /// The largest ten-digit Unix timestamp (in the year 2286).
 const SECONDS_MAX: u64 = 9_999_999_999;
 const STAMP: &str = "%Y%m%dT%H%M%SZ";
+const TIMER_PREFIX: &str = "llm-config-";
 pub(super) const EXTENSION: &str = ".backup";
 
 /// A backup in a directory or bucket. The cluster and revision are `None` if it is unreadable.
@@ -31,6 +33,8 @@ pub(super) struct Stored {
     /// False for files that a user named. Retention ignores those.
     #[serde(skip)]
     expires: bool,
+    #[serde(skip)]
+    alias: Option<String>,
 }
 
 impl Stored {
@@ -48,6 +52,7 @@ impl Stored {
             bytes,
             created_at_s,
             expires: true,
+            alias: None,
         }
     }
 
@@ -64,6 +69,7 @@ impl Stored {
             bytes,
             created_at_s,
             expires: true,
+            alias: None,
         })
     }
 
@@ -84,8 +90,33 @@ impl Stored {
             bytes,
             created_at_s,
             expires: scheduled_at_s.is_some(),
+            alias: None,
         })
     }
+
+    /// Returns the names of the backup's files.
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        self.alias.iter().chain([&self.name])
+    }
+}
+
+/// Combines backups from [`Stored::from_name`] and [`Stored::from_manifest`], so that a backup with
+/// an alias appears only once.
+pub(super) fn merge_aliases(mut generated: Vec<Stored>, others: Vec<Stored>) -> Vec<Stored> {
+    let mut others: HashMap<_, _> =
+        others.into_iter().map(|backup| (backup.name.clone(), backup)).collect();
+    for backup in &mut generated {
+        let stamp = timestamp(backup.created_at_s).strftime(STAMP);
+        let alias = format!("{TIMER_PREFIX}{stamp}{EXTENSION}");
+        if let Some(other) = others.get(&alias)
+            && (&other.cluster_id, other.revision) == (&backup.cluster_id, backup.revision)
+        {
+            others.remove(&alias);
+            backup.alias = Some(alias);
+        }
+    }
+    generated.extend(others.into_values());
+    generated
 }
 
 fn is_cluster_id(text: &str) -> bool {
@@ -111,12 +142,12 @@ fn split_time_prefix(name: &str) -> Option<(u64, &str)> {
     Some((seconds, name.strip_prefix(&time_prefix(seconds))?))
 }
 
-/// Returns the time in a name that an earlier release of the Helm chart or systemd timer generated.
+/// Returns the time in a name that the systemd timer or an earlier Helm chart generated.
 fn legacy_time(name: &str) -> Option<u64> {
     if let Some((seconds, EXTENSION)) = split_time_prefix(name) {
         return Some(seconds);
     }
-    let stamp = name.strip_prefix("llm-config-")?.strip_suffix(EXTENSION)?;
+    let stamp = name.strip_prefix(TIMER_PREFIX)?.strip_suffix(EXTENSION)?;
     let time = Offset::UTC.to_timestamp(DateTime::strptime(STAMP, stamp).ok()?).ok()?;
     time.as_second().try_into().ok()
 }

@@ -12,7 +12,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use llm_config_archive::{Manifest, Reader, Summary};
 use tokio::task::yield_now;
 
-use super::catalog::{EXTENSION, Stored};
+use super::catalog::{EXTENSION, Stored, merge_aliases};
 use super::s3::Bucket;
 use super::transfer::{self, Source, TEMPORARY_PREFIX};
 use crate::error::Usage;
@@ -50,16 +50,17 @@ impl Location {
             }
             Self::S3(bucket) => bucket.list().await?,
         };
-        let mut backups = Vec::new();
+        let (mut generated, mut others) = (Vec::new(), Vec::new());
         for (name, bytes) in files {
             if let Some(backup) = Stored::from_name(&name, bytes) {
-                backups.push(backup);
+                generated.push(backup);
             } else if name.ends_with(EXTENSION) && !name.starts_with('.') {
                 let manifest = self.manifest(&name).await;
                 let manifest = manifest.inspect_err(|error| say!("warning: {name}: {error:#}"));
-                backups.extend(Stored::from_manifest(&name, bytes, manifest.ok()));
+                others.extend(Stored::from_manifest(&name, bytes, manifest.ok()));
             }
         }
+        let mut backups = merge_aliases(generated, others);
         backups.sort_by_cached_key(|backup| (Reverse(backup.created_at_s), backup.name.clone()));
         Ok(backups)
     }

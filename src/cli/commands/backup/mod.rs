@@ -61,7 +61,8 @@ async fn create(session: &Session, args: &CreateBackup) -> anyhow::Result<()> {
     let name = |manifest: &Manifest| Stored::new(manifest, 0, &earlier).name;
     let Summary { manifest, file_bytes, .. } = location.write(source, &name).await?;
     let backup = Stored::new(&manifest, file_bytes, &earlier);
-    for Stored { name, .. } in catalog::expired(&earlier, &manifest, args.keep, args.max_age) {
+    let expired = catalog::expired(&earlier, &manifest, args.keep, args.max_age);
+    for name in expired.into_iter().flat_map(Stored::names) {
         let result = location.delete(name).await;
         result.with_context(|| format!("created {}, but cannot delete {name}", backup.name))?;
         say!("deleted {name}");
