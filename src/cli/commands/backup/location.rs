@@ -138,10 +138,17 @@ fn read_chunk(file: &File) -> io::Result<Bytes> {
     Ok(chunk.into())
 }
 
+/// Matches the prefix followed by the six random characters that `tempfile` appends.
+fn is_temporary_name(name: &str) -> bool {
+    name.strip_prefix(TEMPORARY_PREFIX).is_some_and(|rest| {
+        rest.len() == 6 && rest.chars().all(|char| char.is_ascii_alphanumeric())
+    })
+}
+
 fn delete_abandoned_files(directory: &Path) -> io::Result<()> {
     for (name, _) in files(directory)? {
         let path = directory.join(&name);
-        if name.starts_with(TEMPORARY_PREFIX)
+        if is_temporary_name(&name)
             && let Ok(modified) = path.metadata().and_then(|metadata| metadata.modified())
             && modified.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)
         {
@@ -149,4 +156,29 @@ fn delete_abandoned_files(directory: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn deletes_only_abandoned_temporary_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let [abandoned, running] = [(); 2].map(|()| {
+            tempfile::NamedTempFile::with_prefix_in(TEMPORARY_PREFIX, &directory).unwrap()
+        });
+        let unrelated = ["", "token", "old.sh", "settings", "a1B2c3.backup"]
+            .map(|suffix| directory.path().join(format!("{TEMPORARY_PREFIX}{suffix}")));
+        for path in unrelated.iter().map(PathBuf::as_path).chain([abandoned.path()]) {
+            File::create(path).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        }
+        delete_abandoned_files(directory.path()).unwrap();
+        assert!(!abandoned.path().exists() && running.path().exists());
+        for path in unrelated {
+            assert!(path.exists(), "{path:?}");
+        }
+    }
 }
