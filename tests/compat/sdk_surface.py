@@ -1,5 +1,6 @@
 """Extracts the exports and signatures of the Rust, Python and Node SDKs."""
 
+import filecmp
 import html
 import importlib
 import inspect
@@ -12,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from launcher import server
-from server_surface import run
+from server_surface import grpc, run
 from snapshot import Line, output, render
 
 
@@ -25,7 +26,7 @@ def rust_libraries(binary: str = "examples/quick_start") -> list[str]:
     file, hint = build / binary, "run `cargo build --workspace --bins --examples`"
     assert file.exists(), f"{file} is missing: {hint}"
     links = build.glob(f"*/{file.name.replace('-', '_')}-*")
-    unit = next(path for path in links if path.samefile(file)).name.rpartition("-")[2]
+    unit = next(path for path in links if filecmp.cmp(path, file)).name.rpartition("-")[2]
     record = json.loads(next(build.glob(f".fingerprint/*-{unit}/*-{file.name}.json")).read_text())
     options = ["--edition=2024", "--cap-lints=allow", f"-Ldependency={build / 'deps'}"]
     for _, name, _, fingerprint in record["deps"]:
@@ -45,7 +46,7 @@ def rust(tree: Path, work: Path) -> Iterator[Line]:
         )
         return [re.sub(r",? ?(?=\))|(?<=\() |,$|^pub ", "", " ".join(raw.split())).replace("; ", ";") for raw in texts]
 
-    # Skip the messages in `v1`. They are slow to render and already covered by the gRPC lines.
+    # Skip the messages in `v1`. They are slow to render and covered by the gRPC lines and `rust_requests`.
     root = shutil.copytree(tree / "src/client", work / "client") / "lib.rs"
     root.write_text(root.read_text().replace("pub use llm_config_proto", "#[doc(no_inline)] pub use llm_config_proto"))
     run("rustdoc", root, "--crate-name=sdk", "-o", work, *rust_libraries(), cwd=tree, CARGO_PKG_VERSION="0")
@@ -73,6 +74,24 @@ def rust(tree: Path, work: Path) -> Iterator[Line]:
         for signature in code(r'class="(?:method|associatedconstant)".*?<h4 class="code-header">(.*?)</h4>', page):
             member = re.findall(r"(?:fn|const) (?!fn )(\w+)", signature)[0]
             yield f"rust {name}::{member}", [f"signature: {signature.removeprefix('const ')}"]
+
+
+def rust_requests(tree: Path) -> Iterator[Line]:
+    """Yields the fields of the `v1` structs that callers build. A new field breaks their struct literals."""
+    definitions = {
+        subject.partition(".v1.")[2]: list(facts) for subject, facts in grpc(tree) if " enum " not in subject
+    }
+    pending = set(re.findall(r"\((?:stream )?(\w+)\) returns", str(definitions)))
+    requests: set[str] = set()
+    while pending:
+        requests.add(name := pending.pop())
+        for kind in re.findall(r"[A-Z][\w.]*", " ".join(definitions[name])):
+            scopes = (f"{name}.{kind}", f"{name.rpartition('.')[0]}.{kind}", kind)
+            pending |= set([scoped for scoped in scopes if scoped in definitions][:1]) - requests
+    for name in sorted(requests):
+        # All members of a `oneof` share one field.
+        fields = (fact.partition(" in ")[2] or fact.split()[1].rstrip(":") for fact in definitions[name])
+        yield f"rust v1::{name}", [f"{field}!" for field in dict.fromkeys(fields)]
 
 
 def python_attributes(owner: type) -> dict[str, Any]:

@@ -11,7 +11,12 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 Line = tuple[str, Iterable[str]]
-FILE = Path(__file__).with_name("snapshot.txt")
+SNAPSHOTS = Path(__file__).with_name("snapshots")
+RELEASES = sorted(file.name.partition(".")[0] for file in SNAPSHOTS.glob("*.names.txt"))
+
+
+def path(commit: str, suite: str) -> Path:
+    return SNAPSHOTS / f"{commit}.{suite}.txt"
 
 
 def render(lines: Iterable[Line]) -> str:
@@ -47,6 +52,9 @@ def breaks(released: str, current: str) -> Iterator[str]:
         for name in sorted(old.keys() - new.keys()):
             yield f"{subject}: `{name}` was removed or changed"
         for name, (mark, kinds) in new.items():
+            # TypeScript accepts every use of `any`.
+            if subject.startswith("node ") and kinds == {"any"} and mark != "!":
+                continue
             old_mark, old_kinds = old.get(name, ("?" if mark == "?" else "", set()))
             if mark not in ("", old_mark):
                 yield f"{subject}: `{name}` is now {'required' if mark == '!' else 'optional or nullable'}"

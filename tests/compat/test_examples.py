@@ -1,9 +1,10 @@
-"""Runs the last release's examples, unmodified, against the current SDKs and server.
+"""Runs each release's examples, unmodified, against the current SDKs and server.
 
 examples/walk/assistant.py is skipped because it uses fixed ports. chat.py and evaluate.py cover the same SDK calls.
 """
 
 import json
+import re
 import shutil
 import sys
 from collections.abc import Iterator
@@ -23,8 +24,8 @@ from server_surface import run
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp("cluster"), count=1, auth=True) as started:
+def cluster(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp(commit), count=1, auth=True) as started:
         yield started
 
 
@@ -50,6 +51,8 @@ def test_self_checking_examples(released_tree: Path, cluster: Cluster, tmp_path:
 
     sources = [*released_tree.glob("src/client/examples/*.rs"), *released_tree.glob("src/client-python/examples/*.py")]
     assert {source.suffix for source in sources} == {".rs", ".py"}
+    # LiteLLM is too large for this test environment.
+    sources = [source for source in sources if "\nfrom litellm" not in source.read_text()]
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(check, (source for source in sources if source.name != "evaluate.py")))
 
@@ -121,7 +124,7 @@ def test_chat_service(name: str, released_tree: Path, node_package: Path, cluste
         service.start()
         stack.callback(service.kill)
         until(lambda: not service.runs() or "listening" in service.log.read_text(), f"{name} is listening")
-        assert "from the cluster" in service.log.read_text()
+        assert re.search("listening.*cluster", service.log.read_text())
         assert chat() == expected
         expected = set_prompt("Be kind.")
         until(lambda: chat() == expected, f"{name} uses the new prompt")

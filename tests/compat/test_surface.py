@@ -2,23 +2,19 @@
 
 from pathlib import Path
 
+import accepted
 import pytest
 import release
 from launcher import ROOT
 from sdk_surface import rust_libraries
 from server_surface import run
-from snapshot import FILE, breaks
-
-RELEASED = FILE.read_text()
-# Intentional changes that are documented in CHANGELOG.md. Clear this list when recording a new
-# snapshot.
-ACCEPTED = ["python Options: `watch_silence=30.0` was removed or changed"]
+from snapshot import breaks, path
 
 
-def test_released_api_is_intact(tmp_path: Path, node_package: Path) -> None:
-    current = release.surface(ROOT, tmp_path, node_package, RELEASED)
-    if problems := [problem for problem in breaks(RELEASED, current) if problem not in ACCEPTED]:
-        pytest.fail("\n".join(["incompatible with the last release:", *problems]), pytrace=False)
+def test_released_api_is_intact(commit: str, tmp_path: Path, node_package: Path) -> None:
+    released = path(commit, "names").read_text()
+    current = release.surface(ROOT, tmp_path, node_package, released)
+    accepted.check(commit, "names", dict.fromkeys(breaks(released, current), ""))
 
 
 def test_server_library_paths_compile(tmp_path: Path) -> None:
@@ -40,6 +36,7 @@ def test_server_library_paths_compile(tmp_path: Path) -> None:
         ("http request SetBody", "value!:", "value:", False),
         ("http request SetBody", "value!:", "new!: string; value!:", True),
         ("grpc message llmconfig.v1.Entry", "2 key", "99 key", True),
+        ("rust v1::SetRequest", "; key!", "; new!; key!", True),
         ("rust Namespace::get", ", key: impl Into<String>", "", True),
         ("python Client.get", "; reveal: bool", "", True),
         ("python Client.get", "#1 namespace!: str; #2 key", "#1 key!: str; #2 namespace", True),
@@ -49,6 +46,6 @@ def test_server_library_paths_compile(tmp_path: Path) -> None:
     ],
 )
 def test_comparison(subject: str, before: str, after: str, is_break: bool) -> None:
-    (line,) = (text for text in RELEASED.splitlines() if text.startswith(f"{subject} ::"))
+    (line,) = (text for text in path("9a9eae1d", "names").read_text().splitlines() if text.startswith(f"{subject} ::"))
     assert before in line
     assert any(breaks(line, line.replace(before, after))) == is_break

@@ -1,0 +1,87 @@
+"""The only list of accepted differences from released behavior.
+
+A difference is accepted only if it corrects a wrong result. Anything else is a break, and must be fixed.
+"""
+
+import re
+from collections.abc import Iterable, Mapping
+
+import pytest
+
+# Maps each wrong result to the differences that its correction causes, as the failing test prints them. `*` matches any
+# text. A line that matches no difference fails the test.
+ACCEPTED: dict[str, list[str]] = {
+    "A watch on a frozen node served stale values for 30 s.": [
+        "9e52a908 names: python Options: `watch_silence=30.0` was removed or changed",
+    ],
+    "After a watch failed over, the next request went back to the node that had failed.": [
+        "9e52a908 current python: test_an_error_in_the_stream_ends_it_or_moves_it[*]",
+    ],
+    "The SDKs froze the application's own objects, such as defaults and the result of `parse`.": [
+        "9e52a908 current python: test_no_request_can_change_the_values_of_the_next[*-Shared]",
+        "9e52a908 current node: no request can change the values of the next",
+    ],
+    "A rollout's variant changed at every step. Cache files now store the rollout ID.": [
+        "9e52a908 current node: a change does not cost the whole namespace",
+    ],
+    "A value that was written over a deleted secret was stored in plaintext.": [
+        "9e52a908 released python: test_a_value_that_became_a_secret_is_masked_in_its_past",
+    ],
+    "A token for one environment couldn't get the values that its environment inherits.": [
+        "9e52a908 permissions: *-only now reads base/*",
+        "9e52a908 permissions: staging-editor now reads base/*",
+        "9e52a908 permissions: edge-only now reads production/*",
+        "9e52a908 permissions: *-only now reveals base/shared",
+        "9e52a908 permissions: development-only now reveals base/live",
+        "9e52a908 permissions: edge-only now reveals production/live",
+    ],
+    "A role without `bypass` could get around approval policies by creating an admin token.": [
+        "9e52a908 permissions: all-of-0.2 no longer creates admin tokens",
+    ],
+    "A token or binding for one environment revealed secrets that its environment overrides.": [
+        "9a9eae1d permissions: *-only no longer reveals base/own",
+        "9a9eae1d permissions: group-developers no longer reveals base/own",
+        "9a9eae1d permissions: production-only no longer reveals base/live",
+        "9a9eae1d permissions: edge-only no longer reveals base/live",
+        "9a9eae1d permissions: edge-only no longer reveals production/own",
+    ],
+    "A provisioner couldn't delegate its own permission to read production.": [
+        "9a9eae1d permissions: provisioner now creates production viewer tokens",
+        "9a9eae1d permissions: provisioned now reads production/*",
+    ],
+    "Authors could approve their own proposals by switching between a token and single sign-on.": [
+        "9a9eae1d permissions: ada* no longer approves sso-ada",
+        "9a9eae1d permissions: sso-ada no longer approves ada",
+    ],
+    "Revoking a `--subject` token failed, so the user kept their access.": [
+        "9a9eae1d permissions: sso-leaver no longer *",
+    ],
+    "Requests shared their placeholder messages, so a change to one request reached the next.": [
+        "9a9eae1d current python: test_placeholder_items_are_untouched",
+        "9a9eae1d current node: passes placeholder items through untouched",
+    ],
+}
+
+
+def patterns(commit: str, suite: str) -> list[str]:
+    prefix = f"{commit} {suite}: "
+    return [line.removeprefix(prefix) for lines in ACCEPTED.values() for line in lines if line.startswith(prefix)]
+
+
+def matches(pattern: str, difference: str) -> bool:
+    return re.fullmatch(".*".join(map(re.escape, pattern.split("*"))), difference) is not None
+
+
+def unexpected(commit: str, suite: str, differences: Iterable[str]) -> list[str]:
+    return [name for name in differences if not any(matches(pattern, name) for pattern in patterns(commit, suite))]
+
+
+def check(commit: str, suite: str, differences: Mapping[str, str]) -> None:
+    """Fails unless exactly the accepted differences occurred. `differences` maps each difference to its details."""
+    names = unexpected(commit, suite, differences)
+    problems = [f"{commit} {suite}: {name}\n{differences[name]}".rstrip() for name in names]
+    for pattern in patterns(commit, suite):
+        if not any(matches(pattern, name) for name in differences):
+            problems.append(f"no longer differs; remove it from accepted.py: {commit} {suite}: {pattern}")
+    if problems:
+        pytest.fail("\n".join([f"incompatible with release {commit}:", *problems]), pytrace=False)
