@@ -1,40 +1,26 @@
 """A cluster with authentication and an identity provider, and checks of who can access it."""
 
-import base64
 import json
 import subprocess
-import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
 
 import released
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from issuer import jwt
 from launcher import Cluster, Node, clean_environment, until
 
-ISSUER = "https://id.example"
-KEY = Ed25519PrivateKey.generate()
 # The statuses of reading production, reading base and writing base.
 EDITOR, VIEWER, PRODUCTION_ONLY, REJECTED = (200, 200, 200), (200, 200, 403), (200, 403, 403), (401, 401, 401)
-
-
-def encode(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")
-
-
-def jwt(user: str, group: str = "editor", has_email: bool = True) -> str:
-    claims = {"iss": ISSUER, "aud": "api", "sub": f"id-{user}", "exp": int(time.time()) + 3600, "roles": [group]}
-    claims |= {"email": f"{user}@example.com", "email_verified": True} if has_email else {}
-    message = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": "EdDSA"}, claims))
-    return f"{message}.{encode(KEY.sign(message.encode()))}"
 
 
 @dataclass
 class Company:
     cluster: Cluster
+    release: released.Release
 
-    def run(self, line: str, token: str = "", binary: Path = released.CLI, fails: bool = False) -> str:
+    def run(self, line: str, token: str = "", binary: Path | None = None, fails: bool = False) -> str:
         """Runs a CLI command. Returns its stdout, or its stderr if it is expected to fail."""
         directory = self.cluster.directory
         env = clean_environment() | {
@@ -42,7 +28,7 @@ class Company:
             "LLM_CONFIG_TOKEN": token or self.cluster.token,
             "LLM_CONFIG_ENDPOINTS": ",".join(f"{node.host}:{node.ports.grpc}" for node in self.running()),
         }
-        command = [str(binary), *line.split()]
+        command = [str(binary or self.release.cli), *line.split()]
         result = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, check=False)
         assert (result.returncode != 0) == fails, f"{line}:\n{result.stdout}{result.stderr}"
         return (result.stderr if fails else result.stdout).strip()

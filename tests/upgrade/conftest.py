@@ -1,24 +1,25 @@
-"""Starts a cluster of the last release."""
+"""Starts a cluster of a release."""
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import released
-from company import ISSUER, KEY, Company, encode
+from company import Company
+from issuer import issuer_options
 from launcher import Cluster
+from released import V0_2, Release
+from rolling import VARIABLES
 
 
 @pytest.fixture
-def company(tmp_path: Path) -> Iterator[Company]:
-    key = {"kty": "OKP", "crv": "Ed25519", "x": encode(KEY.public_key().public_bytes_raw())}
-    keys = tmp_path / "keys.json"
-    keys.write_text(json.dumps({"keys": [key]}))
-    options = [f"--jwt-issuer={ISSUER}", f"--jwt-keys={keys}", "--jwt-audience=api", "--jwt-name-claim=email"]
-    options.append("--limit-exempt=127.0.0.0/8")
-    cluster = Cluster(tmp_path, *options, auth=True, variables={"LLM_CONFIG_TEST_COMPARISON_SECONDS": "2"})
+def release() -> Release:
+    return V0_2
+
+
+@pytest.fixture
+def company(release: Release, tmp_path: Path) -> Iterator[Company]:
+    cluster = Cluster(tmp_path, *issuer_options(tmp_path), auth=True, variables=VARIABLES)
     for node in cluster.nodes:
-        node.command[0] = str(released.SERVER)
+        node.command[0] = str(release.server)
     with cluster:
-        yield Company(cluster)
+        yield Company(cluster, release)

@@ -1,4 +1,4 @@
-"""Builds and runs applications that use the last release's SDKs."""
+"""Locates the builds of the releases, and runs applications that use their SDKs."""
 
 import json
 import os
@@ -15,10 +15,25 @@ from launcher import Cluster, clean_environment
 from sdk_surface import node_package, rust_libraries
 from server_surface import run
 
-TREE = Path(os.environ["RELEASE_DIR"]) / "tree"
-SERVER = Path(os.environ["RELEASE_DIR"]) / "target/debug/llm-config-manager"
-CLI = SERVER.with_name("llm-config")
 SOURCES = Path(__file__).with_name("applications")
+
+
+class Release:
+    """The output of `cluster/test/e2e/build-release`."""
+
+    def __init__(self, commit: str) -> None:
+        directory = Path(os.environ["RELEASES_DIR"]) / f"release-{commit}"
+        self.commit, self.tree = commit, directory / "tree"
+        self.server, self.cli = directory / "target/debug/llm-config-manager", directory / "target/debug/llm-config"
+
+    def compile(self, source: Path, binary: Path) -> None:
+        # The released CLI depends on the released Rust SDK, so link against the same libraries.
+        with patch.dict(os.environ, LLM_CONFIG_SERVER=str(self.server)):
+            libraries = rust_libraries(self.cli.name)
+        run("rustc", source, "-o", binary, *libraries, cwd=self.tree)
+
+
+V0_2, V0_3 = Release("9e52a908"), Release("9a9eae1d")
 
 
 class Application:
@@ -36,13 +51,11 @@ class Application:
         return dict(zip(users, json.loads(line), strict=True))
 
 
-def build_applications(directory: Path) -> None:
-    node_package(TREE, directory)
+def build_applications(directory: Path, release: Release = V0_2) -> None:
+    node_package(release.tree, directory)
     shutil.copy(SOURCES / "users.mjs", directory)
-    # The released CLI depends on the released Rust SDK, so link against the same libraries.
-    with patch.dict(os.environ, LLM_CONFIG_SERVER=str(SERVER)):
-        libraries = rust_libraries(CLI.name)
-    run("rustc", SOURCES / "users.rs", "-o", directory / "users", *libraries, cwd=TREE)
+    (directory / "python").symlink_to(release.tree / "src/client-python")
+    release.compile(SOURCES / "users.rs", directory / "users")
 
 
 @contextmanager
@@ -55,7 +68,7 @@ def applications(directory: Path, cluster: Cluster, token: str = "") -> Iterator
         "Node": ["node", directory / "users.mjs", http],
         "Rust": [directory / "users", grpc],
     }
-    env = clean_environment() | {"PYTHONPATH": str(TREE / "src/client-python")} | ({"TOKEN": token} if token else {})
+    env = clean_environment() | {"PYTHONPATH": str(directory / "python")} | ({"TOKEN": token} if token else {})
     with ExitStack() as stack:
         started = []
         for sdk, command in commands.items():

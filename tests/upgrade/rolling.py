@@ -8,6 +8,9 @@ from pathlib import Path
 
 from launcher import Cluster, Node, until
 
+# Compare states and compact the log often enough for a test to cover both.
+VARIABLES = {"LLM_CONFIG_TEST_COMPARISON_SECONDS": "2", "LLM_CONFIG_TEST_SNAPSHOT_ENTRIES": "200"}
+
 
 def metrics(node: Node, name: str) -> list[float]:
     connection = HTTPConnection(node.host, node.ports.metrics, timeout=30)
@@ -19,6 +22,10 @@ def metrics(node: Node, name: str) -> list[float]:
 
 def restart(node: Node, binary: Path) -> None:
     assert node.stop() == 0
+    start(node, binary)
+
+
+def start(node: Node, binary: Path) -> None:
     node.command[0] = str(binary)
     node.start()
     node.wait_until_ready()
@@ -28,14 +35,14 @@ def check_states_match(cluster: Cluster, upgraded: Node) -> None:
     """Waits for two more state comparisons, so that the second one covers every write so far."""
 
     def has_agreed(since: float) -> bool:
-        # A leader of the last release does not start a comparison while the cluster is idle.
+        # A 0.2 leader does not start a comparison while the cluster is idle.
         cluster.call("PUT", "configs/comparison/tick", {"value": 0})
         return metrics(upgraded, "llm_config_state_agreed_timestamp_seconds")[0] > since
 
     for _ in range(2):
         until(partial(has_agreed, time.time()), "the nodes compare their states")
     for node in cluster.nodes:
-        assert metrics(node, "llm_config_state_differs") == [0, 0, 0], f"as seen by node {node.number}"
+        assert metrics(node, "llm_config_state_differs") == [0] * len(cluster.nodes), f"as seen by node {node.number}"
 
 
 def wait_for_new_format(cluster: Cluster) -> None:

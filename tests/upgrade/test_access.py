@@ -1,7 +1,8 @@
 """Upgrades three nodes, one at a time, and checks that no caller gains or loses access."""
 
 import released
-from company import EDITOR, PRODUCTION_ONLY, REJECTED, VIEWER, Company, access, jwt
+from company import EDITOR, PRODUCTION_ONLY, REJECTED, VIEWER, Company, access
+from issuer import jwt
 from launcher import cli, server, until
 from rolling import check_states_match, restart, wait_for_new_format
 
@@ -29,7 +30,7 @@ def test_access_survives_upgrade_failover_and_restore(company: Company) -> None:
         company.check_access(expected)
         check_states_match(cluster, node)
     while cluster.leader() is last:
-        restart(last, released.SERVER)
+        restart(last, released.V0_2.server)
     for line in (protect, "binding create team --group Team --role editor"):
         error = run(f"{line} --timeout 2 --endpoints {cluster.leader().address}", binary=cli(), fails=True)
         assert "upgrade" in error

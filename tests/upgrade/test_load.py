@@ -1,48 +1,15 @@
-"""Upgrades three nodes, one at a time, while the last release's CLI writes and its SDKs watch."""
+"""Upgrades three nodes, one at a time, while the 0.2 CLI writes and its SDKs watch."""
 
 import json
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from threading import Event
 
 import released
-from company import EDITOR, VIEWER, Company, jwt
+from company import EDITOR, VIEWER, Company
+from issuer import jwt
 from launcher import server, until
+from load import COUNTERS, check_counters, writers
 from rolling import check_states_match, restart, wait_for_new_format
 
 USERS = [f"user-{number}" for number in range(200)]
-COUNTERS = [f"counter-{number}" for number in range(4)]
-
-
-@contextmanager
-def writers(company: Company, counts: dict[str, int]) -> Iterator[Callable[[], None]]:
-    """Increments each counter continuously. Yields a function that waits for 20 more writes to each."""
-    stop = Event()
-
-    def write(key: str) -> None:
-        while not stop.is_set():
-            company.run(f"set shop {key} {counts[key] + 1} --env production")
-            counts[key] += 1
-
-    def wait_for_writes() -> None:
-        before = dict(counts)
-
-        def has_progressed() -> bool:
-            for writer in running:
-                assert not writer.done(), writer.exception()
-            return all(counts[key] >= before[key] + 20 for key in counts)
-
-        until(has_progressed, "every writer makes progress")
-
-    with ThreadPoolExecutor(len(counts)) as pool:
-        running = [pool.submit(write, key) for key in counts]
-        try:
-            yield wait_for_writes
-        finally:
-            stop.set()
-    for writer in running:
-        writer.result()
 
 
 def test_upgrade_under_load_loses_nothing(company: Company) -> None:
@@ -81,11 +48,7 @@ def test_upgrade_under_load_loses_nothing(company: Company) -> None:
             wait_for_new_format(cluster)
             wait_for_writes()
 
-        # The version equals the value only if every acknowledged write was applied exactly once.
-        for node in cluster.nodes:
-            for key, count in counts.items():
-                entry = company.get(node, f"configs/shop/{key}")
-                assert (entry["value"], entry["version"]) == (count, count), f"{key} on node {node.number}"
+        check_counters(company, counts)
         run(f"change approve shop {proposal} --env production", jwt("ada"))
         run("rollout promote shop model --env production")
         expected = counts | {"limit": 1, "model": "new"}

@@ -1,4 +1,4 @@
-"""Upgrades three nodes, one at a time, while rollouts that the last release started are in progress."""
+"""Upgrades three nodes, one at a time, while rollouts that 0.2 started are in progress."""
 
 import json
 import subprocess
@@ -34,7 +34,7 @@ class Shop:
     percentages: dict[str, int] = field(default_factory=dict)
     """The expected percentage of users who receive "new", for each key without a timer."""
 
-    def run(self, line: str, node: Node | None = None, binary: Path = released.CLI, fails: bool = False) -> str:
+    def run(self, line: str, node: Node | None = None, binary: Path = released.V0_2.cli, fails: bool = False) -> str:
         """Runs a CLI command. Returns its stdout, or its stderr if it is expected to fail."""
         node, directory = node or self.cluster.nodes[0], self.cluster.directory
         env = clean_environment() | {"LLM_CONFIG_FILE": str(directory / "no-contexts")}
@@ -110,7 +110,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
     released.build_applications(tmp_path)
     cluster = Cluster(tmp_path, variables={"LLM_CONFIG_TEST_COMPARISON_SECONDS": "2"})
     for node in cluster.nodes:
-        node.command[0] = str(released.SERVER)
+        node.command[0] = str(released.V0_2.server)
     with cluster:
         shop = Shop(cluster)
         shop.run("set shop marker 0")
@@ -146,7 +146,7 @@ def test_rollouts_finish_after_rolling_upgrade(shop: Shop) -> None:
     # Two nodes are upgraded, and one of them is the leader.
     restart(second, server())
     while cluster.leader() is last:
-        restart(last, released.SERVER)
+        restart(last, released.V0_2.server)
     assert "NOT_READY" in shop.run("rollout pause shop manual --timeout 2", first, cli(), fails=True)
     shop.step("manual", 40, last)
     shop.check_released_cli("new-leader")

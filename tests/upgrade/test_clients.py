@@ -1,0 +1,37 @@
+"""The compatibility tests that need a release's binaries. The others are in `tests/compat`."""
+
+from pathlib import Path
+
+import accepted
+import behavior
+import pytest
+from launcher import Cluster
+from released import Release
+from server_surface import run
+from snapshot import RELEASES
+
+pytestmark = pytest.mark.parametrize("release", [Release(commit) for commit in RELEASES], ids=RELEASES)
+
+
+@pytest.mark.parametrize("suite", behavior.SUITES)
+def test_snapshot_matches_release(
+    release: Release, suite: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("LLM_CONFIG_SERVER", str(release.server))
+    monkeypatch.setenv("LLM_CONFIG_CLI", str(release.cli))
+    assert not behavior.differences(release.commit, suite, release.tree, tmp_path)
+
+
+def test_released_cli_runs_its_manual(release: Release, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LLM_CONFIG_CLI", str(release.cli))
+    differences = behavior.differences(release.commit, "manual", release.tree, tmp_path)
+    accepted.check(release.commit, "released cli", differences)
+
+
+def test_released_rust_sdk_runs_its_examples(release: Release, tmp_path: Path) -> None:
+    sources = sorted(release.tree.glob("src/client/examples/*.rs"))
+    assert sources
+    with Cluster(tmp_path, count=1, auth=True) as cluster:
+        for source in sources:
+            release.compile(source, binary := tmp_path / "example")
+            assert run(binary, cwd=tmp_path, LLM_CONFIG_ENDPOINTS=cluster.endpoints[0], LLM_CONFIG_TOKEN=cluster.token)

@@ -1,0 +1,188 @@
+"""Under load, upgrades a 0.3 cluster, downgrades it, upgrades it again and finalizes the upgrade."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+import released
+from company import EDITOR, REJECTED, VIEWER, Company
+from issuer import jwt
+from launcher import TIMEOUT, Cluster, Node, Ports, cli, free_ports, server, until
+from load import COUNTERS, check_counters, writers
+from rolling import VARIABLES, check_states_match, metrics, restart, start
+
+OLD_FORMAT, NEW_FORMAT = 6, 7
+
+
+def use_features(company: Company, name: str, binary: Path) -> dict[str, tuple[int, int, int]]:
+    """Writes every kind of record, using the namespace `name`. Returns the access that the new callers should have."""
+
+    def run(line: str, token: str = "") -> str:
+        return company.run(line, token, binary)
+
+    (company.cluster.directory / "schema.json").write_text('{"type": "number"}')
+    (company.cluster.directory / "import.json").write_text('{"running": 1, "paused": 1, "aborted": 1, "promoted": 1}')
+    for line in (
+        f"schema put {name} limit schema.json",
+        f"schema put {name} prompt/* --kind prompt",
+        f"import {name} import.json",
+        f'set {name} prompt/chat {{"messages":[{{"role":"user","content":"Hi"}}]}}',
+        f"set {name} limit 1 --description Limit --tag owner:ada --comment first",
+        f"txn --compare {name} limit 1 --set {name} limit 2 --set {name} deleted 1",
+        f"rollback {name} limit 1",
+        f"delete {name} deleted",
+        f"set {name} api-key sk-deleted --string --secret",
+        f"delete {name} api-key",
+        f"set {name} api-key sk-{name} --string --secret",
+        "keys rotate data --wait",
+        *(f"rollout start {name} {key} 2 --steps 10,50,100" for key in ("running", "paused", "aborted", "promoted")),
+        f"rollout advance {name} running",
+        f"rollout pause {name} paused",
+        f"rollout promote {name} promoted",
+        f"rollout abort {name} aborted",
+        f"rollout start {name} aborted 2 --steps 10,50,100",
+        f"rollout abort {name} aborted",
+        f"role put {name} --grant read,reveal@lab",
+        f"role put {name}-team --grant read,write@lab --grant read,write@{name}",
+        f"binding create {name} --group {name} --role {name}-team",
+        f"token create {name}-user --subject {name}@example.com --role viewer",
+        f"user block --subject id-{name}-leaver",
+        f"policy set {name} --env production --approvals 1",
+        f"set {name} urgent 1 --env production --bypass incident",
+    ):
+        run(line)
+    for decision in ("approve", "decline", "show"):
+        proposal = run(f"set {name} {decision} 1 --env production --propose why", jwt("carol", name))
+        run(f"change {decision} {name} {proposal} --env production", jwt("ada", name))
+    app, revoked = (run(f"token create {name}-{n} --service --role {name} --env production") for n in (1, 2))
+    run(f"token revoke {json.loads(run('whoami --output json', revoked))['principal']}")
+    users = {jwt("ada", name): EDITOR, jwt(name, "staff"): VIEWER, jwt(f"{name}-leaver", name): REJECTED}
+    return users | {app: VIEWER, revoked: REJECTED}
+
+
+def read_features(company: Company, node: Node, name: str) -> dict[str, Any]:
+    """Reads what `use_features` wrote. The released CLI omits the fields that only a new server returns."""
+    # The released CLI reads from a cache, so wait until each node has applied every write.
+    for member in company.running():
+        company.get(member, "configs/lab/key")
+    lines = [f"export {name} --env production --resolve", f"get {name} api-key --reveal"]
+    lines += [f"history {name} limit", f"schema list {name}"]
+    lines += [f"history {name} rollout/{key}" for key in ("paused", "aborted", "promoted")]
+    lines.append(f"get {name} rollout/running --version 2")  # A restore pauses the rollout, which adds a version.
+    lines += [f"change list {name} --env production", f"policy show {name} --env production"]
+    return {line: json.loads(company.run(f"{line} --output json --endpoints {node.address}")) for line in lines}
+
+
+def join_from_snapshot(company: Company) -> None:
+    cluster, first = company.cluster, company.cluster.nodes[0]
+    until(lambda: all(metrics(node, "llm_config_raft_snapshot_index")[0] for node in cluster.nodes), "log compaction")
+    host, ports = first.host, Ports(*free_ports(4, first.host))
+    options = [option for option in first.command if option.startswith(("--jwt", "--limit", "--master-key"))]
+    options.append(f"--join={first.url}")
+    node = Node(4, host, ports, cluster.directory / "node-4", cluster.directory / "node-4.log", options, VARIABLES)
+    cluster.nodes.append(node)
+    node.start()
+    company.run(f"cluster add --id 4 --raft {host}:{ports.raft} --http {node.address} --grpc {host}:{ports.grpc}")
+    node.wait_until_ready()
+    until(lambda: any(metrics(node, 'llm_config_raft_snapshot_duration_seconds_count{op="install"}')), "a snapshot")
+    until(lambda: cluster.call("POST", "cluster/members/4/promote") or True, "node 4 is a voter")
+
+
+def active_formats(cluster: Cluster) -> set[float]:
+    return {metrics(node, "llm_config_format_active")[0] for node in cluster.nodes}
+
+
+@pytest.mark.parametrize("release", [released.V0_3], ids=["9a9eae1d"])
+def test_upgrade_can_be_undone_until_finalized(company: Company, release: released.Release) -> None:
+    cluster, run, directory = company.cluster, company.run, company.cluster.directory
+    for line in ("lab key 1", "lab key 1 --env production", "shop model 1"):
+        run(f"set {line}")
+    released.build_applications(directory, release)
+    counts = dict.fromkeys(COUNTERS[:2], 0)
+    callers: dict[str, tuple[int, int, int]] = {}
+    stages: dict[str, dict[str, Any]] = {}
+
+    def write_stage(name: str, binary: Path) -> None:
+        callers.update(use_features(company, name, binary))
+        stages[name] = read_features(company, cluster.leader(), name)
+
+    def check_stages(node: Node) -> None:
+        for name, expected in stages.items():
+            for line, output in read_features(company, node, name).items():
+                assert output == expected[line], f"{line} on node {node.number}"
+        company.check_access(callers)
+        run(f"audit verify --endpoints {node.address}")
+
+    def switch(nodes: list[Node], binary: Path) -> None:
+        for node in nodes:
+            restart(node, binary)
+            wait_for_writes()
+            check_states_match(cluster, node)
+        check_stages(nodes[0])
+
+    def checkpoint() -> tuple[Any, ...]:
+        """Returns what a backup must contain if it is taken next."""
+        return dict(counts), dict(callers), dict(stages)
+
+    with released.applications(directory, cluster, run("token create app --role viewer")) as applications:
+        with writers(company, counts) as wait_for_writes:
+            write_stage("released", release.cli)
+            switch(cluster.nodes, server())
+            write_stage("upgraded", cli())
+            write_stage("old-cli", release.cli)
+            join_from_snapshot(company)
+            backups = {directory / "manual.backup": checkpoint()}
+            run("backup create manual.backup", binary=cli())
+            assert active_formats(cluster) == {OLD_FORMAT}
+
+            # A crash makes the old binary replay a log that the new binary wrote.
+            *others, joined = cluster.nodes
+            others[0].kill()
+            run("cluster finalize --yes", binary=cli(), fails=True)
+            start(others[0], release.server)
+            switch([joined, *reversed(others)], release.server)
+            write_stage("downgraded", release.cli)
+
+            switch(others, server())
+            write_stage("mixed", cli())
+            run(f"cluster finalize --yes --endpoints {others[0].address}", binary=cli(), fails=True)
+            switch([joined], server())
+            assert active_formats(cluster) == {OLD_FORMAT}
+
+            earlier, contents = set(directory.glob("node-*/backups/*.backup")), checkpoint()
+            for _ in range(2):
+                run("cluster finalize --yes", binary=cli())
+            automatic = set(directory.glob("node-*/backups/*.backup")) - earlier
+            assert automatic, "the leader took no backup before finalizing"
+            backups[min(automatic, key=lambda file: file.stat().st_mtime).rename(directory / "auto.backup")] = contents
+            until(lambda: active_formats(cluster) == {NEW_FORMAT}, "every node uses the new format")
+            assert cluster.call("GET", "cluster")["upgrade"]["active_format"] == NEW_FORMAT
+            write_stage("finalized", cli())
+            wait_for_writes()
+
+        check_counters(company, counts)
+        expected = {"user": counts | {"model": 1}}
+        until(lambda: all(app.values_for(["user"]) == expected for app in applications), "the released SDKs catch up")
+
+    # The old binary rejects the finalized data directory and leaves it usable.
+    assert joined.stop() == 0
+    joined.command[0] = str(release.server)
+    joined.start()
+    assert joined.child
+    assert joined.child.wait(TIMEOUT) == 3
+    start(joined, server())
+    check_stages(joined)
+    check_states_match(cluster, joined)
+
+    cluster.nodes.pop().kill()
+    for backup, contents in backups.items():
+        counts, callers, stages = contents
+        cluster.kill()
+        for node in cluster.nodes:
+            node.command[0] = str(release.server)
+            node.restore(backup)
+        cluster.start()
+        check_stages(cluster.leader())
+        for key, count in counts.items():
+            assert company.get(cluster.leader(), f"configs/shop/{key}")["value"] >= count, f"{key} in {backup.name}"
