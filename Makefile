@@ -71,11 +71,12 @@ build: deps ## build the server and the CLI
 run: build ## start a local three-node cluster (Ctrl-C to stop)
 	@exec "$(LLM_CONFIG_SERVER)" dev $(ARGS)
 
-# The Rust tests saturate two CPUs, so other tests would time out if they ran at the same time.
+# The Rust and compatibility tests each saturate two CPUs, so concurrent tests would time out.
 .PHONY: test
 test: test-build ## run the Rust, Python, Node and compatibility tests
 	@status=0; .ci/stages 'rust-test doc-test' || status=1; \
-		.ci/stages python-test 'node-test compat-test' && exit $$status
+		.ci/stages python-test node-test || status=1; \
+		.ci/stages compat-test && exit $$status
 
 .PHONY: test-build
 test-build: deps
@@ -93,11 +94,11 @@ doc-test: deps
 	$(CARGO) test --locked --workspace --quiet -- .rs
 
 .PHONY: compat-test
-compat-test: test-build ## check that the public interfaces are compatible with the last release
+compat-test: test-build ## check that released names, tests and commands still work
 	@tests/compat/run $(COMPAT_ARGS)
 
 .PHONY: upgrade-test
-upgrade-test: build ## check that rollouts and released clients survive a rolling upgrade (builds the last release)
+upgrade-test: build ## upgrade, downgrade and finalize released clusters under load (builds the releases)
 	@tests/upgrade/run
 
 # Debug assertions in dependencies can mask how a release build handles corrupt data.
