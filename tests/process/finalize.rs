@@ -59,6 +59,7 @@ fn finalize_needs_every_member_and_saves_a_backup_in_the_old_format() {
     assert_contains(&metrics, "\nllm_config_format_active 6\n");
 
     let finalize = ["cluster", "finalize", "--yes", "-o", "json"];
+    assert_contains(&finish(cluster.cli().args(&finalize[..2])).2, "use --yes");
     cluster.nodes[2].stop();
     let (code, _, errors) = finish(cluster.cli().args(finalize));
     assert!(code == Some(1) && errors.contains("node 3 is unreachable"), "{errors}");
@@ -88,6 +89,10 @@ fn timer_finalizes_unless_a_member_has_turned_it_off() {
     cluster.nodes[2].serve();
     wait_until("the upgrade is finalized", || upgrade(&cluster.nodes[2])["state"] == "finalized");
     assert_contains(&succeed(cluster.cli().args(["backup", "list"])), ".backup");
+    wait_until("the audit log lists the backup", || {
+        succeed(cluster.cli().args(["audit", "list", "--type", "admin.backup"]))
+            .contains("before finalization")
+    });
 }
 
 #[test]

@@ -91,7 +91,7 @@ pub(crate) enum Cluster {
     /// Finalize an upgrade. Afterward, nodes cannot go back to the previous release.
     ///
     /// Every member must be reachable and run the new release. A node saves a backup in its data
-    /// directory first. In a terminal, prompts for confirmation.
+    /// directory first. Prompts for confirmation.
     Finalize {
         /// Skip the confirmation prompt.
         #[arg(long)]

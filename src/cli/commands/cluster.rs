@@ -1,6 +1,5 @@
 //! The `cluster` command, which manages cluster membership.
 
-use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -31,10 +30,13 @@ impl From<v1::ClearedCache> for ClearedView {
 /// Runs a `cluster` subcommand. Membership changes block until there is a leader, so this prints a
 /// notice if the request is slow.
 pub(crate) async fn run(session: &Session, command: Cluster) -> anyhow::Result<()> {
-    if matches!(command, Cluster::Finalize { yes: false, .. }) && io::stdin().is_terminal() {
+    if matches!(command, Cluster::Finalize { yes: false, .. }) {
         let question =
             "finalize the upgrade? Nodes can then no longer go back to the previous release.";
-        anyhow::ensure!(confirm(question)?, "the upgrade was not finalized; use --yes to confirm");
+        anyhow::ensure!(
+            confirm(question)?,
+            "the upgrade was not finalized; use --yes to confirm that you no longer need to downgrade"
+        );
     }
     let change = execute(session, command);
     tokio::pin!(change);
@@ -114,7 +116,14 @@ async fn finalize(session: &Session, skip_backup: bool) -> anyhow::Result<()> {
     session.client.status().await?;
     let upgrade = loop {
         let response = session.client.finalize_upgrade(v1::FinalizeUpgradeRequest { skip_backup });
-        let upgrade = UpgradeView::from(response.await?);
+        let upgrade = match response.await {
+            Err(error) if error.rejection().is_some_and(|it| it.code == "UNIMPLEMENTED") => {
+                anyhow::bail!(
+                    "cannot finalize the upgrade: a member runs an older release; see `llm-config status`"
+                )
+            }
+            result => UpgradeView::from(result?),
+        };
         if upgrade.is_finalized() {
             break upgrade;
         }

@@ -110,7 +110,10 @@ impl Service {
         self.check_members_upgraded().await?;
         let mut backup = None;
         if !skip_backup {
-            backup = Some(self.backups().keep().await.map_err(backup_error)?.name);
+            let name = backup.insert(self.backups().keep().await.map_err(backup_error)?.name);
+            let detail =
+                format!("before finalization, on node {}: {name}", self.replica().node_id());
+            self.record_audit_event(&context, AuditKind::AdminBackup, detail).await;
             // A node could have been downgraded during the backup.
             self.check_members_upgraded().await?;
         }
@@ -122,7 +125,7 @@ impl Service {
             "",
         )
         .await?;
-        tracing::info!(format = COMMAND_FORMAT, backup, "upgraded cluster command format");
+        tracing::info!(format = COMMAND_FORMAT, backup, "finalized the upgrade");
         Ok(backup)
     }
 
