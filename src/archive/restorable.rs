@@ -8,11 +8,12 @@ use llm_config_domain::{StoreError, restore};
 
 use crate::{ArchiveError, Reader, Summary};
 
-/// Like [`crate::verify`], but also checks that this release can restore every record.
+/// Like [`crate::verify`], but also checks that this release can restore every record. Also returns
+/// the record format, which determines the oldest release that can restore the backup.
 ///
 /// # Errors
 /// See [`ArchiveError`]. The message doesn't include the path.
-pub fn verify_restorable(path: &Path) -> Result<Summary, ArchiveError> {
+pub fn verify_restorable(path: &Path) -> Result<(Summary, u8), ArchiveError> {
     check_restorable(BufReader::new(File::open(path)?))
 }
 
@@ -20,7 +21,7 @@ pub fn verify_restorable(path: &Path) -> Result<Summary, ArchiveError> {
 ///
 /// # Errors
 /// See [`ArchiveError`].
-pub fn check_restorable(input: impl Read) -> Result<Summary, ArchiveError> {
+pub fn check_restorable(input: impl Read) -> Result<(Summary, u8), ArchiveError> {
     let (manifest, mut reader) = Reader::open(input)?;
     let unsupported = |error| {
         let reason = match error {
@@ -35,13 +36,13 @@ pub fn check_restorable(input: impl Read) -> Result<Summary, ArchiveError> {
         };
         ArchiveError::Unsupported { reason, release }
     };
-    let mut revision = None;
+    let mut meta = None;
     while let Some(pair) = reader.next_pair()? {
-        revision = restore::check(pair.key, pair.value).map_err(unsupported)?.or(revision);
+        meta = restore::check(pair.key, pair.value).map_err(unsupported)?.or(meta);
     }
-    if revision != Some(manifest.revision) {
+    let Some(meta) = meta.filter(|meta| meta.revision == manifest.revision) else {
         let what = "the revision in the data does not match the manifest".into();
         return Err(ArchiveError::Corrupt { offset: 0, what });
-    }
-    reader.into_summary()
+    };
+    Ok((reader.into_summary()?, meta.record_format()))
 }

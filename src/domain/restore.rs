@@ -28,11 +28,11 @@ pub fn adopt(key: &[u8], value: &[u8], cluster_id: &str) -> Result<Option<Bytes>
     }
 }
 
-/// Checks that [`adopt`] accepts a record. Returns the revision if this is the metadata record.
-pub fn check(key: &[u8], value: &[u8]) -> Result<Option<u64>, StoreError> {
-    let adopted = adopt(key, value, "")?;
+/// Checks that [`adopt`] accepts a record. Returns the metadata if this is its record.
+pub fn check(key: &[u8], value: &[u8]) -> Result<Option<Meta>, StoreError> {
+    adopt(key, value, "")?;
     match keys::owner(key)? {
-        keys::Owner::Meta => Ok(Some(Meta::from_record(adopted)?.revision)),
+        keys::Owner::Meta => Meta::from_record(Some(Bytes::copy_from_slice(value))).map(Some),
         keys::Owner::Store | keys::Owner::Nodes => Ok(None),
     }
 }

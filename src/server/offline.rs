@@ -68,9 +68,9 @@ pub struct Recover {
 /// Runs the `backup` command and returns its output. This function blocks.
 pub fn backup(command: &Backup) -> Result<String, StartError> {
     let Backup::Verify { file } = command;
-    let summary = llm_config_archive::verify_restorable(file)
+    let (summary, record_format) = llm_config_archive::verify_restorable(file)
         .map_err(|error| to_start_error(file, &error))?;
-    Ok(format_summary(&summary))
+    Ok(format!("{}record-format {record_format}\n", format_summary(&summary)))
 }
 
 /// Creates an initial member's data directory from a backup. This function blocks.

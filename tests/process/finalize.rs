@@ -76,6 +76,11 @@ fn finalize_needs_every_member_and_saves_a_backup_in_the_old_format() {
     let node = cluster.nodes.iter().find(|node| result["node_id"] == node.id).unwrap();
     let backup = node.data_dir.join("backups").join(result["backup"].as_str().unwrap());
     assert_eq!(upgrade(&restored(&backup, &["off"]).nodes[0])["active_format"], 6);
+    let verify = || succeed(cluster.cli().args(["backup", "verify", "-o", "yaml"]).arg(&backup));
+    assert_contains(&verify(), "record_format: 6");
+    std::fs::remove_file(&backup).unwrap();
+    create(&cluster, &backup);
+    assert_contains(&verify(), "record_format: 7");
 }
 
 #[test]

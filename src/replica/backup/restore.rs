@@ -94,7 +94,7 @@ const IDENTITY: &str = "identity";
 pub fn restore(archive: &Path, target: &RestoreTarget) -> Result<Restored, StartError> {
     check(target)?;
     check_empty(&target.data_dir, archive)?;
-    let source = verify_restorable(archive).map_err(|error| archive_error(archive, &error))?;
+    let (source, _) = verify_restorable(archive).map_err(|error| archive_error(archive, &error))?;
     let plan = Plan::new(archive, source, target)?;
     let directory = Directory::lock(&target.data_dir)?;
     // Check again now that the lock keeps other processes from writing to the directory.

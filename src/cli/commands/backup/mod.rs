@@ -151,7 +151,7 @@ fn backups_table(backups: &[NodeBackupView]) -> comfy_table::Table {
     })
 }
 
-fn show(summary: &Summary, output: Output) -> anyhow::Result<()> {
+fn show((summary, record_format): &(Summary, u8), output: Output) -> anyhow::Result<()> {
     #[derive(Serialize)]
     struct View {
         cluster_id: String,
@@ -164,6 +164,7 @@ fn show(summary: &Summary, output: Output) -> anyhow::Result<()> {
         master_keys: Vec<String>,
         version: String,
         format: u32,
+        record_format: u8,
         records: u64,
         bytes: u64,
         sha256: String,
@@ -179,6 +180,7 @@ fn show(summary: &Summary, output: Output) -> anyhow::Result<()> {
         master_keys: manifest.master_keys,
         version: manifest.product_version,
         format: summary.format,
+        record_format: *record_format,
         records: summary.pairs,
         bytes: summary.file_bytes,
         sha256: summary.digest_hex(),
@@ -192,14 +194,24 @@ fn show(summary: &Summary, output: Output) -> anyhow::Result<()> {
             view.bytes.to_string(),
             or_dash(&view.master_keys.join(",")),
             view.sha256.clone(),
+            view.record_format.to_string(),
         ];
-        let header = ["CLUSTER", "NODE", "REVISION", "RECORDS", "BYTES", "MASTER KEYS", "SHA256"];
+        let header = [
+            "CLUSTER",
+            "NODE",
+            "REVISION",
+            "RECORDS",
+            "BYTES",
+            "MASTER KEYS",
+            "SHA256",
+            "RECORD FORMAT",
+        ];
         table(header, [row], |row| row)
     })
 }
 
 fn restore(args: &RestoreBackup) -> anyhow::Result<()> {
-    let summary = llm_config_archive::verify_restorable(&args.file)
+    let (summary, _) = llm_config_archive::verify_restorable(&args.file)
         .map_err(|e| archive_error(&args.file, e))?;
     let ids = initial_member_ids(&args.initial_cluster)?;
     output::say_if_terminal(&format!(
