@@ -171,7 +171,7 @@ fn dry_runs_mask_plaintext_credentials() {
         for output in ["table", "json", "yaml"] {
             import(&format!("--dry-run -o {output}"), file).prints("gpt").prints("********");
         }
-        import("", file);
+        import("", file).says("visible to anyone");
         import("--dry-run", &file.replace("SECRET", "SECRET2")).prints("******** (changed)");
     }
     cli.pipe("import n - --replace --dry-run", "{}").ok().prints("5 deleted").omits("SECRET");

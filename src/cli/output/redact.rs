@@ -37,6 +37,11 @@ fn has_password(text: &str) -> bool {
     user.is_some_and(|(user, _)| user.contains(':'))
 }
 
+/// Returns true if a preview of this entry would mask a credential.
+pub(crate) fn has_credential(key: &str, value: &RawValue) -> bool {
+    Tree::of(value).is_some_and(|mut tree| mask(&mut tree, key, &mut HashMap::new()) > 0)
+}
+
 /// Masks the credentials in an entry's old and new value. A credential that differs between the two
 /// is marked, so that the diff still shows the change.
 pub(super) fn mask_credentials(

@@ -11,7 +11,7 @@ use llm_config_client::{Client, v1};
 use llm_config_values::json::Tree;
 use serde_json::value::RawValue;
 
-use crate::args::{DeleteEntries, Import};
+use crate::args::{DeleteEntries, FileFormat, Import};
 use crate::commands::export::{self, Snapshot};
 use crate::commands::txn::OPERATIONS_MAX;
 use crate::commands::{changes, value};
@@ -79,8 +79,9 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         );
     }
     let is_credential = |(key, value): &&(String, Box<RawValue>)| {
-        value.get().starts_with('"')
-            && output::redact::is_credential(key, value.get().trim_matches('"'))
+        // The LiteLLM reader has already warned about nested credentials.
+        (value.get().starts_with('"') || !matches!(import.format, Some(FileFormat::Litellm)))
+            && output::redact::has_credential(key, value)
     };
     let credential_keys: Vec<&str> = match import.secret {
         true => Vec::new(),
