@@ -1,5 +1,6 @@
 """Compares what the binaries do with what a release's binaries did when its snapshots were recorded."""
 
+import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -15,6 +16,8 @@ SUITES: dict[str, Callable[[Path, Path], Iterator[Line]]] = {
 
 
 def facts(text: str) -> set[tuple[str, str]]:
+    # The scheduler records a pause as a new version up to a second after its cause.
+    text = re.sub(r"( rollout/\S+) v\d+ ", r"\1 ", text)
     lines = (line.partition(" ::") for line in text.splitlines())
     return {(subject, fact.strip()) for subject, _, listed in lines for fact in listed.split("; ") if fact}
 
