@@ -22,8 +22,9 @@ wait_timeout=90
 declare -A machine
 
 log() { echo "debian-test: $*" >&3; }
+# clean_up prints the message after the logs, because CI only shows the end of the output.
 fail() {
-    echo "debian-test: $*"
+    echo "debian-test: $*" >"$WORK/failure"
     exit 1
 }
 
@@ -40,6 +41,7 @@ clean_up() {
     wait
     find "${groups[@]}" -depth -type d -exec rmdir {} + || true
     umount "$WORK"/*/root || true
+    [[ ! -e $WORK/failure ]] || cat "$WORK/failure" >&3
     rm -rf "$WORK"
 }
 
@@ -84,7 +86,8 @@ wait_for() {
     local event=$1 deadline=$((SECONDS + wait_timeout))
     shift
     until "$@" >"$WORK/attempt" 2>&1; do
-        ((SECONDS < deadline)) || fail "timed out after ${wait_timeout}s waiting for $event; last output: $(cat "$WORK/attempt")"
+        ((SECONDS < deadline)) || fail "timed out after ${wait_timeout}s waiting for $event; last output:
+$(cat "$WORK/attempt")"
         sleep 0.2
     done
 }
@@ -99,10 +102,9 @@ check() {
     wait_for "the daily check to pass" healthy "$1"
 }
 healthy() {
-    local report
-    report=$(on "$1" 'llm-config ops daily --metrics http://node1:9090,http://node2:9090,http://node3:9090')
-    echo "$report"
-    [[ $report == *' 0 failed, 0 attention, '* ]]
+    local report status=0
+    report=$(on "$1" 'llm-config ops daily --metrics http://node1:9090,http://node2:9090,http://node3:9090' 2>&1) || status=$?
+    cluster/test/daily-check "$status" <<<"$report"
 }
 
 trap clean_up EXIT

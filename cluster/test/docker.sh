@@ -33,7 +33,7 @@ writers=()
 
 log() { echo "docker-test: $*"; }
 fail() {
-    echo "docker-test: $*" >&2
+    echo "docker-test: $*" | tee "$work/failure" >&2
     exit 1
 }
 
@@ -56,6 +56,8 @@ clean_up() {
     if [[ ${KEEP:-} != 1 ]]; then
         "${compose[@]}" down --volumes --timeout 5 >/dev/null 2>&1 || true
     fi
+    # Repeat the message after the logs, because CI only shows the end of the output.
+    [[ ! -e $work/failure ]] || cat "$work/failure" >&2
     rm -rf "$work"
 }
 
@@ -110,8 +112,9 @@ url() { echo "http://$PUBLISH_ADDRESS:${ports[$1]}$2"; }
 wait_for() {
     local event=$1 deadline=$((SECONDS + wait_timeout))
     shift
-    until "$@" >/dev/null 2>&1; do
-        ((SECONDS < deadline)) || fail "timed out after ${wait_timeout}s waiting for $event"
+    until "$@" >"$work/attempt" 2>&1; do
+        ((SECONDS < deadline)) || fail "timed out after ${wait_timeout}s waiting for $event; last output:
+$(cat "$work/attempt")"
         sleep 0.2
     done
 }
@@ -260,7 +263,9 @@ run_documented() {
 
 # Runs the documented daily check without a TTY.
 verify_health() {
-    run_documented docs/operations/daily-tasks.md 'docker compose exec' 's/exec/exec -T/' && grep ' 0 failed, 0 attention, ' "$work/documented.log"
+    local status=0
+    run_documented docs/operations/daily-tasks.md 'docker compose exec' 's/exec/exec -T/' || status=$?
+    cluster/test/daily-check "$status" <"$work/documented.log"
 }
 
 # Creates a backup, and then deletes a key that the restore must bring back.
