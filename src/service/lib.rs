@@ -8,6 +8,7 @@
 //! may use [`Service`] and [`Shared`], which tie the features together. All other imports between
 //! modules must be acyclic, which `.ci/layers` enforces.
 
+pub mod access;
 pub mod admission;
 pub mod auth;
 pub mod backups;
@@ -45,8 +46,8 @@ use http::HeaderValue;
 use llm_config_domain::{Clearance, Environment, Feature, query};
 use llm_config_replica::{Observer as _, Replica, Status, View};
 
+use crate::access::{Access, Caller};
 use crate::admission::Admission;
-use crate::auth::access::{Access, Caller};
 use crate::auth::limits::Limits;
 use crate::auth::recorder::Recorder;
 use crate::backups::{BackupLimits, Backups};

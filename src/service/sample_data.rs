@@ -13,7 +13,7 @@ use llm_config_domain::{Details, Entry, Feature};
 use llm_config_values::schemas::{MODEL, PROMPT};
 use serde_json::{Value, json};
 
-use crate::auth::access::Caller;
+use crate::access::Caller;
 use crate::error::{Result, ServiceError};
 use crate::{
     Context, ListSchemasRequest, ProposeRequest, PutSchemaRequest, Service, SetRequest, Target,

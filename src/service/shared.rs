@@ -156,7 +156,7 @@ impl Observer for Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::access::Access;
+    use crate::access::Access;
     use crate::auth::limits::Limits;
     use crate::schemas::Schemas;
     use crate::secrets::DataKeys;

@@ -17,7 +17,7 @@ use llm_config_domain::{
 use llm_config_replica::View;
 use parking_lot::Mutex;
 
-use crate::auth::access::Caller;
+use crate::access::Caller;
 use crate::error::{Result, ServiceError};
 use crate::request::cursor::Listing;
 use crate::request::paging::{PAGE_BYTES, page_limit};

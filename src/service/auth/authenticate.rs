@@ -14,13 +14,13 @@ use llm_config_domain::{
 };
 use llm_config_replica::wall_clock_ms;
 
-use super::access::{
-    Caller, Credentials, Refusal, Verified, bearer, presents_token, read_token_file,
-};
 use super::jwt::{JwtVerifier, SignIn};
 use super::limits::{BanOrder, ClientAddress, Decision};
 use super::peer::ClientCertificate;
 use super::sessions::is_session_token;
+use crate::access::{
+    Caller, Credentials, Refusal, Verified, bearer, presents_token, read_token_file,
+};
 use crate::error::{Result, ServiceError};
 use crate::settings::BAN_DURATION_MAX;
 use crate::{Context, Service};

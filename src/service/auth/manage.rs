@@ -10,7 +10,7 @@ use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::access::Caller;
+use crate::access::Caller;
 use crate::error::{Result, ServiceError};
 use crate::{Context, Service};
 

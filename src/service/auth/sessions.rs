@@ -14,9 +14,9 @@ use llm_config_domain::identity::{self, IdentityOperation, Session, UserId, User
 use llm_config_domain::{AuditKind, Feature, Operation};
 use llm_config_replica::wall_clock_ms;
 
-use super::access::{Claims, Refusal, fingerprint, new_token};
 use super::authenticate::AuthRequest;
 use super::jwt::{Attempt, SignInError, SignedIn};
+use crate::access::{Claims, Refusal, fingerprint, new_token};
 use crate::error::{Result, ServiceError};
 use crate::{Context, Service};
 

@@ -6,9 +6,9 @@ use llm_config_domain::identity::{self, IdentityOperation, Owner, UserId, normal
 use llm_config_domain::{AuditKind, Credential, Feature, Operation, Token, policy, query};
 use llm_config_replica::wall_clock_ms;
 
-use super::access::{CallerKind, NewToken, new_token};
 use super::jwt::JwtVerifier;
 use super::manage::{AUTH, CreateTokenRequest, CreatedToken, expiration, scope};
+use crate::access::{CallerKind, NewToken, new_token};
 use crate::error::{Result, ServiceError};
 use crate::{Context, Service};
 

@@ -8,9 +8,9 @@ use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::access::Claims;
 use super::manage::AUTH;
 use super::sessions::LEADER_TIMEOUT;
+use crate::access::Claims;
 use crate::error::{Result, ServiceError};
 use crate::request::Listed;
 use crate::{Context, Service};

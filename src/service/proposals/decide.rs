@@ -11,7 +11,7 @@ use llm_config_replica::wall_clock_ms;
 use super::people::Approval;
 use super::stored::{self, APPROVED, Change, Proposal};
 use super::{check_comment, rewrite_violation_paths};
-use crate::auth::access::CallerKind;
+use crate::access::CallerKind;
 use crate::error::{Result, ServiceError};
 use crate::request::{Target, named};
 use crate::write::{ATTEMPTS_MAX, with_idempotency_key};

@@ -5,7 +5,7 @@ use llm_config_domain::{Action, Authorization, Environment, Namespace, Reader, p
 use llm_config_replica::wall_clock_ms;
 use serde::{Deserialize, Serialize};
 
-use crate::auth::access::{Caller, CallerKind};
+use crate::access::{Caller, CallerKind};
 use crate::error::Result;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

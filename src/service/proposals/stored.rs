@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 
 use super::people::{Approval, Person};
 use super::requirements::Requirements;
-use crate::auth::access::Caller;
+use crate::access::Caller;
 use crate::error::{Result, ServiceError};
 use crate::history::wrote;
 

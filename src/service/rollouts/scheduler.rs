@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::gate::Verdict;
 use super::status::{RolloutState, RolloutStatus};
 use super::steps;
-use crate::auth::access::Caller;
+use crate::access::Caller;
 use crate::clients::milliseconds;
 use crate::error::Result;
 use crate::util::ticks::next_round;

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use self::budget::{Budget, Reservation};
 use self::ring::Ring;
 use self::subscriptions::{Subscription, Subscriptions};
-use crate::auth::access::WatchScope;
+use crate::access::WatchScope;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 use crate::util::ticks::to_tick;

@@ -8,7 +8,7 @@ use llm_config_domain::{Action, Environment, Layers, limits, query};
 use llm_config_replica::{Replica, wall_clock_ms};
 
 use super::{ChangeLog, Filter, PULL_BYTES, WatchBatch, WatchFrom, Watcher};
-use crate::auth::access::WatchScope;
+use crate::access::WatchScope;
 use crate::error::{Result, ServiceError};
 use crate::request::paging::check_prefix;
 use crate::{Context, Service};

@@ -5,7 +5,7 @@ mod wake_ups;
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::auth::access::{Access, Caller};
+use crate::access::{Access, Caller};
 use crate::testing;
 
 /// An in-memory change log that treats revisions before `oldest` as compacted.

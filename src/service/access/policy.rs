@@ -11,8 +11,8 @@ use lru::LruCache;
 use parking_lot::RwLock;
 
 use super::Caller;
+use super::peer::ClientCertificate;
 use super::token::fingerprint;
-use crate::auth::peer::ClientCertificate;
 
 /// The maximum number of revoked token IDs to remember.
 const REVOKED_MAX: usize = 10_000;

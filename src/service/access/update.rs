@@ -4,11 +4,11 @@ use llm_config_domain::access_index::{AccessIndex, Update};
 use llm_config_domain::identity::Owner;
 use llm_config_domain::query::{self, QueryResult};
 use llm_config_domain::{AuditKind, AuditQuery, Credential, Meta, Reader, Token, audit, limits};
+use llm_config_oidc::JwtVerifier;
 use llm_config_replica::{Op, wall_clock_ms};
 
 use super::Access;
 use super::policy::Policy;
-use crate::auth::jwt::JwtVerifier;
 
 impl Access {
     /// Loads the whole policy, unless the copy is already as new as `state`.

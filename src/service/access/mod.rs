@@ -6,6 +6,7 @@
 
 mod bootstrap;
 mod caller;
+pub mod peer;
 mod policy;
 mod subscribers;
 #[cfg(test)]
@@ -22,15 +23,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use llm_config_domain::{Need, Reader, identity};
+use llm_config_oidc::JwtVerifier;
 use llm_config_replica::wall_clock_ms;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
-use super::jwt::JwtVerifier;
-use super::peer::ClientCertificate;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 use caller::Proof;
+use peer::ClientCertificate;
 use policy::{Policy, Principal};
 use subscribers::Subscribers;
 

@@ -3,9 +3,9 @@
 use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use llm_config_oidc::TOKEN_BYTES_MAX;
 use sha2::{Digest, Sha256};
 
-use crate::auth::jwt::TOKEN_BYTES_MAX;
 use crate::error::{Result, ServiceError};
 
 /// The prefix of every built-in token, which lets secret scanners detect leaked tokens.

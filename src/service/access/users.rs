@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use llm_config_domain::identity::{self, Denial, Profile, Session, UserAccess, UserId};
 use llm_config_domain::{Authorization, Feature, StoreError, Token, limits};
+use llm_config_oidc::{GROUPS_OVERAGE_HINT, JwtIdentity, JwtVerifier};
 
 use super::Access;
 use super::caller::{Caller, CallerKind, Proof};
 use super::policy::Policy;
-use crate::auth::jwt::{GROUPS_OVERAGE_HINT, JwtIdentity, JwtVerifier};
 
 /// The verified claims of a JWT or a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
