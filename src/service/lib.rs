@@ -10,6 +10,7 @@
 
 pub mod access;
 pub mod admission;
+mod approvals;
 pub mod auth;
 pub mod backups;
 mod cache;
@@ -58,6 +59,7 @@ use crate::schemas::Schemas;
 use crate::secrets::DataKeys;
 use crate::util::single_flight::SingleFlight;
 
+pub use approvals::stored::{Change, ChangeState, Edit};
 pub use auth::audit::{AuditRequest, AuditVerdict};
 pub use auth::authenticate::{Admitted, AuthRequest, Denied};
 pub use auth::manage::{CreateTokenRequest, CreatedToken, GrantRequest, PutRoleRequest};
@@ -75,8 +77,8 @@ pub use entries::tenants::{TenantEntries, TenantEntriesRequest};
 pub use llm_config_settings as settings;
 pub use notifications::{Notifier, Webhook};
 pub use proposals::{
-    Change, ChangeState, DecideRequest, Edit, EffectivePolicy, GetPolicyRequest, Override,
-    Policies, ProposeRequest, SetPolicyRequest,
+    DecideRequest, EffectivePolicy, GetPolicyRequest, Override, Policies, ProposeRequest,
+    SetPolicyRequest,
 };
 pub use request::{
     Consistency, ListRequest, Listed, PageOptions, ReadOptions, Target, environment,

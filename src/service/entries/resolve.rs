@@ -11,13 +11,14 @@ use super::layers;
 use super::read::needs;
 use super::requests::ResolveRequest;
 use super::summaries::{Scope, Summary};
+use crate::approvals::stored;
 use crate::error::Result;
 use crate::large_reads::Reservation;
 use crate::request::{environment, named};
 use crate::secrets::Plaintext;
 use crate::util::single_flight::Lease;
 use crate::watch::open;
-use crate::{Context, Service, proposals};
+use crate::{Context, Service};
 
 /// The values of a namespace at one revision.
 #[derive(Debug)]
@@ -166,7 +167,7 @@ impl Service {
             let Scope { layers, environment, .. } = &lookup.scope;
             let values = match &lookup.proposal {
                 Some(id) => {
-                    let copy = proposals::preview(view, layers, *environment, id)?;
+                    let copy = stored::preview(view, layers, *environment, id)?;
                     layers::resolve(&copy, layers, *environment)?.values
                 }
                 None => layers::resolve(view, layers, *environment)?.values,

@@ -12,10 +12,11 @@
 use llm_config_domain::rollouts::subject;
 use llm_config_domain::{Address, JsonValue, Operation, QueryError, TxnOp, Value, query};
 
+use crate::approvals::advisory;
 use crate::error::{Result, ServiceError};
 use crate::schemas::check::SchemaCheck;
 use crate::schemas::references::References;
-use crate::{Context, Service, proposals};
+use crate::{Context, Service};
 
 impl Service {
     /// Validates an operation's values against their schemas. This runs before secrets are
@@ -41,7 +42,7 @@ impl Service {
                 check.add_builtin(
                     address,
                     &location.pointer(),
-                    proposals::violations(address, value),
+                    advisory::violations(address, value),
                 );
             }
         }
@@ -73,7 +74,7 @@ impl Service {
         };
         if let Some(Value::Json(json)) = &entry.value {
             check.add_builtin(address, "", self.check_rollout(context, address, json).await?);
-            check.add_builtin(address, "", proposals::violations(address, json));
+            check.add_builtin(address, "", advisory::violations(address, json));
         }
         let Some(schema) = schema else { return Ok(check) };
         let json = match entry.value {

@@ -12,6 +12,7 @@ use llm_config_domain::{
     TxnOp, TxnResult, UNREACHABLE_VERSION, limits, query, rollouts,
 };
 
+use crate::approvals::advisory;
 use crate::error::{Result, ServiceError, unexpected};
 use crate::request::named;
 use crate::secrets::operations::{Choices, check_plaintexts};
@@ -21,7 +22,7 @@ use crate::write::requests::{
     DeleteAnswer, DeleteRequest, RollbackRequest, SetAnswer, SetRequest, TxnAnswer, TxnOpRequest,
     TxnRequest, delete_of, each, set_of, txn_op,
 };
-use crate::{Context, Service, proposals};
+use crate::{Context, Service};
 
 impl Service {
     pub async fn set(&self, context: &Context, request: SetRequest) -> Result<SetAnswer> {
@@ -73,7 +74,7 @@ impl Service {
                 resealed: None,
             };
             let plain = Operation::Rollback(rollback.clone());
-            self.authorize(context, &proposals::needs(&plain)).await?;
+            self.authorize(context, &advisory::needs(&plain)).await?;
             // Compute the digest from the original request, since the ciphertext differs on every
             // attempt.
             let request = self.command(context, plain, request.idempotency_key)?.request;
@@ -191,7 +192,7 @@ impl Service {
         choices: Choices,
         idempotency_key: Option<String>,
     ) -> Result<Commit> {
-        self.authorize(context, &proposals::needs(&plain)).await?;
+        self.authorize(context, &advisory::needs(&plain)).await?;
         let has_secrets = AtomicBool::new(false);
         let build = || async {
             // Recheck on every attempt, since an entry may have become a secret in the meantime.

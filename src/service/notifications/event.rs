@@ -7,8 +7,8 @@ use llm_config_replica::View;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
+use crate::approvals::stored::{Change, ChangeState};
 use crate::error::{Result, ServiceError};
-use crate::proposals::{Change, ChangeState};
 
 const PAGE_REVISIONS: usize = 256;
 

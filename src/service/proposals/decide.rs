@@ -8,10 +8,10 @@ use llm_config_domain::{
 };
 use llm_config_replica::wall_clock_ms;
 
-use super::people::Approval;
-use super::stored::{self, APPROVED, Change, Proposal};
 use super::{check_comment, rewrite_violation_paths};
 use crate::access::CallerKind;
+use crate::approvals::people::Approval;
+use crate::approvals::stored::{self, APPROVED, Change, Proposal};
 use crate::error::{Result, ServiceError};
 use crate::request::{Target, named};
 use crate::write::{ATTEMPTS_MAX, with_idempotency_key};

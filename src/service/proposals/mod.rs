@@ -4,14 +4,10 @@
 //! Each step is a single transaction conditional on the proposal's version, so concurrent approvers
 //! or leaders cannot apply a proposal twice.
 
-mod advisory;
 mod decide;
 mod overrides;
-mod people;
 mod policies;
 mod propose;
-mod requirements;
-mod stored;
 
 use llm_config_domain::approvals::ALL_NAMESPACES;
 use llm_config_domain::{
@@ -20,18 +16,16 @@ use llm_config_domain::{
 };
 use llm_config_replica::View;
 
+use crate::approvals::stored::{self, Change};
 use crate::error::{Result, ServiceError};
 use crate::request::{Listed, PageOptions, ReadOptions, Target, environment};
 use crate::workflows::{DESCENDANTS, Workflow, WorkflowQuery};
 use crate::{Context, Service};
 
-pub(super) use advisory::{needs, violations};
 pub use decide::DecideRequest;
 pub use overrides::Override;
 pub use policies::{EffectivePolicy, GetPolicyRequest, Policies, SetPolicyRequest};
 pub use propose::{OPERATIONS_MAX, ProposeRequest};
-pub(super) use stored::preview;
-pub use stored::{Change, ChangeState, Edit};
 
 pub const COMMENT_BYTES_MAX: usize = 1_024;
 

@@ -6,8 +6,9 @@ use llm_config_domain::{
 };
 
 use super::overrides::Override;
-use super::requirements::Requirements;
-use super::{OPERATIONS_MAX, ProposalScope, advisory};
+use super::{OPERATIONS_MAX, ProposalScope};
+use crate::approvals::advisory;
+use crate::approvals::requirements::Requirements;
 use crate::error::{Result, ServiceError};
 use crate::request::{ReadOptions, environment};
 use crate::workflows::Workflow;

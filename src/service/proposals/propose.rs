@@ -10,9 +10,9 @@ use llm_config_domain::{
 use llm_config_replica::View;
 use sha2::{Digest, Sha256};
 
-use super::people::Person;
-use super::stored::{Change, Condition, Edit, Proposal};
 use super::{ProposalScope, check_comment, rewrite_violation_paths};
+use crate::approvals::people::Person;
+use crate::approvals::stored::{Change, Condition, Edit, Proposal};
 use crate::error::{Result, ServiceError};
 use crate::request::paging::each_entry;
 use crate::request::{Target, named};

@@ -12,8 +12,8 @@ use serde_json::value::RawValue;
 
 use super::status::{RolloutState, RolloutStatus, no_rollout, plan};
 use super::steps;
+use crate::approvals::stored::Change;
 use crate::error::{Result, ServiceError};
-use crate::proposals::Change;
 use crate::request::Target;
 use crate::write::{ATTEMPTS_MAX, with_idempotency_key};
 use crate::{Context, Service};

@@ -10,10 +10,10 @@ use crate::error::Result;
 
 /// What a proposal in one namespace and environment needs.
 #[derive(Debug, Default)]
-pub(super) struct Requirements {
-    pub(super) combined: Approvals,
-    pub(super) enforced: Vec<ApprovalPolicy>,
-    pub(super) advisory: Vec<ApprovalPolicy>,
+pub(crate) struct Requirements {
+    pub(crate) combined: Approvals,
+    pub(crate) enforced: Vec<ApprovalPolicy>,
+    pub(crate) advisory: Vec<ApprovalPolicy>,
     /// An advisory policy that can't be parsed, which blocks all proposals.
     invalid: Option<Address>,
     /// The checks of all advisory policies above the namespace, including overridden policies.
@@ -23,7 +23,7 @@ pub(super) struct Requirements {
 impl Requirements {
     /// Combines the policies of every environment that a proposal affects. Otherwise, a proposal in
     /// base could bypass the production policy.
-    pub(super) fn of<R: Reader + ?Sized>(
+    pub(crate) fn of<R: Reader + ?Sized>(
         state: &R,
         namespace: &Namespace,
         environment: Environment,
@@ -53,7 +53,7 @@ impl Requirements {
 
     /// Counts the approvals that haven't lapsed, and marks those that came from a check. The mark is
     /// stored with the proposal, so removing the check from a policy doesn't turn it into a person.
-    pub(super) fn count<R: Reader + ?Sized>(
+    pub(crate) fn count<R: Reader + ?Sized>(
         &self,
         state: &R,
         given: &mut [Approval],
@@ -81,7 +81,7 @@ impl Requirements {
         approval.check_name().or(is_required_user.then_some(name))
     }
 
-    pub(super) fn missing(&self, received: &Approvals) -> Vec<String> {
+    pub(crate) fn missing(&self, received: &Approvals) -> Vec<String> {
         if let Some(address) = &self.invalid {
             return vec![format!("a valid {address}")];
         }

@@ -37,7 +37,7 @@ pub struct Approval {
     self_named: bool,
     /// Whether a policy has listed the approver as a check.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_check: bool,
+    pub(crate) is_check: bool,
     /// Whether the approver has since lost the permission, in which case the approval no longer
     /// counts.
     #[serde(skip)]
@@ -45,7 +45,7 @@ pub struct Approval {
 }
 
 impl Person {
-    pub(super) fn of(caller: &Caller) -> Self {
+    pub(crate) fn of(caller: &Caller) -> Self {
         Self {
             name: caller.name.to_string(),
             principal: caller.principal.to_string(),
@@ -83,7 +83,7 @@ fn is_mailbox_of(name: &str, email: &str) -> bool {
 }
 
 impl Approval {
-    pub(super) fn new(caller: &Caller, comment: &str, time_ms: u64) -> Self {
+    pub(crate) fn new(caller: &Caller, comment: &str, time_ms: u64) -> Self {
         let Authorization { token_id: token, roles, user, .. } =
             caller.authority().cloned().unwrap_or_default();
         let (roles, groups) = user.map_or((roles, Vec::new()), |user| (user.roles, user.groups));
@@ -117,7 +117,7 @@ impl Approval {
         self.by.is(caller) && self.automated == (caller.kind != CallerKind::Person)
     }
 
-    pub(super) fn has_lapsed<R: Reader + ?Sized>(
+    pub(crate) fn has_lapsed<R: Reader + ?Sized>(
         &self,
         state: &R,
         namespace: &Namespace,

@@ -63,7 +63,7 @@ fn parse(value: &JsonValue) -> Result<Approvals, String> {
 }
 
 /// Reads the policy in a `rule` entry. Returns `None` if the entry is invalid.
-pub(super) fn read(entry: &Entry) -> Option<ApprovalPolicy> {
+pub(crate) fn read(entry: &Entry) -> Option<ApprovalPolicy> {
     let Address { namespace, environment, .. } = &entry.address;
     Some(ApprovalPolicy {
         scope: PolicyScope { namespace: namespace.proposal_target(), environment: *environment },
@@ -75,7 +75,7 @@ pub(super) fn read(entry: &Entry) -> Option<ApprovalPolicy> {
 
 /// Returns the `rule` entries that an environment resolves to in a namespace and its ancestors,
 /// nearest first.
-pub(super) fn entries<R: Reader + ?Sized>(
+pub(crate) fn entries<R: Reader + ?Sized>(
     state: &R,
     namespace: &Namespace,
     environment: Environment,

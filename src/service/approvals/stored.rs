@@ -24,7 +24,7 @@ use crate::history::wrote;
 
 /// The comment prefix on the deletion of an applied proposal. Older nodes derive the proposal's
 /// state from it, so it must not change.
-pub(super) const APPROVED: &str = "approved by ";
+pub(crate) const APPROVED: &str = "approved by ";
 
 /// The value stored in a proposal entry.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -92,7 +92,7 @@ pub struct Change {
     pub proposal: Proposal,
     pub waits_for: Vec<String>,
     /// The approvals that count, while the proposal is pending.
-    pub(super) received: Approvals,
+    pub(crate) received: Approvals,
     /// Keys that are no longer at the expected version, along with their current versions.
     pub outdated: Vec<(String, u64)>,
     state: ChangeState,
@@ -110,7 +110,7 @@ impl ChangeState {
 
 impl Edit {
     /// Creates an edit from an operation on the entry at `version`.
-    pub(super) fn new<R: Reader + ?Sized>(state: &R, op: &TxnOp, version: u64) -> Result<Self> {
+    pub(crate) fn new<R: Reader + ?Sized>(state: &R, op: &TxnOp, version: u64) -> Result<Self> {
         let edit = Self::of(op, version)
             .ok_or_else(|| ServiceError::internal("operation is not a set or delete"))?;
         Ok(Self { inherited: edit.inherited_now(state, op.address())?, ..edit })
@@ -168,12 +168,12 @@ impl Edit {
 
 impl Proposal {
     /// Parses a proposal. Returns `None` if the value is not a proposal.
-    pub(super) fn read(value: &JsonValue) -> Option<Self> {
+    pub(crate) fn read(value: &JsonValue) -> Option<Self> {
         serde_json::from_str(value.as_str()).ok()
     }
 
     /// Returns whether `entry` contains the same proposal, ignoring approvals.
-    pub(super) fn is_in(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_in(&self, entry: &Entry) -> bool {
         let content = |proposal: &Self| {
             serde_json::to_vec(&(&proposal.comment, &proposal.operations, &proposal.compare)).ok()
         };
@@ -183,7 +183,7 @@ impl Proposal {
         })
     }
 
-    pub(super) fn to_value(&self, bytes_max: usize) -> Result<JsonValue> {
+    pub(crate) fn to_value(&self, bytes_max: usize) -> Result<JsonValue> {
         let text =
             serde_json::to_vec(self).map_err(|error| ServiceError::internal(error.to_string()))?;
         if text.len() > bytes_max {
@@ -209,7 +209,7 @@ impl Change {
         }
     }
 
-    pub(super) fn evaluate<R: Reader + ?Sized>(
+    pub(crate) fn evaluate<R: Reader + ?Sized>(
         state: &R,
         entry: Entry,
         proposal: Proposal,
@@ -342,7 +342,7 @@ impl Change {
     }
 
     /// Fails if any affected entry has changed, since the approvers reviewed a different diff.
-    pub(super) fn check_current(&self) -> Result<()> {
+    pub(crate) fn check_current(&self) -> Result<()> {
         match self.outdated.first() {
             Some((key, current_version)) => {
                 Err(ServiceError::Outdated { key: key.clone(), current_version: *current_version })
@@ -353,7 +353,7 @@ impl Change {
 
     /// Builds the transaction that applies the proposal. `comment` generates the comment for each
     /// edit.
-    pub(super) fn transaction(&self, comment: impl Fn(&Edit) -> String) -> Result<Txn> {
+    pub(crate) fn transaction(&self, comment: impl Fn(&Edit) -> String) -> Result<Txn> {
         let op = |edit: &Edit| {
             let (address, comment) = (self.address(&edit.key)?, comment(edit));
             let expected_version = Some(edit.expected_version);
@@ -417,17 +417,17 @@ pub fn preview<'s, R: Reader + ?Sized>(
     Err(not_found(id, &layers[0], environment))
 }
 
-pub(super) fn parse_id(id: &str) -> Result<Key> {
+pub(crate) fn parse_id(id: &str) -> Result<Key> {
     Key::parse(id).map_err(|error| ServiceError::invalid("id", error.reason))
 }
 
-pub(super) fn not_found(id: &str, namespace: &Namespace, environment: Environment) -> ServiceError {
+pub(crate) fn not_found(id: &str, namespace: &Namespace, environment: Environment) -> ServiceError {
     let what = format!("proposal {id} not found for {namespace} in {environment}");
     ServiceError::NotFound { what, revision: None }
 }
 
 /// Returns the proposal if it is still pending, or an error if it is closed.
-pub(super) fn require_pending(change: Change) -> Result<Change> {
+pub(crate) fn require_pending(change: Change) -> Result<Change> {
     let Some(decision) = change.decision() else { return Ok(change) };
     let what = format!("proposal {} is no longer pending: it was {decision}", change.id());
     Err(ServiceError::NotFound { what, revision: None })

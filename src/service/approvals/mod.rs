@@ -1,0 +1,6 @@
+//! Reads stored proposals and counts their approvals. The `proposals` module writes them.
+
+pub(crate) mod advisory;
+pub(crate) mod people;
+pub(crate) mod requirements;
+pub(crate) mod stored;
