@@ -12,5 +12,4 @@ pub(crate) mod resolve;
 pub(crate) mod search;
 pub(crate) mod summaries;
 pub(crate) mod tenants;
-pub(crate) mod validate;
 pub(crate) mod write;

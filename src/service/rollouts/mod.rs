@@ -12,7 +12,6 @@ mod overview;
 mod scheduler;
 mod status;
 mod steps;
-mod validate;
 
 pub use actions::{RolloutAction, RolloutAnswer, StartRolloutRequest, UpdateRolloutRequest};
 pub use overview::RolloutOverview;

@@ -2,6 +2,8 @@
 //! the results.
 
 pub(crate) mod requests;
+mod validate;
+mod validate_rollout;
 
 use std::sync::Arc;
 

@@ -18,7 +18,7 @@ static CONTRACT: LazyLock<Result<Contract, String>> =
 impl Service {
     /// Validates a rollout before it is written. Values without both a `value` and a `share` field
     /// are not treated as rollouts.
-    pub(crate) async fn check_rollout(
+    pub(super) async fn check_rollout(
         &self,
         context: &Context,
         address: &Address,
@@ -77,7 +77,7 @@ impl Service {
     }
 
     /// Validates a rollout's candidate value against the schema of the entry at `address`.
-    pub(super) async fn check_candidate(
+    pub(crate) async fn check_candidate(
         &self,
         context: &Context,
         address: &Address,
