@@ -141,7 +141,7 @@ impl Service {
             let started_at = Instant::now();
             let (view, revision) = service.view()?;
             let result = read(&view, revision);
-            service.inner.metrics.storage_read("scan", started_at.elapsed());
+            service.metrics.storage_read("scan", started_at.elapsed());
             Ok((result, revision))
         });
         let read = timeout_at(context.deadline.into(), task).await;
@@ -170,7 +170,7 @@ impl Service {
     }
 
     fn reads_overloaded(&self) -> ServiceError {
-        self.inner.metrics.overloaded("large_reads");
+        self.metrics.overloaded("large_reads");
         ServiceError::overloaded("too many large reads in flight")
     }
 }

@@ -1,12 +1,12 @@
 //! The service layer, shared by the HTTP API, the gRPC API and the console.
 //!
 //! Each operation is a method on [`Service`] that takes a [`Context`] and a request struct, and
-//! returns a [`ServiceError`] on failure. Parsing, authorization, limits and consistency are all
-//! handled here, so every API behaves the same way.
+//! returns a [`error::ServiceError`] on failure. Parsing, authorization, limits and consistency are
+//! all handled here, so every API behaves the same way.
 //!
-//! Each directory contains the types, logic and `impl Service` block for one feature. Any module
-//! may use [`Service`] and [`Shared`], which tie the features together. All other imports between
-//! modules must be acyclic, which `.ci/layers` enforces.
+//! `core` authorizes requests, waits for fresh state and submits commands. Each subject adds an
+//! `impl Service` block on top, and only uses the modules below it. `ARCHITECTURE.md` lists the
+//! layers, and `.ci/layers` enforces them.
 
 pub mod access;
 pub mod admission;
@@ -16,6 +16,7 @@ pub mod backups;
 mod cache;
 pub mod clients;
 mod cluster;
+mod core;
 mod entries;
 pub mod error;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -44,21 +45,22 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use http::HeaderValue;
-use llm_config_domain::{Clearance, Environment, Feature, query};
-use llm_config_replica::{Observer as _, Replica, Status, View};
+use llm_config_replica::{Observer as _, Replica};
+use tokio::sync::Semaphore;
 
-use crate::access::{Access, Caller};
+use crate::access::Access;
 use crate::admission::Admission;
 use crate::auth::limits::Limits;
-use crate::auth::recorder::Recorder;
 use crate::backups::{BackupLimits, Backups};
 use crate::cache::CacheSize;
-use crate::error::{Result, ServiceError};
+use crate::core::Core;
+use crate::core::recorder::Recorder;
 use crate::metrics::Metrics;
 use crate::schemas::Schemas;
 use crate::secrets::DataKeys;
 use crate::util::single_flight::SingleFlight;
 
+pub use self::core::Context;
 pub use approvals::stored::{Change, ChangeState, Edit};
 pub use auth::audit::{AuditRequest, AuditVerdict};
 pub use auth::authenticate::{Admitted, AuthRequest, Denied};
@@ -126,21 +128,28 @@ pub struct Service {
     inner: Arc<Inner>,
 }
 
+impl std::ops::Deref for Service {
+    type Target = Core;
+
+    fn deref(&self) -> &Core {
+        &self.inner.core
+    }
+}
+
 struct Inner {
-    replica: Replica,
+    core: Core,
     shared: Arc<Shared>,
-    metrics: Arc<Metrics>,
     admission: Admission,
     large_reads: large_reads::LargeReads,
     /// The resolutions in use, by scope and generation.
     resolutions: SingleFlight<(entries::summaries::Scope, u64), Resolution>,
     backups: Backups,
     guards: Arc<Guards>,
-    recorder: Recorder,
-    audit_verification: Arc<tokio::sync::Semaphore>,
-    exports: Arc<tokio::sync::Semaphore>,
-    checks: Arc<tokio::sync::Semaphore>,
-    client_lists: Arc<tokio::sync::Semaphore>,
+    /// Allows one verification at a time, since each one scans the entire audit log.
+    audit_verification: Arc<Semaphore>,
+    exports: Arc<Semaphore>,
+    checks: Arc<Semaphore>,
+    client_lists: Arc<Semaphore>,
     client_problems: clients::SnapshotCache,
     request_timeout: Duration,
     started: Instant,
@@ -171,20 +180,19 @@ impl Service {
         let recorder = Recorder::new(replica.clone(), metrics.clone());
         let admission = Admission::new(limits.requests, limits.request_bytes, metrics.clone());
         let backups = Backups::new(replica.clone(), metrics.clone(), limits.backups);
+        let (access, published) = (guards.access.clone(), shared.hub.head.subscribe());
         let inner = Inner {
-            replica,
+            core: Core { replica, access, metrics, recorder, published },
             shared,
-            metrics,
             admission,
             large_reads: large_reads::LargeReads::new(limits.request_bytes),
             resolutions: SingleFlight::default(),
             backups,
             guards,
-            recorder,
-            audit_verification: auth::audit::audit_verification(),
-            exports: entries::export::slots(),
-            checks: schemas::manage::slots(),
-            client_lists: clients::reports::slots(),
+            audit_verification: Semaphore::new(1).into(),
+            exports: Semaphore::new(entries::export::EXPORTS_MAX).into(),
+            checks: Semaphore::new(schemas::manage::CONCURRENT_CHECKS_MAX).into(),
+            client_lists: Semaphore::new(clients::reports::CONCURRENT_LISTS_MAX).into(),
             client_problems: clients::SnapshotCache::default(),
             request_timeout: limits.request_timeout,
             started: Instant::now(),
@@ -200,51 +208,12 @@ impl Service {
         Service { inner: Arc::new(inner) }
     }
 
-    /// Creates a request context. Its deadline is based on `timeout`, capped at the configured
-    /// request timeout.
-    pub fn context(&self, caller: Caller, timeout: Option<Duration>) -> Context {
-        Context {
-            caller,
-            begun: Instant::now(),
-            deadline: self.deadline(timeout),
-            force: false,
-            clearance: None,
-        }
-    }
-
-    pub fn deadline(&self, timeout: Option<Duration>) -> Instant {
-        let timeout = timeout
-            .map_or(self.inner.request_timeout, |limit| limit.min(self.inner.request_timeout));
-        Instant::now() + timeout
-    }
-
     pub fn ready(&self) -> bool {
-        self.inner.replica.ready() && self.inner.guards.access.ready() && self.joining().is_none()
-    }
-
-    pub fn replica(&self) -> &Replica {
-        &self.inner.replica
-    }
-
-    pub fn metrics(&self) -> &Arc<Metrics> {
-        &self.inner.metrics
-    }
-
-    pub fn admission(&self) -> &Admission {
-        &self.inner.admission
-    }
-
-    pub fn backups(&self) -> &Backups {
-        &self.inner.backups
+        self.replica.ready() && self.access.ready() && self.joining().is_none()
     }
 
     pub fn started(&self) -> Instant {
         self.inner.started
-    }
-
-    pub async fn cluster(&self, context: &Context) -> Result<Status> {
-        let authorized = self.authorize(context, &[]).await;
-        self.count(context, "cluster", authorized.map(|()| self.inner.replica.status()))
     }
 
     /// Returns the `x-config-cluster` header value, or `None` until the cluster is bootstrapped.
@@ -262,7 +231,7 @@ impl Service {
     /// Returns the number of revisions by which the cache lags storage. A lagging cache is
     /// bypassed.
     pub fn cache_lag(&self) -> u64 {
-        self.inner.shared.lag(self.inner.replica.applied_revision())
+        self.inner.shared.lag(self.replica.applied_revision())
     }
 
     pub fn cache_size(&self) -> CacheSize {
@@ -275,83 +244,5 @@ impl Service {
 
     pub fn stop_watches(&self) {
         self.inner.shared.hub.stop();
-    }
-
-    async fn counted<T>(
-        &self,
-        context: &Context,
-        operation: &'static str,
-        work: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        self.count(context, operation, work.await)
-    }
-
-    async fn counted_in<T>(
-        &self,
-        context: &Context,
-        operation: &'static str,
-        environment: Option<Environment>,
-        work: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        let result = work.await;
-        if let (Some(environment), Err(error)) = (environment, &result) {
-            self.inner.metrics.environment_error(environment, operation, error.code());
-        }
-        self.count(context, operation, result)
-    }
-
-    fn count<T>(&self, context: &Context, operation: &'static str, result: Result<T>) -> Result<T> {
-        let result = match result {
-            Err(error @ ServiceError::NotFound { .. }) => {
-                Err(self.check_absence().err().unwrap_or(error))
-            }
-            result => result,
-        };
-        self.inner.metrics.operation(operation, context.begun.elapsed());
-        if let Err(error) = &result {
-            self.inner.metrics.error(operation, error.code());
-        }
-        result
-    }
-
-    /// Returns whether the cluster's active format includes a feature.
-    fn supports(&self, feature: Feature) -> Result<bool> {
-        Ok(query::meta(&self.replica().view())?.supports(feature))
-    }
-
-    fn view(&self) -> Result<(View, u64)> {
-        let view = self.inner.replica.view();
-        let revision = view.revision()?;
-        Ok((view, revision))
-    }
-
-    /// Waits until the cache has reached `revision`. Storage reads must do this before responding,
-    /// or a later cached read could return older data.
-    async fn await_published(&self, context: &Context, revision: u64) -> Result<()> {
-        let shared = &self.inner.shared;
-        if shared.caught_up(revision).is_some() {
-            return Ok(());
-        }
-        tokio::time::timeout_at(context.deadline.into(), shared.hub.reached(revision))
-            .await
-            .map_err(|_| ServiceError::overloaded("the cache is catching up"))
-    }
-}
-
-/// Per-request state, including the caller and the deadline.
-#[derive(Debug, Clone)]
-pub struct Context {
-    pub caller: Caller,
-    pub begun: Instant,
-    pub deadline: Instant,
-    /// Whether to proceed with operations that would otherwise fail with `ACCESS_AT_RISK`.
-    pub force: bool,
-    /// The grounds on which the request can change protected values.
-    pub clearance: Option<Clearance>,
-}
-
-impl Context {
-    fn cleared(&self, clearance: Clearance) -> Self {
-        Self { clearance: Some(clearance), ..self.clone() }
     }
 }

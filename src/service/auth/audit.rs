@@ -1,6 +1,5 @@
 //! Reads and verifies the audit log.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::audit::{self, AuditBreak, AuditChain};
@@ -8,7 +7,6 @@ use llm_config_domain::{
     Action, AuditKind, AuditQuery, AuditRecord, AuditRetention, Namespace, Need, Operation, limits,
     query,
 };
-use tokio::sync::Semaphore;
 
 use crate::error::{Result, ServiceError};
 use crate::request::cursor::Listing;
@@ -37,12 +35,6 @@ pub struct AuditRequest {
 pub struct AuditVerdict {
     pub chain: Result<AuditChain, AuditBreak>,
     pub revision: u64,
-}
-
-/// Returns a semaphore that allows one verification at a time, since each one scans the entire
-/// audit log.
-pub(crate) fn audit_verification() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(1))
 }
 
 impl Service {

@@ -9,26 +9,22 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::HeaderMap;
-use llm_config_domain::{
-    Action, Address, AuditEvent, AuditKind, AuditTarget, Command, Need, Operation, Permissions,
-};
+use llm_config_domain::{AuditKind, Command, Operation};
 use llm_config_replica::wall_clock_ms;
 
 use super::jwt::{JwtVerifier, SignIn};
 use super::limits::{BanOrder, ClientAddress, Decision};
 use super::peer::ClientCertificate;
 use super::sessions::is_session_token;
+use crate::Service;
 use crate::access::{
     Caller, Credentials, Refusal, Verified, bearer, presents_token, read_token_file,
 };
 use crate::error::{Result, ServiceError};
 use crate::settings::BAN_DURATION_MAX;
-use crate::{Context, Service};
 
 const WHO_AM_I: [&str; 2] = ["/api/v1/auth/whoami", "/llmconfig.v1.SecurityService/WhoAmI"];
 const BAN_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum length of the request description in an audit record.
-const DETAIL_CHARS_MAX: usize = 256;
 
 pub struct AuthRequest<'a> {
     pub peer: IpAddr,
@@ -103,7 +99,7 @@ impl Service {
     pub async fn authenticate_visitor(&self, request: AuthRequest<'_>) -> Result<Admitted, Denied> {
         let has_credentials = request.headers.contains_key(http::header::AUTHORIZATION)
             || request.certificate.is_some();
-        if has_credentials || !self.inner.guards.access.is_required() {
+        if has_credentials || !self.access.is_required() {
             return self.authenticate(request).await;
         }
         let rate_limit = self.admit_anonymous(&request).await?.rate_limit;
@@ -116,7 +112,7 @@ impl Service {
         credentials: &Credentials<'_>,
         now_ms: u64,
     ) -> Result<Caller, Refusal> {
-        let access = &self.inner.guards.access;
+        let access = &self.access;
         // The futures are boxed to keep the common case, a built-in token, small.
         let claims = match credentials.authorization.and_then(bearer) {
             Some(text) if is_session_token(text) && access.is_required() => {
@@ -156,7 +152,7 @@ impl Service {
             Denied { error: ServiceError::MembershipConflict { reason }, rate_limit }
         })?;
         if !presents_token(request.headers, &expected) {
-            self.inner.metrics.auth_failure("unknown");
+            self.metrics.auth_failure("unknown");
             let reason = "invalid join token; use the same --join-token-file on every node".into();
             let error = ServiceError::Unauthenticated { reason };
             let guess = request.headers.get(http::header::AUTHORIZATION);
@@ -179,7 +175,7 @@ impl Service {
         if !client.is_exempt()
             && let Some(ban) = guards.access.ban(client.bucket_key(), now_ms)
         {
-            self.inner.metrics.auth_failure("banned");
+            self.metrics.auth_failure("banned");
             let remaining_ms = ban.until_ms.saturating_sub(now_ms);
             let error = ServiceError::Banned {
                 until_ms: ban.until_ms,
@@ -212,165 +208,11 @@ impl Service {
     }
 
     pub fn issuer(&self) -> Option<&JwtVerifier> {
-        self.inner.guards.access.issuer()
+        self.access.issuer()
     }
 
     pub fn sign_in(&self) -> Option<&SignIn> {
         self.issuer()?.sign_in()
-    }
-
-    /// Checks that the caller has all required permissions under the current policy.
-    pub(crate) async fn authorize(&self, context: &Context, needs: &[Need]) -> Result<()> {
-        let caller = match self.inner.guards.access.again(&context.caller, wall_clock_ms()) {
-            Ok(caller) => caller,
-            Err(error) => {
-                self.inner.metrics.auth_failure("revoked");
-                self.record_denial(
-                    &context.caller,
-                    401,
-                    "",
-                    &error,
-                    needs.first().and_then(Need::address),
-                )
-                .await;
-                return Err(error);
-            }
-        };
-        match caller.lacks(needs) {
-            None => Ok(()),
-            Some(need) => Err(self
-                .deny_at(&caller, Some(need.action()), need.to_string(), need.address())
-                .await),
-        }
-    }
-
-    /// Records a denied request and returns the error. `need` describes the missing permission if
-    /// `action` is set, and is otherwise a verb phrase such as "approve their own proposal".
-    pub(crate) async fn deny(
-        &self,
-        caller: &Caller,
-        action: Option<Action>,
-        need: String,
-    ) -> ServiceError {
-        self.deny_at(caller, action, need, None).await
-    }
-
-    /// Like [`Self::deny`], but lets users find the audit record by namespace and key.
-    pub(crate) async fn deny_at(
-        &self,
-        caller: &Caller,
-        action: Option<Action>,
-        need: String,
-        address: Option<Address>,
-    ) -> ServiceError {
-        self.inner.metrics.permission_denied();
-        let reason = match action {
-            Some(_) => caller.missing_permission_message(&need),
-            None => format!("{} is not allowed to {need}", caller.name),
-        };
-        let error = ServiceError::PermissionDenied { reason, action };
-        self.record_denial(caller, 403, &need, &error, address).await;
-        error
-    }
-
-    /// Records an authentication or permission error returned by the state machine.
-    pub(crate) async fn record_state_machine_denial(
-        &self,
-        context: &Context,
-        error: &ServiceError,
-        address: Option<Address>,
-    ) {
-        let status = match error {
-            ServiceError::PermissionDenied { .. } => 403,
-            ServiceError::Unauthenticated { .. } => 401,
-            _ => return,
-        };
-        if status == 403 {
-            self.inner.metrics.permission_denied();
-        } else {
-            self.inner.metrics.auth_failure("revoked");
-        }
-        self.record_denial(&context.caller, status, "", error, address).await;
-    }
-
-    async fn record_denial(
-        &self,
-        caller: &Caller,
-        status: u16,
-        what: &str,
-        error: &ServiceError,
-        address: Option<Address>,
-    ) {
-        let what: String = what.chars().take(DETAIL_CHARS_MAX).collect();
-        let detail = format!("{status}: {what}; {error}");
-        let targets = Vec::from_iter(address.map(AuditTarget::from));
-        let event = self.event(caller, AuditKind::AccessDenied, targets, detail);
-        self.inner.recorder.record(event).await;
-    }
-
-    fn event(
-        &self,
-        caller: &Caller,
-        kind: AuditKind,
-        targets: Vec<AuditTarget>,
-        detail: String,
-    ) -> AuditEvent {
-        let detail: String = detail.chars().take(DETAIL_CHARS_MAX).collect();
-        AuditEvent {
-            kind,
-            actor: caller.name.to_string(),
-            principal: caller.principal.to_string(),
-            source: caller.source_text(),
-            request_id: caller.request_id.to_string(),
-            node: self.replica().node_id(),
-            targets,
-            comment: String::new(),
-            detail,
-        }
-    }
-
-    /// Writes an audit record ahead of an action. The caller must not perform the action if this
-    /// fails.
-    pub(crate) async fn audit_before(
-        &self,
-        context: &Context,
-        kind: AuditKind,
-        targets: Vec<AuditTarget>,
-        detail: String,
-    ) -> Result<()> {
-        let caller = &context.caller;
-        let event = self.event(caller, kind, targets, detail);
-        let command = Command::new(caller.name.to_string(), Operation::Record(vec![event]))
-            .from_origin(caller.origin(self.replica().node_id()))
-            .with_request_id(uuid::Uuid::now_v7().to_string());
-        match self.submit(context, command).await {
-            Ok(Ok(_)) => {
-                self.inner.metrics.audit_event(kind.as_str());
-                Ok(())
-            }
-            Ok(Err(rejection)) => {
-                Err(self.rejected(context, rejection, "entry not found".into()).await)
-            }
-            // The audit record may have been committed, but the action definitely has not been
-            // performed.
-            Err(ServiceError::OutcomeUnknown { .. }) => Err(ServiceError::NoLeader),
-            Err(error) => Err(error),
-        }
-    }
-
-    pub(crate) async fn record_audit_event(
-        &self,
-        context: &Context,
-        kind: AuditKind,
-        detail: String,
-    ) {
-        let event = self.event(&context.caller, kind, Vec::new(), detail);
-        self.inner.recorder.record(event).await;
-    }
-
-    pub(crate) fn rights(&self, context: &Context) -> Result<Arc<Permissions>> {
-        let caller = self.inner.guards.access.again(&context.caller, wall_clock_ms())?;
-        Ok(Arc::clone(&caller.rights))
     }
 
     async fn ban(&self, order: Option<BanOrder>, request: &AuthRequest<'_>) {
@@ -394,7 +236,7 @@ impl Service {
         );
         match self.replica().propose(command, Instant::now() + BAN_TIMEOUT).await {
             Ok(applied) if applied.result.is_ok() => {
-                self.inner.metrics.audit_event(AuditKind::SecurityBan.as_str());
+                self.metrics.audit_event(AuditKind::SecurityBan.as_str());
             }
             Ok(applied) => {
                 tracing::warn!(answer = ?applied.result, "ban was rejected");

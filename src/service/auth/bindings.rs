@@ -87,7 +87,7 @@ impl Service {
             };
             self.valid_command(context, create(&binding), None)?;
             self.catch_up(context.deadline).await?;
-            let access = &self.inner.guards.access;
+            let access = &self.access;
             self.check_roles_exist(&binding.roles)?;
             let granted = access.policy().binding_rights(&binding);
             self.check_can_grant(context, &granted).await?;
@@ -134,7 +134,7 @@ impl Service {
 
     pub async fn binding(&self, context: &Context, name: &str) -> Result<Binding> {
         self.authorize(context, &[AUTH]).await?;
-        identity::binding(&self.inner.guards.access.policy().index, name)?.ok_or_else(|| {
+        identity::binding(&self.access.policy().index, name)?.ok_or_else(|| {
             ServiceError::NotFound { what: format!("binding {name} not found"), revision: None }
         })
     }

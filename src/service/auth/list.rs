@@ -31,7 +31,7 @@ impl Service {
             let Some(user) = self.authorize_tokens(context).await? else {
                 return self.on_view(context, |view, _| Ok(policy::tokens(view)?)).await;
             };
-            let access = &self.inner.guards.access;
+            let access = &self.access;
             let mut ids = access.policy().index.personal_token_ids(Some(user));
             ids.sort();
             Ok(ids.iter().filter_map(|id| access.policy().index.token(id)).collect())
@@ -69,13 +69,13 @@ impl Service {
         time_ms: u64,
     ) -> Result<bool> {
         let user = self.authorize_tokens(context).await?;
-        let policy = self.inner.guards.access.policy();
+        let policy = self.access.policy();
         Ok(policy.index.tokens_named(name, time_ms).any(|token| is_visible(&token, user)))
     }
 
     /// Returns the number of long-lived tokens that expire within a week.
     pub async fn expiring_token_count(&self, context: &Context) -> Result<usize> {
-        self.authorize(context, &[AUTH]).await.map(|()| self.inner.metrics.expiring_token_count())
+        self.authorize(context, &[AUTH]).await.map(|()| self.metrics.expiring_token_count())
     }
 
     pub async fn roles(&self, context: &Context) -> Result<Vec<Role>> {
@@ -102,8 +102,7 @@ impl Service {
     /// whether the list is complete. If there are too many roles, lists only the built-in roles.
     pub fn grantable_roles(&self, context: &Context) -> (Vec<String>, bool) {
         let query = PageQuery { after: None, limit: CHOICES_MAX + Role::built_in().len() };
-        let IndexPage { items, next } =
-            self.inner.guards.access.policy().index.role_page("", query);
+        let IndexPage { items, next } = self.access.policy().index.role_page("", query);
         let roles = if next.is_none() { items } else { Role::built_in().into() };
         let is_grantable = |role: &Role| {
             let mut actions = role.grants.iter().flat_map(|grant| &grant.actions);
@@ -114,11 +113,11 @@ impl Service {
 
     /// Returns what a token is allowed to do, given its roles, its scope and its owner's access.
     pub fn token_permissions(&self, token: &Token) -> Permissions {
-        self.inner.guards.access.policy().effective_permissions(token, wall_clock_ms())
+        self.access.policy().effective_permissions(token, wall_clock_ms())
     }
 
     pub fn binding_permissions(&self, binding: &Binding) -> Permissions {
-        self.inner.guards.access.policy().binding_rights(binding)
+        self.access.policy().binding_rights(binding)
     }
 
     pub async fn bindings(&self, context: &Context) -> Result<Vec<Binding>> {
@@ -204,7 +203,7 @@ impl Service {
         let listing = Listing::of(&[table, prefix]);
         let after = listing.position(page.cursor.as_deref(), |text| Some(text.to_owned()))?;
         let query = PageQuery { after: after.as_deref(), limit: page_limit(page.limit)? };
-        let IndexPage { items, next } = read(&self.inner.guards.access.policy().index, query);
+        let IndexPage { items, next } = read(&self.access.policy().index, query);
         let next_cursor = next.map(|position| listing.cursor(&position));
         Ok(Listed { items, next_cursor, revision: self.replica().applied_revision() })
     }

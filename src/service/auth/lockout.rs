@@ -29,7 +29,7 @@ impl Service {
             return Ok(());
         }
         self.catch_up(context.deadline).await?;
-        let (access, now_ms) = (&self.inner.guards.access, wall_clock_ms());
+        let (access, now_ms) = (&self.access, wall_clock_ms());
         if access.policy().index.leaves_no_administrator(operation, now_ms) {
             return at_risk(
                 "this would leave no token that can manage tokens; create another admin token \
@@ -70,7 +70,7 @@ impl Service {
 
     /// Returns the personal tokens whose owners can lose access through the operation.
     fn tokens_at_risk(&self, operation: &Operation) -> Option<impl Iterator<Item = Token> + use<>> {
-        let policy = self.inner.guards.access.policy();
+        let policy = self.access.policy();
         let only_owner = match operation {
             Operation::RevokeToken(id) => match policy.index.token(id)?.owner {
                 Owner::User(user) => Some(user),

@@ -104,8 +104,9 @@ impl Service {
         self.try_catch_up(context).await;
         let authorization = self.authorize(context, &[AUTH]).await;
         let result = authorization.and_then(|()| {
-            self.inner.guards.access.policy().index.role(name).ok_or_else(|| {
-                ServiceError::NotFound { what: format!("role {name} not found"), revision: None }
+            self.access.policy().index.role(name).ok_or_else(|| ServiceError::NotFound {
+                what: format!("role {name} not found"),
+                revision: None,
             })
         });
         self.count(context, "roles", result)
@@ -147,12 +148,12 @@ impl Service {
         // Wait for this node to apply the operation. It is already committed, so a timeout is
         // harmless.
         drop(self.catch_up(context.deadline).await);
-        self.inner.metrics.audit_event(kind.as_str());
+        self.metrics.audit_event(kind.as_str());
         Ok(())
     }
 
     pub(super) fn check_roles_exist(&self, roles: &[String]) -> Result<()> {
-        let policy = self.inner.guards.access.policy();
+        let policy = self.access.policy();
         let Some(unknown) = roles.iter().find(|role| !policy.index.has_role(role)) else {
             return Ok(());
         };

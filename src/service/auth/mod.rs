@@ -1,4 +1,4 @@
-//! Authentication, authorization, rate limits and the audit log.
+//! Authentication, rate limits, tokens, roles, users and audit queries.
 
 pub(crate) mod audit;
 pub(crate) mod authenticate;
@@ -7,7 +7,6 @@ pub mod limits;
 mod list;
 mod lockout;
 pub(crate) mod manage;
-pub(crate) mod recorder;
 pub mod sessions;
 pub mod tokens;
 pub mod users;

@@ -48,7 +48,7 @@ fn challenge_for(verifier: &str) -> String {
 impl Service {
     /// Returns whether every member has been upgraded to a release that has sessions.
     pub fn supports_sessions(&self) -> bool {
-        self.inner.guards.access.policy().supports(Feature::Users)
+        self.access.policy().supports(Feature::Users)
     }
 
     /// Returns the console page that authorizes a CLI login.
@@ -72,7 +72,7 @@ impl Service {
         let Some((issuer, sign_in)) = self.issuer().zip(self.sign_in()) else {
             return Err(ServiceError::internal("single sign-on is not configured on this node"));
         };
-        let (access, limits) = (&self.inner.guards.access, &self.inner.guards.limits);
+        let (access, limits) = (&self.access, &self.inner.guards.limits);
         let client = limits.client(request.peer, request.headers);
         self.admit_anonymous(&request).await.map_err(|denied| denied.error)?;
         // Don't count these toward a ban, or a malicious site could get its visitors banned with a
@@ -218,7 +218,7 @@ impl Service {
             self.find_session(token).await.map_err(|error| Refusal { error, is_guess: false })?;
         claims.filter(|claims| now_ms < claims.expires_at_ms).ok_or_else(|| {
             let message = "the session has expired or was revoked; run `llm-config login` again";
-            self.inner.guards.access.reject("expired", message)
+            self.access.reject("expired", message)
         })
     }
 }

@@ -49,7 +49,7 @@ impl Service {
                 None => request.expires_in_seconds,
             })?;
             let owner = self.new_token_owner(context, &request).await?;
-            let access = &self.inner.guards.access;
+            let access = &self.access;
             let NewToken { id, prefix, text, hash } = new_token()?;
             let bound = match (request.certificate, request.subject) {
                 (None, None) => None,
@@ -179,7 +179,7 @@ impl Service {
     /// token bound to a subject or certificate, because the caller would then fall back to the
     /// issuer's roles or to another name in the certificate.
     async fn make_room_for_token(&self, context: &Context) -> Result<()> {
-        let access = &self.inner.guards.access;
+        let access = &self.access;
         let system = Context { deadline: context.deadline, ..self.as_system() };
         loop {
             self.catch_up(context.deadline).await?;
@@ -223,7 +223,7 @@ impl Service {
     }
 
     pub(super) fn stored_token(&self, id: &str) -> Option<Token> {
-        self.inner.guards.access.policy().index.token(id)
+        self.access.policy().index.token(id)
     }
 
     /// Returns the unexpired personal tokens of one user, or of all users.
@@ -231,7 +231,7 @@ impl Service {
         &self,
         owner: Option<&UserId>,
     ) -> impl Iterator<Item = Token> + use<> {
-        let (access, now_ms) = (self.inner.guards.access.clone(), wall_clock_ms());
+        let (access, now_ms) = (self.access.clone(), wall_clock_ms());
         let ids = access.policy().index.personal_token_ids(owner);
         let tokens = ids.into_iter().filter_map(move |id| access.policy().index.token(&id));
         tokens.filter(move |token| !token.is_expired(now_ms))

@@ -206,7 +206,7 @@ impl Service {
     /// Stores a user if anything has changed. Only a sign-in replaces the stored claims, because
     /// access tokens often omit groups.
     async fn store_user(&self, claims: &Claims, is_sign_in: bool) -> Result<()> {
-        let (access, profile) = (&self.inner.guards.access, &claims.profile);
+        let (access, profile) = (&self.access, &claims.profile);
         let token = access.named_token(&access.policy(), profile);
         let token = token.as_ref();
         let unpinned = token.filter(|token| token.owner == Owner::Unowned);

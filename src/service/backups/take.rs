@@ -2,7 +2,7 @@
 
 use llm_config_domain::{Action, AuditKind, Need};
 
-use super::{BackupStream, Kept};
+use super::{BackupStream, Backups, Kept};
 use crate::error::Result;
 use crate::request::{Consistency, ReadOptions};
 use crate::{Context, Service};
@@ -10,6 +10,10 @@ use crate::{Context, Service};
 const NEED: Need = Need::Everywhere(Action::Backup);
 
 impl Service {
+    pub fn backups(&self) -> &Backups {
+        &self.inner.backups
+    }
+
     /// Starts a backup of this node's state. A linearizable backup includes every acknowledged
     /// write.
     pub async fn backup(

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use llm_config_domain::{Action, Environment, Namespace, Need, Permissions};
 use llm_config_proto::v1::{self, ListClientsResponse, ReportedClient, Unanswered};
 use prost::Message as _;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::{ClientScope, REJECTIONS_MAX, State, TenantRejection};
@@ -24,13 +23,9 @@ const PROBLEM_BYTES_MAX: usize = 256;
 /// Number of times per report interval that the client metrics are recomputed.
 const COUNTS_PER_INTERVAL: u32 = 6;
 /// Concurrent listings are limited because each one loads the reports of all nodes into memory.
-const CONCURRENT_LISTS_MAX: usize = 4;
+pub(crate) const CONCURRENT_LISTS_MAX: usize = 4;
 /// How long to wait for requested reports. Clients respond within one second.
 const REPORT_WAIT: Duration = Duration::from_millis(1250);
-
-pub(crate) fn slots() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(CONCURRENT_LISTS_MAX))
-}
 
 /// A client's report on the values it is serving. The fields are documented in `client.proto`.
 #[derive(Debug, Clone, Default)]
@@ -296,7 +291,7 @@ impl Service {
                 unknown.extend(last_change.is_none().then(|| scope.clone()));
                 last_change
             });
-        self.inner.metrics.clients(counts);
+        self.metrics.clients(counts);
         // Load unknown scopes without holding the client table lock. The next count will include
         // them.
         unknown.iter().try_for_each(|scope| self.last_change(scope).map(drop))?;

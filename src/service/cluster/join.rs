@@ -12,7 +12,7 @@ use llm_config_domain::{AddNode, Command, Node as Registration, Operation};
 use llm_config_replica::{Advertise, MemberChange, Role};
 use serde::{Deserialize, Serialize};
 
-use crate::entries::read::read_error;
+use crate::core::read_error;
 use crate::error::{Result, ServiceError};
 use crate::settings::address::advertised;
 use crate::{Context, Service};

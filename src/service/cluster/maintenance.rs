@@ -64,7 +64,7 @@ impl Service {
         }
         let inner = Arc::clone(&self.inner);
         let task = tokio::task::spawn_blocking(move || {
-            inner.replica.compact();
+            inner.core.replica.compact();
             inner.compacting.store(false, Ordering::SeqCst);
         });
         match tokio::time::timeout_at(context.deadline.into(), task).await {

@@ -34,6 +34,11 @@ pub struct AddMemberRequest {
 }
 
 impl Service {
+    pub async fn cluster(&self, context: &Context) -> Result<Status> {
+        let authorized = self.authorize(context, &[]).await;
+        self.count(context, "cluster", authorized.map(|()| self.replica.status()))
+    }
+
     pub async fn add_member(&self, context: &Context, request: AddMemberRequest) -> Result<Member> {
         let work = async {
             let id = member_id("id", request.id)?;

@@ -10,7 +10,7 @@ use llm_config_domain::{
     Action, Entry, Environment, Key, KeyFilter, ListQuery, Namespace, Need, query,
 };
 use llm_config_replica::View;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::requests::ExportRequest;
@@ -23,10 +23,6 @@ pub const EXPORTS_MAX: usize = 8;
 pub const TIME_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of entries per chunk. Chunks are also limited in bytes.
 const CHUNK_ENTRIES: usize = 1_000;
-
-pub(crate) fn slots() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(EXPORTS_MAX))
-}
 
 pub struct Export {
     service: Service,
@@ -50,7 +46,7 @@ impl Service {
             let need = Need::At { action: Action::Read, namespace: namespace.clone(), environment };
             self.fresh(context, &request.read, &[need]).await?;
             let slot = Arc::clone(&self.inner.exports).try_acquire_owned().map_err(|_| {
-                self.inner.metrics.overloaded("exports");
+                self.metrics.overloaded("exports");
                 ServiceError::overloaded(format!(
                     "too many concurrent exports (limit: {EXPORTS_MAX})"
                 ))

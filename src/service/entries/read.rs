@@ -6,13 +6,12 @@ use std::time::Instant;
 use llm_config_domain::{
     Action, Address, Entry, Environment, Layers, Namespace, Need, QueryError, Rejection, query,
 };
-use llm_config_replica::{ReadError, Replay};
 
 use super::layers;
 use super::requests::{GetAnswer, GetRequest};
 use crate::cache::{Lookup, Slot, Ticket};
 use crate::error::{Result, ServiceError};
-use crate::request::{Consistency, ReadOptions, Target, named};
+use crate::request::{ReadOptions, Target, named};
 use crate::{Context, Service};
 
 type EntryAtRevision = (Option<Arc<Entry>>, u64);
@@ -108,91 +107,11 @@ impl Service {
         format!("entry {address} not found{hint}")
     }
 
-    /// Authorizes a read and waits until this node meets its freshness requirements. Permissions
-    /// are checked again after waiting, since they may have changed.
-    pub(crate) async fn fresh(
-        &self,
-        context: &Context,
-        read: &ReadOptions,
-        needs: &[Need],
-    ) -> Result<()> {
-        self.authorize(context, needs).await?;
-        let linearizable = read.consistency == Consistency::Linearizable;
-        self.inner.metrics.read(linearizable);
-        self.await_freshness(context, read).await?;
-        if linearizable || read.min_revision.is_some() {
-            self.authorize(context, needs).await?;
-        }
-        Ok(())
-    }
-
-    /// Waits until this node has applied everything that was committed before the call.
-    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<()> {
-        self.replica().linearizable(deadline).await.map_err(read_error)?;
-        Ok(())
-    }
-
-    /// Catches up before a read that has no consistency option, so that a script sees its own writes.
-    /// Without a leader, the read uses the local state.
-    pub(crate) async fn try_catch_up(&self, context: &Context) {
-        if self.replica().leader_id().is_some() {
-            // Leave time for the read itself.
-            let timeout = context.deadline.saturating_duration_since(Instant::now()) / 2;
-            drop(self.catch_up(Instant::now() + timeout).await);
-        }
-    }
-
-    /// Waits until the applied state meets the freshness requirements, or returns an error.
-    async fn await_freshness(&self, context: &Context, read: &ReadOptions) -> Result<()> {
-        let replica = self.replica();
-        if read.consistency == Consistency::Linearizable {
-            self.catch_up(context.deadline).await?;
-        } else if replica.replay() == Replay::Running {
-            return Err(ServiceError::starting());
-        }
-        if let Some(revision) = read.min_revision
-            && replica.applied_revision() < revision
-        {
-            replica.wait_revision(revision, context.deadline).await.map_err(read_error)?;
-        }
-        match read.max_staleness_ms {
-            Some(limit_ms) if read.consistency == Consistency::Cached => {
-                self.check_staleness(limit_ms)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Returns an error if this node hasn't recovered yet, since an entry that is missing locally
-    /// may exist on other nodes.
-    pub(crate) fn check_absence(&self) -> Result<()> {
-        if self.replica().recovered() {
-            return Ok(());
-        }
-        let reason = "it has not reached a leader since startup and cannot confirm that the item does not exist";
-        Err(ServiceError::NotReady { reason: reason.into() })
-    }
-
-    fn check_staleness(&self, limit_ms: u64) -> Result<()> {
-        match self.replica().staleness() {
-            Some(age) if age.as_millis() <= u128::from(limit_ms) => Ok(()),
-            Some(age) => Err(ServiceError::Stale {
-                reason: format!(
-                    "it may be up to {} ms behind, but max_staleness_ms is {limit_ms}",
-                    age.as_millis()
-                ),
-            }),
-            None => Err(ServiceError::Stale {
-                reason: "it has not caught up with a leader since startup".into(),
-            }),
-        }
-    }
-
     fn old_version(&self, address: &Address, version: u64) -> Result<EntryAtRevision> {
         let started_at = Instant::now();
         let (view, revision) = self.view()?;
         let result = query::get_version(&view, address, version);
-        self.inner.metrics.storage_read("get", started_at.elapsed());
+        self.metrics.storage_read("get", started_at.elapsed());
         match result {
             Ok(entry) => Ok((Some(Arc::new(entry)), revision)),
             Err(QueryError::Rejected(Rejection::NotFound)) => Ok((None, revision)),
@@ -277,11 +196,11 @@ impl Service {
                 self.inner.shared.cache.fill(ticket, candidate, slot);
             }
             if entry.is_some() {
-                self.inner.metrics.storage_read("get", started_at.elapsed());
+                self.metrics.storage_read("get", started_at.elapsed());
                 return Ok((entry, revision));
             }
         }
-        self.inner.metrics.storage_read("get", started_at.elapsed());
+        self.metrics.storage_read("get", started_at.elapsed());
         Ok((None, revision))
     }
 }
@@ -301,36 +220,4 @@ pub(crate) fn needs(layers: &[Namespace], environments: &[Environment], reveal: 
         }
     }
     needs
-}
-
-pub(crate) fn read_error(error: ReadError) -> ServiceError {
-    match error {
-        ReadError::NoLeader => ServiceError::NoLeader,
-        ReadError::NotReady => ServiceError::starting(),
-        // Linearizable reads wait for a log index, so there is no revision to report.
-        ReadError::Behind { wanted: 0, .. } => {
-            ServiceError::Stale { reason: "timed out waiting to catch up with the leader".into() }
-        }
-        ReadError::Behind { .. } => ServiceError::Stale { reason: error.to_string() },
-        ReadError::Failed(reason) => {
-            ServiceError::not_ready(format!("it is shutting down: {reason}"))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn read_errors_are_retryable() {
-        let errors = [
-            ReadError::NoLeader,
-            ReadError::NotReady,
-            ReadError::Behind { wanted: 9, applied: 3 },
-            ReadError::Failed("disk".into()),
-        ];
-        let codes: Vec<_> = errors.into_iter().map(|error| read_error(error).code()).collect();
-        assert_eq!(codes, ["NO_LEADER", "NOT_READY", "STALE", "NOT_READY"]);
-    }
 }

@@ -13,11 +13,11 @@ use llm_config_domain::{
 };
 
 use crate::approvals::advisory;
+use crate::core::Commit;
 use crate::error::{Result, ServiceError, unexpected};
 use crate::request::named;
 use crate::secrets::operations::{Choices, check_plaintexts};
 use crate::secrets::values::next_version;
-use crate::write::Commit;
 use crate::write::requests::{
     DeleteAnswer, DeleteRequest, RollbackRequest, SetAnswer, SetRequest, TxnAnswer, TxnOpRequest,
     TxnRequest, delete_of, each, set_of, txn_op,
@@ -223,7 +223,7 @@ impl Service {
         };
         let commit = self.submit_with_retries(context, || missing(&plain), build).await?;
         if has_secrets.load(Ordering::Relaxed) && !commit.replayed {
-            self.inner.metrics.secret_access("write");
+            self.metrics.secret_access("write");
         }
         Ok(commit)
     }

@@ -12,9 +12,10 @@ use super::{check_comment, rewrite_violation_paths};
 use crate::access::CallerKind;
 use crate::approvals::people::Approval;
 use crate::approvals::stored::{self, APPROVED, Change, Proposal};
+use crate::core::ATTEMPTS_MAX;
 use crate::error::{Result, ServiceError};
 use crate::request::{Target, named};
-use crate::write::{ATTEMPTS_MAX, with_idempotency_key};
+use crate::write::with_idempotency_key;
 use crate::{Context, Service};
 
 #[derive(Debug, Clone, Default)]

@@ -124,7 +124,7 @@ impl Service {
             let overrides = self.overrides(context, &scope, keys).await?;
             let approve = [scope.need(Action::Approve), scope.need(Action::Read)];
             let bypass = self.bypass_needs(&scope.namespace.any_key(scope.environment))?;
-            let access = self.inner.guards.access.clone();
+            let access = self.access.clone();
             let (can_approve, can_bypass) = match request.omit_holders {
                 true => Default::default(),
                 false => {

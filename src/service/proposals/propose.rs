@@ -13,12 +13,13 @@ use sha2::{Digest, Sha256};
 use super::{ProposalScope, check_comment, rewrite_violation_paths};
 use crate::approvals::people::Person;
 use crate::approvals::stored::{Change, Condition, Edit, Proposal};
+use crate::core::ATTEMPTS_MAX;
 use crate::error::{Result, ServiceError};
 use crate::request::paging::each_entry;
 use crate::request::{Target, named};
 use crate::secrets::operations::check_plaintexts;
 use crate::write::requests::{CompareRequest, TxnOpRequest, each, txn_op};
-use crate::write::{ATTEMPTS_MAX, with_idempotency_key};
+use crate::write::with_idempotency_key;
 use crate::{Context, Service};
 
 pub const OPERATIONS_MAX: usize = 1_000;

@@ -13,9 +13,10 @@ use serde_json::value::RawValue;
 use super::status::{RolloutState, RolloutStatus, no_rollout, plan};
 use super::steps;
 use crate::approvals::stored::Change;
+use crate::core::ATTEMPTS_MAX;
 use crate::error::{Result, ServiceError};
 use crate::request::Target;
-use crate::write::{ATTEMPTS_MAX, with_idempotency_key};
+use crate::write::with_idempotency_key;
 use crate::{Context, Service};
 
 const DEFAULT_STEPS: [f64; 4] = [1.0, 10.0, 50.0, 100.0];

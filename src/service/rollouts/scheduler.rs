@@ -13,12 +13,11 @@ use tokio_util::sync::CancellationToken;
 use super::gate::Verdict;
 use super::status::{RolloutState, RolloutStatus};
 use super::steps;
-use crate::access::Caller;
+use crate::Service;
 use crate::clients::milliseconds;
 use crate::error::Result;
 use crate::util::ticks::next_round;
 use crate::workflows::Workflow;
-use crate::{Context, Service};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before a failed step is retried.
@@ -28,7 +27,6 @@ const RETRY_MS: u64 = 10_000;
 const RECHECK_MS: u64 = 60_000;
 /// The time that a client needs to find another node when its report fails.
 const FAILOVER: Duration = Duration::from_secs(5);
-const ACTOR: &str = "system";
 
 /// Counts updates of the rollout index, so that the scheduler reads it only after it has changed.
 #[derive(Default)]
@@ -239,11 +237,5 @@ impl Service {
                 tracing::warn!(reason = %error, "failed to schedule rollouts; retrying");
             }
         }
-    }
-
-    pub(crate) fn as_system(&self) -> Context {
-        let mut caller = Caller::anyone();
-        caller.name = ACTOR.into();
-        self.context(caller, None)
     }
 }

@@ -7,7 +7,6 @@ use llm_config_domain::{
     Outcome, PutSchema, Schema, limits, schemas,
 };
 use serde_json::Value as Json;
-use tokio::sync::Semaphore;
 use zeroize::Zeroize as _;
 
 use super::requests::{
@@ -22,11 +21,7 @@ use crate::request::{Listed, ReadOptions, Target};
 use crate::{Context, Service};
 
 /// Maximum number of concurrent expensive validations. Each one occupies a CPU core.
-const CONCURRENT_CHECKS_MAX: usize = 2;
-
-pub(crate) fn slots() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX))
-}
+pub(crate) const CONCURRENT_CHECKS_MAX: usize = 2;
 
 impl Service {
     /// Returns the schema that applies to an entry, based on this node's applied state.

@@ -18,12 +18,10 @@ use super::{
     DIGEST_OWNER, DataKey, KeyError, MasterKeyId, Place, Plaintext, SecretError, WrappedKey,
     keyed_digest, open, seal,
 };
+use crate::core::{ATTEMPTS_MAX, SYSTEM_ACTOR};
 use crate::error::{Result, ServiceError};
-use crate::write::ATTEMPTS_MAX;
 use crate::{Context, Service};
 
-/// The actor recorded for key ring updates.
-const ACTOR: &str = "system";
 /// The number of key ring updates that are submitted concurrently, so that they share a commit.
 pub(super) const COMMANDS_IN_FLIGHT: usize = 256;
 
@@ -165,8 +163,8 @@ impl Service {
     }
 
     async fn update_key(&self, deadline: Instant, update: &Operation) -> Result<()> {
-        let command =
-            Command::new(ACTOR, update.clone()).with_request_id(uuid::Uuid::now_v7().to_string());
+        let command = Command::new(SYSTEM_ACTOR, update.clone())
+            .with_request_id(uuid::Uuid::now_v7().to_string());
         let result = self.replica().propose(command, deadline).await;
         match result.map_err(|error| ServiceError::from_propose_error(error, true))?.result {
             // After a version conflict, the key that another request added is used instead.
@@ -217,7 +215,7 @@ impl Service {
             self.audit_before(context, AuditKind::SecretReveal, targets.to_vec(), detail).await?;
         }
         for _ in &plaintexts {
-            self.inner.metrics.secret_access("reveal");
+            self.metrics.secret_access("reveal");
         }
         Ok(plaintexts)
     }

@@ -137,7 +137,7 @@ pub struct WatchHub {
     ring: Mutex<Ring>,
     subscriptions: Mutex<Subscriptions>,
     /// The last published revision. Watchers wait on their subscriptions instead of this channel.
-    head: watch::Sender<u64>,
+    pub(crate) head: watch::Sender<u64>,
     /// The revision and time of the latest request for client reports.
     report_request: watch::Sender<Option<(u64, Instant)>>,
     budget: Arc<Budget>,

@@ -54,7 +54,7 @@ impl Service {
             let (filter, required) = filter(&request)?;
             self.authorize(context, &[]).await?;
             let scope = WatchScope::new(
-                self.inner.guards.access.clone(),
+                self.access.clone(),
                 context.caller.clone(),
                 required.clone(),
                 filter.environment,

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
+use super::SYSTEM_ACTOR;
 use crate::metrics::Metrics;
 
 const QUEUE_MAX: usize = 1_024;
@@ -21,7 +22,6 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a response waits for its audit event to be recorded before it is sent anyway.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-const ACTOR: &str = "system";
 
 struct PendingEvent {
     event: AuditEvent,
@@ -115,7 +115,7 @@ impl Writer {
         let key = Uuid::now_v7().to_string();
         let count = events.len();
         let kinds: Vec<_> = events.iter().map(|event| event.kind).collect();
-        let command = Command::new(ACTOR, Operation::Record(events)).with_request_id(key);
+        let command = Command::new(SYSTEM_ACTOR, Operation::Record(events)).with_request_id(key);
         loop {
             let submission = self.replica.propose(command.clone(), Instant::now() + SUBMIT_TIMEOUT);
             match submission.await {
@@ -143,7 +143,7 @@ impl Writer {
     fn summary(&self, overflow: u64) -> AuditEvent {
         AuditEvent {
             kind: AuditKind::AccessDenied,
-            actor: ACTOR.into(),
+            actor: SYSTEM_ACTOR.into(),
             principal: String::new(),
             source: String::new(),
             request_id: String::new(),

@@ -1,0 +1,171 @@
+//! Checks permissions, and writes denials and other events to the audit log.
+
+use std::sync::Arc;
+
+use llm_config_domain::{
+    Action, Address, AuditEvent, AuditKind, AuditTarget, Command, Need, Operation, Permissions,
+};
+use llm_config_replica::wall_clock_ms;
+
+use super::{Context, Core};
+use crate::access::Caller;
+use crate::error::{Result, ServiceError};
+
+/// The maximum length of the request description in an audit record.
+const DETAIL_CHARS_MAX: usize = 256;
+
+impl Core {
+    /// Checks that the caller has all required permissions under the current policy.
+    pub(crate) async fn authorize(&self, context: &Context, needs: &[Need]) -> Result<()> {
+        let caller = match self.access.again(&context.caller, wall_clock_ms()) {
+            Ok(caller) => caller,
+            Err(error) => {
+                self.metrics.auth_failure("revoked");
+                self.record_denial(
+                    &context.caller,
+                    401,
+                    "",
+                    &error,
+                    needs.first().and_then(Need::address),
+                )
+                .await;
+                return Err(error);
+            }
+        };
+        match caller.lacks(needs) {
+            None => Ok(()),
+            Some(need) => Err(self
+                .deny_at(&caller, Some(need.action()), need.to_string(), need.address())
+                .await),
+        }
+    }
+
+    pub(crate) fn rights(&self, context: &Context) -> Result<Arc<Permissions>> {
+        let caller = self.access.again(&context.caller, wall_clock_ms())?;
+        Ok(Arc::clone(&caller.rights))
+    }
+
+    /// Records a denied request and returns the error. `need` describes the missing permission if
+    /// `action` is set, and is otherwise a verb phrase such as "approve their own proposal".
+    pub(crate) async fn deny(
+        &self,
+        caller: &Caller,
+        action: Option<Action>,
+        need: String,
+    ) -> ServiceError {
+        self.deny_at(caller, action, need, None).await
+    }
+
+    /// Like [`Self::deny`], but lets users find the audit record by namespace and key.
+    pub(crate) async fn deny_at(
+        &self,
+        caller: &Caller,
+        action: Option<Action>,
+        need: String,
+        address: Option<Address>,
+    ) -> ServiceError {
+        self.metrics.permission_denied();
+        let reason = match action {
+            Some(_) => caller.missing_permission_message(&need),
+            None => format!("{} is not allowed to {need}", caller.name),
+        };
+        let error = ServiceError::PermissionDenied { reason, action };
+        self.record_denial(caller, 403, &need, &error, address).await;
+        error
+    }
+
+    /// Records an authentication or permission error returned by the state machine.
+    pub(super) async fn record_state_machine_denial(
+        &self,
+        context: &Context,
+        error: &ServiceError,
+        address: Option<Address>,
+    ) {
+        let status = match error {
+            ServiceError::PermissionDenied { .. } => 403,
+            ServiceError::Unauthenticated { .. } => 401,
+            _ => return,
+        };
+        if status == 403 {
+            self.metrics.permission_denied();
+        } else {
+            self.metrics.auth_failure("revoked");
+        }
+        self.record_denial(&context.caller, status, "", error, address).await;
+    }
+
+    pub(crate) async fn record_denial(
+        &self,
+        caller: &Caller,
+        status: u16,
+        what: &str,
+        error: &ServiceError,
+        address: Option<Address>,
+    ) {
+        let what: String = what.chars().take(DETAIL_CHARS_MAX).collect();
+        let detail = format!("{status}: {what}; {error}");
+        let targets = Vec::from_iter(address.map(AuditTarget::from));
+        let event = self.event(caller, AuditKind::AccessDenied, targets, detail);
+        self.recorder.record(event).await;
+    }
+
+    fn event(
+        &self,
+        caller: &Caller,
+        kind: AuditKind,
+        targets: Vec<AuditTarget>,
+        detail: String,
+    ) -> AuditEvent {
+        let detail: String = detail.chars().take(DETAIL_CHARS_MAX).collect();
+        AuditEvent {
+            kind,
+            actor: caller.name.to_string(),
+            principal: caller.principal.to_string(),
+            source: caller.source_text(),
+            request_id: caller.request_id.to_string(),
+            node: self.replica.node_id(),
+            targets,
+            comment: String::new(),
+            detail,
+        }
+    }
+
+    /// Writes an audit record ahead of an action. The caller must not perform the action if this
+    /// fails.
+    pub(crate) async fn audit_before(
+        &self,
+        context: &Context,
+        kind: AuditKind,
+        targets: Vec<AuditTarget>,
+        detail: String,
+    ) -> Result<()> {
+        let caller = &context.caller;
+        let event = self.event(caller, kind, targets, detail);
+        let command = Command::new(caller.name.to_string(), Operation::Record(vec![event]))
+            .from_origin(caller.origin(self.replica.node_id()))
+            .with_request_id(uuid::Uuid::now_v7().to_string());
+        match self.submit(context, command).await {
+            Ok(Ok(_)) => {
+                self.metrics.audit_event(kind.as_str());
+                Ok(())
+            }
+            Ok(Err(rejection)) => {
+                Err(self.rejected(context, rejection, "entry not found".into()).await)
+            }
+            // The audit record may have been committed, but the action definitely has not been
+            // performed.
+            Err(ServiceError::OutcomeUnknown { .. }) => Err(ServiceError::NoLeader),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) async fn record_audit_event(
+        &self,
+        context: &Context,
+        kind: AuditKind,
+        detail: String,
+    ) {
+        let event = self.event(&context.caller, kind, Vec::new(), detail);
+        self.recorder.record(event).await;
+    }
+}

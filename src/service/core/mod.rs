@@ -1,0 +1,146 @@
+//! The core that every subject uses: authorization, freshness and command submission.
+//!
+//! [`Core`] has no reference to [`Service`], so it cannot call a subject.
+
+mod authorize;
+mod freshness;
+pub(crate) mod recorder;
+mod submit;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use llm_config_domain::{Clearance, Environment, Feature, query};
+use llm_config_replica::{Replica, View};
+
+use crate::Service;
+use crate::access::{Access, Caller};
+use crate::admission::Admission;
+use crate::error::{Result, ServiceError};
+use crate::metrics::Metrics;
+
+pub(crate) use freshness::read_error;
+pub(crate) use submit::{ATTEMPTS_MAX, Commit};
+
+/// The actor of commands that no user requested.
+pub(crate) const SYSTEM_ACTOR: &str = "system";
+
+pub struct Core {
+    pub(crate) replica: Replica,
+    pub(crate) access: Access,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) recorder: recorder::Recorder,
+    /// The last revision that the cache and the watches have received.
+    pub(crate) published: tokio::sync::watch::Receiver<u64>,
+}
+
+impl Core {
+    pub(crate) async fn counted<T>(
+        &self,
+        context: &Context,
+        operation: &'static str,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        self.count(context, operation, work.await)
+    }
+
+    pub(crate) async fn counted_in<T>(
+        &self,
+        context: &Context,
+        operation: &'static str,
+        environment: Option<Environment>,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let result = work.await;
+        if let (Some(environment), Err(error)) = (environment, &result) {
+            self.metrics.environment_error(environment, operation, error.code());
+        }
+        self.count(context, operation, result)
+    }
+
+    pub(crate) fn count<T>(
+        &self,
+        context: &Context,
+        operation: &'static str,
+        result: Result<T>,
+    ) -> Result<T> {
+        let result = match result {
+            Err(error @ ServiceError::NotFound { .. }) => {
+                Err(self.check_absence().err().unwrap_or(error))
+            }
+            result => result,
+        };
+        self.metrics.operation(operation, context.begun.elapsed());
+        if let Err(error) = &result {
+            self.metrics.error(operation, error.code());
+        }
+        result
+    }
+
+    /// Returns whether the cluster's active format includes a feature.
+    pub(crate) fn supports(&self, feature: Feature) -> Result<bool> {
+        Ok(query::meta(&self.replica.view())?.supports(feature))
+    }
+
+    pub(crate) fn view(&self) -> Result<(View, u64)> {
+        let view = self.replica.view();
+        let revision = view.revision()?;
+        Ok((view, revision))
+    }
+}
+
+/// Per-request state, including the caller and the deadline.
+#[derive(Debug, Clone)]
+pub struct Context {
+    pub caller: Caller,
+    pub begun: Instant,
+    pub deadline: Instant,
+    /// Whether to proceed with operations that would otherwise fail with `ACCESS_AT_RISK`.
+    pub force: bool,
+    /// The grounds on which the request can change protected values.
+    pub clearance: Option<Clearance>,
+}
+
+impl Context {
+    pub(crate) fn cleared(&self, clearance: Clearance) -> Self {
+        Self { clearance: Some(clearance), ..self.clone() }
+    }
+}
+
+impl Service {
+    /// Creates a request context. Its deadline is based on `timeout`, capped at the configured
+    /// request timeout.
+    pub fn context(&self, caller: Caller, timeout: Option<Duration>) -> Context {
+        Context {
+            caller,
+            begun: Instant::now(),
+            deadline: self.deadline(timeout),
+            force: false,
+            clearance: None,
+        }
+    }
+
+    pub(crate) fn as_system(&self) -> Context {
+        let mut caller = Caller::anyone();
+        caller.name = SYSTEM_ACTOR.into();
+        self.context(caller, None)
+    }
+
+    pub fn deadline(&self, timeout: Option<Duration>) -> Instant {
+        let timeout = timeout
+            .map_or(self.inner.request_timeout, |limit| limit.min(self.inner.request_timeout));
+        Instant::now() + timeout
+    }
+
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    pub fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    pub fn admission(&self) -> &Admission {
+        &self.inner.admission
+    }
+}
