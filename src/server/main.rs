@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use llm_config_replica::StartError;
+use llm_config_replica::{Disk, StartError};
 use llm_config_server::bootstrap::{Bootstrap, bootstrap};
 use llm_config_server::dev::{self, Cluster, Ports};
 use llm_config_server::logging::{self, Format};
@@ -166,7 +166,8 @@ fn main() -> ExitCode {
 fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
     // Treat an empty environment variable as unset, like the other options do.
     let config = serve.config.as_deref().filter(|path| !path.as_os_str().is_empty());
-    let settings = Settings::load(serve.flags, matches, config)?;
+    let stored_id = |data_dir: &Path| Disk::node_id(data_dir).map_err(|error| error.to_string());
+    let settings = Settings::load_with(serve.flags, matches, config, stored_id)?;
     if serve.print_config {
         let yaml = settings.to_yaml()?;
         return write_out(&yaml);

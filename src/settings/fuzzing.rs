@@ -41,7 +41,7 @@ fn read(text: &str) -> Result<Settings, SettingsError> {
     {
         let _name = listener.take_if(|input| input.text.parse::<std::net::SocketAddr>().is_err());
     }
-    Settings::of(&raw)
+    Settings::of(&raw, |_| Ok(None))
 }
 
 #[cfg(test)]

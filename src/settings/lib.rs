@@ -136,7 +136,17 @@ impl Settings {
         matches: &ArgMatches,
         file: Option<&Path>,
     ) -> Result<Self, SettingsError> {
-        Self::of(&RawOptions::merge(flags, matches, file)?)
+        Self::load_with(flags, matches, file, |_| Ok(None))
+    }
+
+    /// Like [`Self::load`], but calls `stored_id` if `--node-id` is not set.
+    pub fn load_with(
+        flags: Flags,
+        matches: &ArgMatches,
+        file: Option<&Path>,
+        stored_id: membership::ReadNodeId,
+    ) -> Result<Self, SettingsError> {
+        Self::of(&RawOptions::merge(flags, matches, file)?, stored_id)
     }
 
     /// Returns default settings with authentication disabled. The addresses are `[http, metrics,
@@ -179,8 +189,8 @@ impl Settings {
         }
     }
 
-    fn of(raw: &RawOptions) -> Result<Self, SettingsError> {
-        let mut settings = Self::interpret(raw)?;
+    fn of(raw: &RawOptions, stored_id: membership::ReadNodeId) -> Result<Self, SettingsError> {
+        let mut settings = Self::interpret(raw, stored_id)?;
         settings.default_advertised_hosts();
         settings.check_membership(raw)?;
         settings.check_advertised()?;
@@ -188,10 +198,13 @@ impl Settings {
         Ok(settings)
     }
 
-    fn interpret(raw: &RawOptions) -> Result<Self, SettingsError> {
+    fn interpret(
+        raw: &RawOptions,
+        stored_id: membership::ReadNodeId,
+    ) -> Result<Self, SettingsError> {
         let data_dir =
             optional(&raw.data_dir, data_dir)?.unwrap_or_else(|| PathBuf::from(DATA_DIR_DEFAULT));
-        let node_id = membership::node_id(raw, &data_dir)?;
+        let node_id = membership::node_id(raw, &data_dir, stored_id)?;
         let initial_cluster = optional(&raw.initial_cluster, members)?.unwrap_or_default();
         let advertise_raft = optional(&raw.advertise_raft, advertised)?
             .or_else(|| initial_cluster.get(&node_id).cloned());

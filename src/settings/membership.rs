@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use llm_config_replica::Disk;
 use serde_json::{Value, json};
 
 use super::options::RawOptions;
@@ -11,6 +10,9 @@ use super::security::file;
 use super::{SettingsError, optional, parse};
 
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// Returns the node ID that a data directory contains.
+pub(super) type ReadNodeId = fn(&Path) -> Result<Option<u64>, String>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MembershipSettings {
@@ -45,14 +47,18 @@ impl MembershipSettings {
 
 /// Returns `--node-id`, or the ID on the disk if the option is missing. A node that joins
 /// automatically reads its disk later, so its ID is only a preference and 0 means none.
-pub(super) fn node_id(raw: &RawOptions, data_dir: &Path) -> Result<u64, SettingsError> {
+pub(super) fn node_id(
+    raw: &RawOptions,
+    data_dir: &Path,
+    stored_id: ReadNodeId,
+) -> Result<u64, SettingsError> {
     let configured = optional(&raw.node_id, parse::node_id)?;
     if raw.join.is_some() && raw.join_token_file.is_some() {
         return Ok(configured.unwrap_or(0));
     }
     let required = "--node-id is required; assign each node a unique positive integer";
     configured.map_or_else(
-        || match Disk::node_id(data_dir) {
+        || match stored_id(data_dir) {
             Ok(node_id) => node_id.ok_or_else(|| SettingsError(required.to_owned())),
             Err(error) => Err(SettingsError(format!("{required} ({error})"))),
         },
