@@ -137,6 +137,7 @@ docs: ## build the manual as a site with search, and check its links
 verify-sources:
 	@.ci/lint
 	@.ci/select-test
+	@"$$(.ci/python-environment src/client-python/requirements-test.txt)/bin/pytest" -q -p no:cacheprovider .ci/test_modules.py
 	@.ci/style
 
 .PHONY: verify-format
