@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::access::Need;
 use crate::command::DecodeError;
 use crate::entry::Entry;
 use crate::feature::Feature;
@@ -156,7 +157,7 @@ pub enum Rejection {
     #[error("permission denied: {need}")]
     PermissionDenied {
         /// The missing permission.
-        need: String,
+        need: Need,
     },
     /// An approval policy forbids the command.
     #[error("{reason}")]

@@ -6,7 +6,9 @@
 //! same on every node. As a result, revoking a permission also blocks commands that have not
 //! committed yet.
 
-use crate::access::{Grant, Permissions, Role, Scope, Token, built_in_role_error, check_role_name};
+use crate::access::{
+    Grant, Need, Permissions, Role, Scope, Token, built_in_role_error, check_role_name,
+};
 use crate::command::{Authorization, Command};
 use crate::feature::Feature;
 use crate::identity;
@@ -14,6 +16,7 @@ use crate::identity::write::{index_subject_token, remove_token, store_token};
 use crate::keys;
 use crate::limits;
 use crate::meta::Meta;
+use crate::names::Address;
 use crate::outcome::{Outcome, Rejection};
 use crate::overlay::Overlay;
 use crate::query::QueryResult;
@@ -48,8 +51,13 @@ pub(crate) fn reauthorize<R: Reader + ?Sized>(
     }
     let permissions =
         current_permissions(reader, authority, now_ms)?.ok_or(Rejection::Unauthenticated)?;
-    match command.operation.needs().iter().find(|need| !permissions.satisfies(need)) {
-        Some(need) => Err(Rejection::PermissionDenied { need: need.to_string() }.into()),
+    match command.operation.needs().into_iter().find(|need| !permissions.satisfies(need)) {
+        // The encoded result has no key, and must be the same on every node.
+        Some(Need::Entry(action, Address { namespace, environment, .. })) => {
+            Err(Rejection::PermissionDenied { need: Need::At { action, namespace, environment } }
+                .into())
+        }
+        Some(need) => Err(Rejection::PermissionDenied { need }.into()),
         None => Ok(()),
     }
 }

@@ -6,12 +6,26 @@ use prost::Message;
 
 use super::entry::Entry;
 use super::{DecodeError, required};
+use crate::access::{Action, Need};
 use crate::entry;
-use crate::names::InvalidArgument;
+use crate::names::{Environment, InvalidArgument, Namespace};
 use crate::outcome::{self, Outcome, Rejection, TxnResult};
 
 fn entry(entry: Option<Entry>) -> Result<Arc<entry::Entry>, DecodeError> {
     required(entry, "entry")?.try_into()
+}
+
+/// Decodes a missing permission, which every release encodes in its display form.
+fn need(text: &str) -> Option<Need> {
+    Some(match text.split(' ').collect::<Vec<_>>()[..] {
+        [action, "without", "restriction"] => Need::Everywhere(Action::parse(action).ok()?),
+        [action, "in", "namespace", namespace, "environment", environment] => Need::At {
+            action: Action::parse(action).ok()?,
+            namespace: Namespace::parse(namespace.strip_suffix(',')?).ok()?,
+            environment: Environment::parse(environment).ok()?,
+        },
+        _ => return None,
+    })
 }
 
 /// An empty message.
@@ -282,7 +296,7 @@ impl From<&Rejection> for ResultKind {
                 Self::InvalidArgument(Invalid { field: field.to_string(), reason: reason.clone() })
             }
             Rejection::Unauthenticated => Self::Unauthenticated(Unit {}),
-            Rejection::PermissionDenied { need } => Self::PermissionDenied(need.clone()),
+            Rejection::PermissionDenied { need } => Self::PermissionDenied(need.to_string()),
             Rejection::AlreadyBootstrapped => Self::AlreadyBootstrapped(Unit {}),
             Rejection::TokenExists { id } => Self::TokenExists(id.clone()),
             Rejection::SealedForOther { version } => Self::SealedForOther(*version),
@@ -360,7 +374,9 @@ fn result(kind: ResultKind) -> Result<Result<Outcome, Rejection>, DecodeError> {
             Err(InvalidArgument::new(field, reason).into())
         }
         ResultKind::Unauthenticated(Unit {}) => Err(Rejection::Unauthenticated),
-        ResultKind::PermissionDenied(need) => Err(Rejection::PermissionDenied { need }),
+        ResultKind::PermissionDenied(text) => {
+            Err(Rejection::PermissionDenied { need: required(need(&text), "permission")? })
+        }
         ResultKind::AlreadyBootstrapped(Unit {}) => Err(Rejection::AlreadyBootstrapped),
         ResultKind::TokenExists(id) => Err(Rejection::TokenExists { id }),
         ResultKind::SealedForOther(version) => Err(Rejection::SealedForOther { version }),
@@ -377,4 +393,19 @@ fn result(kind: ResultKind) -> Result<Result<Outcome, Rejection>, DecodeError> {
             Err(Rejection::SchemaChanged { namespace, key, version })
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_permissions_keep_their_encoding() {
+        for text in
+            ["auth without restriction", "write in namespace shop/.changes, environment production"]
+        {
+            assert_eq!(need(text).unwrap().to_string(), text);
+        }
+        assert_eq!(need("write in shop"), None);
+    }
 }

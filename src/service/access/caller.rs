@@ -168,19 +168,18 @@ impl Caller {
         needs.iter().find(|need| !self.rights.satisfies(need))
     }
 
-    /// Returns the error for a missing permission. `need` is a formatted [`Need`], which is all
-    /// that the state machine reports when it denies a command.
-    pub(crate) fn missing_permission(&self, need: &str) -> ServiceError {
-        let action = need.split(' ').next().and_then(|name| Action::parse(name).ok());
-        ServiceError::PermissionDenied { reason: self.missing_permission_message(need), action }
+    pub(crate) fn missing_permission(&self, need: &Need) -> ServiceError {
+        let Need::Everywhere(action) = *need else {
+            return self.missing_scoped_permission(need.action(), &need.to_string());
+        };
+        let reason = format!("{} needs the cluster-wide `{action}` permission", self.name);
+        ServiceError::PermissionDenied { reason, action: Some(action) }
     }
 
-    pub(crate) fn missing_permission_message(&self, need: &str) -> String {
-        match need.strip_suffix(" without restriction") {
-            Some(action) => format!("{} needs the cluster-wide `{action}` permission", self.name),
-            // Released clients match `: {action} in namespace`, so keep the colon.
-            None => format!("{} is missing a permission: {need}", self.name),
-        }
+    pub(crate) fn missing_scoped_permission(&self, action: Action, need: &str) -> ServiceError {
+        // Released clients match `: {action} in namespace`, so keep the colon.
+        let reason = format!("{} is missing a permission: {need}", self.name);
+        ServiceError::PermissionDenied { reason, action: Some(action) }
     }
 
     /// Returns the client address for the audit log, or an empty string if it is unknown.
@@ -207,7 +206,7 @@ mod tests {
     use super::*;
 
     fn denial(need: &Need) -> ServiceError {
-        Caller { name: "ada".into(), ..Caller::anyone() }.missing_permission(&need.to_string())
+        Caller { name: "ada".into(), ..Caller::anyone() }.missing_permission(need)
     }
 
     #[test]

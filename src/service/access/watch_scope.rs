@@ -99,7 +99,7 @@ impl WatchScope {
         self.caller = self.access.again(&self.caller, now_ms)?.into_owned();
         match self.denied() {
             None => Ok(()),
-            Some(need) => Err(self.caller.missing_permission(&need)),
+            Some(need) => Err(self.caller.missing_scoped_permission(Action::Read, &need)),
         }
     }
 

@@ -204,7 +204,7 @@ impl Service {
         self.ban(order, request).await;
         let anonymous = Caller::anyone().on(Some(client.ip()), request.request_id);
         let request_line = format!("{} {}", request.verb, request.path);
-        self.record_denial(&anonymous, 401, request_line.trim_start(), error, None).await;
+        self.record_denial(&anonymous, request_line.trim_start(), error, None).await;
     }
 
     pub fn issuer(&self) -> Option<&JwtVerifier> {

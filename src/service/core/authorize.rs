@@ -17,27 +17,14 @@ const DETAIL_CHARS_MAX: usize = 256;
 impl Core {
     /// Checks that the caller has all required permissions under the current policy.
     pub(crate) async fn authorize(&self, context: &Context, needs: &[Need]) -> Result<()> {
-        let caller = match self.access.again(&context.caller, wall_clock_ms()) {
-            Ok(caller) => caller,
-            Err(error) => {
-                self.metrics.auth_failure("revoked");
-                self.record_denial(
-                    &context.caller,
-                    401,
-                    "",
-                    &error,
-                    needs.first().and_then(Need::address),
-                )
-                .await;
-                return Err(error);
-            }
+        let (error, what, need) = match self.access.again(&context.caller, wall_clock_ms()) {
+            Ok(caller) => match caller.lacks(needs) {
+                None => return Ok(()),
+                Some(need) => (caller.missing_permission(need), need.to_string(), Some(need)),
+            },
+            Err(error) => (error, String::new(), needs.first()),
         };
-        match caller.lacks(needs) {
-            None => Ok(()),
-            Some(need) => Err(self
-                .deny_at(&caller, Some(need.action()), need.to_string(), need.address())
-                .await),
-        }
+        Err(self.denied(&context.caller, &what, error, need.and_then(Need::address)).await)
     }
 
     pub(crate) fn rights(&self, context: &Context) -> Result<Arc<Permissions>> {
@@ -64,46 +51,42 @@ impl Core {
         need: String,
         address: Option<Address>,
     ) -> ServiceError {
-        self.metrics.permission_denied();
-        let reason = match action {
-            Some(_) => caller.missing_permission_message(&need),
-            None => format!("{} is not allowed to {need}", caller.name),
+        let error = match action {
+            Some(action) => caller.missing_scoped_permission(action, &need),
+            None => {
+                let reason = format!("{} is not allowed to {need}", caller.name);
+                ServiceError::PermissionDenied { reason, action }
+            }
         };
-        let error = ServiceError::PermissionDenied { reason, action };
-        self.record_denial(caller, 403, &need, &error, address).await;
-        error
+        self.denied(caller, &need, error, address).await
     }
 
-    /// Records an authentication or permission error returned by the state machine.
-    pub(super) async fn record_state_machine_denial(
+    /// Counts and audits `error` if it is an authentication or permission error, and returns it.
+    pub(super) async fn denied(
         &self,
-        context: &Context,
-        error: &ServiceError,
+        caller: &Caller,
+        what: &str,
+        error: ServiceError,
         address: Option<Address>,
-    ) {
-        let status = match error {
-            ServiceError::PermissionDenied { .. } => 403,
-            ServiceError::Unauthenticated { .. } => 401,
-            _ => return,
-        };
-        if status == 403 {
-            self.metrics.permission_denied();
-        } else {
-            self.metrics.auth_failure("revoked");
+    ) -> ServiceError {
+        match error {
+            ServiceError::PermissionDenied { .. } => self.metrics.permission_denied(),
+            ServiceError::Unauthenticated { .. } => self.metrics.auth_failure("revoked"),
+            _ => return error,
         }
-        self.record_denial(&context.caller, status, "", error, address).await;
+        self.record_denial(caller, what, &error, address).await;
+        error
     }
 
     pub(crate) async fn record_denial(
         &self,
         caller: &Caller,
-        status: u16,
         what: &str,
         error: &ServiceError,
         address: Option<Address>,
     ) {
         let what: String = what.chars().take(DETAIL_CHARS_MAX).collect();
-        let detail = format!("{status}: {what}; {error}");
+        let detail = format!("{}: {what}; {error}", error.status().as_u16());
         let targets = Vec::from_iter(address.map(AuditTarget::from));
         let event = self.event(caller, AuditKind::AccessDenied, targets, detail);
         self.recorder.record(event).await;

@@ -125,8 +125,7 @@ impl Core {
             Rejection::PermissionDenied { need } => context.caller.missing_permission(&need),
             rejection => ServiceError::from_rejection(rejection, || not_found),
         };
-        self.record_state_machine_denial(context, &error, address).await;
-        error
+        self.denied(&context.caller, "", error, address).await
     }
 
     pub(crate) fn changed(&self, kind: AuditKind, commit: &Commit) {

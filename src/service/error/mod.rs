@@ -427,15 +427,10 @@ impl ServiceError {
             Rejection::Unauthenticated => ServiceError::Unauthenticated {
                 reason: "the token was revoked or has expired".into(),
             },
-            Rejection::PermissionDenied { need } => {
-                // The replicated result contains only the formatted `Need`, whose first word is the
-                // action.
-                let action = need.split(' ').next().and_then(|name| Action::parse(name).ok());
-                ServiceError::PermissionDenied {
-                    reason: format!("the caller is missing a permission: {need}"),
-                    action,
-                }
-            }
+            Rejection::PermissionDenied { need } => ServiceError::PermissionDenied {
+                reason: format!("the caller is missing a permission: {need}"),
+                action: Some(need.action()),
+            },
             Rejection::Protected { reason, .. } => {
                 ServiceError::PermissionDenied { reason, action: Some(Action::Bypass) }
             }
