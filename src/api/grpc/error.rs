@@ -131,7 +131,8 @@ mod tests {
         assert_eq!(field_errors(invalid), [("limit".to_owned(), "must be 1 to 1000".to_owned())]);
         let violation = |path: &str| Violation { path: path.into(), message: "is invalid".into() };
         let violations = vec![violation(""), violation("/a")];
-        let schema_error = ServiceError::SchemaViolation { of: "k in app".into(), violations };
+        let schema_error =
+            ServiceError::SchemaViolation { of: Some("k in app".into()), violations };
         let expected = |path: &str| (path.to_owned(), "is invalid".to_owned());
         assert_eq!(field_errors(schema_error), [expected(""), expected("/a")]);
     }

@@ -72,9 +72,10 @@ pub enum ServiceError {
     /// Users could be locked out or secrets could be lost. Can be overridden with `force`.
     #[error("{reason}; use `force` to proceed anyway")]
     AccessAtRisk { reason: String },
-    /// `of` is the schema's key and namespace. The message includes only the first violation.
-    #[error("{}", schema_violation(of, violations))]
-    SchemaViolation { of: String, violations: Vec<Violation> },
+    /// `of` is the schema's key and namespace, or `None` for a delete, which has no value to match.
+    /// The message includes only the first violation.
+    #[error("{}", schema_violation(of.as_deref(), violations))]
+    SchemaViolation { of: Option<String>, violations: Vec<Violation> },
     #[error("{what}: exceeds the limit of {limit} bytes")]
     PayloadTooLarge { what: Cow<'static, str>, limit: u64 },
     /// A state machine limit was reached, such as the number of rows in a table or the size of a
@@ -128,22 +129,19 @@ pub enum ServiceError {
     Internal { reason: String, effect: Effect },
 }
 
-const CANNOT_DELETE: &str = "cannot delete ";
-
 /// Returns the violation message for deleting `key` while the entry at `referrer` references it.
 pub(crate) fn still_referenced(key: &Key, referrer: &Address) -> String {
     format!(
-        "{CANNOT_DELETE}{key}: {} in {} references it; remove the reference first or in the same transaction",
+        "cannot delete {key}: {} in {} references it; remove the reference first or in the same transaction",
         referrer.key, referrer.environment
     )
 }
 
-fn schema_violation(of: &str, violations: &[Violation]) -> String {
-    let summary = format!("value does not match the schema for {of}");
+fn schema_violation(of: Option<&str>, violations: &[Violation]) -> String {
+    let summary = format!("value does not match the schema for {}", of.unwrap_or_default());
     match violations.first() {
         None => summary,
-        // A delete has no value, so the summary would be misleading.
-        Some(first) if first.message.starts_with(CANNOT_DELETE) => first.message.clone(),
+        Some(first) if of.is_none() => first.message.clone(),
         Some(first) => format!("{summary}: {}", with_path(&first.path, &first.message)),
     }
 }
@@ -553,7 +551,13 @@ mod tests {
             (ahead, "REVISION_COMPACTED", 410, false, "no"),
             (large, "PAYLOAD_TOO_LARGE", 413, false, "no"),
             (full, "PAYLOAD_TOO_LARGE", 413, false, "no"),
-            (E::SchemaViolation { of: why(), violations }, "SCHEMA_VIOLATION", 422, false, "no"),
+            (
+                E::SchemaViolation { of: Some(why()), violations },
+                "SCHEMA_VIOLATION",
+                422,
+                false,
+                "no",
+            ),
             (E::NoLeader, "NO_LEADER", 503, true, "no"),
             (E::NotReady { reason: why() }, "NOT_READY", 503, true, "no"),
             (E::Overloaded { reason: why() }, "OVERLOADED", 503, true, "no"),
@@ -653,7 +657,7 @@ mod tests {
 
     fn violation_message(path: &str, message: String) -> String {
         let violations = vec![Violation { path: path.into(), message }];
-        ServiceError::SchemaViolation { of: "prompt/* in app".into(), violations }.to_string()
+        ServiceError::SchemaViolation { of: Some("prompt/* in app".into()), violations }.to_string()
     }
 
     #[test]
@@ -667,8 +671,9 @@ mod tests {
     fn deleting_referenced_entry_reports_referrer() {
         let referrer = Address::parse("app", "prompt/greet", "base").unwrap();
         let message = still_referenced(&Key::parse("model/chat").unwrap(), &referrer);
+        let violations = vec![Violation { path: "/success/1".into(), message }];
         assert_eq!(
-            violation_message("/success/1", message),
+            ServiceError::SchemaViolation { of: None, violations }.to_string(),
             "cannot delete model/chat: prompt/greet in base references it; remove the reference \
              first or in the same transaction"
         );

@@ -10,7 +10,7 @@ use crate::error::{Result, ServiceError, Violation};
 pub(crate) struct SchemaCheck {
     checked: BTreeMap<(Namespace, Key), u64>,
     violations: Vec<Violation>,
-    /// The key and namespace of the first violated schema.
+    /// The key and namespace of the first violated schema, unless a delete violated it.
     of: Option<String>,
     /// Set for violations that the state machine cannot detect, so the command must be forced to
     /// fail.
@@ -21,8 +21,13 @@ impl SchemaCheck {
     /// Fails if there are any violations. If the request may be a retry, returns the error in `Ok`
     /// so that the caller can defer it.
     pub(crate) fn reject_or_defer(&self, may_be_retry: bool) -> Result<Option<ServiceError>> {
-        let Some(of) = self.of.clone() else { return Ok(None) };
-        let error = ServiceError::SchemaViolation { of, violations: self.violations.clone() };
+        if self.violations.is_empty() {
+            return Ok(None);
+        }
+        let error = ServiceError::SchemaViolation {
+            of: self.of.clone(),
+            violations: self.violations.clone(),
+        };
         if may_be_retry { Ok(Some(error)) } else { Err(error) }
     }
 
@@ -43,7 +48,7 @@ impl SchemaCheck {
             return;
         }
         *version = CheckedSchema::UNMET;
-        self.record((&schema.namespace, &schema.key), path_prefix, violations);
+        self.record(Some((&schema.namespace, &schema.key)), path_prefix, violations);
     }
 
     /// Adds violations of a built-in check, as opposed to a stored schema.
@@ -55,7 +60,7 @@ impl SchemaCheck {
     ) {
         if !violations.is_empty() {
             self.must_fail = true;
-            self.record((&address.namespace, &address.key), path_prefix, violations);
+            self.record(Some((&address.namespace, &address.key)), path_prefix, violations);
         }
     }
 
@@ -63,11 +68,13 @@ impl SchemaCheck {
     /// `path_prefix`.
     pub(crate) fn record(
         &mut self,
-        of: (&Namespace, &Key),
+        of: Option<(&Namespace, &Key)>,
         path_prefix: &str,
         violations: Vec<Violation>,
     ) {
-        self.of.get_or_insert_with(|| format!("{} in {}", of.1, of.0));
+        if self.violations.is_empty() {
+            self.of = of.map(|(namespace, key)| format!("{key} in {namespace}"));
+        }
         let new_violations = violations.into_iter().map(|violation| Violation {
             path: format!("{path_prefix}{}", violation.path),
             ..violation

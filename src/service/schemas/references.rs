@@ -198,27 +198,27 @@ impl Service {
                 let lookup = self.on_view(context, move |view, _| {
                     service.broken_references(view, &edits, &within, &keys)
                 });
-                for (schema_key, index, message) in lookup.await? {
+                for (index, message) in lookup.await? {
                     check.must_fail = true;
                     let path_prefix =
                         if list.is_empty() { String::new() } else { format!("/{list}/{index}") };
                     let violation = Violation { path: String::new(), message };
-                    check.record((namespace, &schema_key), &path_prefix, vec![violation]);
+                    check.record(None, &path_prefix, vec![violation]);
                 }
             }
         }
         Ok(())
     }
 
-    /// Finds the references that the deletes would break. Each result contains the schema's key,
-    /// the index of the delete operation and a message.
+    /// Finds the references that the deletes would break. Each result contains the index of the
+    /// delete operation and a message.
     fn broken_references(
         &self,
         view: &View,
         edits: &Edits,
         namespace: &Namespace,
         schema_keys: &[Key],
-    ) -> Result<Vec<(Key, usize, String)>> {
+    ) -> Result<Vec<(usize, String)>> {
         let mut violations = Vec::new();
         for schema_key in schema_keys {
             let Some(schema) = schemas::get(view, namespace, schema_key)? else { continue };
@@ -257,7 +257,7 @@ impl Service {
                             && !resolves(view, edits, address, &key)?
                         {
                             let message = still_referenced(&target.key, address);
-                            violations.push((schema_key.clone(), index, message));
+                            violations.push((index, message));
                         }
                     }
                     Ok(())
