@@ -36,8 +36,10 @@ pub fn router(service: Service) -> Router {
 /// The health of a component, ordered by severity. A node is only as healthy as its worst
 /// component.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Health {
+pub enum Health {
     Healthy,
+    /// Degraded because a node is running out of space.
+    LowSpace(String),
     Degraded(String),
     Unhealthy(String),
 }
@@ -46,15 +48,15 @@ impl Health {
     fn as_str(&self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
-            Self::Degraded(_) => "degraded",
+            Self::LowSpace(_) | Self::Degraded(_) => "degraded",
             Self::Unhealthy(_) => "unhealthy",
         }
     }
 
-    fn message(&self) -> String {
+    pub fn message(&self) -> String {
         match self {
             Self::Healthy => self.as_str().to_owned(),
-            Self::Degraded(reason) | Self::Unhealthy(reason) => {
+            Self::LowSpace(reason) | Self::Degraded(reason) | Self::Unhealthy(reason) => {
                 format!("{}: {reason}", self.as_str())
             }
         }
@@ -63,14 +65,14 @@ impl Health {
     fn level(&self) -> u8 {
         match self {
             Self::Healthy => 2,
-            Self::Degraded(_) => 1,
+            Self::LowSpace(_) | Self::Degraded(_) => 1,
             Self::Unhealthy(_) => 0,
         }
     }
 
     fn status(&self) -> StatusCode {
         match self {
-            Self::Healthy | Self::Degraded(_) => StatusCode::OK,
+            Self::Healthy | Self::LowSpace(_) | Self::Degraded(_) => StatusCode::OK,
             Self::Unhealthy(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
@@ -116,7 +118,7 @@ async fn health(State(service): State<Service>) -> Response {
 }
 
 /// Runs the Raft, storage, cache, disk and master key checks. May block on disk I/O.
-fn checks(service: &Service, status: &Status) -> [(&'static str, Health); 5] {
+pub fn checks(service: &Service, status: &Status) -> [(&'static str, Health); 5] {
     let replica = service.replica();
     let space = replica.stats().space;
     [
@@ -143,14 +145,11 @@ pub fn look(service: &Service) -> (HealthSample, Vec<(&'static str, Option<Strin
     let whole = parts.into_iter().map(|(_, level)| level).min().unwrap_or(2);
     let problems = checks.map(|(part, check)| match check {
         Health::Healthy => (part, None),
-        Health::Degraded(problem) | Health::Unhealthy(problem) => (part, Some(problem)),
+        Health::LowSpace(problem) | Health::Degraded(problem) | Health::Unhealthy(problem) => {
+            (part, Some(problem))
+        }
     });
     (HealthSample { whole, parts }, problems.into())
-}
-
-/// Returns the name and status message of each component.
-pub fn parts(service: &Service) -> [(&'static str, String); 5] {
-    checks(service, &service.replica().status()).map(|(part, check)| (part, check.message()))
 }
 
 fn report(service: &Service) -> (StatusCode, Body) {
@@ -284,16 +283,16 @@ fn divergence(replica: &Replica) -> Health {
 fn quota(space: &SpaceStats) -> Health {
     let usage = format!("{} of {} bytes used", space.used_bytes, space.quota_bytes);
     if space.quota_full {
-        return Health::Degraded(format!(
+        return Health::LowSpace(format!(
             "storage quota exceeded, rejecting writes: {usage}; delete entries or raise \
              --storage-quota"
         ));
     }
     match space.full_peer {
         Some(peer) => {
-            Health::Degraded(format!("rejecting writes because node {peer} is out of space"))
+            Health::LowSpace(format!("rejecting writes because node {peer} is out of space"))
         }
-        None if space.quota_near => Health::Degraded(format!("approaching storage quota: {usage}")),
+        None if space.quota_near => Health::LowSpace(format!("approaching storage quota: {usage}")),
         None => Health::Healthy,
     }
 }

@@ -48,7 +48,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         @if health.cluster.includes_backups {
             (table("Backups", ["Node", "Latest backup", "Size", "Last attempt", "Last download"], nodes.iter().map(backup_row)))
         }
-        (table("This node's health checks", ["Component", "Status"], health.components.iter().map(|(component, state)| [text(component), text(state)])))
+        (table("This node's health checks", ["Component", "Status"], health.components.iter().map(|(component, state)| [text(component), text(state.message())])))
     };
     let actions = html! {
         @if refreshes { a.button href=(link(&["cluster"], &[])) { "Stop refreshing" } }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use llm_config_api::health;
+use llm_config_api::health::{Health as Check, checks};
 use llm_config_replica::{Role, Status};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{ClusterHealth, NodeHealth, Usage, UsageLevel};
@@ -17,7 +17,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// This node's view of the cluster, and the health of its local components.
 pub(crate) struct Health {
     pub(crate) cluster: ClusterHealth,
-    pub(crate) components: Vec<(&'static str, String)>,
+    pub(crate) components: Vec<(&'static str, Check)>,
 }
 
 impl Health {
@@ -25,10 +25,11 @@ impl Health {
         let (cluster, service) =
             (call.service.cluster_health(&call.context()).await?, call.service.clone());
         // The health check can block on a slow disk.
-        let check = tokio::task::spawn_blocking(move || health::parts(&service));
+        let check =
+            tokio::task::spawn_blocking(move || checks(&service, &service.replica().status()));
         let components = match tokio::time::timeout(CHECK_TIMEOUT, check).await {
             Ok(parts) => parts.map_err(|error| ServiceError::internal(error.to_string()))?.into(),
-            Err(_) => vec![("storage", "unhealthy: disk is not responding to reads".to_owned())],
+            Err(_) => vec![("storage", Check::Unhealthy("disk is not responding to reads".into()))],
         };
         Ok(Self { cluster, components })
     }
@@ -46,16 +47,14 @@ impl Health {
         let unhealthy = self.components.iter().filter(|(component, state)| match *component {
             "disk" => false,
             "raft" if availability.is_some() => false,
-            "storage" if state.contains("quota") || state.contains("out of space") => {
-                disk.is_none() && quota.is_none()
-            }
-            _ => state != "healthy",
+            _ if matches!(state, Check::LowSpace(_)) => disk.is_none() && quota.is_none(),
+            _ => *state != Check::Healthy,
         });
         let local: Vec<_> = unhealthy
             .map(|(component, state)| Banner {
-                is_critical: state.starts_with("unhealthy"),
+                is_critical: matches!(state, Check::Unhealthy(_)),
                 title: html! { "The " (component) " check is failing on node " (self.cluster.status.node_id) },
-                explanation: text(state),
+                explanation: text(state.message()),
                 actions: html! {},
                 runbook: "operations/runbooks/health-checks#health-messages".into(),
             })
