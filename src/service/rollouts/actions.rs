@@ -11,7 +11,7 @@ use serde_json::Number;
 use serde_json::value::RawValue;
 
 use super::status::{RolloutState, RolloutStatus, no_rollout, plan};
-use super::steps;
+use super::{fingerprint, steps};
 use crate::approvals::stored::Change;
 use crate::core::ATTEMPTS_MAX;
 use crate::error::{Result, ServiceError};
@@ -143,14 +143,13 @@ impl Service {
             let value = JsonValue::parse(&request.value)?;
             let value: &RawValue = serde_json::from_str(value.as_str())
                 .map_err(|error| ServiceError::internal(error.to_string()))?;
-            let fields = ("start", value, &steps, every_seconds, bake_seconds, abort_on, comment);
             let call = Call {
                 stable: stable.clone(),
                 address: address.clone(),
                 actions: &[Action::Read, Action::Write],
                 propose: request.propose.clone(),
                 idempotency_key: request.idempotency_key.clone(),
-                fields: format!("{fields:?} {:?}", request.details),
+                fields: fingerprint::start(&request, value.get(), &steps),
             };
             let build = |current: Option<RolloutStatus>| {
                 std::future::ready(self.check_startable(&stable, &address, current).and_then(
@@ -209,8 +208,6 @@ impl Service {
     ) -> Result<RolloutAnswer> {
         let work = async {
             action.check_fields(&request)?;
-            let UpdateRolloutRequest { id, expected_version, percent, force, comment, .. } =
-                &request;
             let (stable, address) = addresses(&request.target)?;
             let call = Call {
                 stable: stable.clone(),
@@ -218,7 +215,7 @@ impl Service {
                 actions: action.permissions(),
                 propose: request.propose.clone(),
                 idempotency_key: request.idempotency_key.clone(),
-                fields: format!("{:?}", (action, id, expected_version, percent, force, comment)),
+                fields: fingerprint::update(action, &request),
             };
             let (stable, request) = (&stable, &request);
             let build = |current: Option<RolloutStatus>| async move {

@@ -7,6 +7,7 @@
 
 mod actions;
 mod alerts;
+mod fingerprint;
 mod gate;
 mod overview;
 mod scheduler;
