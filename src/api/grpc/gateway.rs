@@ -14,22 +14,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body::Body;
 use http_body_util::Full;
-use llm_config_proto::v1::backup_service_server::{self as backup_server, BackupServiceServer};
-use llm_config_proto::v1::change_service_server::{self as change_server, ChangeServiceServer};
-use llm_config_proto::v1::client_service_server::{self as client_server, ClientServiceServer};
-use llm_config_proto::v1::cluster_service_server::{self as cluster_server, ClusterServiceServer};
-use llm_config_proto::v1::config_service_server::{self as config_server, ConfigServiceServer};
-use llm_config_proto::v1::identity_service_server::{
-    self as identity_server, IdentityServiceServer,
-};
-use llm_config_proto::v1::policy_service_server::{self as policy_server, PolicyServiceServer};
-use llm_config_proto::v1::rollout_service_server::{self as rollout_server, RolloutServiceServer};
-use llm_config_proto::v1::schema_service_server::{self as schema_server, SchemaServiceServer};
-use llm_config_proto::v1::security_service_server::{
-    self as security_server, SecurityServiceServer,
-};
-use llm_config_proto::v1::tenant_service_server::{self as tenant_server, TenantServiceServer};
-use llm_config_proto::v1::upgrade_service_server::{self as upgrade_server, UpgradeServiceServer};
+use llm_config_proto::v1;
 use llm_config_service::Service;
 use llm_config_service::admission::Permit;
 use llm_config_service::clients::REPORT_BYTES_MAX;
@@ -45,22 +30,42 @@ use super::{HealthReporter, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 use crate::guarded_body::{GuardedBody, guard_body};
 use crate::request_id::RequestId;
 
-/// The services that report a health status. The empty name refers to the node as a whole.
-pub(super) const HEALTH_NAMES: [&str; 13] = [
-    "",
-    config_server::SERVICE_NAME,
-    cluster_server::SERVICE_NAME,
-    backup_server::SERVICE_NAME,
-    security_server::SERVICE_NAME,
-    identity_server::SERVICE_NAME,
-    schema_server::SERVICE_NAME,
-    change_server::SERVICE_NAME,
-    client_server::SERVICE_NAME,
-    policy_server::SERVICE_NAME,
-    upgrade_server::SERVICE_NAME,
-    rollout_server::SERVICE_NAME,
-    tenant_server::SERVICE_NAME,
-];
+/// Declares the public services, each with its maximum request size.
+macro_rules! services {
+    ($($module:ident::$server:ident($request_bytes:expr),)*) => {
+        /// The services that report a health status. The empty name refers to the node as a whole.
+        pub(super) const HEALTH_NAMES: &[&str] = &["", $(v1::$module::SERVICE_NAME),*];
+
+        impl Inner {
+            async fn route(&self, request: Request<Full<Bytes>>) -> Response<TonicBody> {
+                unwrap_infallible(match request.uri().path().split('/').nth(1) {
+                    $(Some(v1::$module::SERVICE_NAME) => {
+                        let mut server = v1::$module::$server::from_arc(Arc::clone(&self.handlers))
+                            .max_decoding_message_size($request_bytes)
+                            .max_encoding_message_size(RESPONSE_BYTES_MAX);
+                        server.call(request).await
+                    })*
+                    _ => self.fallback.clone().call(request.map(TonicBody::new)).await,
+                })
+            }
+        }
+    };
+}
+
+services! {
+    config_service_server::ConfigServiceServer(REQUEST_BYTES_MAX),
+    cluster_service_server::ClusterServiceServer(REQUEST_BYTES_MAX),
+    backup_service_server::BackupServiceServer(REQUEST_BYTES_MAX),
+    security_service_server::SecurityServiceServer(REQUEST_BYTES_MAX),
+    identity_service_server::IdentityServiceServer(REQUEST_BYTES_MAX),
+    schema_service_server::SchemaServiceServer(REQUEST_BYTES_MAX),
+    change_service_server::ChangeServiceServer(REQUEST_BYTES_MAX),
+    client_service_server::ClientServiceServer(REQUEST_BYTES_MAX),
+    policy_service_server::PolicyServiceServer(REQUEST_BYTES_MAX),
+    upgrade_service_server::UpgradeServiceServer(REQUEST_BYTES_MAX),
+    rollout_service_server::RolloutServiceServer(REQUEST_BYTES_MAX),
+    tenant_service_server::TenantServiceServer(REPORT_BYTES_MAX),
+}
 
 /// A response that holds an admission permit until its body has been sent.
 pub type Answer = Response<GuardedBody<TonicBody, Option<Permit>>>;
@@ -73,18 +78,7 @@ pub struct Gateway {
 struct Inner {
     service: Service,
     metadata: ResponseMetadata,
-    config: ConfigServiceServer<Handlers>,
-    cluster: ClusterServiceServer<Handlers>,
-    backup: BackupServiceServer<Handlers>,
-    security: SecurityServiceServer<Handlers>,
-    identity: IdentityServiceServer<Handlers>,
-    schema: SchemaServiceServer<Handlers>,
-    change: ChangeServiceServer<Handlers>,
-    client: ClientServiceServer<Handlers>,
-    policy: PolicyServiceServer<Handlers>,
-    upgrade: UpgradeServiceServer<Handlers>,
-    rollout: RolloutServiceServer<Handlers>,
-    tenant: TenantServiceServer<Handlers>,
+    handlers: Arc<Handlers>,
     /// Serves health checks and reflection, and rejects unknown methods.
     fallback: Routes,
 }
@@ -97,37 +91,9 @@ pub fn gateway(service: &Service) -> (Gateway, HealthReporter) {
         // Should be unreachable, since the descriptors are compiled in and covered by a unit test.
         Err(error) => tracing::error!(%error, "failed to enable server reflection"),
     }
-    let handlers = Handlers(service.clone());
     let inner = Inner {
         metadata: ResponseMetadata::new(service.clone()),
-        config: ConfigServiceServer::new(handlers.clone())
-            .max_decoding_message_size(REQUEST_BYTES_MAX)
-            .max_encoding_message_size(RESPONSE_BYTES_MAX),
-        cluster: ClusterServiceServer::new(handlers.clone()),
-        backup: BackupServiceServer::new(handlers.clone()),
-        security: SecurityServiceServer::new(handlers.clone())
-            .max_encoding_message_size(RESPONSE_BYTES_MAX),
-        identity: IdentityServiceServer::new(handlers.clone())
-            .max_encoding_message_size(RESPONSE_BYTES_MAX),
-        schema: SchemaServiceServer::new(handlers.clone())
-            .max_encoding_message_size(RESPONSE_BYTES_MAX),
-        change: ChangeServiceServer::new(handlers.clone())
-            .max_decoding_message_size(REQUEST_BYTES_MAX)
-            .max_encoding_message_size(RESPONSE_BYTES_MAX),
-        client: ClientServiceServer::new(handlers.clone())
-            .max_encoding_message_size(RESPONSE_BYTES_MAX),
-        policy: PolicyServiceServer::new(handlers.clone())
-            .max_decoding_message_size(REQUEST_BYTES_MAX)
-            .max_encoding_message_size(RESPONSE_BYTES_MAX),
-        upgrade: UpgradeServiceServer::new(handlers.clone())
-            .max_decoding_message_size(REQUEST_BYTES_MAX)
-            .max_encoding_message_size(RESPONSE_BYTES_MAX),
-        rollout: RolloutServiceServer::new(handlers.clone())
-            .max_decoding_message_size(REQUEST_BYTES_MAX)
-            .max_encoding_message_size(RESPONSE_BYTES_MAX),
-        tenant: TenantServiceServer::new(handlers.clone())
-            .max_decoding_message_size(REPORT_BYTES_MAX)
-            .max_encoding_message_size(RESPONSE_BYTES_MAX),
+        handlers: Arc::new(Handlers(service.clone())),
         fallback: fallback.prepare(),
         service: service.clone(),
     };
@@ -193,31 +159,6 @@ impl Inner {
         }
         // Watches are limited separately, so they don't hold a permit.
         guard_body(response, (!is_watch).then_some(permit), charge)
-    }
-
-    async fn route(&self, request: Request<Full<Bytes>>) -> Response<TonicBody> {
-        let path = request.uri().path();
-        let service = path.strip_prefix('/').and_then(|path| path.split_once('/'));
-        let result = match service.map(|(service, _)| service) {
-            Some(config_server::SERVICE_NAME) => self.config.clone().call(request).await,
-            Some(cluster_server::SERVICE_NAME) => self.cluster.clone().call(request).await,
-            Some(backup_server::SERVICE_NAME) => self.backup.clone().call(request).await,
-            Some(security_server::SERVICE_NAME) => self.security.clone().call(request).await,
-            Some(identity_server::SERVICE_NAME) => self.identity.clone().call(request).await,
-            Some(schema_server::SERVICE_NAME) => self.schema.clone().call(request).await,
-            Some(change_server::SERVICE_NAME) => self.change.clone().call(request).await,
-            Some(client_server::SERVICE_NAME) => self.client.clone().call(request).await,
-            Some(policy_server::SERVICE_NAME) => self.policy.clone().call(request).await,
-            Some(upgrade_server::SERVICE_NAME) => self.upgrade.clone().call(request).await,
-            Some(rollout_server::SERVICE_NAME) => self.rollout.clone().call(request).await,
-            Some(tenant_server::SERVICE_NAME) => self.tenant.clone().call(request).await,
-            _ => {
-                return unwrap_infallible(
-                    self.fallback.clone().call(request.map(TonicBody::new)).await,
-                );
-            }
-        };
-        unwrap_infallible(result)
     }
 }
 
