@@ -2,15 +2,14 @@
 
 use std::future::IntoFuture;
 
-use crate::client::{Client, Effect, RESPONSE_BYTES_MAX};
+use crate::client::{Client, Effect};
 use crate::environment::Environment;
 use crate::error::Error;
-use crate::link::Link;
 use crate::namespace::Namespace;
 use crate::newer_calls::newer_calls;
 use crate::pages::Pages;
 use crate::reads::CallFuture;
-use crate::v1::change_service_client::ChangeServiceClient;
+use crate::services::changes;
 use crate::v1::txn_op::Op;
 use crate::v1::{self, Change};
 
@@ -29,10 +28,6 @@ impl Client {
         /// Resolves a namespace as if a proposal had been applied.
         read(Effect::Read) preview(PreviewRequest) -> ResolveResponse;
     }
-}
-
-fn changes(link: Link) -> ChangeServiceClient<Link> {
-    ChangeServiceClient::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 /// Converts a transaction into a proposal, scoped to the namespace and environment of the first

@@ -1,10 +1,9 @@
 //! Role bindings, users and logins. Nodes that predate these calls reject them with `UNIMPLEMENTED`.
 
-use crate::client::{Client, Effect, RESPONSE_BYTES_MAX, calls};
+use crate::client::{Client, Effect, calls};
 use crate::error::Error;
-use crate::link::Link;
+use crate::services::identity;
 use crate::v1;
-use crate::v1::identity_service_client::IdentityServiceClient;
 
 impl Client {
     calls! {
@@ -36,8 +35,4 @@ impl Client {
         /// Returns the console page that authorizes `llm-config login`. Needs no token.
         get_login_url(GetLoginUrlRequest) -> GetLoginUrlResponse;
     }
-}
-
-fn identity(channel: Link) -> IdentityServiceClient<Link> {
-    IdentityServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }

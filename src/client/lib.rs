@@ -68,6 +68,7 @@ mod retry;
 mod rollouts;
 mod schemas;
 mod security;
+mod services;
 mod tls;
 mod token;
 mod transaction;

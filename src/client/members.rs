@@ -2,11 +2,9 @@
 
 use crate::client::{Client, Effect, calls};
 use crate::error::Error;
-use crate::link::Link;
 use crate::newer_calls::newer_calls;
+use crate::services::{cluster, upgrades};
 use crate::v1;
-use crate::v1::cluster_service_client::ClusterServiceClient;
-use crate::v1::upgrade_service_client::UpgradeServiceClient;
 
 impl Client {
     /// Returns the cluster status as seen by the responding node.
@@ -65,12 +63,4 @@ impl Client {
         /// until the state is `finalized`.
         call(Effect::Change) finalize_upgrade(FinalizeUpgradeRequest) -> Upgrade;
     }
-}
-
-fn cluster(channel: Link) -> ClusterServiceClient<Link> {
-    ClusterServiceClient::new(channel)
-}
-
-fn upgrades(channel: Link) -> UpgradeServiceClient<Link> {
-    UpgradeServiceClient::new(channel)
 }

@@ -1,11 +1,10 @@
 //! Approval policies, which protect an environment from direct writes.
 
-use crate::client::{Client, Effect, RESPONSE_BYTES_MAX};
+use crate::client::{Client, Effect};
 use crate::error::Error;
-use crate::link::Link;
 use crate::newer_calls::newer_calls;
+use crate::services::policies;
 use crate::v1;
-use crate::v1::policy_service_client::PolicyServiceClient;
 
 impl Client {
     newer_calls! {
@@ -19,8 +18,4 @@ impl Client {
         /// Lists the policies of the namespaces that the caller can read.
         read(Effect::Read) list_policies(ListPoliciesRequest) -> ListPoliciesResponse;
     }
-}
-
-fn policies(link: Link) -> PolicyServiceClient<Link> {
-    PolicyServiceClient::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }

@@ -12,12 +12,12 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::client::{Client, Effect, RESPONSE_BYTES_MAX};
+use crate::client::{Client, Effect};
 use crate::error::Error;
 use crate::link::Link;
 use crate::retry::Failure;
+use crate::services::clients;
 use crate::v1;
-use crate::v1::client_service_client::ClientServiceClient;
 use crate::v1::tenant_service_client::TenantServiceClient;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,10 +45,6 @@ impl Client {
         let attempt = |link, request| async move { clients(link).list_clients(request).await };
         Ok(self.read(&Effect::Read, request, attempt).await?.into_inner())
     }
-}
-
-fn clients(link: Link) -> ClientServiceClient<Link> {
-    ClientServiceClient::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 async fn send(

@@ -1,11 +1,10 @@
 //! Rollouts: workflows that serve a candidate value to a growing percentage of users.
 
-use crate::client::{Client, Effect, RESPONSE_BYTES_MAX};
+use crate::client::{Client, Effect};
 use crate::error::Error;
-use crate::link::Link;
 use crate::newer_calls::newer_calls;
+use crate::services::rollouts;
 use crate::v1;
-use crate::v1::rollout_service_client::RolloutServiceClient;
 
 impl Client {
     newer_calls! {
@@ -33,8 +32,4 @@ impl Client {
         /// Returns all users to the stable value and ends the rollout.
         write() abort_rollout(UpdateRolloutRequest) -> RolloutResponse;
     }
-}
-
-fn rollouts(link: Link) -> RolloutServiceClient<Link> {
-    RolloutServiceClient::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }

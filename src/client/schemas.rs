@@ -1,9 +1,8 @@
 //! Schema management.
 
-use crate::client::{Client, Effect, RESPONSE_BYTES_MAX, calls, linearizable};
+use crate::client::{Client, Effect, calls, linearizable};
 use crate::error::Error;
-use crate::link::Link;
-use crate::v1::schema_service_client::SchemaServiceClient;
+use crate::services::schemas;
 use crate::v1::{self, Consistency, ReadOptions};
 
 impl Client {
@@ -49,8 +48,4 @@ impl Client {
             read.is_some_and(|read| read.consistency() != Consistency::Unspecified);
         if has_consistency || !self.has_session() { read } else { Some(linearizable(read)) }
     }
-}
-
-fn schemas(channel: Link) -> SchemaServiceClient<Link> {
-    SchemaServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }

@@ -1,12 +1,11 @@
 //! Tokens, roles, bans, the audit log and encryption keys. These writes are safe to retry without
 //! an idempotency key.
 
-use crate::client::{Client, Effect, RESPONSE_BYTES_MAX, calls};
+use crate::client::{Client, Effect, calls};
 use crate::error::Error;
-use crate::link::Link;
 use crate::newer_calls::newer_calls;
+use crate::services::security;
 use crate::v1;
-use crate::v1::security_service_client::SecurityServiceClient;
 
 impl Client {
     calls! {
@@ -87,8 +86,4 @@ impl Client {
         /// Fetches a page of the audit log.
         list_audit(ListAuditRequest) -> ListAuditResponse;
     }
-}
-
-fn security(channel: Link) -> SecurityServiceClient<Link> {
-    SecurityServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }

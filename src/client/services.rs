@@ -1,0 +1,25 @@
+//! Creates the generated gRPC clients.
+
+use crate::client::RESPONSE_BYTES_MAX;
+use crate::link::Link;
+use crate::v1;
+
+macro_rules! services {
+    ($($name:ident: $module:ident::$client:ident,)*) => {$(
+        pub(crate) fn $name(link: Link) -> v1::$module::$client<Link> {
+            v1::$module::$client::new(link).max_decoding_message_size(RESPONSE_BYTES_MAX)
+        }
+    )*};
+}
+
+services! {
+    changes: change_service_client::ChangeServiceClient,
+    clients: client_service_client::ClientServiceClient,
+    cluster: cluster_service_client::ClusterServiceClient,
+    identity: identity_service_client::IdentityServiceClient,
+    policies: policy_service_client::PolicyServiceClient,
+    rollouts: rollout_service_client::RolloutServiceClient,
+    schemas: schema_service_client::SchemaServiceClient,
+    security: security_service_client::SecurityServiceClient,
+    upgrades: upgrade_service_client::UpgradeServiceClient,
+}
