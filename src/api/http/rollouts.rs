@@ -152,80 +152,46 @@ pub(super) async fn start(call: Call<EnvOnly>, headers: Headers, body: JsonBody)
     Ok(write_response(call.service.start_rollout(&call.context(), request).await?))
 }
 
-/// Advance a rollout
-///
-/// Raises the percentage. Requires the `read` and `write` permissions.
-#[utoipa::path(
-    post, path = "/api/v1/rollouts/{ns}/{key}/advance", tag = "rollouts", operation_id = "advanceRollout",
-    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
-    request_body = Option<UpdateRolloutBody>,
-    responses((status = 200, description = "The rollout or proposal", body = RolloutResult), WriteErrors)
-)]
-pub(super) async fn advance(
-    call: Call<EnvOnly>,
-    headers: Headers,
-    body: JsonBody,
-) -> HandlerResult {
-    update(RolloutAction::Advance, call, headers, body).await
+/// Declares a handler for each action, with its route, operation ID and response description.
+macro_rules! actions {
+    ($($(#[doc = $doc:tt])* $name:ident: $action:ident, $path:tt, $id:tt, $result:tt;)*) => {$(
+        $(#[doc = $doc])*
+        #[utoipa::path(
+            post, path = $path, tag = "rollouts", operation_id = $id,
+            params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
+            request_body = Option<UpdateRolloutBody>,
+            responses((status = 200, description = $result, body = RolloutResult), WriteErrors)
+        )]
+        pub(super) async fn $name(call: Call<EnvOnly>, headers: Headers, body: JsonBody) -> HandlerResult {
+            update(RolloutAction::$action, call, headers, body).await
+        }
+    )*};
 }
 
-/// Pause a rollout
-///
-/// Stops the timed steps. Users who have the candidate keep it. Requires the `read` and `write`
-/// permissions.
-#[utoipa::path(
-    post, path = "/api/v1/rollouts/{ns}/{key}/pause", tag = "rollouts", operation_id = "pauseRollout",
-    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
-    request_body = Option<UpdateRolloutBody>,
-    responses((status = 200, description = "The rollout", body = RolloutResult), WriteErrors)
-)]
-pub(super) async fn pause(call: Call<EnvOnly>, headers: Headers, body: JsonBody) -> HandlerResult {
-    update(RolloutAction::Pause, call, headers, body).await
-}
-
-/// Resume a rollout
-///
-/// Resumes a paused rollout on top of the current stable value, and restarts the timer of the
-/// current step. Requires the `read` and `write` permissions.
-#[utoipa::path(
-    post, path = "/api/v1/rollouts/{ns}/{key}/resume", tag = "rollouts", operation_id = "resumeRollout",
-    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
-    request_body = Option<UpdateRolloutBody>,
-    responses((status = 200, description = "The rollout", body = RolloutResult), WriteErrors)
-)]
-pub(super) async fn resume(call: Call<EnvOnly>, headers: Headers, body: JsonBody) -> HandlerResult {
-    update(RolloutAction::Resume, call, headers, body).await
-}
-
-/// Promote a rollout
-///
-/// Writes the candidate to the entry and ends the rollout. Requires the `read`, `write` and
-/// `delete` permissions.
-#[utoipa::path(
-    post, path = "/api/v1/rollouts/{ns}/{key}/promote", tag = "rollouts", operation_id = "promoteRollout",
-    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
-    request_body = Option<UpdateRolloutBody>,
-    responses((status = 200, description = "The rollout or proposal", body = RolloutResult), WriteErrors)
-)]
-pub(super) async fn promote(
-    call: Call<EnvOnly>,
-    headers: Headers,
-    body: JsonBody,
-) -> HandlerResult {
-    update(RolloutAction::Promote, call, headers, body).await
-}
-
-/// Abort a rollout
-///
-/// Returns all users to the stable value and ends the rollout. Requires the `abort` permission.
-#[utoipa::path(
-    post, path = "/api/v1/rollouts/{ns}/{key}/abort", tag = "rollouts", operation_id = "abortRollout",
-    params(KeyPath, IdempotencyKey, Bypass, EnvOnly),
-    request_body = Option<UpdateRolloutBody>,
-    responses((status = 200, description = "The rollout or proposal", body = RolloutResult), WriteErrors)
-)]
-pub(super) async fn abort(call: Call<EnvOnly>, headers: Headers, body: JsonBody) -> HandlerResult {
-    update(RolloutAction::Abort, call, headers, body).await
+actions! {
+    /// Advance a rollout
+    ///
+    /// Raises the percentage. Requires the `read` and `write` permissions.
+    advance: Advance, "/api/v1/rollouts/{ns}/{key}/advance", "advanceRollout", "The rollout or proposal";
+    /// Pause a rollout
+    ///
+    /// Stops the timed steps. Users who have the candidate keep it. Requires the `read` and `write`
+    /// permissions.
+    pause: Pause, "/api/v1/rollouts/{ns}/{key}/pause", "pauseRollout", "The rollout";
+    /// Resume a rollout
+    ///
+    /// Resumes a paused rollout on top of the current stable value, and restarts the timer of the
+    /// current step. Requires the `read` and `write` permissions.
+    resume: Resume, "/api/v1/rollouts/{ns}/{key}/resume", "resumeRollout", "The rollout";
+    /// Promote a rollout
+    ///
+    /// Writes the candidate to the entry and ends the rollout. Requires the `read`, `write` and
+    /// `delete` permissions.
+    promote: Promote, "/api/v1/rollouts/{ns}/{key}/promote", "promoteRollout", "The rollout or proposal";
+    /// Abort a rollout
+    ///
+    /// Returns all users to the stable value and ends the rollout. Requires the `abort` permission.
+    abort: Abort, "/api/v1/rollouts/{ns}/{key}/abort", "abortRollout", "The rollout or proposal";
 }
 
 async fn update(
