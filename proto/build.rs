@@ -18,6 +18,19 @@ const FILES: [&str; 13] = [
     "llmconfig/internal/v1/raft.proto",
 ];
 
+/// Generates default methods for public services, so that a new RPC doesn't break a user's test
+/// server. Streaming services are excluded, because default methods would remove their stream types.
+struct Services;
+
+impl prost_build::ServiceGenerator for Services {
+    fn generate(&mut self, service: prost_build::Service, output: &mut String) {
+        let has_defaults = service.methods.iter().all(|method| !method.server_streaming)
+            && service.package == "llmconfig.v1";
+        let builder = tonic_prost_build::configure().generate_default_stubs(has_defaults);
+        builder.service_generator().generate(service, output);
+    }
+}
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     for file in FILES {
         println!("cargo:rerun-if-changed={file}");
@@ -25,8 +38,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(FILES, ["."])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), prost::Message::encode_to_vec(&descriptors))?;
-    tonic_prost_build::configure()
-        .bytes(".")
+    prost_build::Config::new()
+        .service_generator(Box::new(Services))
+        .bytes(["."])
         // This message contains a bearer token, which must never be logged.
         .skip_debug([".llmconfig.v1.CreateTokenResponse"])
         .compile_fds(descriptors)?;
