@@ -35,12 +35,14 @@ pub(crate) fn rejection(error: &anyhow::Error) -> Option<&Rejection> {
 
 /// Explains the error if the server is too old for `feature`.
 pub(crate) fn needs_upgrade(error: anyhow::Error, feature: &str) -> anyhow::Error {
-    match rejection(&error) {
-        Some(rejection) if rejection.code == "UNIMPLEMENTED" => error.context(format!(
-            "this server version does not support {feature}; upgrade the cluster"
-        )),
-        _ => error,
+    if !is_unimplemented(&error) {
+        return error;
     }
+    error.context(format!("this server version does not support {feature}; upgrade the cluster"))
+}
+
+pub(crate) fn is_unimplemented(error: &anyhow::Error) -> bool {
+    rejection(error).is_some_and(|rejection| rejection.code == "UNIMPLEMENTED")
 }
 
 pub(crate) fn violations(error: &anyhow::Error) -> &[Violation] {

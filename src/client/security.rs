@@ -54,6 +54,14 @@ impl Client {
         call(Effect::LeaderRead) get_key_status(GetKeyStatusRequest) -> GetKeyStatusResponse;
     }
 
+    newer_calls! {
+        security, "paged token and role lists";
+        /// Fetches a page of tokens, sorted by name.
+        call(Effect::LeaderRead) list_token_page(NamePageRequest) -> TokenPage;
+        /// Fetches a page of roles, sorted by name.
+        call(Effect::LeaderRead) list_role_page(NamePageRequest) -> RolePage;
+    }
+
     // Read from the leader to get the latest state.
     calls! {
         call(Effect::LeaderRead) security;

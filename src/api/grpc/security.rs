@@ -44,6 +44,15 @@ impl SecurityService for Handlers {
         Ok(Response::new(v1::ListTokensResponse { items }))
     }
 
+    async fn list_token_page(&self, request: Request<v1::NamePageRequest>) -> Reply<v1::TokenPage> {
+        let (context, message) = self.open(request)?;
+        let page = self.ok(options::page(message.limit, message.cursor, None))?;
+        let page = self.ok(self.0.token_page(&context, &message.prefix, page).await)?;
+        let items = page.items.into_iter().map(convert::token).collect();
+        let next_cursor = page.next_cursor.unwrap_or_default();
+        Ok(Response::new(v1::TokenPage { items, next_cursor, revision: page.revision }))
+    }
+
     async fn revoke_token(
         &self,
         request: Request<v1::RevokeTokenRequest>,
@@ -79,6 +88,15 @@ impl SecurityService for Handlers {
         let list = self.ok(self.0.roles(&context).await)?;
         let items = list.into_iter().map(convert::role).collect();
         Ok(Response::new(v1::ListRolesResponse { items }))
+    }
+
+    async fn list_role_page(&self, request: Request<v1::NamePageRequest>) -> Reply<v1::RolePage> {
+        let (context, message) = self.open(request)?;
+        let page = self.ok(options::page(message.limit, message.cursor, None))?;
+        let page = self.ok(self.0.role_page(&context, &message.prefix, page).await)?;
+        let items = page.items.into_iter().map(convert::role).collect();
+        let next_cursor = page.next_cursor.unwrap_or_default();
+        Ok(Response::new(v1::RolePage { items, next_cursor, revision: page.revision }))
     }
 
     async fn delete_role(

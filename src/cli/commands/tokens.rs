@@ -7,17 +7,18 @@ use llm_config_client::v1;
 
 use crate::args::{CreateToken, Format, Tokens};
 use crate::commands::roles;
-use crate::error::{Usage, needs_upgrade};
+use crate::error::{Usage, is_unimplemented, needs_upgrade};
 use crate::output::view::views;
 use crate::output::{self, cell, or_all, or_dash, table};
-use crate::session::Session;
+use crate::session::{Session, pagination};
+
+const PAGE_LIMIT: u32 = 1_000;
 
 pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()> {
     match command {
         Tokens::Create(args) => create(session, args).await,
         Tokens::List => {
-            let response = session.client.list_tokens(v1::ListTokensRequest {}).await?;
-            let tokens: Vec<TokenView> = views(response.items);
+            let tokens: Vec<TokenView> = views(list(session).await?);
             session.output.print(&tokens, |tokens| tokens_table(tokens))
         }
         Tokens::Revoke { id, force } => {
@@ -37,12 +38,28 @@ pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()
     }
 }
 
+/// Lists all tokens, sorted by ID.
+async fn list(session: &Session) -> anyhow::Result<Vec<v1::Token>> {
+    let pages = pagination::all(async |cursor| {
+        let request = v1::NamePageRequest { prefix: String::new(), limit: PAGE_LIMIT, cursor };
+        let page = session.client.list_token_page(request).await?;
+        Ok((page.items, page.next_cursor))
+    });
+    let mut tokens = match pages.await {
+        Err(error) if is_unimplemented(&error) => {
+            session.client.list_tokens(v1::ListTokensRequest {}).await?.items
+        }
+        result => result?,
+    };
+    tokens.sort_by(|a, b| a.id.cmp(&b.id));
+    Ok(tokens)
+}
+
 /// Returns the user that a token was created for with `--subject`. A slow lookup is abandoned, because
 /// a revocation can be urgent.
 async fn subject(session: &Session, id: &str) -> Option<String> {
-    let list = session.client.list_tokens(v1::ListTokensRequest {});
     let tokens =
-        tokio::time::timeout(std::time::Duration::from_secs(2), list).await.ok()?.ok()?.items;
+        tokio::time::timeout(std::time::Duration::from_secs(2), list(session)).await.ok()?.ok()?;
     TokenView::from(tokens.into_iter().find(|token| token.id == id)?).subject
 }
 

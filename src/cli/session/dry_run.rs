@@ -6,7 +6,7 @@ use llm_config_client::v1::txn_op::{Op, Set};
 use llm_config_client::{Client, v1};
 use serde::Serialize;
 
-use crate::error::at_path;
+use crate::error::{at_path, is_unimplemented};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Finding {
@@ -53,13 +53,6 @@ pub(crate) async fn validate(client: &Client, request: v1::TxnRequest) -> anyhow
         say!("note: an approval policy applies, so this write may require --propose or --bypass");
     }
     Ok(())
-}
-
-/// Returns true if the server is too old to support the RPC.
-fn is_unimplemented(error: &anyhow::Error) -> bool {
-    let error = error.downcast_ref::<llm_config_client::Error>();
-    let rejection = error.and_then(llm_config_client::Error::rejection);
-    rejection.is_some_and(|rejection| rejection.code == "UNIMPLEMENTED")
 }
 
 pub(crate) fn set(

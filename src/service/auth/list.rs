@@ -46,6 +46,7 @@ impl Service {
         prefix: &str,
         page: PageOptions,
     ) -> Result<Listed<Token>> {
+        self.try_catch_up(context).await;
         let result = self.authorize_tokens(context).await.and_then(|user| {
             self.index_page("tokens", prefix, &page, |index, at| index.token_page(user, prefix, at))
         });
@@ -94,6 +95,7 @@ impl Service {
         prefix: &str,
         page: PageOptions,
     ) -> Result<Listed<Role>> {
+        self.try_catch_up(context).await;
         self.admin_page(context, "roles", prefix, page, |index, at| index.role_page(prefix, at))
             .await
     }

@@ -318,3 +318,29 @@ async fn bans_and_unbans_address_after_auth_failures() {
     admin.lift_ban(v1::LiftBanRequest { ip: bans[0].ip.clone() }).await.unwrap();
     assert_eq!(reason(&banned_admin.get(get("k")).await.unwrap_err()), "NOT_FOUND");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pages_tokens_and_roles_by_name() {
+    let node = secured().await;
+    for name in ["ci-c", "ci-a", "other", "ci-b"] {
+        token(&node, with_roles(name, &["viewer"])).await;
+    }
+    let mut admin = SecurityServiceClient::new(with_token(&node, ROOT));
+    let page = |prefix: &str, limit, cursor: &str| v1::NamePageRequest {
+        prefix: prefix.into(),
+        limit,
+        cursor: cursor.into(),
+    };
+    let first = ok(admin.list_token_page(page("ci-", 2, ""))).await;
+    let last = ok(admin.list_token_page(page("ci-", 2, &first.next_cursor))).await;
+    let names: Vec<_> = first.items.iter().chain(&last.items).map(|token| &token.name).collect();
+    assert_eq!(names, ["ci-a", "ci-b", "ci-c"]);
+    assert_eq!((first.items.len(), last.next_cursor.as_str()), (2, ""));
+
+    let foreign_cursor = admin.list_role_page(page("ci-", 2, &first.next_cursor)).await;
+    assert_eq!(reason(&foreign_cursor.unwrap_err()), "INVALID_ARGUMENT");
+    let first = ok(admin.list_role_page(page("", 1, ""))).await;
+    let rest = ok(admin.list_role_page(page("", 0, &first.next_cursor))).await;
+    let all = ok(admin.list_roles(v1::ListRolesRequest {})).await;
+    assert_eq!([first.items, rest.items].concat(), all.items);
+}

@@ -256,10 +256,12 @@ fn grpc_probes() -> Vec<Probe> {
         "SecurityService/CreateToken": CreateTokenRequest(name: "created", roles: ["viewer".into()]);
         "SecurityService/CreateSubjectToken": CreateSubjectTokenRequest(subject: "ada",
             token: message!(CreateTokenRequest, name: "ada", roles: ["viewer".into()]));
+        "SecurityService/ListTokenPage": NamePageRequest();
         "SecurityService/ListTokens": ListTokensRequest();
         "SecurityService/RevokeToken": RevokeTokenRequest(id: "unknown");
         "SecurityService/PutRole": PutRoleRequest(role: role());
         "SecurityService/GetRole": GetRoleRequest(name: "viewer");
+        "SecurityService/ListRolePage": NamePageRequest();
         "SecurityService/ListRoles": ListRolesRequest();
         "SecurityService/DeleteRole": DeleteRoleRequest(name: "unknown");
         "SecurityService/WhoAmI": WhoAmIRequest();
