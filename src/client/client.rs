@@ -129,6 +129,11 @@ fields! {
     SetRequest DeleteRequest RollbackRequest TxnRequest PutSchemaRequest DeleteSchemaRequest
     ProposeRequest DecideRequest StartRolloutRequest UpdateRolloutRequest SetPolicyRequest DeletePolicyRequest
 }
+impl Write for v1::StartRolloutWithDetailsRequest {
+    fn key(&mut self) -> &mut String {
+        self.rollout.get_or_insert_default().key()
+    }
+}
 
 /// Generates methods that return the raw response message.
 macro_rules! calls {

@@ -32,4 +32,10 @@ impl Client {
         /// Returns all users to the stable value and ends the rollout.
         write() abort_rollout(UpdateRolloutRequest) -> RolloutResponse;
     }
+
+    newer_calls! {
+        rollouts, "rollout descriptions and tags";
+        /// Starts a rollout whose promotion also replaces the entry's description and tags.
+        write() start_rollout_with_details(StartRolloutWithDetailsRequest) -> RolloutResponse;
+    }
 }

@@ -24,7 +24,8 @@ impl Details {
         self.strings().map(str::len).sum::<usize>() + 8 * self.tags.len()
     }
 
-    pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
+    /// Checks the limits on the description and tags.
+    pub fn validate(&self) -> Result<(), InvalidArgument> {
         let Self { description, tags } = self;
         check_text("description", description, limits::DESCRIPTION_BYTES_MAX)?;
         if tags.len() > limits::TAGS_MAX {

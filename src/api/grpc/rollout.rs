@@ -1,5 +1,6 @@
 //! `llmconfig.v1.RolloutService`.
 
+use llm_config_domain::Details;
 use llm_config_proto::v1;
 use llm_config_proto::v1::rollout_service_server::RolloutService;
 use llm_config_service::{ListRolloutsRequest, RolloutAction};
@@ -21,6 +22,16 @@ impl RolloutService for Handlers {
         let (context, message) = self.open(request)?;
         let result = self.0.start_rollout(&context, start_request(message)).await;
         Ok(Response::new(response(self.ok(result)?)))
+    }
+
+    async fn start_rollout_with_details(
+        &self,
+        request: Request<v1::StartRolloutWithDetailsRequest>,
+    ) -> Reply<v1::RolloutResponse> {
+        let (context, message) = self.open(request)?;
+        let mut request = start_request(message.rollout.unwrap_or_default());
+        request.details = Details { description: message.description, tags: message.tags };
+        Ok(Response::new(response(self.ok(self.0.start_rollout(&context, request).await)?)))
     }
 
     async fn get_rollout(&self, request: Request<v1::GetRolloutRequest>) -> Reply<v1::Rollout> {

@@ -49,6 +49,10 @@ pub(super) struct StartRolloutBody<'a> {
     bake_seconds: Option<u64>,
     /// The rollout is aborted when a firing alert has all the labels in any of these sets.
     abort_on: Option<Vec<BTreeMap<String, String>>>,
+    /// If this or `tags` is not empty, the promotion replaces the entry's description and tags.
+    description: Option<String>,
+    /// The entry's tags after the promotion.
+    tags: Option<Vec<String>>,
     /// The reason for the rollout.
     comment: Option<String>,
     /// If set, creates a proposal with this reason instead. Requires the `read` and `propose`
@@ -144,7 +148,10 @@ pub(super) async fn start(call: Call<EnvOnly>, headers: Headers, body: JsonBody)
         every_seconds: input.every_seconds,
         bake_seconds: input.bake_seconds,
         abort_on: input.abort_on.unwrap_or_default(),
-        details: Details::default(),
+        details: Details {
+            description: input.description.unwrap_or_default(),
+            tags: input.tags.unwrap_or_default(),
+        },
         comment: input.comment.unwrap_or_default(),
         propose: input.propose,
         idempotency_key: headers.idempotency_key()?,

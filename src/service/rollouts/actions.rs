@@ -129,6 +129,7 @@ impl Service {
                 target, every_seconds, bake_seconds, abort_on, comment, ..
             } = &request;
             let (stable, address) = addresses(target)?;
+            request.details.validate()?;
             let steps = rising_steps(&request.steps)?;
             for (field, seconds) in
                 [("every_seconds", every_seconds), ("bake_seconds", bake_seconds)]

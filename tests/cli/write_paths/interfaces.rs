@@ -142,6 +142,11 @@ async fn rpc(client: &Client, name: &str, namespace: &str, key: String) -> Resul
             .start_rollout(request!(StartRolloutRequest, key: key, value: "9"))
             .await
             .map(drop),
+        "StartRolloutWithDetails" => {
+            let rollout = Some(request!(StartRolloutRequest, key: key, value: "9"));
+            let request = v1::StartRolloutWithDetailsRequest { rollout, ..Default::default() };
+            client.start_rollout_with_details(request).await.map(drop)
+        }
         "AdvanceRollout" => client.advance_rollout(update).await.map(drop),
         "PauseRollout" => client.pause_rollout(update).await.map(drop),
         "ResumeRollout" => client.resume_rollout(update).await.map(drop),

@@ -127,3 +127,18 @@ async fn reads_and_watches_include_rollout_id() {
         assert_eq!((entry.version, entry.rollout_id), (2, 1));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn promotion_applies_description_and_tags() {
+    let (_node, mut configs, mut client) = connect().await;
+    let request = v1::StartRolloutWithDetailsRequest {
+        rollout: Some(start()),
+        description: "Larger".into(),
+        tags: vec!["costly".into()],
+    };
+    ok(client.start_rollout_with_details(request.clone())).await;
+    ok(client.promote_rollout(update())).await;
+    let get = v1::GetRequest { environment: "edge".into(), ..get("model") };
+    let entry = ok(configs.get(get)).await.entry.unwrap();
+    assert_eq!((entry.description, entry.tags), (request.description, request.tags));
+}

@@ -369,3 +369,17 @@ async fn webhook_does_not_hide_key_named_alerts() {
     has(&started["rollout"], json!({"key": "alerts"}));
     assert_eq!(shop.get(path).await.expect(200), started["rollout"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn promotion_applies_description_and_tags() {
+    let node = single_node().await;
+    node.wait_until_upgraded().await;
+    node.create("app/model", "base", json!("small")).await;
+    let candidate = json!({"value": "large", "description": "Larger", "tags": ["costly"]});
+    let oversized = merged(candidate.clone(), &json!({"description": "x".repeat(100_000)}));
+    let response = node.post("/api/v1/rollouts/app/model/start", oversized).await;
+    assert_eq!(response.problem(400, "INVALID_ARGUMENT")["field"], "description");
+    node.post("/api/v1/rollouts/app/model/start", &candidate).await.expect(200);
+    node.post("/api/v1/rollouts/app/model/promote", "").await.expect(200);
+    has(&node.get("/api/v1/configs/app/model").await.expect(200), candidate);
+}

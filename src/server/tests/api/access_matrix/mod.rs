@@ -198,6 +198,8 @@ fn grpc_probes() -> Vec<Probe> {
         "RolloutService/GetRollout": GetRolloutRequest(namespace: ns, environment: env, key: KEY);
         "RolloutService/StartRollout":
             StartRolloutRequest(namespace: ns, environment: env, key: KEY, value: "1");
+        "RolloutService/StartRolloutWithDetails": StartRolloutWithDetailsRequest(rollout:
+            message!(StartRolloutRequest, namespace: ns, environment: env, key: KEY, value: "1"));
         "RolloutService/AdvanceRollout":
             UpdateRolloutRequest(namespace: ns, environment: env, key: KEY, id: UNKNOWN);
         "RolloutService/PauseRollout":
