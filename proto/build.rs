@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "llmconfig/v1/config.proto",
     "llmconfig/v1/change.proto",
     "llmconfig/v1/client.proto",
@@ -13,6 +13,7 @@ const FILES: [&str; 13] = [
     "llmconfig/v1/security.proto",
     "llmconfig/v1/identity.proto",
     "llmconfig/v1/schema.proto",
+    "llmconfig/v1/search.proto",
     "llmconfig/v1/tenant.proto",
     "llmconfig/v1/upgrade.proto",
     "llmconfig/internal/v1/raft.proto",

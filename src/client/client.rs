@@ -13,9 +13,11 @@ use crate::connect_error::describe_hangup;
 use crate::discovery::Discovery;
 use crate::error::{Error, Rejection};
 use crate::link::Link;
+use crate::newer_calls::newer_calls;
 use crate::nodes::Nodes;
 use crate::options::Options;
 use crate::retry::{Failure, backoff, classify};
+use crate::services::search;
 use crate::token::{Bearer, Credential, Retry};
 use crate::v1::cluster_service_client::ClusterServiceClient;
 use crate::v1::config_service_client::ConfigServiceClient;
@@ -118,6 +120,7 @@ fields! {
     GetRequest ListRequest ListNamespacesRequest HistoryRequest DiffRequest ResolveRequest ExportRequest
     GetSchemaRequest ListSchemasRequest ListAuditRequest GetChangeRequest ListChangesRequest ListClientsRequest
     GetRolloutRequest ListRolloutsRequest GetEffectivePolicyRequest ListPoliciesRequest ListTenantEntriesRequest
+    SearchRequest
 }
 impl Read for v1::PreviewRequest {
     fn options(&mut self) -> &mut Option<ReadOptions> {
@@ -272,6 +275,13 @@ impl Client {
         let attempt = |channel, request| async move { config(channel).get(request).await };
         let response = self.read(&Effect::Read, request, attempt).await?;
         self.seen_entry(response.into_inner().entry)
+    }
+
+    newer_calls! {
+        search, "search";
+        /// Searches the entries that the caller can read. Continue until `next_cursor` is empty,
+        /// even after an empty page.
+        read(Effect::Read) search(SearchRequest) -> ListResponse;
     }
 
     calls! {

@@ -20,6 +20,7 @@ services! {
     policies: policy_service_client::PolicyServiceClient,
     rollouts: rollout_service_client::RolloutServiceClient,
     schemas: schema_service_client::SchemaServiceClient,
+    search: search_service_client::SearchServiceClient,
     security: security_service_client::SecurityServiceClient,
     upgrades: upgrade_service_client::UpgradeServiceClient,
 }

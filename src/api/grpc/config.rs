@@ -1,16 +1,18 @@
-//! `llmconfig.v1.ConfigService`.
+//! `llmconfig.v1.ConfigService` and `SearchService`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::BoxStream;
+use llm_config_domain::Entry;
 use llm_config_proto::v1;
 use llm_config_proto::v1::config_service_server::ConfigService;
+use llm_config_proto::v1::search_service_server::SearchService;
 use llm_config_service::error::Result;
 use llm_config_service::watch::Watcher;
 use llm_config_service::{
     DeleteRequest, DiffRequest, Export, ExportRequest, GetRequest, HistoryRequest, ListRequest,
-    NamespacesRequest, RollbackRequest, TxnRequest,
+    Listed, NamespacesRequest, RollbackRequest, SearchRequest, TxnRequest,
 };
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +27,29 @@ use crate::shared_body::{Encoder, encoding_error};
 /// Requests brief watch events. Sent as metadata because adding a message field would break code
 /// that constructs the generated struct.
 const BRIEF: &str = "x-config-brief";
+
+impl Handlers {
+    fn entry_page(&self, result: Result<Listed<Entry>>) -> Reply<v1::ListResponse> {
+        let result = self.ok(result)?;
+        let message = v1::ListResponse {
+            items: result.items.into_iter().map(convert::entry).collect(),
+            next_cursor: result.next_cursor.unwrap_or_default(),
+            revision: result.revision,
+        };
+        self.large_read(message, result.revision)
+    }
+}
+
+#[tonic::async_trait]
+impl SearchService for Handlers {
+    async fn search(&self, request: Request<v1::SearchRequest>) -> Reply<v1::ListResponse> {
+        let (context, message) = self.open(request)?;
+        let v1::SearchRequest { query, namespace_prefix, environment, deleted, .. } = message;
+        let page = self.ok(options::page(message.limit, message.cursor, message.read))?;
+        let request = SearchRequest { query, namespace_prefix, environment, deleted, page };
+        self.entry_page(self.0.search_page(&context, request).await)
+    }
+}
 
 #[tonic::async_trait]
 impl ConfigService for Handlers {
@@ -74,13 +99,7 @@ impl ConfigService for Handlers {
             page: self.ok(options::page(message.limit, message.cursor, message.read))?,
             ..ListRequest::default()
         };
-        let result = self.ok(self.0.list(&context, request).await)?;
-        let message = v1::ListResponse {
-            items: result.items.into_iter().map(convert::entry).collect(),
-            next_cursor: result.next_cursor.unwrap_or_default(),
-            revision: result.revision,
-        };
-        self.large_read(message, result.revision)
+        self.entry_page(self.0.list(&context, request).await)
     }
 
     async fn list_namespaces(

@@ -1,20 +1,26 @@
-//! Endpoints to list entries and namespaces.
+//! Endpoints to list and search entries, and to list namespaces.
 
 use http::{HeaderValue, StatusCode, header};
 use llm_config_api_types::{Entry, NamespaceItem};
-use llm_config_service::{ListRequest, NamespacesRequest, TenantEntries, TenantEntriesRequest};
+use llm_config_service::{
+    ListRequest, Listed, NamespacesRequest, SearchRequest, TenantEntries, TenantEntriesRequest,
+};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::call::Call;
 use super::compression::Revealed;
-use super::params::{AFTER_REVISION, ENV, NamespacePath, PREFIX, PrefixPage, REVEAL, parameters};
+use super::params::{
+    AFTER_REVISION, DELETED, ENV, ENV_FILTER, NamespacePath, PREFIX, PrefixPage, QUERY, REVEAL,
+    SEARCHED_PREFIX, parameters,
+};
 use super::problem::ReadErrors;
 use super::{HandlerResult, render};
 use crate::convert;
 
 parameters! {
     ListParameters: [ENV, PREFIX, LIMIT, CURSOR, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
+    SearchParameters: [QUERY, SEARCHED_PREFIX, ENV_FILTER, DELETED, LIMIT, CURSOR, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
 }
 
 /// A page of entries.
@@ -44,10 +50,33 @@ pub(super) async fn list(call: Call<ListParameters>) -> HandlerResult {
         page: call.query.page()?,
         ..ListRequest::default()
     };
-    let result = call.service.list(&call.context(), request).await?;
+    Ok(entry_page(call.service.list(&call.context(), request).await?))
+}
+
+/// Search entries
+///
+/// Returns the matching entries that the caller can read, sorted by namespace, environment and key.
+/// Each request scans a limited number of entries, so continue until `next_cursor` is null.
+#[utoipa::path(
+    get, path = "/api/v1/search", tag = "configs", operation_id = "searchConfigs",
+    params(SearchParameters),
+    responses((status = 200, description = "A page of entries", body = EntryList), ReadErrors)
+)]
+pub(super) async fn search(call: Call<SearchParameters>) -> HandlerResult {
+    let request = SearchRequest {
+        query: call.query.text(QUERY),
+        namespace_prefix: call.query.text(SEARCHED_PREFIX),
+        environment: call.query.text(ENV_FILTER),
+        deleted: call.query.flag(DELETED)?,
+        page: call.query.page()?,
+    };
+    Ok(entry_page(call.service.search_page(&call.context(), request).await?))
+}
+
+fn entry_page(result: Listed<llm_config_domain::Entry>) -> axum::response::Response {
     let items = result.items.into_iter().map(|entry| convert::entry(entry).into()).collect();
     let list = EntryList { items, next_cursor: result.next_cursor, revision: result.revision };
-    Ok(render::serialized(StatusCode::OK, result.revision, &list))
+    render::serialized(StatusCode::OK, result.revision, &list)
 }
 
 parameters! {

@@ -58,6 +58,7 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(history::history))
         .routes(routes!(history::diff))
         .routes(routes!(listings::list))
+        .routes(routes!(listings::search))
         .routes(routes!(listings::namespaces))
         .routes(routes!(listings::tenant_entries))
         .routes(routes!(resolve::resolve))

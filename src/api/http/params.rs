@@ -100,6 +100,15 @@ pub(super) const ORDER: Param =
     param("order", Kind::OneOf(&["newest", "oldest"]), "The sort order. Defaults to newest first.");
 pub(super) const USER_NAME: Param = param("name", Kind::Text, "Filter by user name or subject.");
 pub(super) const PREFIX: Param = param("prefix", Kind::Text, "Filter by name prefix.");
+pub(super) const QUERY: Param = param(
+    "query",
+    Kind::Text,
+    "The text to find in keys, non-secret values, descriptions and tags, ignoring case.",
+);
+pub(super) const SEARCHED_PREFIX: Param =
+    param("namespace_prefix", Kind::Text, "Only search namespaces with this prefix.");
+pub(super) const DELETED: Param =
+    param("deleted", Kind::Flag, "Search the keys of deleted entries instead.");
 pub(super) const LIMIT: Param = param(
     "limit",
     Kind::Number,

@@ -4,13 +4,29 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use llm_config_domain::search::{self, Search, SearchResults};
-use llm_config_domain::{Action, Entry, Environment, Namespace, Need, Permissions, Value, query};
+use llm_config_domain::{
+    Action, Address, Entry, Environment, Namespace, Need, Permissions, Value, limits, query,
+};
 use llm_config_replica::View;
 use llm_config_values::json::Tree;
 
-use crate::error::Result;
-use crate::request::ReadOptions;
+use crate::error::{Result, ServiceError};
+use crate::request::cursor::Listing;
+use crate::request::paging::{check_prefix, page_limit};
+use crate::request::{Listed, PageOptions, ReadOptions};
 use crate::{Context, Service};
+
+const QUERY_BYTES_MAX: usize = 1_024;
+
+/// The fields are documented in `search.proto`.
+#[derive(Debug, Clone, Default)]
+pub struct SearchRequest {
+    pub query: String,
+    pub namespace_prefix: String,
+    pub environment: String,
+    pub deleted: bool,
+    pub page: PageOptions,
+}
 
 impl Service {
     /// Returns the entries that contain `text`, ignoring case. Secret values are not searched.
@@ -20,14 +36,53 @@ impl Service {
         search: Search,
         text: &str,
     ) -> Result<SearchResults> {
-        let text = text.to_lowercase();
-        let matches = move |entry: &Entry| {
-            text.is_empty() || searched(entry).any(|(_, part)| part.to_lowercase().contains(&text))
-        };
+        let matches = contains(text);
         self.readable(context, move |view, permissions| {
             search::entries(view, permissions, &search, matches)
         })
         .await
+    }
+
+    /// Like [`Self::search`], with the cursor and read options of the APIs.
+    pub async fn search_page(
+        &self,
+        context: &Context,
+        request: SearchRequest,
+    ) -> Result<Listed<Entry>> {
+        let SearchRequest { query, namespace_prefix, environment, deleted, page } = request;
+        let work = async {
+            check_prefix("query", &query, QUERY_BYTES_MAX)?;
+            check_prefix("namespace_prefix", &namespace_prefix, limits::NAMESPACE_BYTES_MAX)?;
+            let kind = if deleted { "search deleted" } else { "search" };
+            let listing = Listing::of(&[kind, &query, &namespace_prefix, &environment]);
+            let after = listing.position(page.cursor.as_deref(), |text| {
+                let mut parts = text.splitn(3, '\0');
+                Address::parse(parts.next()?, parts.next()?, parts.next()?).ok()
+            })?;
+            let environment = (!environment.is_empty()).then(|| Environment::parse(&environment));
+            let (environment, limit) = (environment.transpose()?, page_limit(page.limit)?);
+            let search = Search { namespace_prefix, environment, deleted, after, limit };
+            self.fresh(context, &page.read, &[]).await?;
+            let permissions = self.rights(context)?;
+            let read = self.on_view(context, move |view, revision| {
+                let results = search::entries(view, &permissions, &search, contains(&query))?;
+                let position =
+                    |at: Address| format!("{}\0{}\0{}", at.namespace, at.key, at.environment);
+                let next_cursor =
+                    results.next.filter(|_| results.more).map(|at| listing.cursor(&position(at)));
+                if results.more && next_cursor.is_none() {
+                    let reason = "matches too many namespaces; specify a longer prefix";
+                    return Err(ServiceError::invalid("namespace_prefix", reason));
+                }
+                Ok(Listed { items: results.entries, next_cursor, revision })
+            });
+            let listed = read.await?;
+            if listed.items.is_empty() {
+                self.check_absence()?;
+            }
+            Ok(listed)
+        };
+        self.counted(context, "list", work).await
     }
 
     /// Returns the latest revisions, each as one changed entry plus the number of other changes in
@@ -82,6 +137,13 @@ impl Service {
             self.on_view(context, move |view, _| Ok(read(view, &permissions)?)).await
         };
         self.counted(context, "list", work).await
+    }
+}
+
+fn contains(text: &str) -> impl Fn(&Entry) -> bool + use<> {
+    let text = text.to_lowercase();
+    move |entry| {
+        text.is_empty() || searched(entry).any(|(_, part)| part.to_lowercase().contains(&text))
     }
 }
 

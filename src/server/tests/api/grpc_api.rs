@@ -8,7 +8,7 @@ use tonic::Request;
 use crate::support::grpc::*;
 use crate::support::*;
 
-const SERVICES: [&str; 12] = [
+const SERVICES: [&str; 13] = [
     "llmconfig.v1.BackupService",
     "llmconfig.v1.ChangeService",
     "llmconfig.v1.ClientService",
@@ -18,6 +18,7 @@ const SERVICES: [&str; 12] = [
     "llmconfig.v1.PolicyService",
     "llmconfig.v1.RolloutService",
     "llmconfig.v1.SchemaService",
+    "llmconfig.v1.SearchService",
     "llmconfig.v1.SecurityService",
     "llmconfig.v1.TenantService",
     "llmconfig.v1.UpgradeService",

@@ -38,5 +38,6 @@ mod reference;
 mod rollout_gate;
 mod rollout_property;
 mod sample_data;
+mod search;
 mod sign_in;
 mod support;

@@ -55,6 +55,7 @@ GET /api/v1/configs/{ns}/{key}/history ?env={env}
 GET /api/v1/configs/{ns}/{key}/diff ?env={env}&from=1
 GET /api/v1/configs/{ns}/{key}/diff ?env_from={env}&env_to={env}
 GET /api/v1/configs/{ns} ?env={env}
+GET /api/v1/search ?query=matrix
 GET /api/v1/namespaces
 GET /api/v1/resolve/{ns} ?env={env}
 GET /api/v1/resolve/{ns} ?env={env}&reveal=true
@@ -194,6 +195,7 @@ fn grpc_probes() -> Vec<Probe> {
         "ConfigService/DryRun": TxnRequest(success: [get(ns, env)]);
         "ConfigService/Export": ExportRequest(namespace: ns, environment: env);
         "ConfigService/Watch": WatchRequest(namespace: ns, environment: env);
+        "SearchService/Search": SearchRequest(query: KEY);
         "RolloutService/ListRollouts": ListRolloutsRequest(namespace: ns, environment: env);
         "RolloutService/GetRollout": GetRolloutRequest(namespace: ns, environment: env, key: KEY);
         "RolloutService/StartRollout":
