@@ -28,7 +28,7 @@ use llm_config_service::metrics::{HealthSample, Metrics, NodeSample};
 use llm_config_service::settings::Settings;
 use llm_config_service::util::ticks::next_round;
 use llm_config_service::watch::WatchLimits;
-use llm_config_service::{Notifier, Service, ServiceLimits, Shared, Webhook};
+use llm_config_service::{Guards, Notifier, Service, ServiceLimits, Shared, Webhook};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -85,6 +85,18 @@ pub struct Addresses {
     pub raft: SocketAddr,
 }
 
+/// What a node is assembled from. Tests adjust these where [`Settings`] has no option.
+pub struct Parts {
+    pub replica: Config,
+    pub guards: Arc<Guards>,
+    pub service: ServiceLimits,
+    pub watch: WatchLimits,
+    pub rotates_keys: bool,
+    pub schedules_rollouts: bool,
+}
+
+type Adjust<'a> = Box<dyn FnOnce(&mut Parts) + Send + 'a>;
+
 /// A running node. Its large futures are boxed; see [`Replica`] for the rationale.
 pub struct Node {
     addresses: Addresses,
@@ -116,10 +128,23 @@ impl Running {
 impl Node {
     /// Opens the data directory and starts serving. Does not wait for a leader to be elected.
     pub fn start(settings: &Settings, sockets: Sockets) -> BoxFuture<'_, Result<Self, NodeError>> {
-        Box::pin(Self::open(settings, sockets))
+        Self::start_with(settings, sockets, Box::new(|_| ()))
     }
 
-    async fn open(settings: &Settings, sockets: Sockets) -> Result<Self, NodeError> {
+    /// Like [`Self::start`], but calls `adjust` before the node is assembled.
+    pub fn start_with<'a>(
+        settings: &'a Settings,
+        sockets: Sockets,
+        adjust: Adjust<'a>,
+    ) -> BoxFuture<'a, Result<Self, NodeError>> {
+        Box::pin(Self::open(settings, sockets, adjust))
+    }
+
+    async fn open(
+        settings: &Settings,
+        sockets: Sockets,
+        adjust: Adjust<'_>,
+    ) -> Result<Self, NodeError> {
         let Sockets { http, metrics: metrics_socket, grpc, raft, addresses } = sockets;
         let metrics = Arc::new(Metrics::new());
         let running = Running::default();
@@ -142,12 +167,10 @@ impl Node {
         let certificates = Certificates::load(settings)?;
         certificates.watch(&metrics, &running);
         let cache_bytes = usize::try_from(settings.cache_bytes).unwrap_or(usize::MAX);
-        let shared = Shared::new(cache_bytes, watch_limits(settings), guards, Arc::clone(&metrics));
         let mut config = replica_config(settings, addresses, raft);
         config.tls = certificates.nodes.clone();
         config.join = joining::join(settings, &http).await?;
         let add = joining::add_command(settings, &config.advertise);
-        let replica = Replica::start(config, shared.clone()).await?;
         let backups = BackupLimits {
             keep: settings.backup_keep,
             disk_reserve_bytes: settings.disk_reserve,
@@ -158,7 +181,18 @@ impl Node {
             backups,
             ..ServiceLimits::default()
         };
-        let service = Service::new(replica.clone(), shared, Arc::clone(&metrics), limits);
+        let mut parts = Parts {
+            replica: config,
+            guards,
+            service: limits,
+            watch: watch_limits(settings),
+            rotates_keys: true,
+            schedules_rollouts: true,
+        };
+        adjust(&mut parts);
+        let shared = Shared::new(cache_bytes, parts.watch, parts.guards, Arc::clone(&metrics));
+        let replica = Replica::start(parts.replica, shared.clone()).await?;
+        let service = Service::new(replica.clone(), shared, Arc::clone(&metrics), parts.service);
         if settings.security.sample_data {
             service.enable_sample_data();
         }
@@ -202,8 +236,12 @@ impl Node {
         if let Some(bootstrap) = bootstrap {
             running.spawn(|closing| bootstrap.run(replica.clone(), closing));
         }
-        running.spawn(|closing| service.clone().run_rotation(closing));
-        running.spawn(|closing| service.clone().run_rollouts(closing));
+        if parts.rotates_keys {
+            running.spawn(|closing| service.clone().run_rotation(closing));
+        }
+        if parts.schedules_rollouts {
+            running.spawn(|closing| service.clone().run_rollouts(closing));
+        }
         running.spawn(|closing| service.clone().run_clients(closing));
         running.spawn(|closing| service.clone().run_auto_finalization(closing));
         if let Some(notifier) = notifier {

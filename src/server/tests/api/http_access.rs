@@ -356,7 +356,6 @@ async fn missing_master_key_only_disables_secrets() {
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_remain_readable_after_key_rotation() {
     let node = secured().await;
-    tokio::spawn(node.service.clone().run_rotation(tokio_util::sync::CancellationToken::new()));
     create_secret(&node).await;
     node.put_as(ROOT, ENTRY, &json!({"value": "the-second", "secret": true})).await.expect(200);
     let versions = async || {
@@ -407,7 +406,6 @@ fn new_master_key(dir: &std::path::Path) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn forced_rotation_discards_lost_master_key() {
     let node = secured().await;
-    tokio::spawn(node.service.clone().run_rotation(tokio_util::sync::CancellationToken::new()));
     let set = async |key: &str, value: &str| {
         let body = json!({"value": value, "secret": true});
         node.call_idempotent(Method::PUT, &format!("/api/v1/configs/app/{key}"), value, &body).await
@@ -485,7 +483,7 @@ async fn removing_last_admin_requires_force() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn audits_every_action() {
-    let node = secured().await;
+    let node = secured_with(|options| options.schedules_backups = false).await;
     let (id, bearer) = node.make_token("viewer", json!({})).await;
     let set = node.put_as(ROOT, ENTRY, &json!({"value": 1, "comment": "why not"})).await;
     let request_id = set.header("x-request-id").to_owned();

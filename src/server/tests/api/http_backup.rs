@@ -45,9 +45,18 @@ fn files(node: &SingleNode) -> Vec<String> {
     names
 }
 
+/// Starts a node that only creates the backups that the test requests.
+async fn unscheduled_node(configure: impl FnOnce(&mut Options)) -> SingleNode {
+    let configure = |options: &mut Options| {
+        options.schedules_backups = false;
+        configure(options);
+    };
+    single_node_with(configure).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_includes_acknowledged_writes() {
-    let node = single_node().await;
+    let node = unscheduled_node(|_| ()).await;
     let entry = node.put("/api/v1/configs/app/k", r#"{"value": "v"}"#).await.expect(201);
     for path in [BACKUP.to_owned(), format!("{BACKUP}?consistency=cached")] {
         let response = node.post(&path, "").await;
@@ -72,7 +81,7 @@ async fn backup_includes_acknowledged_writes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_invalid_requests() {
-    let node = single_node().await;
+    let node = unscheduled_node(|_| ()).await;
     let check = |problem, field| assert!(detail(&problem).starts_with(field), "{problem}");
     let response = node.post(&format!("{BACKUP}?consistency=strong"), "").await;
     check(response.problem(400, "INVALID_ARGUMENT"), "consistency: ");
@@ -85,7 +94,7 @@ async fn rejects_invalid_requests() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_is_isolated_from_concurrent_writes() {
-    let node = single_node().await;
+    let node = unscheduled_node(|_| ()).await;
     fill(&node).await;
     let response = node.send(request(Method::POST, BACKUP, &[], "")).await;
     let revision: u64 = response.headers()["x-config-revision"].to_str().unwrap().parse().unwrap();
@@ -101,7 +110,7 @@ async fn backup_is_isolated_from_concurrent_writes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_concurrent_downloads() {
-    let node = single_node_with(|options| options.service.backups.streams = 1).await;
+    let node = unscheduled_node(|options| options.service.backups.streams = 1).await;
     fill(&node).await;
     let first = node.send(request(Method::POST, BACKUP, &[], "")).await;
     assert_eq!(first.status(), 200);
@@ -114,7 +123,7 @@ async fn limits_concurrent_downloads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn aborts_stalled_download() {
-    let node = single_node_with(|options| {
+    let node = unscheduled_node(|options| {
         options.service.backups.streams = 1;
         options.service.backups.stall_timeout = Duration::from_millis(100);
     });
@@ -129,7 +138,7 @@ async fn aborts_stalled_download() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_newest_first_and_prunes_oldest() {
-    let node = single_node_with(|options| options.service.backups.keep = 2).await;
+    let node = unscheduled_node(|options| options.service.backups.keep = 2).await;
     assert_eq!(node.get(BACKUPS).await.expect(200)["items"], json!([]));
     let mut backups = Vec::new();
     for n in 0..3 {
@@ -157,7 +166,7 @@ async fn lists_newest_first_and_prunes_oldest() {
 #[tokio::test(flavor = "multi_thread")]
 async fn full_disk_leaves_no_partial_file() {
     let node =
-        single_node_with(|options| options.service.backups.disk_reserve_bytes = u64::MAX).await;
+        unscheduled_node(|options| options.service.backups.disk_reserve_bytes = u64::MAX).await;
     node.post(BACKUPS, "").await.problem(507, "STORAGE_FULL");
     assert_eq!(files(&node), [""; 0]);
     assert_contains(&node.metrics(), "backup_failures_total 1\n");
@@ -165,7 +174,7 @@ async fn full_disk_leaves_no_partial_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shutdown_aborts_backup() {
-    let node = single_node().await;
+    let node = unscheduled_node(|_| ()).await;
     fill(&node).await;
     node.service.backups().stop();
     node.post(BACKUPS, "").await.problem(500, "INTERNAL");
@@ -174,7 +183,7 @@ async fn shutdown_aborts_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scheduled_backups_run_and_delete_incomplete_files() {
-    let node = single_node().await;
+    let node = unscheduled_node(|_| ()).await;
     let dir = node.dir.path().join("node-1/backups");
     std::fs::create_dir(&dir).unwrap();
     std::fs::write(dir.join(".tmp-6000e21501e042f5ba986a36bfb39daf"), "half").unwrap();

@@ -335,10 +335,7 @@ async fn approved_rollout_advances_automatically() {
     let proposal = proposal_path(&team.propose("ada", operations).await.expect(201));
     team.decide("ben", &proposal, "approve").await.expect(200);
     let is_promoted = async || team.get(ENTRY).await.json()["value"] == "hi";
-    tokio::select! {
-        () = team.node.service.clone().run_rollouts(Default::default()) => {}
-        () = wait_until("the promotion", is_promoted) => {}
-    }
+    wait_until("the promotion", is_promoted).await;
     let comment = team.get(ENTRY).await.json()["comment"].to_string();
     assert!(comment.contains("by ada; approved by ben"), "{comment}");
 }

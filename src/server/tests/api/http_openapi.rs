@@ -148,7 +148,7 @@ fn matches(schemas: &Value, name: &str, response: &Value) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn responses_match_document() {
-    let node = single_node().await;
+    let node = single_node_with(|options| options.schedules_backups = false).await;
     let schemas = document()["components"]["schemas"].clone();
     let path = "/api/v1/configs/app/k";
     let entry = node.put(path, r#"{"value": {"a": 1}}"#).await.expect(201);

@@ -127,10 +127,7 @@ async fn rollout_advances_unless_entry_changes() {
     }
     put(&node, &entry("fixed"), json!(3)).await.expect(200);
     let get = async |key: &str| node.get(&format!("{}?env=production", entry(key))).await;
-    tokio::select! {
-        () = node.service.clone().run_rollouts(Default::default()) => {}
-        () = wait_until("the promotion", async || get("a").await.json()["value"] == 2) => {}
-    }
+    wait_until("the promotion", async || get("a").await.json()["value"] == 2).await;
     let new_version = get("a").await.expect(200);
     has(&new_version, json!({"value": 2, "version": 2, "description": "test entry"}));
     has(&new_version, json!({"comment": "rollout by anonymous, for everybody (rollout@1)"}));

@@ -40,7 +40,7 @@ fn key_versions(node: &Api) -> Vec<u32> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn next_leader_finishes_the_rotation() {
-    let cluster = secured_cluster().await;
+    let cluster = secured_cluster_with(|options| options.rotates_keys = false).await;
     let (leaders, followers): (Vec<_>, Vec<_>) =
         cluster.nodes.iter().partition(|node| node.service.replica().status().role == Role::Leader);
     let (leader, follower) = (leaders[0], followers[0]);
@@ -86,7 +86,7 @@ async fn retry_of_a_finished_rotation_has_no_effect() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_namespace_is_rotated_once_in_several_steps() {
-    let node = secured().await;
+    let node = secured_with(|options| options.rotates_keys = false).await;
     node.wait_until_upgraded().await;
     write_secrets(&node, (0..2100).map(|n| ("app".into(), format!("key-{}", n % 30)))).await;
     for idempotency_key in ["first", "repeated"] {
@@ -101,7 +101,10 @@ async fn large_namespace_is_rotated_once_in_several_steps() {
 #[tokio::test(flavor = "multi_thread")]
 async fn request_replaces_all_keys_until_every_member_is_upgraded() {
     // The third member never reports its version, so the cluster keeps the oldest format.
-    let configure = |options: &mut Options| options.security.master_key_file = Some("key".into());
+    let configure = |options: &mut Options| {
+        options.security.master_key_file = Some("key".into());
+        options.rotates_keys = false;
+    };
     let cluster = Cluster::start(2, configure).await;
     let node = &cluster.nodes[0];
     node.wait_until_ready().await;

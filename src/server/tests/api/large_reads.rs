@@ -125,7 +125,6 @@ async fn unchanged_poll_checks_permissions_and_survives_key_rotation() {
     let (_, viewer) = node.make_token("viewer", json!({})).await;
     poll(&viewer, first.header("etag")).await.problem(403, "PERMISSION_DENIED");
     node.post_as(ROOT, "/api/v1/admin/keys/rotate", &json!({"target": "data"})).await.expect(200);
-    tokio::spawn(node.service.clone().run_rotation(tokio_util::sync::CancellationToken::new()));
     wait_until("the old key to be removed", async || {
         let keys = node.get_as(ROOT, "/api/v1/admin/keys").await.expect(200);
         let mut keys = keys["data_keys"].as_array().unwrap().iter();

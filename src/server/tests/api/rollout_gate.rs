@@ -32,7 +32,7 @@ fn client(problem: &str) -> ReportRequest {
 }
 
 async fn upgraded_node() -> SingleNode {
-    let node = single_node().await;
+    let node = single_node_with(|options| options.schedules_rollouts = false).await;
     node.wait_until_upgraded().await;
     node
 }

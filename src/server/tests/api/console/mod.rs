@@ -151,7 +151,8 @@ const ROLLOUT_PAGE: &str = "/console/rollout/app/greeting";
 
 /// Starts a node on which `greeting` is being rolled out from "hello" to "hi".
 async fn node_with_rollout() -> SingleNode {
-    let node = single_node().await;
+    // A pause by the scheduler would outdate the page that a test has opened.
+    let node = single_node_with(|options| options.schedules_rollouts = false).await;
     node.wait_until_upgraded().await;
     node.put(GREETING, json!({"value": "hello"})).await.expect(201);
     node.post(&format!("{ROLLOUT}/start"), json!({"value": "hi"})).await.expect(200);

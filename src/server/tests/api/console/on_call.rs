@@ -159,7 +159,7 @@ async fn shows_only_what_the_caller_can_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_reports_problems_of_other_nodes() {
-    let cluster = Cluster::start(3, |_| ()).await;
+    let cluster = Cluster::start(3, |options| options.schedules_backups = false).await;
     let leader = cluster.leader().await;
     let [follower, other] = cluster.others(leader)[..] else { panic!("expected two followers") };
     let wait_for_count = async |path, text, count| {

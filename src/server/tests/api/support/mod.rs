@@ -1,7 +1,7 @@
 //! In-process test nodes and shared test helpers.
 //!
-//! [`Api`] runs a real replica, service and HTTP router without a listener, and lets tests override
-//! any limit. [`grpc::ListeningNode`] runs a complete node with real sockets.
+//! [`Api`] runs a complete node with its background tasks. It calls the HTTP router directly, and
+//! lets tests override any limit. [`grpc::ListeningNode`] is called through its sockets.
 
 pub mod grpc;
 pub mod rollouts;
@@ -10,8 +10,7 @@ mod secured;
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 pub use std::time::Duration;
 
 use axum::Router;
@@ -21,19 +20,16 @@ use axum::http::{HeaderMap, Request, StatusCode};
 use axum::response::Response;
 pub use http_body_util::BodyExt;
 use llm_config_domain::{COMMAND_FORMAT, query};
-use llm_config_replica::{Advertise, Config, Join, Replica, Role, Tuning};
-use llm_config_server::access::Access;
+use llm_config_replica::{Advertise, Join, Role, Tuning};
 use llm_config_server::http::{Browser, router};
-use llm_config_server::jwt::JwtVerifier;
-use llm_config_server::limits::Limits;
-use llm_config_server::metrics::Metrics;
-use llm_config_server::schemas::Schemas;
-use llm_config_server::secrets::{DataKeys, MasterKeys, generate_file};
-use llm_config_server::service::{Guards, Service, ServiceLimits, Shared};
-use llm_config_server::settings::SecuritySettings;
+use llm_config_server::node::{Node, Parts, Sockets};
+use llm_config_server::secrets::{MasterKeys, generate_file};
+use llm_config_server::service::{Service, ServiceLimits};
+use llm_config_server::settings::{SecuritySettings, Settings};
 use llm_config_server::watch::WatchLimits;
+use llm_config_tests::own_ip;
 pub use llm_config_tests::{assert_contains, has};
-pub use secured::{ROOT, secured, secured_cluster, secured_with, with_token};
+pub use secured::{ROOT, secured, secured_cluster, secured_cluster_with, secured_with, with_token};
 pub use serde_json::{Value, json};
 use tempfile::TempDir;
 use tower::ServiceExt;
@@ -49,6 +45,10 @@ pub struct Options {
     pub browser: Browser,
     pub auth: bool,
     pub security: SecuritySettings,
+    /// Turn off a background task only if the test performs its steps or inspects unfinished work.
+    pub rotates_keys: bool,
+    pub schedules_rollouts: bool,
+    pub schedules_backups: bool,
 }
 
 impl Options {
@@ -63,6 +63,9 @@ impl Options {
             browser: Browser::default(),
             auth: false,
             security: SecuritySettings::nothing(),
+            rotates_keys: true,
+            schedules_rollouts: true,
+            schedules_backups: true,
         };
         // Tolerate a slow or nearly full disk on the test machine.
         options.service.request_timeout = Duration::from_secs(30);
@@ -70,30 +73,13 @@ impl Options {
         configure(&mut options);
         options
     }
-
-    /// Builds the guards, creating the master key file in `dir` if it does not exist.
-    fn guards(&self, dir: &Path, metrics: &Arc<Metrics>) -> Arc<Guards> {
-        let masters = self.security.master_key_file.as_ref().map(|file| {
-            let file = dir.join(file);
-            generate_file(&file).unwrap();
-            Arc::new(MasterKeys::load(&file).unwrap())
-        });
-        let jwt = JwtVerifier::from_settings(&self.security, Arc::clone(metrics));
-        let jwt = jwt.unwrap().map(Arc::new);
-        Arc::new(Guards {
-            access: Access::new(self.auth, jwt, Arc::clone(metrics)),
-            limits: Limits::new(&self.security, Arc::clone(metrics)),
-            keys: DataKeys::new(masters),
-            schemas: Schemas::default(),
-        })
-    }
 }
 
 pub struct Api {
     pub service: Service,
     router: Router,
     masters: Option<Arc<MasterKeys>>,
-    stopped: AtomicBool,
+    node: Mutex<Option<Node>>,
 }
 
 impl Drop for Api {
@@ -116,30 +102,39 @@ impl Api {
             grpc: format!("127.0.0.1:{}", 50050 + id),
             raft: listener.local_addr().unwrap().to_string(),
         };
-        let config = Config {
-            node_id: id,
-            data_dir: dir.join(format!("node-{id}")),
-            raft_listener: listener,
-            advertise,
-            initial_cluster: cluster,
-            peer_addresses: [].into(),
-            join: options.join.clone(),
-            tls: None,
+        let (data_dir, addresses) = (dir.join(format!("node-{id}")), [(own_ip(), 0).into(); 4]);
+        let mut settings = Settings {
+            auth: options.auth,
+            security: options.security.clone(),
             history_limit: options.history_limit,
-            version: "test".into(),
-            tuning: options.tuning.clone(),
+            ..Settings::without_auth(id, data_dir, addresses, cluster)
         };
-        let metrics = Arc::new(Metrics::new());
-        let guards = options.guards(dir, &metrics);
-        let masters = guards.keys.masters().cloned();
-        let shared = Shared::new(32 << 20, options.watch, guards, metrics.clone());
-        let replica = Replica::start(config, shared.clone()).await.unwrap();
-        let service = Service::new(replica, shared, metrics, options.service);
-        if options.security.sample_data {
-            service.enable_sample_data();
+        settings.backup_interval.take_if(|_| !options.schedules_backups);
+        if let Some(file) = &mut settings.security.master_key_file {
+            *file = dir.join(&file);
+            generate_file(file).unwrap();
         }
+        let token_file = dir.join(format!("root-token-{id}"));
+        std::fs::write(&token_file, ROOT).unwrap();
+        settings.security.bootstrap_token_file = Some(token_file);
+
+        let mut masters = None;
+        let adjust = Box::new(|parts: &mut Parts| {
+            masters = parts.guards.keys.masters().cloned();
+            parts.replica.raft_listener = listener;
+            parts.replica.advertise = advertise;
+            parts.replica.join.clone_from(&options.join);
+            parts.replica.tuning = options.tuning.clone();
+            parts.service = options.service;
+            parts.watch = options.watch;
+            parts.rotates_keys = options.rotates_keys;
+            parts.schedules_rollouts = options.schedules_rollouts;
+        });
+        let sockets = Sockets::bind(&settings).await.unwrap();
+        let node = Node::start_with(&settings, sockets, adjust).await.unwrap();
+        let service = node.service().clone();
         let router = router(service.clone(), &options.browser, &options.security);
-        Api { service, router, masters, stopped: AtomicBool::new(false) }
+        Api { service, router, masters, node: Mutex::new(Some(node)) }
     }
 
     pub fn master_keys(&self) -> &MasterKeys {
@@ -151,8 +146,9 @@ impl Api {
     }
 
     pub async fn stop(&self) {
-        if !self.stopped.swap(true, Ordering::SeqCst) {
-            self.service.replica().shutdown().await;
+        let node = self.node.lock().unwrap().take();
+        if let Some(node) = node {
+            node.stop().await;
         }
     }
 

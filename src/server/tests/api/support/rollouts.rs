@@ -82,9 +82,9 @@ impl Api {
 }
 
 impl Cluster {
-    /// Starts three nodes and waits until they support rollout lifecycles.
+    /// Starts three nodes and waits until they support rollout lifecycles. The test runs the scheduler.
     pub async fn upgraded() -> Self {
-        let cluster = Self::start(3, |_| ()).await;
+        let cluster = Self::start(3, |options| options.schedules_rollouts = false).await;
         for node in &cluster.nodes {
             node.wait_until_ready().await;
             node.wait_until_upgraded().await;

@@ -2,8 +2,6 @@
 
 use axum::body::Body;
 use axum::http::Request;
-use llm_config_server::access::Bootstrap;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
 
@@ -30,26 +28,25 @@ pub async fn secured_with(configure: impl FnOnce(&mut Options)) -> SingleNode {
         configure(options);
     });
     let node = node.await;
-    bootstrap_root_token(&node.api, node.dir.path());
     wait_until("the bootstrap token", async || node.service.ready()).await;
     node
 }
 
 /// Starts a three-node cluster that accepts the [`ROOT`] token.
 pub async fn secured_cluster() -> Cluster {
-    let cluster = Cluster::start(3, secure).await;
-    cluster.nodes.iter().for_each(|node| bootstrap_root_token(node, cluster.dir.path()));
+    secured_cluster_with(|_| ()).await
+}
+
+pub async fn secured_cluster_with(configure: impl FnOnce(&mut Options)) -> Cluster {
+    let configure = |options: &mut Options| {
+        secure(options);
+        configure(options);
+    };
+    let cluster = Cluster::start(3, configure).await;
     for node in &cluster.nodes {
         node.wait_until_token_accepted(ROOT).await;
     }
     cluster
-}
-
-fn bootstrap_root_token(node: &Api, dir: &Path) {
-    let token_file = dir.join("root-token");
-    std::fs::write(&token_file, ROOT).unwrap();
-    let bootstrap = Bootstrap::new(Some(token_file), dir).unwrap();
-    tokio::spawn(bootstrap.run(node.service.replica().clone(), CancellationToken::new()));
 }
 
 pub fn with_token(method: Method, path: &str, token: &str, body: &str) -> Request<Body> {

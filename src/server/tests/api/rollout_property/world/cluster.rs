@@ -39,7 +39,8 @@ impl World {
         let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
         let members: BTreeMap<_, _> = (1..).zip(listeners.iter().map(address)).collect();
-        let (mut nodes, options) = (Vec::new(), Options::with(|_| ()));
+        let (mut nodes, options) =
+            (Vec::new(), Options::with(|options| options.schedules_rollouts = false));
         for (node_id, listener) in (1..).zip(listeners) {
             let data_dir = dir.path().join(format!("node-{node_id}"));
             let (initial_cluster, token) = (members.clone(), String::new());
