@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::support::*;
 
-fn document() -> Value {
+pub fn document() -> Value {
     serde_json::to_value(llm_config_server::http::document()).unwrap()
 }
 
-fn operations(document: &Value) -> Vec<(String, String, Value)> {
+pub fn operations(document: &Value) -> Vec<(String, String, Value)> {
     let paths = document["paths"].as_object().unwrap();
     let path_operations = |(path, item): (&String, &Value)| {
         let path = path.clone();

@@ -34,6 +34,7 @@ mod key_rotation;
 mod large_reads;
 mod metrics;
 mod notifications;
+mod parity;
 mod reference;
 mod rollout_gate;
 mod rollout_property;
