@@ -87,6 +87,11 @@ test-build: deps
 rust-test: test-build ## run the Rust tests. TEST_ARGS='watch' selects tests by name
 	@$(NEXTEST) run --locked --workspace $(TEST_ARGS)
 
+.PHONY: root-test
+root-test: test-build ## run the Rust tests that `make test` skips (requires root)
+	@unshare --mount true 2>/dev/null || { echo "error: cannot mount file systems on this host; run as root" >&2; exit 1; }
+	@$(NEXTEST) run --locked --workspace --run-ignored only
+
 # nextest does not run doctests. Filter on ".rs", which only appears in doctest names, because
 # `--doc` would also run crates with `doctest = false`.
 .PHONY: doc-test

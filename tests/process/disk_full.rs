@@ -15,18 +15,14 @@ struct Disk {
 }
 
 impl Disk {
-    fn mount(path: &Path, mib: u64) -> Option<Self> {
+    fn mount(path: &Path, mib: u64) -> Self {
         std::fs::create_dir_all(path).unwrap();
         let result = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "tmpfs"])
             .arg(path)
-            .stderr(Stdio::null())
             .status();
-        if result.is_ok_and(|status| status.success()) {
-            return Some(Self { path: path.to_owned() });
-        }
-        eprintln!("skipped: cannot mount tmpfs");
-        None
+        assert!(result.unwrap().success(), "cannot mount tmpfs");
+        Self { path: path.to_owned() }
     }
 }
 
@@ -86,9 +82,10 @@ fn applies_quota_and_reserve_flags() {
 }
 
 #[test]
+#[ignore = "requires root; run `make root-test`"]
 fn full_disk_stops_node_without_data_loss() {
     let mut cluster = Cluster::new(1);
-    let Some(_disk) = Disk::mount(&cluster.nodes[0].data_dir, 256) else { return };
+    let _disk = Disk::mount(&cluster.nodes[0].data_dir, 256);
     let node = &mut cluster.nodes[0];
     node.extra_args = vec!["--storage-quota=0".to_owned(), "--disk-reserve=0".to_owned()];
     let filler = node.data_dir.join("filler");

@@ -211,6 +211,7 @@ async fn restore_as_root_preserves_directory_owner() {
 /// Kubernetes creates volumes with these permissions. The test requires root so that it can rerun
 /// itself as another user.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "requires root; run `make root-test`"]
 async fn unprivileged_restore_and_recover_in_group_writable_dir() {
     const USER: u32 = 10_001;
     const VOLUME: &str = "GROUP_WRITABLE_VOLUME";
@@ -232,9 +233,6 @@ async fn unprivileged_restore_and_recover_in_group_writable_dir() {
         assert!(error.contains(&format!("chown -R {USER} ")), "{error}");
         return;
     }
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
     let volume = tempfile::tempdir().unwrap();
     for (name, mode) in [("", 0o2775), ("setgid", 0o2775), ("plain", 0o770), ("locked", 0o2775)] {
         let path = volume.path().join(name);
@@ -254,7 +252,7 @@ async fn unprivileged_restore_and_recover_in_group_writable_dir() {
     old.stop().await;
     // The unprivileged user may not have access to the test binary's real path.
     let child = std::process::Command::new("/proc/self/exe")
-        .arg("unprivileged_restore_and_recover")
+        .args(["--ignored", "unprivileged_restore_and_recover"])
         .env(VOLUME, volume.path())
         .uid(USER)
         .gid(USER)
