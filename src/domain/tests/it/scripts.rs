@@ -2,8 +2,8 @@
 //! separator and the expected output.
 //!
 //! Blocks are separated by blank lines, and lines starting with `#` are comments. To regenerate the
-//! expected output, run `UPDATE=1 cargo test --test it scripts` and review the diff. See
-//! `Session::run` for the script syntax.
+//! expected output, run `UPDATE=1 cargo test -p llm-config-domain --test it scripts` and review the
+//! diff. See `Session::run` for the script syntax.
 #![expect(clippy::disallowed_methods, reason = "the test runner reads and writes script files")]
 
 use std::fmt::Write as _;
