@@ -23,6 +23,7 @@ use tracing::level_filters::LevelFilter;
 
 /// The global allocator, also used by RocksDB. Writes make many small allocations that are freed on
 /// other threads, which is slow with the system allocator.
+#[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

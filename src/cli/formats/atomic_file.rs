@@ -112,6 +112,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "requires /proc")]
     fn falls_back_to_writing_in_place() {
         // Files can't be created in /proc/self/fd, so the rename strategy fails.
         let mut file = tempfile::tempfile().unwrap();
@@ -126,6 +127,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "requires /proc")]
     fn writes_to_pipe() {
         let (mut reader, writer) = io::pipe().unwrap();
         let path = format!("/proc/self/fd/{}", writer.as_raw_fd());

@@ -85,6 +85,10 @@ pub(crate) fn disk_space(path: &Path) -> io::Result<(u64, u64)> {
 
 /// Preallocates space for a file. An fsync is faster when the file size doesn't change.
 pub(crate) fn reserve(file: &fs::File, from: u64, to: u64) {
+    // On macOS, rustix would allocate `to` additional bytes on every call.
+    if cfg!(target_os = "macos") {
+        return;
+    }
     let flags = rustix::fs::FallocateFlags::empty();
     // Ignore failures. Subsequent writes will allocate the space and report any errors.
     let _ = rustix::fs::fallocate(file, flags, from, to.saturating_sub(from));
@@ -119,14 +123,15 @@ pub(crate) async fn resolve(name: String) -> io::Result<Vec<String>> {
 
 /// How long sent data can remain unacknowledged before the connection is dropped. A slow link still
 /// acknowledges some data, so it is not treated as dead.
-const TCP_USER_TIMEOUT: Duration = Duration::from_secs(2);
+#[cfg(target_os = "linux")]
+const TCP_USER_TIMEOUT_MS: u32 = 2_000;
 
 /// Connects to a socket address returned by [`resolve`].
 pub(crate) async fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let connecting = tokio::time::timeout(timeout, TcpStream::connect(address));
     let stream = connecting.await.map_err(|_| io::ErrorKind::TimedOut)??;
     stream.set_nodelay(true)?;
-    let user_timeout_ms = u32::try_from(TCP_USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
-    rustix::net::sockopt::set_tcp_user_timeout(&stream, user_timeout_ms)?;
+    #[cfg(target_os = "linux")]
+    rustix::net::sockopt::set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
     Ok(stream)
 }

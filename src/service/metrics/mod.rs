@@ -627,6 +627,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "requires /proc")]
     fn cpu_time_has_subsecond_precision() {
         let metrics = Metrics::new();
         let mut waste = 0_u64;

@@ -1,9 +1,8 @@
-//! The `process_*` metrics from `/proc`, and Tokio runtime metrics.
+//! The `process_*` metrics from Linux's `/proc`, and Tokio runtime metrics.
 //!
 //! The prometheus crate's process collector isn't used because it rounds CPU time to whole seconds,
 //! which distorts one-minute rates.
 
-use procfs::Current;
 use prometheus::proto::MetricFamily;
 
 use super::control_group;
@@ -17,11 +16,16 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn new() -> Self {
+        #[cfg(target_os = "linux")]
+        let (started_seconds, machine_memory_bytes) = (started_seconds(), machine_memory_bytes());
+        #[cfg(not(target_os = "linux"))]
+        let (started_seconds, machine_memory_bytes) =
+            (std::time::UNIX_EPOCH.elapsed().ok().map(|now| now.as_secs_f64()), None);
         Self {
-            started_seconds: started_seconds().unwrap_or(0.0),
+            started_seconds: started_seconds.unwrap_or(0.0),
             machine_cores: std::thread::available_parallelism()
                 .map_or(1.0, |cores| cores.get() as f64),
-            machine_memory_bytes: procfs::Meminfo::current().ok().map(|memory| memory.mem_total),
+            machine_memory_bytes,
         }
     }
 
@@ -40,12 +44,14 @@ impl Process {
         if let Some(limit) = limits.into_iter().flatten().min() {
             families.push(gauge("process_memory_limit_bytes", limit as f64));
         }
+        #[cfg(target_os = "linux")]
         families.extend(proc_families());
         families.extend(runtime_families());
         families
     }
 }
 
+#[cfg(target_os = "linux")]
 fn proc_families() -> Vec<MetricFamily> {
     let mut families = Vec::new();
     let Ok(process) = procfs::process::Process::myself() else { return families };
@@ -99,6 +105,13 @@ fn runtime_families() -> Vec<MetricFamily> {
     ]
 }
 
+#[cfg(target_os = "linux")]
+fn machine_memory_bytes() -> Option<u64> {
+    use procfs::Current;
+    procfs::Meminfo::current().ok().map(|memory| memory.mem_total)
+}
+
+#[cfg(target_os = "linux")]
 fn started_seconds() -> Option<f64> {
     let stat = procfs::process::Process::myself().ok()?.stat().ok()?;
     let boot_time = procfs::boot_time_secs().ok()?;

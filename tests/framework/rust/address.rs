@@ -4,9 +4,12 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// Returns a loopback address that no other test uses.
+/// Returns a loopback address that no other test uses, except on macOS, which only has 127.0.0.1.
 pub fn own_ip() -> Ipv4Addr {
     static NEXT: AtomicU32 = AtomicU32::new(1);
+    if cfg!(target_os = "macos") {
+        return Ipv4Addr::LOCALHOST;
+    }
     // Each PID gets 256 addresses in the range 127.64.0.0 to 127.191.255.255. Ranges overlap if a
     // process needs more or two PIDs are equal modulo 32768, but collisions are still unlikely
     // because the kernel assigns random ports.
