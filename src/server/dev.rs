@@ -16,6 +16,7 @@ use llm_config_service::auth::access::Caller;
 use llm_config_service::sample_data::{NAMESPACE, Outcome, PROMPT_KEY};
 use llm_config_service::secrets::generate_file;
 use llm_config_service::settings::{SecuritySettings, Settings};
+use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::logging;
 use crate::node::{Node, NodeError, Sockets};
@@ -35,6 +36,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long to wait for the cluster to elect a leader.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+/// The highest soft limit on open files that every macOS version accepts (`OPEN_MAX`).
+const OPEN_FILES: u64 = 10_240;
 
 /// The first node's HTTP, metrics, gRPC and Raft ports. Each later node uses the next port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +77,7 @@ impl Cluster {
         demo: bool,
     ) -> Result<Self, NodeError> {
         check_size(nodes, data_dir)?;
+        raise_open_file_limit();
         generate_file(&data_dir.join(MASTER_KEY_FILE))
             .map_err(|error| StartError::DataDir(error.to_string()))?;
         let settings: Vec<_> = (1..=nodes).map(|n| settings(n, nodes, data_dir, ports)).collect();
@@ -196,6 +200,16 @@ fn next_steps(http: &[SocketAddr], sample_data: Option<Outcome>) -> Vec<String> 
     }
     lines.push(String::new());
     lines
+}
+
+/// Raises the soft limit on open files, which all nodes share. The default on macOS is only 256.
+fn raise_open_file_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    let target = limit.maximum.map_or(OPEN_FILES, |maximum| maximum.min(OPEN_FILES));
+    limit.current = limit.current.map(|current| current.max(target));
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        tracing::warn!(%error, "failed to raise the open file limit");
+    }
 }
 
 /// Checks that `nodes` matches the size of the existing cluster, which is fixed at bootstrap.
