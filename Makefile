@@ -10,8 +10,7 @@ SHELL := /bin/bash
 
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/llm-config/target
 PROFILE := dev
-export ROCKSDB_LIB_DIR = $(CARGO_TARGET_DIR)/rocksdb-$(PROFILE)-$(ROCKSDB_VERSION)
-ROCKSDB_VERSION := $(shell awk '/^name = "librocksdb-sys"/ { getline; gsub(/"/, "", $$3); print $$3 }' Cargo.lock)
+export ROCKSDB_LIB_DIR = $(CARGO_TARGET_DIR)/$(shell CXX='$(CXX)' .ci/rocksdb $(PROFILE) --print-key)
 export ROCKSDB_STATIC := 1
 
 # Binaries used by tests and benchmarks.
@@ -58,9 +57,13 @@ SOAK_ARGS ?=
 help: ## show this help
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
 
-.PHONY: deps
-deps: ## install missing build dependencies (except Rust)
+# This is a separate target so that the compiler is installed before ROCKSDB_LIB_DIR is expanded.
+.PHONY: system-deps
+system-deps:
 	@.ci/deps
+
+.PHONY: deps
+deps: system-deps ## install missing build dependencies (except Rust)
 	@.ci/rocksdb $(PROFILE)
 
 .PHONY: build
