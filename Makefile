@@ -2,7 +2,9 @@
 # automatic fixes.
 #
 # Build artifacts are stored outside the tree. Compiling RocksDB is the slowest step, so .ci/rocksdb
-# builds it once per profile and every build links against that library.
+# builds it once per profile and every build links against that library. On macOS, Cargo builds it.
+#
+# `make run` and `make release` must work with the GNU Make 3.81 and Bash 3.2 that macOS includes.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -10,8 +12,11 @@ SHELL := /bin/bash
 
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/llm-config/target
 PROFILE := dev
+SYSTEM := $(shell uname -s)
+ifeq ($(SYSTEM),Linux)
 export ROCKSDB_LIB_DIR = $(CARGO_TARGET_DIR)/$(shell CXX='$(CXX)' .ci/rocksdb $(PROFILE) --print-key)
 export ROCKSDB_STATIC := 1
+endif
 
 # Binaries used by tests and benchmarks.
 BIN = $(CARGO_TARGET_DIR)/$(PROFILE:dev=debug)
@@ -64,7 +69,9 @@ system-deps:
 
 .PHONY: deps
 deps: system-deps ## install missing build dependencies (except Rust)
+ifeq ($(SYSTEM),Linux)
 	@.ci/rocksdb $(PROFILE)
+endif
 
 .PHONY: build
 build: deps ## build the server and the CLI
