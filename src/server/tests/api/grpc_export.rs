@@ -103,6 +103,7 @@ async fn schema_violation_reports_paths() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn resolve_supports_compression_and_etags() {
+    let _exclusive = crate::support::COMPRESSION.lock().await;
     let (_node, config) = ListeningNode::connect().await;
     let mut config = config.accept_compressed(tonic::codec::CompressionEncoding::Gzip);
     let value = format!("{:?}", "Be brief. ".repeat(2_000));

@@ -21,6 +21,7 @@ fn is_compressed(response: &TestResponse) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compresses_large_response_and_preserves_etag() {
+    let _exclusive = COMPRESSION.lock().await;
     let node = secured().await;
     let prompt = "You are a shop assistant. ".repeat(1_000);
     node.put_as(ROOT, ENTRY, &json!({"value": prompt})).await.expect(201);

@@ -173,6 +173,7 @@ fn documented() -> Catalog {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "requires /proc")]
 fn docs_match_exported_metrics() {
     let (exported, documented) = (exported(&page(Role::Leader)), documented());
     let missing: Vec<_> = exported.keys().filter(|name| !documented.contains_key(*name)).collect();

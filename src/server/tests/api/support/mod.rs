@@ -35,6 +35,8 @@ use tempfile::TempDir;
 use tower::ServiceExt;
 
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// All nodes in a process share the compression slots, and skip compression while those are busy.
+pub static COMPRESSION: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 pub struct Options {
     pub history_limit: u64,
