@@ -82,6 +82,18 @@ fn keeps_data_after_stop_and_port_change() {
 }
 
 #[test]
+fn raises_a_low_open_file_limit() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
+    let server = dev(dir.path(), port);
+    let mut shell = llm_config_tests::command("sh");
+    shell.args(["-c", r#"ulimit -Sn 256 && ulimit -Hn 1000 && exec "$0" "$@""#]);
+    let (process, _) = start(shell.arg(server.get_program()).args(server.get_args()));
+    let metrics = http(address(port + 10), "GET", "/metrics", None).unwrap().body;
+    assert_contains(&metrics, "\nprocess_max_fds 1000\n");
+    stop(process, "TERM");
+}
+
+#[test]
 fn serve_has_no_sample_data_route() {
     let cluster = Cluster::started(1);
     let node = &cluster.nodes[0];
