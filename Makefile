@@ -203,6 +203,10 @@ verify-script:
 	@command -v tsc >/dev/null || .ci/deps node-typescript
 	tsc --noEmit --allowJs --checkJs --strict --noUnusedLocals --target es2022 src/console/assets/*.js
 
+.PHONY: cross-check
+cross-check: system-deps ## type-check the server and the CLI for macOS and ARM64 Linux (requires micromamba)
+	@.ci/cross-check
+
 .PHONY: deny
 deny: ## check licenses, sources, banned crates and known advisories with cargo-deny
 	@.ci/deny
