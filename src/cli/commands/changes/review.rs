@@ -206,6 +206,10 @@ fn format_operation(
         let lines = if lines.is_empty() { "(no changes)" } else { &lines };
         effect = format!("    changes to {} for users in the rollout:\n", name(key));
         effect.extend(lines.lines().map(|line| format!("    {line}\n")));
+        // The promotion writes a rollout's description and tags to the stable entry.
+        if !op.description.is_empty() || !op.tags.is_empty() {
+            (before.description, before.tags) = (entry.description, entry.tags);
+        }
         if before.value.is_empty() {
             after = after.as_deref().and_then(without_value);
         }
@@ -322,6 +326,23 @@ mod tests {
         let lines = "- 1\n    + 2\n    description: \"limit\" -> \"\"\n    tags: [\"a\"] -> []\n";
         assert!(text(Some(before)).ends_with(lines));
         assert!(text(None).contains("changes version 3\n    + 2\n    (the previous version"));
+    }
+
+    #[test]
+    fn rollout_diff_shows_the_details_that_it_replaces() {
+        let set = v1::txn_op::Set {
+            key: "rollout/k".into(),
+            value: r#"{"value":2,"from":1,"share":10}"#.into(),
+            description: "new".into(),
+            ..Default::default()
+        };
+        let operations = single(Op::Set(set), String::new()).success;
+        let change = Change::from(v1::Change { operations, ..Default::default() });
+        let stable =
+            v1::Entry { description: "old".into(), tags: vec!["a".into()], ..Default::default() };
+        let context = ReviewContext { stable: Some(stable), ..ReviewContext::default() };
+        let text = format_operation(&change, &change.operations[0], context, Paint(false));
+        assert!(text.contains("\"old\" -> \"new\"\n    tags: [\"a\"] -> []"), "{text}");
     }
 
     #[test]
