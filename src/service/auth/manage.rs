@@ -26,7 +26,7 @@ const NAMES_MAX: usize = 20;
 pub struct CreateTokenRequest {
     /// The token's name, which is recorded as the author of its writes.
     pub name: String,
-    /// The roles to assign to the token (1 to 16).
+    /// The roles to assign to the token (1 to 64).
     pub roles: Vec<String>,
     /// Restricts the token to these namespaces and their descendants. Omit or use `*` for all
     /// namespaces.
