@@ -18,15 +18,30 @@ owner=${OWNER:-10001}
 umask 077
 mkdir -p "$dir"
 
+fail() {
+    echo "make-secrets: $*" >&2
+    exit 1
+}
+
 # Usage: random BYTES
-random() { head -c "$1" /dev/urandom | base64 -w 0; }
+random() {
+    local value
+    if ! value=$(head -c "$1" /dev/urandom | base64) || ((${#value} * 3 < $1 * 4)); then
+        fail "cannot generate a random value; check that head and base64 work"
+    fi
+    echo "$value"
+}
 # Unpadded base64url, matching the format of server-generated tokens.
 random_urlsafe() { random "$1" | tr '+/' '-_' | tr -d '='; }
 
 # Usage: create NAME CONTENT
 create() {
     local file=$dir/$1
-    if [[ -e $file ]]; then
+    if [[ -f $file && -r $file ]] && ! grep -q . "$file"; then
+        fail "$file is empty; restore it, or delete all the secret files if no cluster has used them"
+    fi
+    # A symlink's target may be unmounted, or outside the container that runs this script.
+    if [[ -e $file || -L $file ]]; then
         echo "make-secrets: $file already exists; skipping" >&2
         return
     fi
@@ -39,9 +54,14 @@ create() {
     echo "make-secrets: created $file" >&2
 }
 
-create bootstrap-token "lcm_$(random_urlsafe 9)_$(random_urlsafe 32)"
-create master-key "$(random 32)"
-create join-token "$(random_urlsafe 32)"
+# Assign each value separately, because `set -e` ignores a failed substitution in an argument.
+master_key=$(random 32)
+token_id=$(random_urlsafe 9)
+token_secret=$(random_urlsafe 32)
+join_token=$(random_urlsafe 32)
+create master-key "$master_key"
+create bootstrap-token "lcm_${token_id}_$token_secret"
+create join-token "$join_token"
 if ((EUID != 0)); then
     echo "make-secrets: for containers, run: sudo chown $owner $dir/bootstrap-token $dir/master-key $dir/join-token" >&2
 fi
