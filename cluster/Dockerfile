@@ -35,9 +35,15 @@ STOPSIGNAL SIGTERM
 ENTRYPOINT ["llm-config-manager"]
 CMD ["serve"]
 
+# The classic builder also runs this stage during a source build, and then discards it. For that
+# case, the wildcards make the binaries optional, and Cargo.lock identifies the source tree. Only
+# BuildKit, which skips unused stages, sets BUILDPLATFORM.
 FROM runtime AS prebuilt
-COPY llm-config-manager llm-config /usr/local/bin/
-RUN llm-config-manager --version && llm-config --version
+ARG BUILDPLATFORM
+COPY llm-config-manage[r] llm-confi[g] Cargo.loc[k] /usr/local/bin/
+RUN if [ -n "$BUILDPLATFORM" ] || [ ! -e /usr/local/bin/Cargo.lock ]; then \
+        llm-config-manager --version && llm-config --version; \
+    fi
 
 # Replace the sources with stubs, so that this stage's output only changes when the manifests do.
 FROM ${BUILD_IMAGE} AS manifests
@@ -53,6 +59,8 @@ RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -name rust-toolchain.
         done; \
     done \
     && find . -type d -empty -delete
+# openraft depends on this crate through `[patch]`, so a stub won't compile.
+COPY src/histogram src/histogram
 
 FROM ${BUILD_IMAGE} AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev && rm -rf /var/lib/apt/lists/*
