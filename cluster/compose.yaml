@@ -1,10 +1,9 @@
 # Runs a three-node cluster on a single host, with Prometheus, Alertmanager and Grafana. Run from
 # the repository root:
 #
-#   sudo cluster/make-secrets.sh
 #   docker compose -f cluster/compose.yaml up --detach
 #
-# The first command generates the initial admin token and the master key in cluster/secrets. Set
+# The first start generates the initial admin token and the master key in cluster/secrets. Set
 # SECRETS_DIR to use a different directory. The CLI inside the containers uses this token:
 #
 #   docker compose -f cluster/compose.yaml exec llm-config-manager llm-config status
@@ -35,9 +34,6 @@
 
 x-container: &container
   image: ${LLM_CONFIG_IMAGE:-llm-config-manager:0.3.0}
-  build:
-    context: ..
-    dockerfile: cluster/Dockerfile
   networks: [cluster]
   read_only: true
   tmpfs: [/tmp]
@@ -47,9 +43,32 @@ x-container: &container
     driver: json-file
     options: {max-size: 10m, max-file: "5"}
 
+# Compose creates every container before it starts any, and the file of a Compose secret must exist
+# by then. A bind mount with `create_host_path` only needs its file when the container starts.
+# The short volume syntax would mistake a SECRETS_DIR such as `keys` for a volume name.
+x-bind: &bind
+  type: bind
+  <<: {bind: {create_host_path: true}}
+  # Compose v1 rejects that option, so this second merge key removes it. Later versions either
+  # ignore the key or enable the option by default.
+  !!merge x-compose-v1: {bind: {}}
+
+x-bootstrap-token: &bootstrap-token
+  <<: *bind
+  source: ${SECRETS_DIR:-./secrets}/bootstrap-token
+  target: /run/secrets/bootstrap-token
+  read_only: true
+
+x-master-key: &master-key
+  <<: *bootstrap-token
+  source: ${SECRETS_DIR:-./secrets}/master-key
+  target: /run/secrets/master-key
+
 x-node: &node
   <<: *container
-  depends_on: [bootstrap]
+  depends_on:
+    secrets: {condition: service_completed_successfully}
+    bootstrap: {condition: service_started}
   # The server must never bootstrap a cluster by itself.
   entrypoint: [env, --unset=LLM_CONFIG_INITIAL_CLUSTER, llm-config-manager]
   command: [serve]
@@ -59,7 +78,6 @@ x-node: &node
   # The memory alerts are relative to this limit. Without a limit, the OOM killer picks the largest
   # process on the host.
   mem_limit: 4g
-  secrets: [bootstrap-token, master-key]
   healthcheck:
     # A node is ready when it has a leader and has caught up. The result appears in `docker compose
     # ps` and doesn't trigger restarts.
@@ -88,6 +106,50 @@ x-environment: &environment
   LLM_CONFIG_ENDPOINTS: llm-config-manager:50051,llm-config-manager-2:50051,llm-config-manager-3:50051
 
 services:
+  # Generates the admin token and the master key for a new cluster, and exits. Existing files are
+  # never modified.
+  secrets:
+    <<: *container
+    user: "0:0"
+    cap_add: [CHOWN, DAC_OVERRIDE]
+    working_dir: /secrets
+    entrypoint: [env]
+    command:
+      - sh
+      - -euc
+      - |
+        missing=
+        for file in bootstrap-token master-key; do
+          # A symlink's target is only visible on the host.
+          if [ -L $$file ]; then continue; fi
+          # Docker creates a directory if a node restarts while the file is missing.
+          if [ -d $$file ]; then rmdir $$file; fi
+          if [ ! -s $$file ]; then missing=$$file; fi
+        done
+        if [ -z "$$missing" ]; then exit 0; fi
+        # The admin token also indicates an existing cluster, whose `bootstrap` volume may be lost.
+        if [ -e /var/lib/llm-config/join-token ] || [ -s bootstrap-token ] || [ -L bootstrap-token ]; then
+          echo "error: $$SECRETS_DIR/$$missing is missing or empty, but this is not a new cluster;" \
+            "restore the file or a symlink to it, or set SECRETS_DIR to its directory." \
+            "To delete all data instead, run 'docker compose down --volumes' and delete the secret files" >&2
+          exit 1
+        fi
+        # Docker creates missing directories as root. Transfer them to the owner of the checkout.
+        for dir in /secrets /channels; do
+          if [ "$$(stat -c %u:%a $$dir)" = 0:755 ] && [ -z "$$(ls -A -I alertmanager $$dir)" ]; then
+            chown --reference=/make-secrets.sh $$dir
+          fi
+        done
+        exec bash /make-secrets.sh .
+    environment:
+      SECRETS_DIR: ${SECRETS_DIR:-cluster/secrets}
+    volumes:
+      - {<<: *bind, source: "${SECRETS_DIR:-./secrets}", target: /secrets}
+      - ${ALERT_CHANNELS_DIR:-./secrets/alertmanager}:/channels
+      - ./make-secrets.sh:/make-secrets.sh:ro
+      - bootstrap:/var/lib/llm-config:ro
+    healthcheck: {disable: true}
+
   # Generates the join token, creates the cluster and exits. The `bootstrapped` file keeps later
   # runs from replacing lost volumes with an empty cluster. Arguments, such as `--from` for a
   # restore, are passed to `llm-config-manager bootstrap`.
@@ -114,14 +176,19 @@ services:
     environment:
       LLM_CONFIG_JOIN: *node-urls
       LLM_CONFIG_BOOTSTRAP_TOKEN_FILE: /run/secrets/bootstrap-token
-    secrets: [bootstrap-token]
-    volumes: ["bootstrap:/var/lib/llm-config"]
+    depends_on:
+      secrets: {condition: service_completed_successfully}
+    volumes: ["bootstrap:/var/lib/llm-config", *bootstrap-token]
     healthcheck: {disable: true}
 
   # The first node uses the service name from the operations guide. `restart llm-config-manager`
   # restarts only this node.
   llm-config-manager:
     <<: *node
+    # Only this service builds the image, because concurrent builds of the same tag can fail.
+    build:
+      context: ..
+      dockerfile: cluster/Dockerfile
     environment:
       <<: *environment
       # The preferred ID. After a lost volume, the cluster assigns an unused one.
@@ -130,7 +197,7 @@ services:
       LLM_CONFIG_ADVERTISE_GRPC: llm-config-manager:50051
       LLM_CONFIG_ADVERTISE_RAFT: llm-config-manager:50061
     ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:8080:8080", "${PUBLISH_ADDRESS:-127.0.0.1}:9090:9090", "${PUBLISH_ADDRESS:-127.0.0.1}:50051:50051"]
-    volumes: ["node-1:/var/lib/llm-config", "bootstrap:/run/bootstrap:ro"]
+    volumes: ["node-1:/var/lib/llm-config", "bootstrap:/run/bootstrap:ro", *bootstrap-token, *master-key]
 
   llm-config-manager-2:
     <<: *node
@@ -141,7 +208,7 @@ services:
       LLM_CONFIG_ADVERTISE_GRPC: llm-config-manager-2:50051
       LLM_CONFIG_ADVERTISE_RAFT: llm-config-manager-2:50061
     ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:8081:8080", "${PUBLISH_ADDRESS:-127.0.0.1}:50052:50051"]
-    volumes: ["node-2:/var/lib/llm-config", "bootstrap:/run/bootstrap:ro"]
+    volumes: ["node-2:/var/lib/llm-config", "bootstrap:/run/bootstrap:ro", *bootstrap-token, *master-key]
 
   llm-config-manager-3:
     <<: *node
@@ -152,7 +219,7 @@ services:
       LLM_CONFIG_ADVERTISE_GRPC: llm-config-manager-3:50051
       LLM_CONFIG_ADVERTISE_RAFT: llm-config-manager-3:50061
     ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:8082:8080", "${PUBLISH_ADDRESS:-127.0.0.1}:50053:50051"]
-    volumes: ["node-3:/var/lib/llm-config", "bootstrap:/run/bootstrap:ro"]
+    volumes: ["node-3:/var/lib/llm-config", "bootstrap:/run/bootstrap:ro", *bootstrap-token, *master-key]
 
   prometheus:
     image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}
@@ -233,6 +300,7 @@ services:
 networks:
   cluster: {}
 
+# For services that an override file adds. The services above use bind mounts instead.
 secrets:
   bootstrap-token: {file: "${SECRETS_DIR:-./secrets}/bootstrap-token"}
   master-key: {file: "${SECRETS_DIR:-./secrets}/master-key"}
