@@ -260,11 +260,19 @@ debian-test: build ## test the documented systemd install, backup and restore pr
 
 .PHONY: docker-test
 docker-test: build ## test cluster/compose.yaml with fault injection (requires root and Docker)
+	@cluster/test/make-secrets.sh
 	@cluster/test/docker.sh
+	@cluster/test/first-start.sh
 
 .PHONY: docker-test-short
 docker-test-short: build
+	@cluster/test/make-secrets.sh
 	@cluster/test/docker.sh --short
+	@cluster/test/first-start.sh
+
+.PHONY: docker-image-test
+docker-image-test: ## compile and test the image with both builders (slow; requires root and Docker)
+	@cluster/test/first-start.sh --compile
 
 .PHONY: release
 release: PROFILE := release

@@ -68,9 +68,9 @@ build_images() {
     base=$(.ci/debian-image) || fail "cannot run containers on this host"
     docker run --rm --network none "$base" true || fail "cannot run containers on this host"
     mkdir -p "$context"
-    for binary in llm-config-manager llm-config; do
-        [[ -x $bin_dir/$binary ]] || fail "$bin_dir/$binary not found; run \`make build\` first"
-        strip --strip-debug -o "$context/$binary" "$bin_dir/$binary"
+    for binary in "${LLM_CONFIG_SERVER:-$bin_dir/llm-config-manager}" "${LLM_CONFIG_CLI:-$bin_dir/llm-config}"; do
+        [[ -x $binary ]] || fail "$binary not found; run \`make build\` first"
+        strip --strip-debug -o "$context/${binary##*/}" "$binary"
     done
     build "$LLM_CONFIG_IMAGE" --file cluster/Dockerfile --target prebuilt --build-arg "BASE_IMAGE=$base" "$context"
 
