@@ -447,6 +447,12 @@ impl Replica {
         self.inner.node.local.node_id()
     }
 
+    /// Returns the time that most members agree on, which is the time that commands are stamped with.
+    #[must_use]
+    pub fn cluster_time_ms(&self) -> u64 {
+        self.inner.node.local.clocks.now_ms()
+    }
+
     /// Returns the path to this node's data directory.
     #[must_use]
     pub fn data_dir(&self) -> &std::path::Path {

@@ -26,6 +26,7 @@ mod outbound;
 mod proposals;
 mod replay;
 mod rolling_restart;
+mod rollout_clock;
 mod rollout_safety;
 mod rollouts;
 mod sdk;

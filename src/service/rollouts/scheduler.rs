@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use llm_config_domain::{Address, Change, Clearance, Compare, Txn, query};
 use llm_config_proto::v1::ReportRequest;
-use llm_config_replica::{Role, View, wall_clock_ms};
+use llm_config_replica::{Role, View};
 use llm_config_values::rollout::PREFIX;
 use tokio_util::sync::CancellationToken;
 
@@ -88,7 +88,8 @@ impl RolloutScheduler {
     /// Handles every rollout that needs attention. Clocks are read as if `ahead` more time had
     /// passed.
     pub async fn run_round(&mut self, service: &Service, ahead: Duration) -> Result<()> {
-        let (now, now_ms) = (Instant::now() + ahead, wall_clock_ms() + milliseconds(ahead));
+        let now = Instant::now() + ahead;
+        let now_ms = service.replica().cluster_time_ms() + milliseconds(ahead);
         let status = service.replica().status();
         let members = status.members.iter().map(|member| member.id).collect();
         if !self.members.is_subset(&members) {
