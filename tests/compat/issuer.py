@@ -15,8 +15,9 @@ def encode(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def jwt(user: str, group: str = "editor", has_email: bool = True) -> str:
-    claims = {"iss": ISSUER, "aud": "api", "sub": f"id-{user}", "exp": int(time.time()) + 3600, "roles": [group]}
+def jwt(user: str, group: str = "editor", has_email: bool = True, lifetime_hours: int = 1) -> str:
+    expiry = int(time.time()) + lifetime_hours * 3600
+    claims = {"iss": ISSUER, "aud": "api", "sub": f"id-{user}", "exp": expiry, "roles": [group]}
     claims |= {"email": f"{user}@example.com", "email_verified": True} if has_email else {}
     message = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": "EdDSA"}, claims))
     return f"{message}.{encode(KEY.sign(message.encode()))}"

@@ -1,0 +1,176 @@
+"""What users ask for. `model.py` says what each action means, and `interfaces.py` how to perform it."""
+
+from dataclasses import dataclass, fields
+from typing import Any
+
+from world import Place
+
+
+@dataclass(kw_only=True)
+class Action:
+    by: str = "admin"
+    via: str = "cli"
+
+    def __str__(self) -> str:
+        """Returns the Python expression for `known.py`."""
+        arguments = []
+        for field in sorted(fields(self), key=lambda field: bool(field.kw_only)):
+            value = getattr(self, field.name)
+            text = f"Place{tuple(value)}" if isinstance(value, Place) else repr(value)
+            if not field.kw_only:
+                arguments.append(text)
+            elif value != field.default:
+                arguments.append(f"{field.name}={text}")
+        return f"{type(self).__name__}({', '.join(arguments)})"
+
+
+@dataclass(kw_only=True)
+class Write(Action):
+    # If set, the write is proposed, and later actions refer to the proposal by this title.
+    propose: str = ""
+    bypass: bool = False
+    # Whether the user previews the write with `--dry-run` first.
+    preview: bool = False
+
+
+@dataclass
+class EntryWrite(Write):
+    place: Place
+
+    @property
+    def scope(self) -> tuple[str, str]:
+        return self.place.namespace, self.place.environment
+
+
+@dataclass
+class BulkWrite(Write):
+    scope: tuple[str, str]
+
+
+@dataclass
+class Set(EntryWrite):
+    value: Any
+    secret: bool | None = None
+
+
+class Delete(EntryWrite):
+    pass
+
+
+@dataclass
+class Rollback(EntryWrite):
+    version: int
+
+
+@dataclass
+class Txn(BulkWrite):
+    # `None` deletes the key.
+    values: dict[str, Any]
+
+
+@dataclass
+class Import(BulkWrite):
+    # The file's content, or the environment whose export is imported.
+    source: dict[str, Any] | str
+    replace: bool = False
+
+
+@dataclass
+class Start(EntryWrite):
+    """Starts a rollout that ends at 100% and aborts on the alert `Errors`."""
+
+    value: Any
+    percent: int = 50
+    timed: bool = False
+
+
+class Advance(EntryWrite):
+    pass
+
+
+class Pause(EntryWrite):
+    pass
+
+
+class Resume(EntryWrite):
+    pass
+
+
+@dataclass
+class Promote(EntryWrite):
+    force: bool = False
+
+
+class Abort(EntryWrite):
+    pass
+
+
+@dataclass
+class Alert(Action):
+    scope: tuple[str, str]
+    name: str = "Errors"
+
+
+@dataclass
+class Approve(Action):
+    title: str
+
+
+@dataclass
+class Decline(Action):
+    title: str
+
+
+@dataclass
+class Protect(Action):
+    """Sets the approval policy for production. Zero approvals delete the policy."""
+
+    namespace: str
+    approvals: int
+    bypass: bool = False
+
+
+@dataclass
+class Schema(Action):
+    """Sets a maximum for `limit`, or deletes the schema."""
+
+    namespace: str
+    maximum: int | None
+
+
+@dataclass
+class Block(Action):
+    user: str
+
+
+@dataclass
+class Unblock(Action):
+    user: str
+
+
+@dataclass
+class Reveal(Action):
+    place: Place
+
+
+@dataclass
+class Browse(Action):
+    """Reads an entry in several ways without `reveal`."""
+
+    place: Place
+
+
+class Wait(Action):
+    """Lets the duration of one timed rollout step pass."""
+
+
+class Restart(Action):
+    pass
+
+
+class Backup(Action):
+    pass
+
+
+class Restore(Action):
+    pass

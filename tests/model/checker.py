@@ -1,0 +1,232 @@
+"""Performs a sequence of actions, and checks the guarantees after each one."""
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
+from subprocess import CompletedProcess
+from typing import Any
+from urllib.error import HTTPError
+
+import actions as a
+import observe
+from deployment import Deployment
+from interfaces import commands
+from state import State
+from world import API_KEY, ENVIRONMENTS, PRODUCTION
+
+from model import Expectation
+
+# Counts each kind of action by interface and by whether it succeeded.
+COUNTS: Counter[tuple[str, str, bool]] = Counter()
+
+
+@dataclass
+class Violation:
+    guarantee: int
+    symptom: str
+    details: str
+    expectation: Expectation
+    earlier_actions: list[a.Action]
+    # The facts that differ from the model.
+    facts: tuple[tuple[Any, ...], ...] = ()
+
+    @property
+    def title(self) -> str:
+        return f"guarantee {self.guarantee}: {type(self.expectation.action).__name__}: {self.symptom}"
+
+
+class Checker(ExitStack):
+    def __init__(self) -> None:
+        super().__init__()
+        with ExitStack() as stack:
+            self.deployment = Deployment(stack)
+            self.push(stack.pop_all())
+        self.state = State()
+        self.actions: list[a.Action] = []
+        self.transcript: list[str] = []
+        self.output = ""
+        self.secrets: set[str] = set()
+        self.proposal_scopes: dict[str, tuple[str, str]] = {}
+        # Once the product's state differs from the model's, later checks mean nothing.
+        self.has_diverged = False
+
+    def has_performed(self, *kinds: type[a.Action]) -> bool:
+        return any(isinstance(action, kinds) for action in self.actions)
+
+    def is_possible(self, action: a.Action) -> bool:
+        match action:
+            case a.Approve(title) | a.Decline(title):
+                return title in self.proposal_scopes
+            case a.Restore():
+                return self.state.backup is not None
+            case a.Wait():
+                # After a restart, timed steps wait for client reports for 30 seconds of real time.
+                return not self.has_performed(a.Restart, a.Restore)
+        return True
+
+    def step(self, action: a.Action) -> list[Violation]:
+        if self.has_diverged or not self.is_possible(action):
+            return []
+        offered = commands(action, self.state, self.proposal_scopes)
+        if action.via not in offered:
+            action = replace(action, via=next(iter(offered)))
+        self.actions.append(action)
+        self.expected, self.output = Expectation(self.state, action), ""
+        if isinstance(action, a.Set | a.Txn):
+            self.secrets |= {value.data for value in self.expected.edits.values() if value and value.is_secret}
+        violations = list(self.perform(action, offered))
+        return violations if self.has_diverged else [*violations, *self.check_secrets(action)]
+
+    def run(self, command: str) -> CompletedProcess[str]:
+        result = self.deployment.run(command)
+        self.transcript.append(command + "  # fails" * bool(result.returncode))
+        self.output += result.stdout + result.stderr
+        return result
+
+    def violation(self, guarantee: int, symptom: str, details: str = "") -> Violation:
+        text = re.sub(r"<[^>]*>", " ", re.sub(r"(?s)<!DOCTYPE.*?<main[^>]*>|</main>.*?</html>", "", self.output))
+        return Violation(guarantee, symptom, details or " ".join(text.split())[:600], self.expected, self.actions[:-1])
+
+    def perform(self, action: a.Action, offered: dict[str, str]) -> Iterator[Violation]:
+        expected, dry_run = self.expected, None
+        if isinstance(action, a.Write) and action.preview:
+            plain = commands(replace(action, propose="", bypass=False), self.state, {})["cli"]
+            dry_run = self.run(f"{plain} --dry-run --output json")
+            yield from self.check_store(self.state, "a dry run changed")
+        review = self.resolved(action.title, is_preview=True) if isinstance(action, a.Approve) else None
+        bypasses = self.bypass_records() if expected.needs_bypass else None
+
+        succeeded = self.run(offered.pop(action.via)).returncode == 0
+        if "OUTCOME_UNKNOWN" in self.output:
+            succeeded = not self.store_differences(expected.after)
+            expected.may_fail, offered = True, {}
+        COUNTS[type(action).__name__, action.via, succeeded] += 1
+        # A failure changes nothing, so the other interfaces can be tried in the same state.
+        for interface, command in offered.items():
+            if not succeeded and (succeeded := self.run(command).returncode == 0):
+                yield self.violation(7, f"failed in {action.via}, but succeeded in {interface}")
+
+        if re.search(r"\bINTERNAL\b|panicked|returned error: 500|^Usage:", self.output, re.MULTILINE):
+            yield self.violation(4, "crashed or was not understood")
+        if succeeded and expected.objections:
+            objection, guarantee = next(iter(expected.objections.items()))
+            self.has_diverged = bool(self.store_differences(expected.after))
+            yield self.violation(guarantee, f"succeeded although {objection}")
+        elif not (succeeded or expected.objections or expected.may_fail):
+            yield self.violation(4, "was rejected")
+        if succeeded:
+            self.state = expected.after
+            self.proposal_scopes |= {title: proposal.write.scope for title, proposal in self.state.proposals.items()}
+        if not self.has_diverged:
+            yield from self.check_store(self.state, "left the wrong" if succeeded else "failed, but changed")
+        if self.has_diverged:
+            return
+
+        if dry_run:
+            yield from self.check_dry_run(dry_run, succeeded)
+        if succeeded:
+            # These actions only read.
+            if not isinstance(action, a.Reveal | a.Browse | a.Backup):
+                yield from self.check_served()
+            if expected.needs_bypass and not expected.objections and self.bypass_records() == bypasses:
+                yield self.violation(2, "the bypass was not audited")
+            if isinstance(action, a.Approve) and action.title not in self.state.proposals:
+                result = self.resolved(action.title)
+                if review != result:
+                    yield self.violation(4, "the review showed something else", f"showed {review}, found {result}")
+
+    def store_differences(self, state: State) -> dict[tuple[Any, ...], str]:
+        return observe.differences(observe.expected_store(state), observe.actual_store(self.deployment))
+
+    def check_store(self, state: State, symptom: str) -> Iterator[Violation]:
+        if not (found := self.store_differences(state)):
+            return
+        self.has_diverged = True
+        kinds = {fact[0] for fact in found}
+        match self.expected.action:
+            case _ if kinds == {"secrecy"}:
+                guarantee = 3
+            case a.Approve(title) if title in state.proposals:
+                guarantee = 2
+            case a.Rollback():
+                guarantee = 5
+            case a.Import((_, environment), source) if source == environment:
+                guarantee = 5
+            case a.Alert() | a.Wait():
+                guarantee = 6
+            case _:
+                guarantee = 4
+        kind = next((kind for kind in ("proposal", "value", "rollout") if kind in kinds), min(kinds))
+        yield Violation(
+            guarantee, f"{symptom} {kind}", "\n".join(found.values()), self.expected, self.actions[:-1], tuple(found)
+        )
+
+    def check_served(self) -> Iterator[Violation]:
+        found = observe.differences(observe.expected_reads(self.state), observe.actual_reads(self.deployment))
+        found = found or observe.application_differences(self.deployment, self.state, self.has_performed(a.Restore))
+        if found:
+            self.has_diverged = True
+            symptom = f"{next(iter(found))[0]} serves the wrong value"
+            yield Violation(1, symptom, "\n".join(found.values()), self.expected, self.actions[:-1], tuple(found))
+        elif self.deployment.await_reports():
+            yield from self.check_store(self.state, "a client report left the wrong")
+
+    def check_dry_run(self, dry_run: CompletedProcess[str], succeeded: bool) -> Iterator[Violation]:
+        before, edits = self.expected.before, self.expected.edits
+        if dry_run.returncode:
+            if succeeded:
+                yield self.violation(4, "succeeded although its dry run failed")
+        elif not succeeded:
+            # A dry run is also for callers who will propose the write.
+            if "PERMISSION_DENIED" not in self.output and not getattr(self.expected.action, "propose", ""):
+                yield self.violation(4, "failed although its dry run succeeded")
+        else:
+            shown = {change["key"]: change for change in json.loads(dry_run.stdout)["changes"]}
+            for place, new in edits.items():
+                change, old = shown.pop(place.key, None), before.stored(place)
+                if change is None:
+                    is_correct = old == new
+                elif place.key == API_KEY:
+                    is_correct = (change["action"] == "delete") == (new is None)
+                else:
+                    is_correct = (change.get("before"), change.get("after")) == (old and old.data, new and new.data)
+                if not is_correct:
+                    yield self.violation(4, "the dry run showed something else")
+            if shown.keys() - {f"rollout/{place.key}" for place, new in edits.items() if new is None}:
+                yield self.violation(4, "the dry run showed too much")
+
+    def check_secrets(self, action: a.Action) -> Iterator[Violation]:
+        texts = {"the output": self.output, **self.deployment.records()}
+        if isinstance(action, a.Reveal) and not self.transcript[-1].endswith("# fails"):
+            # `perform` has checked that the caller is allowed to see this value.
+            value = self.state.stored(action.place)
+            if value and value.data not in self.output:
+                yield self.violation(4, "showed the wrong value")
+            texts["the output"] = self.output.replace(value.data if value else "", "")
+        if isinstance(action, a.Set):
+            # After an error, a console form keeps what the user has just typed into it.
+            texts["the output"] = self.output.replace(f'whole-text" value="{action.value}"', "")
+        for name, text in texts.items():
+            if leaked := {secret for secret in self.secrets if secret in text}:
+                self.secrets -= leaked
+                yield self.violation(3, f"a secret appears in {name}", ", ".join(leaked))
+
+    def resolved(self, title: str, is_preview: bool = False) -> list[Any] | None:
+        """Returns the values in a proposal's environment and the environments that inherit from it."""
+        namespace, environment = self.proposal_scopes[title]
+        heirs = {"base": ENVIRONMENTS, "production": PRODUCTION}.get(environment, [environment])
+        option = f"&change={self.deployment.proposal_ids[title]}" * is_preview
+        with suppress(HTTPError):
+            return [self.deployment.call("GET", f"resolve/{namespace}?env={env}{option}")["values"] for env in heirs]
+        return None
+
+    def bypass_records(self) -> list[Any]:
+        return self.deployment.items("audit?type=policy.bypass&limit=1")
+
+
+def replay(actions: list[a.Action]) -> tuple[Checker, list[Violation]]:
+    with Checker() as checker:
+        return checker, [violation for action in actions for violation in checker.step(action)]

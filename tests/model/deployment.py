@@ -1,0 +1,191 @@
+"""Runs the real product: a node with the world's callers, a webhook receiver and live configs."""
+
+import json
+import logging
+import os
+import struct
+import subprocess
+import threading
+from collections.abc import Mapping
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+from urllib.error import HTTPError
+
+import launcher
+from interfaces import STEP_MINUTES
+from issuer import issuer_options, jwt
+from launcher import private_file, until
+from llm_config import Client, LiveConfig, Options, ParseError
+from world import APPLICATIONS, ENVIRONMENTS, GRANTS, LAYERS, LIMIT, PEOPLE
+
+SHELL = Path(__file__).with_name("shell.sh")
+logging.getLogger("llm_config").setLevel(logging.CRITICAL)
+
+
+def parse(values: Mapping[str, Any]) -> Mapping[str, Any]:
+    if values.get(LIMIT, 0) < 0:
+        raise ValueError("the limit is negative")
+    return values
+
+
+class Deployment:
+    """Everything stops when `stack` is closed."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        self.directory = directory = Path(stack.enter_context(TemporaryDirectory(prefix="model-")))
+        self.notifications: list[str] = []
+        self.proposal_ids: dict[str, str] = {}
+        self.rejecting: set[str] = set()
+        self.minutes_ahead = 0
+        operator = self.serve(stack)
+        options = [
+            *issuer_options(directory),
+            f"--webhook-url-file={private_file(directory / 'webhook-url', operator)}",
+            f"--webhook-secret-file={private_file(directory / 'webhook-secret', 'c2VjcmV0' * 6)}",
+            "--disk-reserve=0",
+        ]
+        # Only `wait` makes timed steps due, so they never race with an action.
+        (directory / "clock").write_bytes(bytes(4096))
+        clock = {"LD_PRELOAD": os.environ["CLOCK_SHIM"], "LCJL_SHIM": str(directory / "clock")}
+        self.cluster = stack.enter_context(launcher.Cluster(directory, *options, count=1, auth=True, variables=clock))
+        self.node = self.cluster.nodes[0]
+        self.connection = stack.enter_context(closing(HTTPConnection(self.node.address, timeout=launcher.TIMEOUT)))
+        self.variables = launcher.clean_environment() | {
+            "BASH_ENV": str(SHELL),
+            "HOME": str(directory),
+            "CLI": str(launcher.cli()),
+            "NODE": self.node.url,
+            "OPERATOR": operator,
+            "LLM_CONFIG_ENDPOINTS": self.node.address,
+        }
+        self.provision()
+        client = stack.enter_context(Client(Options(endpoints=self.cluster.endpoints, token=self.cluster.token)))
+        self.applications: dict[tuple[str, str], LiveConfig[Any]] = {
+            (namespace, environment): stack.enter_context(
+                LiveConfig(
+                    client,
+                    ",".join(LAYERS[namespace]),
+                    env=environment,
+                    parse=parse,
+                    reveal=True,
+                    name=f"{namespace}-{environment}",
+                )
+            )
+            for namespace, environment in APPLICATIONS
+        }
+
+    def provision(self) -> None:
+        def create(method: str, path: str, **body: Any) -> Any:
+            # A new cluster needs a moment to activate its latest format.
+            return until(lambda: self.call(method, f"auth/{path}", body), path)
+
+        for caller, grants in GRANTS.items():
+            token = self.cluster.token
+            for index, (permissions, environments) in enumerate(grants.items() if caller != "admin" else ()):
+                role = f"{caller}-{index}"
+                create("PUT", f"roles/{role}", grants=[{"actions": permissions.split()}])
+                scope = {"roles": [role], "environments": [] if environments == ENVIRONMENTS else environments}
+                if caller in PEOPLE:
+                    create("POST", "bindings", name=role, group=caller, **scope)
+                    token = jwt(caller, caller, lifetime_hours=1000)
+                else:
+                    token = create("POST", "tokens", name=caller, service=True, **scope)["token"]
+            self.cluster.call("GET", "auth/whoami", token=token)
+            private_file(self.directory / f"{caller}.token", token)
+
+    def serve(self, stack: ExitStack) -> str:
+        """Starts the server that receives notifications and the shell's `operate` requests, and returns its URL."""
+        deployment = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                deployment.notifications.append(self.rfile.read(int(self.headers["Content-Length"])).decode())
+                self.respond("")
+
+            def do_GET(self) -> None:
+                self.respond(deployment.operate(*self.path[1:].split("/")))
+
+            def respond(self, text: str) -> None:
+                self.send_response_only(200)
+                self.end_headers()
+                self.wfile.write(text.encode())
+
+        server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        stack.callback(server.shutdown)
+        return f"http://127.0.0.1:{server.server_port}"
+
+    def operate(self, operation: str, title: str = "") -> str:
+        # The node closes an idle connection, for example while a user types in the shell.
+        self.connection.close()
+        if operation == "proposal":
+            self.pending_proposals()
+        elif operation == "wait":
+            self.wait()
+        elif operation in ("restart", "restore"):
+            self.node.kill()
+            if operation == "restore":
+                self.node.restore(self.directory / "backup")
+            self.cluster.start()
+        return self.proposal_ids.get(title, "")
+
+    def wait(self) -> None:
+        """Advances the node's clock by one step, and returns after the scheduler has acted on the new time."""
+        self.call("PUT", "configs/timer/tick", {"value": 0})
+        self.call("POST", "rollouts/timer/tick/start", {"value": 1, "steps": [100], "every_seconds": STEP_MINUTES * 60})
+        self.minutes_ahead += STEP_MINUTES
+        with (self.directory / "clock").open("r+b") as clock:
+            clock.write(struct.pack("q", self.minutes_ahead * 60 * 10**9))
+        # The scheduler visits the namespaces in alphabetical order.
+        until(lambda: self.call("GET", "configs/timer/tick")["value"], "the timer's promotion")
+
+    def await_reports(self) -> bool:
+        """Returns whether an application has started or stopped rejecting a value, after the node knows about it."""
+        errors = {"-".join(view): live.last_error for view, live in self.applications.items()}
+        rejecting = {name for name, error in errors.items() if isinstance(error, ParseError)}
+        if rejecting == self.rejecting:
+            return False
+        self.rejecting = rejecting
+        return until(lambda: {client["name"] for client in self.items("clients?state=refused")} == rejecting, "reports")
+
+    def call(self, method: str, path: str, body: object = None) -> Any:
+        """Calls the API as the administrator. Each check makes dozens of calls, so they share a connection."""
+        headers = {"Authorization": f"Bearer {self.cluster.token}", "Content-Type": "application/json"}
+        self.connection.request(method, f"/api/v1/{path}", None if body is None else json.dumps(body), headers)
+        response = self.connection.getresponse()
+        content = response.read().decode()
+        if response.status >= 300:
+            raise HTTPError(path, response.status, content, response.headers, None)
+        return json.loads(content)
+
+    def run(self, command: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            ["bash", "-c", command],
+            cwd=self.directory,
+            env=self.variables,
+            input="",
+            text=True,
+            capture_output=True,
+            timeout=launcher.TIMEOUT,
+        )
+
+    def items(self, path: str) -> list[Any]:
+        return list(self.call("GET", path)["items"])
+
+    def pending_proposals(self) -> list[Any]:
+        proposals = self.items("changes?limit=1000")
+        self.proposal_ids |= {proposal["comment"]: proposal["id"] for proposal in proposals}
+        return proposals
+
+    def records(self) -> dict[str, str]:
+        """Returns what people without `reveal` can read, apart from a command's output."""
+        return {
+            "the log": self.node.log.read_text(),
+            "the audit log": json.dumps(self.items("audit?limit=10")),
+            "a proposal": json.dumps(self.pending_proposals()),
+            "a notification": "".join(self.notifications),
+        }

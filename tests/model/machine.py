@@ -1,0 +1,183 @@
+"""Chooses random actions. Most choices are plausible, so that sequences reach interesting states."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any, TypeVar
+
+import actions as a
+from checker import Checker, Violation
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
+from state import State
+from world import API_KEY, APPLICATIONS, ENVIRONMENTS, GRANTS, KEYS, LIMIT, PEOPLE, PROMPT, UNUSABLE, Place, prompt
+
+from model import Expectation
+
+T = TypeVar("T")
+# Alertmanager only sends alerts.
+CALLERS = [caller for caller in GRANTS if caller != "alertmanager"]
+
+
+class Machine(RuleBasedStateMachine):
+    def __init__(self, report: Callable[[Checker, Violation], None]) -> None:
+        super().__init__()
+        self.report, self.is_started = report, False
+        self.values = self.proposals = 0
+
+    def teardown(self) -> None:
+        if self.is_started:
+            self.checker.close()
+
+    @property
+    def state(self) -> State:
+        return self.checker.state
+
+    def pick(self, options: Sequence[T]) -> T:
+        """Hypothesis shrinks toward the first option."""
+        return self.data.draw(st.sampled_from(options))
+
+    def one_in(self, count: int) -> bool:
+        return self.pick(range(count)) == count - 1
+
+    def scope(self) -> tuple[str, str]:
+        return self.pick(["shop"] * 4 + ["acme"]), self.pick(["base", "production"] * 2 + list(ENVIRONMENTS))
+
+    def place(self, keys: Sequence[str] = KEYS, likely: Sequence[Place] = ()) -> Place:
+        likely = [place for place in likely if place.key in keys]
+        return self.pick(likely) if likely and not self.one_in(8) else Place(*self.scope(), self.pick(keys))
+
+    def value(self, key: str) -> Any:
+        """Returns a value that no other action uses. A schema rejects some of the limits."""
+        self.values += 1
+        if key == LIMIT:
+            return self.values + 1000 * self.one_in(5)
+        return prompt(f"{self.values}: {{{{question}}}}") if key == PROMPT else f"value.{self.values:03}"
+
+    def run(self, action: a.Action) -> None:
+        for violation in self.checker.step(action):
+            self.report(self.checker, violation)
+
+    def perform(self, *variants: a.Action, callers: Sequence[str] = CALLERS) -> None:
+        """Runs a variant as some caller. One in four attempts ignores whether the model allows it."""
+        options = [replace(action, by=caller) for action in variants for caller in callers]
+        if not self.one_in(4):
+            options = [action for action in options if not Expectation(self.state, action).objections]
+        if not options:
+            return
+        self.run(replace(self.pick(options), via=self.pick(["cli", "http", "console"])))
+
+    def write(self, write: a.EntryWrite | a.BulkWrite) -> None:
+        if isinstance(write, a.Txn | a.Import | a.Rollback):
+            write.preview = self.one_in(3)
+        if self.one_in(2 if write.scope[0] in self.state.policies else 5):
+            self.proposals += 1
+            self.perform(replace(write, propose=f"P{self.proposals}"))
+        else:
+            self.perform(write, write, replace(write, bypass=True))
+
+    @initialize(data=st.data())
+    def set_up(self, data: st.DataObject) -> None:
+        self.data = data
+        # Every seed begins with the same trivial sequence, in which all choices are the first option.
+        if not self.pick(range(100)):
+            return
+        self.checker, self.is_started = Checker(), True
+        overrides = [Place("shop", env, key) for env in ENVIRONMENTS[1:] for key in KEYS if self.one_in(4)]
+        for place in [*(Place("shop", "base", key) for key in KEYS), *overrides, self.place()]:
+            self.run(a.Set(place, self.value(place.key), place.key == API_KEY or None))
+        if approvals := self.pick([0, 1, 1, 2]):
+            self.run(a.Protect("shop", approvals))
+
+    @rule()
+    def act(self) -> None:
+        """This is the only rule, because Hypothesis disables random rules and has no weights for them."""
+        if not self.is_started or self.checker.has_diverged:
+            return
+        state = self.state
+        options = [self.edit, self.use_secret, self.start_rollout, self.administer] * 3
+        options += [self.import_file, self.import_file, self.roll_back]
+        options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
+        options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
+        self.pick(options)()
+
+    def edit(self) -> None:
+        kind = self.pick([a.Set, a.Set, a.Delete, a.Txn])
+        if kind is a.Set:
+            place = self.place([LIMIT, PROMPT])
+            self.write(a.Set(place, self.value(place.key)))
+        elif kind is a.Delete:
+            self.write(a.Delete(self.place(likely=list(self.state.history))))
+        else:
+            keys = dict.fromkeys([self.pick([LIMIT, PROMPT]), self.pick(KEYS)])
+            self.write(a.Txn(self.scope(), {key: None if self.one_in(5) else self.value(key) for key in keys}))
+
+    def roll_back(self) -> None:
+        place = self.place(likely=[*self.state.history, *self.state.rollouts])
+        self.write(a.Rollback(place, self.pick(range(1, len(self.state.versions(place)) + 1) or [1])))
+
+    def use_secret(self) -> None:
+        kind = self.pick([a.Set, a.Set, a.Set, a.Reveal, a.Reveal, a.Browse])
+        place = self.place([API_KEY], [] if kind is a.Set else list(self.state.history))
+        if kind is a.Set:
+            self.write(a.Set(place, self.value(API_KEY), self.pick([True, True, True, None, False])))
+        elif kind is a.Reveal:
+            self.perform(a.Reveal(place), callers=[self.pick(["admin", "ben", "contractor", "contractor", "ada"])])
+        else:
+            self.perform(a.Browse(place), callers=["admin"])
+
+    def import_file(self) -> None:
+        scope, key = self.scope(), self.pick([LIMIT, PROMPT, *KEYS])
+        edited = self.state.export(*scope) | {key: self.value(key)}
+        sources: list[dict[str, Any] | str] = [scope[1], self.scope()[1], edited, {key: edited[key]}]
+        self.write(a.Import(scope, self.pick(sources), self.one_in(2)))
+
+    def start_rollout(self) -> None:
+        place = self.place([LIMIT, PROMPT])
+        start = a.Start(place, self.value(place.key), self.pick([50, 50, 100]), self.one_in(2))
+        if place[:2] in APPLICATIONS and self.one_in(4):
+            self.perform(replace(start, value=UNUSABLE[place.key], timed=True, bypass=True))
+        else:
+            self.write(start)
+
+    def update_rollout(self) -> None:
+        place = self.place([LIMIT, PROMPT], list(self.state.rollouts))
+        rollout = self.state.rollouts.get(place)
+        # A user who knowingly ships an unusable value has no guarantees.
+        if rollout and not rollout.is_usable:
+            self.write(a.Abort(place))
+        elif not self.one_in(3):
+            steps = [a.Advance(place), a.Advance(place), a.Promote(place), a.Promote(place, True)]
+            self.write(self.pick([*steps, a.Abort(place)]))
+        elif rollout and rollout.is_paused:
+            self.perform(a.Resume(place), a.Resume(place, bypass=True))
+        else:
+            self.perform(a.Pause(place))
+
+    def alert_or_wait(self) -> None:
+        if any(rollout.is_timed for rollout in self.state.rollouts.values()) and self.one_in(2):
+            self.run(a.Wait())
+        else:
+            alert = a.Alert(self.scope(), self.pick(["Errors", "Errors", "Other"]))
+            self.perform(alert, callers=["oncall", "alertmanager"])
+
+    def decide(self) -> None:
+        title = self.pick(list(self.checker.proposal_scopes if self.one_in(10) else self.state.proposals))
+        self.perform(a.Decline(title) if self.one_in(6) else a.Approve(title))
+        if title in self.state.proposals and self.one_in(2):
+            self.perform(a.Approve(title))
+
+    def administer(self) -> None:
+        namespace, kind = self.scope()[0], self.pick([a.Protect, a.Schema, a.Block, a.Backup])
+        if kind is a.Protect:
+            approvals = self.pick([1, 2, 0])
+            self.perform(a.Protect(namespace, approvals), a.Protect(namespace, approvals, True))
+        elif kind is a.Schema:
+            self.perform(a.Schema(namespace, None if namespace in self.state.maximums else 1000))
+        elif kind is a.Block:
+            user = self.pick([*PEOPLE, *sorted(self.state.blocked) * 3])
+            self.perform(a.Unblock(user) if user in self.state.blocked else a.Block(user))
+        else:
+            self.perform(a.Backup())
+
+    def restart_or_restore(self) -> None:
+        self.run(self.pick([a.Restart(), a.Restore()]))

@@ -1,0 +1,108 @@
+"""Describes the model's state and the product's state as facts that can be compared."""
+
+import json
+import time
+from contextlib import suppress
+from typing import Any
+
+from deployment import Deployment
+from llm_config import LlmConfigError
+from state import State, Value
+from world import ENVIRONMENTS, LAYERS, LIMIT, MASK, NAMESPACES, PLACES, PROMPT, UNUSABLE, USERS, Place
+
+# The first part of a key is the kind of fact.
+Facts = dict[tuple[Any, ...], Any]
+VIEWS = [(namespace, environment) for namespace in NAMESPACES for environment in ENVIRONMENTS]
+DELIVERY_TIMEOUT = 10
+
+
+def expected_store(state: State) -> Facts:
+    facts: Facts = {}
+    for place in PLACES:
+        if value := state.stored(place):
+            facts[("value", *place)] = value.data, len(state.versions(place))
+            facts[("secrecy", *place)] = value.is_secret or None
+    for place, rollout in state.rollouts.items():
+        facts[("rollout", *place)] = rollout.candidate, rollout.percent
+        facts[("pause", *place)] = (rollout.is_usable and not state.is_running(place)) or None
+    facts |= {("proposal", title): True for title in state.proposals}
+    facts |= {("policy", namespace): approvals for namespace, approvals in state.policies.items()}
+    facts |= {("schema", namespace): maximum for namespace, maximum in state.maximums.items()}
+    return facts
+
+
+def actual_store(deployment: Deployment) -> Facts:
+    facts: Facts = {}
+    for namespace, environment in VIEWS:
+        for entry in deployment.items(f"configs/{namespace}?env={environment}"):
+            place = Place(namespace, environment, entry["key"])
+            if entry["secret"]:
+                entry = deployment.call("GET", f"configs/{namespace}/{place.key}?env={environment}&reveal=true")
+                facts[("secrecy", *place)] = True
+            if not place.key.startswith("rollout/"):
+                facts[("value", *place)] = entry["value"], entry["version"]
+    for rollout in deployment.items("rollouts"):
+        place = Place(rollout["namespace"], rollout["environment"], rollout["key"])
+        facts[("rollout", *place)] = rollout["value"], rollout["percent"]
+        # An application's report can pause the rollout of an unusable value at any time.
+        facts[("pause", *place)] = (rollout["value"] not in UNUSABLE.values() and rollout["state"] == "paused") or None
+    facts |= {("proposal", proposal["comment"]): True for proposal in deployment.pending_proposals()}
+    facts |= {("policy", policy["namespace"]): policy["approvals"] for policy in deployment.items("policies")}
+    for namespace in NAMESPACES:
+        for item in deployment.items(f"schemas/{namespace}"):
+            facts["schema", namespace] = item["schema"]["maximum"]
+    return facts
+
+
+def expected_reads(state: State) -> Facts:
+    facts: Facts = {}
+    for view in VIEWS:
+        for key, value in state.layered(*view, None).items():
+            facts[("resolve", *view, key)] = MASK if value.is_secret else value.data
+        for user in filter(None, USERS):
+            for key, value in state.layered(*view, user).items():
+                facts[("OpenFeature", *view, key, user)] = None if value.is_secret else value.data
+    return facts
+
+
+def actual_reads(deployment: Deployment) -> Facts:
+    facts: Facts = {}
+    for view in VIEWS:
+        layers, environment = ",".join(LAYERS[view[0]]), view[1]
+        values = deployment.call("GET", f"resolve/{layers}?env={environment}")["values"]
+        facts |= {("resolve", *view, key): value for key, value in values.items() if not key.startswith("rollout/")}
+        for user in filter(None, USERS):
+            path = f"openfeature/{layers}/{environment}/ofrep/v1/evaluate/flags"
+            flags = deployment.call("POST", path, {"context": {"targetingKey": user}})["flags"]
+            facts |= {("OpenFeature", *view, flag["key"], user): flag.get("value") for flag in flags}
+    return facts
+
+
+def differences(expected: Facts, actual: Facts) -> dict[tuple[Any, ...], str]:
+    return {
+        fact: f"{' '.join(map(str, fact))}: expected {expected.get(fact)}, found {actual.get(fact)}"
+        for fact in expected | actual
+        if expected.get(fact) != actual.get(fact)
+    }
+
+
+def application_differences(deployment: Deployment, state: State, was_restored: bool) -> dict[tuple[Any, ...], str]:
+    """Waits for the applications to serve the expected values, and lets each user make a request."""
+    deadline = time.monotonic() + DELIVERY_TIMEOUT
+    while True:
+        expected: Facts = {}
+        actual: Facts = {}
+        for view, live in deployment.applications.items():
+            stable = state.layered(*view, None)
+            # An application keeps its values if a restore leaves it with none.
+            for user in USERS if stable or not was_restored else ():
+                for key, value in state.layered(*view, user).items():
+                    is_rejected = value == Value(UNUSABLE[LIMIT])
+                    expected[("application", *view, key, user)] = (stable[key] if is_rejected else value).data
+                values = json.loads(json.dumps(live.snapshot_for(user).values, default=dict))
+                actual |= {("application", *view, key, user): value for key, value in values.items()}
+                with suppress(LlmConfigError):
+                    live.prompt(PROMPT, user).request(question="Hi")
+        if not (found := differences(expected, actual)) or time.monotonic() > deadline:
+            return found
+        time.sleep(0.01)

@@ -1,0 +1,29 @@
+# shellcheck shell=bash
+# The functions that a sequence's commands use. The first argument is the caller.
+set -o pipefail
+
+cli() { "$CLI" --token-file "$1.token" "${@:2}"; }
+
+# Usage: api CALLER METHOD PATH [CURL_ARGUMENT...]
+api() {
+    curl -sS --noproxy '*' --fail-with-body -H "Authorization: Bearer $(<"$1.token")" \
+        -H 'Content-Type: application/json' -X "$2" "$NODE/api/v1/$3" "${@:4}"
+}
+
+# Usage: page CALLER PATH [CURL_ARGUMENT...]
+page() {
+    curl -sS --noproxy '*' --fail-with-body -b "__Host-llm-config=$(<"$1.token")" -H "Origin: $NODE" \
+        "$NODE/console/$2" "${@:3}"
+}
+
+# Usage: form CALLER PATH FIELD=VALUE...
+# The console redirects after a success, and otherwise shows the form again.
+form() {
+    local field arguments=()
+    for field in "${@:3}"; do arguments+=(--data-urlencode "$field"); done
+    [[ $(page "$1" "$2" "${arguments[@]}" -o page.html -w '%{http_code}') == 303 ]] || ! cat page.html
+}
+
+# Usage: operate restart | restore | wait | proposal/TITLE
+# The last form prints the ID of a proposal.
+operate() { curl -sS --noproxy '*' --fail "$OPERATOR/$1"; }

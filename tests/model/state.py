@@ -1,0 +1,125 @@
+"""What a user believes the store contains, and what applications should therefore receive."""
+
+from copy import deepcopy
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from actions import BulkWrite, EntryWrite
+from assignment import receives_candidate
+from world import ENVIRONMENTS, GRANTS, KEYS, LAYERS, LOOKUP_ORDER, PRODUCTION, UNUSABLE, USERS, Place
+
+
+class Value(NamedTuple):
+    data: Any
+    is_secret: bool = False
+
+
+# New values, with `None` for a deletion.
+Edits = dict[Place, Value | None]
+
+
+@dataclass
+class Rollout:
+    number: int
+    candidate: Any
+    percent: int
+    is_timed: bool
+    is_paused: bool = False
+    # Whether the stable value has changed since the rollout was started or resumed.
+    is_outdated: bool = False
+
+    @property
+    def is_usable(self) -> bool:
+        return self.candidate not in UNUSABLE.values()
+
+
+@dataclass
+class Proposal:
+    write: EntryWrite | BulkWrite
+    edits: Edits
+    # The state that the author saw.
+    basis: "State"
+    approvers: set[str] = field(default_factory=set)
+
+
+@dataclass
+class State:
+    history: dict[Place, list[Value | None]] = field(default_factory=dict)
+    rollouts: dict[Place, Rollout] = field(default_factory=dict)
+    # Counts the rollout actions on each entry.
+    rollout_updates: dict[Place, int] = field(default_factory=dict)
+    proposals: dict[str, Proposal] = field(default_factory=dict)
+    # The approvals that each namespace requires in production.
+    policies: dict[str, int] = field(default_factory=dict)
+    maximums: dict[str, int] = field(default_factory=dict)
+    blocked: set[str] = field(default_factory=set)
+    backup: "State | None" = None
+
+    def copy(self) -> "State":
+        # Earlier states never change, so copies can share them.
+        earlier = [self.backup, *(proposal.basis for proposal in self.proposals.values())]
+        return deepcopy(self, {id(state): state for state in earlier})
+
+    def can(self, caller: str, permission: str, *environments: str) -> bool:
+        granted = {env for names, scope in GRANTS[caller].items() if permission in names.split() for env in scope}
+        if permission == "read":
+            granted = {inherited for env in granted for inherited in LOOKUP_ORDER[env]}
+        return caller not in self.blocked and granted.issuperset(environments)
+
+    def versions(self, place: Place) -> list[Value | None]:
+        return self.history.get(place, [])
+
+    def stored(self, place: Place) -> Value | None:
+        return [None, *self.versions(place)][-1]
+
+    def path(self, place: Place) -> list[Place]:
+        """Returns the places that a lookup visits, up to the one that has a value."""
+        order = place.lookup_order()
+        return order[: next((index + 1 for index, other in enumerate(order) if self.stored(other)), None)]
+
+    def stable(self, place: Place) -> Value | None:
+        return self.stored(self.path(place)[-1])
+
+    def served(self, place: Place, user: str | None) -> Value | None:
+        rollout = next((self.rollouts[other] for other in self.path(place) if other in self.rollouts), None)
+        if self.stable(place) and rollout and user and receives_candidate(place.key, user, rollout.percent):
+            return Value(rollout.candidate)
+        return self.stable(place)
+
+    def layered(self, namespace: str, environment: str, user: str | None) -> dict[str, Value]:
+        """Returns the values that a user receives from all layers."""
+        places = (Place(layer, environment, key) for layer in reversed(LAYERS[namespace]) for key in KEYS)
+        return {place.key: value for place in places if (value := self.served(place, user))}
+
+    def production(self, namespace: str) -> list[Value | None]:
+        """Returns everything that an approval policy on the namespace protects."""
+        return [self.served(Place(namespace, env, key), user) for env in PRODUCTION for key in KEYS for user in USERS]
+
+    def readers(self, place: Place) -> list[str]:
+        """Returns the environments that don't override `place`."""
+        return [env for env in ENVIRONMENTS if place in self.path(place._replace(environment=env))]
+
+    def is_secret(self, place: Place) -> bool:
+        """Returns whether a write replaces, recreates or overrides a secret."""
+        last = [value for value in self.versions(place) if value][-1:]
+        return any(value and value.is_secret for value in (self.stable(place), *last))
+
+    def export(self, namespace: str, environment: str) -> dict[str, Any]:
+        values = {key: self.stored(Place(namespace, environment, key)) for key in KEYS}
+        return {key: value.data for key, value in values.items() if value and not value.is_secret}
+
+    def violates_schema(self, place: Place, data: Any) -> bool:
+        return isinstance(data, int) and data > self.maximums.get(place.namespace, data)
+
+    def is_running(self, place: Place) -> bool:
+        rollout = self.rollouts[place]
+        return not rollout.is_paused and not self.violates_schema(place, rollout.candidate)
+
+    def rollouts_over(self, place: Place) -> list[Place]:
+        """Returns the rollouts whose stable value changes if `place` is written."""
+        return [other for other in self.rollouts if place in self.path(other)]
+
+    def put(self, place: Place, value: Value | None) -> None:
+        for other in self.rollouts_over(place):
+            self.rollouts[other].is_paused = self.rollouts[other].is_outdated = True
+        self.history.setdefault(place, []).append(value)

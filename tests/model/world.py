@@ -1,0 +1,57 @@
+"""The names, people and values in the test. There are few of each, so that actions collide."""
+
+from typing import Any, NamedTuple
+
+NAMESPACES = ("shop", "acme")
+# What an application of each namespace reads, highest priority first.
+LAYERS = {"shop": ("shop",), "acme": ("acme", "shop")}
+LOOKUP_ORDER = {
+    "base": ("base",),
+    "development": ("development", "base"),
+    "staging": ("staging", "base"),
+    "production": ("production", "base"),
+    "edge": ("edge", "production", "base"),
+}
+ENVIRONMENTS = tuple(LOOKUP_ORDER)
+# The environments that a policy on production protects.
+PRODUCTION = ("production", "edge")
+KEYS = LIMIT, PROMPT, API_KEY = ("limit", "prompt", "api-key")
+# A rollout at 50% reaches one of the two users. A request without a user receives the stable value.
+USERS = (None, "user-3", "user-6")
+# The namespaces and environments in which a live config runs.
+APPLICATIONS = (("shop", "base"), ("shop", "staging"), ("shop", "production"), ("acme", "edge"))
+MASK = "********"
+
+EDIT = "read write delete rollback propose approve abort"
+# Each caller's permissions, and the environments in which they apply.
+GRANTS: dict[str, dict[str, tuple[str, ...]]] = {
+    "admin": {f"{EDIT} reveal bypass auth backup audit": ENVIRONMENTS},
+    "ada": {EDIT: ENVIRONMENTS},
+    "ben": {f"{EDIT} reveal": PRODUCTION},
+    "contractor": {EDIT: ("base", "development", "staging"), "read reveal": ("development",)},
+    "oncall": {"read rollback delete abort bypass": ENVIRONMENTS},
+    "ci": {"read propose": ENVIRONMENTS},
+    "alertmanager": {"abort": PRODUCTION},
+}
+# These callers sign in with SSO. The others have tokens.
+PEOPLE = ("ada", "ben", "contractor", "oncall")
+
+
+class Place(NamedTuple):
+    namespace: str
+    environment: str
+    key: str
+
+    def lookup_order(self) -> list["Place"]:
+        return [self._replace(environment=environment) for environment in LOOKUP_ORDER[self.environment]]
+
+
+PLACES = [Place(namespace, env, key) for namespace in NAMESPACES for env in ENVIRONMENTS for key in KEYS]
+
+
+def prompt(text: str) -> dict[str, Any]:
+    return {"messages": [{"role": "user", "content": text}]}
+
+
+# The applications fail to parse this limit, and fail to render this prompt.
+UNUSABLE: dict[str, Any] = {LIMIT: -1, PROMPT: prompt("{{qestion}}")}
