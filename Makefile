@@ -55,6 +55,8 @@ SIM_ARGS ?= sweep
 BUGS_ARGS ?=
 # Scenarios for `make kubernetes-e2e`. Defaults to all scenarios.
 SCENARIOS ?=
+# Arguments for `make model`. Example: MODEL_ARGS='--seed 7 --sequences 1'
+MODEL_ARGS ?= --minutes 30
 # Arguments for `make soak`. Example: SOAK_ARGS='--minutes 240 --seed 7'
 SOAK_ARGS ?=
 
@@ -111,6 +113,14 @@ doc-test: deps
 .PHONY: compat-test
 compat-test: test-build ## check that released names, tests and commands still work
 	@tests/compat/run $(COMPAT_ARGS)
+
+.PHONY: model
+model: build ## compare random user actions with a reference model (30 minutes). MODEL_ARGS='--help'
+	@tests/model/run $(MODEL_ARGS)
+
+.PHONY: model-short
+model-short: build ## run the reference model with fixed seeds (under 2 minutes)
+	@tests/model/run --seed 1 --sequences 6
 
 .PHONY: upgrade-test
 upgrade-test: build ## upgrade, downgrade and finalize released clusters under load (builds the releases)
