@@ -32,6 +32,10 @@ def parse(values: Mapping[str, Any]) -> Mapping[str, Any]:
     return values
 
 
+def has_seen_latest(client: dict[str, Any]) -> bool:
+    return bool(max(client["revision"], client["refused_revision"]) >= client["wanted_revision"])
+
+
 class Deployment:
     """Everything stops when `stack` is closed."""
 
@@ -135,6 +139,9 @@ class Deployment:
 
     def wait(self) -> None:
         """Advances the node's clock by one step, and returns after the scheduler has acted on the new time."""
+        # The scheduler delays a step until each rejecting application has reported on the latest change.
+        if self.rejecting:
+            until(lambda: all(map(has_seen_latest, self.items("clients?state=refused"))), "new reports")
         self.call("PUT", "configs/timer/tick", {"value": 0})
         self.call("POST", "rollouts/timer/tick/start", {"value": 1, "steps": [100], "every_seconds": STEP_MINUTES * 60})
         self.minutes_ahead += STEP_MINUTES

@@ -7,7 +7,7 @@ fault, so that it can't hide another one.
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from actions import Action, Alert, Approve, Backup, Decline, Protect, Restore, Rollback, Set, Start, Wait
+from actions import Action, Alert, Approve, Backup, Decline, Delete, Protect, Restore, Rollback, Set, Start, Wait
 from checker import Violation
 from state import Edits
 from world import API_KEY, LIMIT, PRODUCTION, PROMPT, UNUSABLE, Place, prompt
@@ -32,6 +32,7 @@ class KnownFailure:
 
 KNOWN: list[KnownFailure] = []
 limit, greeting, api_key = (Place("shop", "base", key) for key in (LIMIT, PROMPT, API_KEY))
+override = Place("acme", "base", LIMIT)
 
 
 def known(*sequence: Action) -> Callable[[Matcher], None]:
@@ -146,3 +147,11 @@ def applications_miss_the_second_restore_of_a_backup(violation: Violation, expec
     ]
     is_repeated = [type(action) for action in restores[-2:]] == [Restore, Restore]
     return is_repeated and violation.symptom == "application serves the wrong value"
+
+
+@known(Set(production(limit), 1), Set(override, 2), Start(override, 3), Delete(override))
+def environment_outranks_the_layer_of_a_rollout(violation: Violation, expected: Expectation) -> object:
+    state = expected.after
+    orphans = {(place.namespace, place.key) for place in state.rollouts if not state.stable(place)}
+    is_served = violation.symptom == "OpenFeature serves the wrong value"
+    return is_served and all(fact[1] == "acme" and ("acme", fact[3]) in orphans for fact in violation.facts)

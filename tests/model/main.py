@@ -18,13 +18,19 @@ import hypothesis
 from checker import COUNTS, Checker, Violation, replay
 from deployment import SHELL
 from hypothesis.errors import Flaky
+from hypothesis.internal.conjecture import engine
 from hypothesis.stateful import run_state_machine_as_test
 from known import KNOWN, KnownFailure
 from machine import Machine
 
 STEPS = 50
+# Each attempt starts a node, so the default of five minutes is mostly waiting.
+engine.MAX_SHRINKING_SECONDS = 60  # type: ignore[misc, unused-ignore]
 # The SDK uses `random` for its delays, on other threads.
 warnings.filterwarnings("ignore", "Do not use the `random` module")
+
+
+Counts = Counter[tuple[str, str, bool]]
 
 
 class Violated(Exception):
@@ -43,6 +49,7 @@ class Search:
     def __init__(self, known: list[KnownFailure], keeps_going: bool) -> None:
         self.known, self.keeps_going = known, keeps_going
         self.known_counts: Counter[str] = Counter()
+        self.counts_before_shrinking: Counts = Counter()
         # The shortest sequence for each kind of violation.
         self.failures: dict[str, Failure] = {}
 
@@ -60,6 +67,7 @@ class Search:
             if shortest is None or len(checker.actions) <= len(shortest.actions):
                 self.failures[violation.title] = Failure(seed, violation, [*checker.actions], [*checker.transcript])
             if not self.keeps_going:
+                self.counts_before_shrinking = self.counts_before_shrinking or COUNTS.copy()
                 raise Violated
 
         settings = hypothesis.settings(
@@ -82,7 +90,7 @@ class Search:
             print("the failure depends on timing, and doesn't reproduce every time")
 
     def minimize(self, failure: Failure) -> Failure:
-        """Removes every action that the violation doesn't need. Hypothesis stops shrinking after five minutes."""
+        """Removes every action that the violation doesn't need. Hypothesis may have run out of time."""
         size = len(failure.actions) // 2
         while size:
             length = len(failure.actions)
@@ -118,17 +126,17 @@ def check_known_failures() -> list[str]:
     return errors
 
 
-def print_counts() -> list[str]:
+def print_counts(counts: Counts) -> list[str]:
     """Prints the results of each action, and returns the actions that never succeeded."""
     kinds = [kind for kind in vars(a).values() if isinstance(kind, type) and issubclass(kind, a.Action)]
     print(f"\n{'ACTION':10} SUCCEEDED  REJECTED  SUCCEEDED BY INTERFACE")
     idle = []
     for name in (kind.__name__ for kind in kinds if not kind.__subclasses__()):
-        interfaces = sorted({interface for action, interface, _ in COUNTS if action == name})
-        succeeded, rejected = (sum(COUNTS[name, via, result] for via in interfaces) for result in (True, False))
+        interfaces = sorted({interface for action, interface, _ in counts if action == name})
+        succeeded, rejected = (sum(counts[name, via, result] for via in interfaces) for result in (True, False))
         print(
             f"{name:10} {succeeded:9} {rejected:9} ",
-            ", ".join(f"{via} {COUNTS[name, via, True]}" for via in interfaces),
+            ", ".join(f"{via} {counts[name, via, True]}" for via in interfaces),
         )
         if not succeeded:
             idle.append(name)
@@ -160,8 +168,9 @@ def main() -> int:
         search.run(options.seed + count - 1)
         if (search.failures and not options.keep_going) or (count >= options.sequences and time.monotonic() > deadline):
             break
-    print(f"ran {count} sequences with {COUNTS.total()} actions")
-    idle = print_counts()
+    counts = search.counts_before_shrinking or COUNTS
+    print(f"ran {count} sequences with {counts.total()} actions")
+    idle = print_counts(counts)
     if idle and options.minutes and not search.failures:
         errors.append(f"never succeeded: {', '.join(idle)}")
     for summary, count in search.known_counts.most_common():

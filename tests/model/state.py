@@ -80,16 +80,21 @@ class State:
     def stable(self, place: Place) -> Value | None:
         return self.stored(self.path(place)[-1])
 
-    def served(self, place: Place, user: str | None) -> Value | None:
-        rollout = next((self.rollouts[other] for other in self.path(place) if other in self.rollouts), None)
-        if self.stable(place) and rollout and user and receives_candidate(place.key, user, rollout.percent):
-            return Value(rollout.candidate)
-        return self.stable(place)
+    def served(self, place: Place, user: str | None, layers: tuple[str, ...] = ()) -> Value | None:
+        """Returns the nearest value, or the candidate of the nearest rollout that this value doesn't override."""
+        rollout = None
+        for layer in layers or [place.namespace]:
+            for other in place._replace(namespace=layer).lookup_order():
+                rollout = rollout or self.rollouts.get(other)
+                if value := self.stored(other):
+                    is_selected = rollout and user and receives_candidate(place.key, user, rollout.percent)
+                    return Value(rollout.candidate) if rollout and is_selected else value
+        return None
 
     def layered(self, namespace: str, environment: str, user: str | None) -> dict[str, Value]:
         """Returns the values that a user receives from all layers."""
-        places = (Place(layer, environment, key) for layer in reversed(LAYERS[namespace]) for key in KEYS)
-        return {place.key: value for place in places if (value := self.served(place, user))}
+        values = {key: self.served(Place(namespace, environment, key), user, LAYERS[namespace]) for key in KEYS}
+        return {key: value for key, value in values.items() if value}
 
     def production(self, namespace: str) -> list[Value | None]:
         """Returns everything that an approval policy on the namespace protects."""
