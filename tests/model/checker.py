@@ -30,8 +30,7 @@ class Violation:
     details: str
     expectation: Expectation
     earlier_actions: list[a.Action]
-    # The facts that differ from the model.
-    facts: tuple[tuple[Any, ...], ...] = ()
+    facts: observe.Differences
 
     @property
     def title(self) -> str:
@@ -48,7 +47,8 @@ class Checker(ExitStack):
         self.actions: list[a.Action] = []
         self.transcript: list[str] = []
         self.output = ""
-        self.secrets: set[str] = set()
+        # Whether each API key was a secret when it was first written. A copy of a plaintext is already public.
+        self.secrecy: dict[str, bool] = {}
         self.proposal_scopes: dict[str, tuple[str, str]] = {}
         # Once the product's state differs from the model's, later checks mean nothing.
         self.has_diverged = False
@@ -60,6 +60,8 @@ class Checker(ExitStack):
         match action:
             case a.Approve(title) | a.Decline(title):
                 return title in self.proposal_scopes
+            case a.Browse(place):
+                return self.state.stored(place) is not None
             case a.Restore():
                 return self.state.backup is not None
             case a.Wait():
@@ -75,8 +77,9 @@ class Checker(ExitStack):
             action = replace(action, via=next(iter(offered)))
         self.actions.append(action)
         self.expected, self.output = Expectation(self.state, action), ""
-        if isinstance(action, a.Set | a.Txn):
-            self.secrets |= {value.data for value in self.expected.edits.values() if value and value.is_secret}
+        for place, value in self.expected.edits.items():
+            if value and place.key == API_KEY:
+                self.secrecy.setdefault(value.data, value.is_secret)
         violations = list(self.perform(action, offered))
         return violations if self.has_diverged else [*violations, *self.check_secrets(action)]
 
@@ -88,7 +91,14 @@ class Checker(ExitStack):
 
     def violation(self, guarantee: int, symptom: str, details: str = "") -> Violation:
         text = re.sub(r"<[^>]*>", " ", re.sub(r"(?s)<!DOCTYPE.*?<main[^>]*>|</main>.*?</html>", "", self.output))
-        return Violation(guarantee, symptom, details or " ".join(text.split())[:600], self.expected, self.actions[:-1])
+        return Violation(
+            guarantee, symptom, details or " ".join(text.split())[:600], self.expected, self.actions[:-1], {}
+        )
+
+    def diverge(self, guarantee: int, symptom: str, facts: observe.Differences) -> Violation:
+        self.has_diverged = True
+        lines = (f"{' '.join(map(str, fact))}: expected {pair[0]}, found {pair[1]}" for fact, pair in facts.items())
+        return replace(self.violation(guarantee, symptom, "\n".join(lines)), facts=facts)
 
     def perform(self, action: a.Action, offered: dict[str, str]) -> Iterator[Violation]:
         expected, dry_run = self.expected, None
@@ -138,13 +148,12 @@ class Checker(ExitStack):
                 if review != result:
                     yield self.violation(4, "the review showed something else", f"showed {review}, found {result}")
 
-    def store_differences(self, state: State) -> dict[tuple[Any, ...], str]:
+    def store_differences(self, state: State) -> observe.Differences:
         return observe.differences(observe.expected_store(state), observe.actual_store(self.deployment))
 
     def check_store(self, state: State, symptom: str) -> Iterator[Violation]:
         if not (found := self.store_differences(state)):
             return
-        self.has_diverged = True
         kinds = {fact[0] for fact in found}
         match self.expected.action:
             case _ if kinds == {"secrecy"}:
@@ -160,17 +169,14 @@ class Checker(ExitStack):
             case _:
                 guarantee = 4
         kind = next((kind for kind in ("proposal", "value", "rollout") if kind in kinds), min(kinds))
-        yield Violation(
-            guarantee, f"{symptom} {kind}", "\n".join(found.values()), self.expected, self.actions[:-1], tuple(found)
-        )
+        yield self.diverge(guarantee, f"{symptom} {kind}", found)
 
     def check_served(self) -> Iterator[Violation]:
         found = observe.differences(observe.expected_reads(self.state), observe.actual_reads(self.deployment))
         found = found or observe.application_differences(self.deployment, self.state, self.has_performed(a.Restore))
         if found:
-            self.has_diverged = True
             symptom = f"{next(iter(found))[0]} serves the wrong value"
-            yield Violation(1, symptom, "\n".join(found.values()), self.expected, self.actions[:-1], tuple(found))
+            yield self.diverge(1, symptom, found)
         elif self.deployment.await_reports():
             yield from self.check_store(self.state, "a client report left the wrong")
 
@@ -210,8 +216,8 @@ class Checker(ExitStack):
             # After an error, a console form keeps what the user has just typed into it.
             texts["the output"] = self.output.replace(f'whole-text" value="{action.value}"', "")
         for name, text in texts.items():
-            if leaked := {secret for secret in self.secrets if secret in text}:
-                self.secrets -= leaked
+            if leaked := {key for key, is_secret in self.secrecy.items() if is_secret and key in text}:
+                self.secrecy |= dict.fromkeys(leaked, False)
                 yield self.violation(3, f"a secret appears in {name}", ", ".join(leaked))
 
     def resolved(self, title: str, is_preview: bool = False) -> list[Any] | None:

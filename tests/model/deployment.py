@@ -113,29 +113,32 @@ class Deployment:
             def do_GET(self) -> None:
                 self.respond(deployment.operate(*self.path[1:].split("/")))
 
-            def respond(self, text: str) -> None:
-                self.send_response_only(200)
+            def respond(self, text: str | None) -> None:
+                self.send_response_only(404 if text is None else 200)
                 self.end_headers()
-                self.wfile.write(text.encode())
+                self.wfile.write((text or "").encode())
 
         server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         stack.callback(server.shutdown)
         return f"http://127.0.0.1:{server.server_port}"
 
-    def operate(self, operation: str, title: str = "") -> str:
+    def operate(self, operation: str, title: str = "") -> str | None:
         # The node closes an idle connection, for example while a user types in the shell.
         self.connection.close()
         if operation == "proposal":
             self.pending_proposals()
-        elif operation == "wait":
+            return self.proposal_ids.get(title)
+        if operation == "wait":
             self.wait()
         elif operation in ("restart", "restore"):
             self.node.kill()
             if operation == "restore":
                 self.node.restore(self.directory / "backup")
             self.cluster.start()
-        return self.proposal_ids.get(title, "")
+        else:
+            return None
+        return ""
 
     def wait(self) -> None:
         """Advances the node's clock by one step, and returns after the scheduler has acted on the new time."""

@@ -63,9 +63,9 @@ def cli(action: a.Action) -> str | None:
         case a.Reveal(Place(namespace, environment, key)):
             return f"{run} get {namespace} {key} --env {environment} --reveal"
         case a.Browse(Place(namespace, environment, key)):
-            reads = [f"{name} {namespace} {key}" for name in ("get", "history", "diff --from 1 --to 2")]
-            reads += [f"{name} {namespace}" for name in ("list", "export --resolve", "check", "resolve")]
-            return "; ".join(f"{run} {read} --env {environment}" for read in reads) + "; true"
+            reads = [f"{name} {namespace} {key}" for name in ("get", "history", "diff --from 1 --to 1")]
+            reads += [f"{name} {namespace}" for name in ("list", "export --resolve", "resolve")]
+            return " && ".join(f"{run} {read} --env {environment}" for read in reads)
         case a.Backup():
             return f"{run} backup create backup"
     return None
@@ -143,8 +143,8 @@ def http(action: a.Action) -> str | None:
         case a.Reveal(place):
             return call("GET", url("configs", place) + "&reveal=true")
         case a.Browse(place):
-            paths = [url("configs", place, "/history"), url("configs", place, "/diff") + "&from=1", "search", "audit"]
-            return "; ".join(call("GET", path) for path in paths) + "; true"
+            paths = [url("configs", place, "/history"), url("configs", place, "/diff") + "&from=1", "audit"]
+            return " && ".join(call("GET", path) for path in paths)
     return None
 
 
@@ -201,5 +201,5 @@ def console(action: a.Action, state: State) -> str | None:
         case a.Browse(place):
             paths = [url(page, place) for page in ("e", "edit", "delete", "rollback")]
             paths += [f"compare/{place.namespace}?from=base&to={place.environment}", "search?q=key", "audit"]
-            return "; ".join(f"page {action.by} {shlex.quote(path)}" for path in paths) + "; true"
+            return " && ".join(f"page {action.by} {shlex.quote(path)}" for path in paths)
     return None

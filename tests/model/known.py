@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from actions import Action, Alert, Approve, Backup, Decline, Delete, Protect, Restore, Rollback, Set, Start, Wait
 from checker import Violation
+from observe import expected_store
 from state import Edits
 from world import API_KEY, LIMIT, PRODUCTION, PROMPT, UNUSABLE, Place, prompt
 
@@ -47,6 +48,16 @@ def is_limited_to(violation: Violation, kinds: tuple[str, ...], places: list[Pla
     return bool(violation.facts) and all(fact[0] in kinds and fact[1:] in places for fact in violation.facts)
 
 
+def is_unchanged(violation: Violation, kind: str) -> bool:
+    before = expected_store(violation.expectation.before)
+    return all(found == before.get(fact) for fact, (_, found) in violation.facts.items() if fact[0] == kind)
+
+
+def has_lost_a_value(violation: Violation) -> bool:
+    before = expected_store(violation.expectation.before)
+    return any(fact[0] == "value" and fact in before and not found for fact, (_, found) in violation.facts.items())
+
+
 def written(expected: Expectation) -> tuple[Action, Edits]:
     """Returns the write that an action performs or decides on."""
     action = expected.action
@@ -63,8 +74,11 @@ def decides_in_protected_base(expected: Expectation) -> bool:
 @known(Protect("shop", 1), Set(limit, 1, propose="P1"), Approve("P1", by="contractor"))
 def approval_in_base_counts_for_production(violation: Violation, expected: Expectation) -> object:
     proposal = expected.after.proposals.get(getattr(expected.action, "title", ""))
-    is_applied_early = violation.symptom == "left the wrong proposal" or "SCHEMA_VIOLATION" in violation.details
-    return decides_in_protected_base(expected) and proposal and "contractor" in proposal.approvers and is_applied_early
+    if not (proposal and decides_in_protected_base(expected)):
+        return False
+    approvers = proposal.approvers - expected.before.blocked
+    is_enough = "contractor" in approvers and len(approvers) >= expected.before.policies[proposal.write.scope[0]]
+    return is_enough and (violation.symptom == "left the wrong proposal" or "SCHEMA_VIOLATION" in violation.details)
 
 
 @known(Protect("shop", 1), Set(limit, 1, propose="P1"), Approve("P1", by="ben"))
@@ -95,7 +109,10 @@ def override_of_a_secret_is_plaintext(violation: Violation, expected: Expectatio
 def rollback_leaves_the_candidate_in_service(violation: Violation, expected: Expectation) -> object:
     write = written(expected)[0]
     hiding = expected.before.rollouts_over(write.place) if isinstance(write, Rollback) else []
-    return is_limited_to(violation, ("rollout", "pause"), hiding)
+    is_paused = all(
+        ("pause", *place) in violation.facts for place in hiding if expected.before.rollouts[place].is_usable
+    )
+    return is_limited_to(violation, ("rollout", "pause"), hiding) and is_unchanged(violation, "rollout") and is_paused
 
 
 @known(Set(limit, 1), Rollback(limit, 1, by="oncall", preview=True))
@@ -110,14 +127,16 @@ def dry_run_of_a_rollback_requires_write(violation: Violation, expected: Expecta
 def alert_misses_an_inherited_rollout(violation: Violation, expected: Expectation) -> object:
     alert, aborted = expected.action, expected.before.rollouts.keys() - expected.after.rollouts.keys()
     inherited = [place for place in aborted if isinstance(alert, Alert) and place[:2] != alert.scope]
-    return is_limited_to(violation, ("rollout", "pause"), inherited)
+    is_untouched = is_unchanged(violation, "rollout") and is_unchanged(violation, "pause")
+    return is_limited_to(violation, ("rollout", "pause"), inherited) and is_untouched
 
 
 @known(Set(greeting, prompt("{{question}}")), Start(greeting, UNUSABLE[PROMPT], 100, True), Wait())
 def timer_ships_a_prompt_that_fails_to_render(violation: Violation, expected: Expectation) -> object:
     running = [(place, rollout) for place, rollout in expected.before.rollouts.items() if not rollout.is_paused]
     has_moved = any(("rollout", *place) in violation.facts and not rollout.is_usable for place, rollout in running)
-    return isinstance(expected.action, Wait) and has_moved and all(fact[-1] == PROMPT for fact in violation.facts)
+    is_prompt = all(fact[-1] == PROMPT for fact in violation.facts)
+    return isinstance(expected.action, Wait) and has_moved and is_prompt and not has_lost_a_value(violation)
 
 
 @known(
@@ -128,16 +147,17 @@ def timer_ships_a_prompt_that_fails_to_render(violation: Violation, expected: Ex
     Wait(),
 )
 def rejection_pauses_another_rollout(violation: Violation, expected: Expectation) -> object:
-    was_rejected = any(
-        isinstance(action, Start) and action.value == UNUSABLE[LIMIT] for action in violation.earlier_actions
+    paused = [fact for fact, (_, found) in violation.facts.items() if fact[0] == "pause" and found]
+    candidates = [rollout.candidate for rollout in expected.before.rollouts.values()]
+    if isinstance(expected.action, Wait) and UNUSABLE[LIMIT] in candidates:
+        # A paused rollout also misses its step. The previous failure can occur in the same round.
+        keys = {fact[-1] for fact in paused} | ({PROMPT} if UNUSABLE[PROMPT] in candidates else set())
+        return paused and all(fact[-1] in keys for fact in violation.facts) and not has_lost_a_value(violation)
+    # An outdated report pauses whichever rollout of that key the application receives next.
+    starts = [action.value for action in violation.earlier_actions if isinstance(action, Start)]
+    return (
+        UNUSABLE[LIMIT] in starts and paused and all(fact in paused and fact[-1] == LIMIT for fact in violation.facts)
     )
-    paused = [
-        fact
-        for fact in violation.facts
-        if fact[0] == "pause" and f"{' '.join(fact)}: expected None" in violation.details
-    ]
-    # A paused rollout also misses its timed step.
-    return was_rejected and paused and (isinstance(expected.action, Wait) or len(paused) == len(violation.facts))
 
 
 @known(Set(limit, 1), Backup(), Restore(), Set(limit, 2), Restore())

@@ -50,6 +50,7 @@ class Search:
         self.known, self.keeps_going = known, keeps_going
         self.known_counts: Counter[str] = Counter()
         self.counts_before_shrinking: Counts = Counter()
+        self.ended_early: set[int] = set()
         # The shortest sequence for each kind of violation.
         self.failures: dict[str, Failure] = {}
 
@@ -58,6 +59,8 @@ class Search:
 
     def run(self, seed: int) -> None:
         def report(checker: Checker, violation: Violation) -> None:
+            if checker.has_diverged:
+                self.ended_early.add(seed)
             if summary := self.known_as(violation):
                 self.known_counts[summary] += 1
                 return
@@ -153,11 +156,17 @@ def main() -> int:
     parser.add_argument("--keep-going", action="store_true", help="report every kind of violation, not just the first")
     parser.add_argument("--no-known", action="store_true", help="report the known failures too")
     parser.add_argument("--shell", action="store_true", help="start a node, and a shell for a sequence's commands")
+    parser.add_argument("--replay", metavar="LIST", help="check one sequence, written as in known.py")
     options = parser.parse_args()
     if options.shell:
         with Checker() as checker:
             deployment = checker.deployment
             return subprocess.call(["bash", "--rcfile", SHELL], cwd=deployment.directory, env=deployment.variables)
+
+    if options.replay:
+        checker, violations = replay(eval(options.replay, dict(vars(a))))
+        print(*checker.transcript, *(f"FAILED: {found.title}\n{found.details}" for found in violations), sep="\n")
+        return int(bool(violations))
 
     errors = [] if options.no_known else check_known_failures()
     COUNTS.clear()
@@ -169,7 +178,7 @@ def main() -> int:
         if (search.failures and not options.keep_going) or (count >= options.sequences and time.monotonic() > deadline):
             break
     counts = search.counts_before_shrinking or COUNTS
-    print(f"ran {count} sequences with {counts.total()} actions")
+    print(f"ran {count} sequences with {counts.total()} actions; {len(search.ended_early)} ended at a violation")
     idle = print_counts(counts)
     if idle and options.minutes and not search.failures:
         errors.append(f"never succeeded: {', '.join(idle)}")

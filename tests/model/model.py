@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import actions as a
 from state import Edits, Proposal, Rollout, State, Value
-from world import ENVIRONMENTS, KEYS, PRODUCTION, Place
+from world import ENVIRONMENTS, KEYS, LIMIT, PRODUCTION, UNUSABLE, Place
 
 ROLLOUT_ACTIONS = (a.Start, a.Advance, a.Pause, a.Resume, a.Promote, a.Abort)
 
@@ -68,7 +68,8 @@ class Expectation:
                     after.policies[namespace] = approvals
             case a.Schema(namespace, maximum):
                 self.require_permission("write", *ENVIRONMENTS)
-                self.require(after.maximums.pop(namespace, maximum), "there is no schema")
+                self.require(maximum or namespace in before.maximums, "there is no schema")
+                after.maximums.pop(namespace, None)
                 if maximum:
                     after.maximums[namespace] = maximum
             case a.Block(user):
@@ -81,9 +82,9 @@ class Expectation:
             case a.Reveal(place):
                 self.require(value := before.stored(place), "the entry doesn't exist")
                 self.require_permission("read", place.environment)
-                self.may_fail = not any(before.can(action.by, "reveal", env) for env in before.readers(place))
-                is_leak = value and value.is_secret and self.may_fail
-                self.require(not is_leak, "the caller's environments don't use the secret", 3)
+                if not any(before.can(action.by, "reveal", env) for env in before.readers(place)):
+                    self.require(not (value and value.is_secret), "the caller's environments don't use the secret", 3)
+                    self.may_fail = True
             case a.Backup():
                 self.require_permission("backup", *ENVIRONMENTS)
                 after.backup = before
@@ -97,11 +98,13 @@ class Expectation:
         self.edits = self.edits_of(write)
         self.apply(write, self.edits, self.before)
         if isinstance(write, a.Import) and not self.edits:
+            # With nothing to write, the permission may or may not be checked.
             self.may_fail |= not self.before.can(write.by, "write", environment)
         elif write.propose:
             self.require_permission("propose", environment)
             has_secret = any(value and value.is_secret for value in self.edits.values())
             self.require(not has_secret, "a secret is proposed", 3)
+            # The manual says that proposals cannot set or override secrets.
             self.may_fail |= any(self.before.is_secret(place) for place in self.edits)
             self.after = self.before.copy()
             self.after.proposals[write.propose] = Proposal(write, self.edits, self.before)
@@ -171,7 +174,7 @@ class Expectation:
             self.require(not state.violates_schema(place, rollout.candidate), "the schema rejects the value")
         if isinstance(write, a.Advance | a.Resume | a.Promote):
             # The manual says that one rejected candidate can hold back the others.
-            self.may_fail |= not all(other.is_usable for other in state.rollouts.values())
+            self.may_fail |= any(other.candidate == UNUSABLE[LIMIT] for other in state.rollouts.values())
         match write:
             case a.Advance():
                 self.require(not rollout.is_paused, "the rollout is paused", 6)
@@ -204,6 +207,7 @@ class Expectation:
         is_explicit = isinstance(write, a.Rollback) or (isinstance(write, a.Set) and write.secret)
         is_rotation = is_explicit and all(value and value.is_secret for value in values)
         if is_rotation and before.can(write.by, "write", *PRODUCTION):
+            # The manual only promises that a new value needs no approval.
             self.may_fail |= isinstance(write, a.Rollback)
         elif write.bypass and before.can(write.by, "bypass", *PRODUCTION):
             self.needs_bypass = changes_production
@@ -219,6 +223,7 @@ class Expectation:
         reaches_production = any("production" in state.readers(place) for place in places_of(proposal))
         deciding = "production" if namespace in state.policies and reaches_production else environment
         if not state.can(caller, "approve", deciding):
+            # Whether or not this approval is accepted, it must not count.
             self.require_permission("approve", environment)
             self.may_fail = True
         return deciding
@@ -230,6 +235,7 @@ class Expectation:
         for place in places_of(proposal):
             if place in proposal.edits or isinstance(write, a.Promote):
                 self.require(state.versions(place) == basis.versions(place), "the proposal is outdated")
+            # A change to an inherited value can also outdate a proposal.
             self.may_fail |= any(state.versions(other) != basis.versions(other) for other in place.lookup_order())
             then, now = basis.rollouts.get(place), state.rollouts.get(place)
             if isinstance(write, ROLLOUT_ACTIONS):

@@ -12,6 +12,8 @@ from world import ENVIRONMENTS, LAYERS, LIMIT, MASK, NAMESPACES, PLACES, PROMPT,
 
 # The first part of a key is the kind of fact.
 Facts = dict[tuple[Any, ...], Any]
+# The expected and the actual value of each fact that differs.
+Differences = dict[tuple[Any, ...], tuple[Any, Any]]
 VIEWS = [(namespace, environment) for namespace in NAMESPACES for environment in ENVIRONMENTS]
 DELIVERY_TIMEOUT = 10
 
@@ -78,15 +80,12 @@ def actual_reads(deployment: Deployment) -> Facts:
     return facts
 
 
-def differences(expected: Facts, actual: Facts) -> dict[tuple[Any, ...], str]:
-    return {
-        fact: f"{' '.join(map(str, fact))}: expected {expected.get(fact)}, found {actual.get(fact)}"
-        for fact in expected | actual
-        if expected.get(fact) != actual.get(fact)
-    }
+def differences(expected: Facts, actual: Facts) -> Differences:
+    pairs = {fact: (expected.get(fact), actual.get(fact)) for fact in expected | actual}
+    return {fact: pair for fact, pair in pairs.items() if pair[0] != pair[1]}
 
 
-def application_differences(deployment: Deployment, state: State, was_restored: bool) -> dict[tuple[Any, ...], str]:
+def application_differences(deployment: Deployment, state: State, was_restored: bool) -> Differences:
     """Waits for the applications to serve the expected values, and lets each user make a request."""
     deadline = time.monotonic() + DELIVERY_TIMEOUT
     while True:

@@ -21,7 +21,9 @@ page() {
 form() {
     local field arguments=()
     for field in "${@:3}"; do arguments+=(--data-urlencode "$field"); done
-    [[ $(page "$1" "$2" "${arguments[@]}" -o page.html -w '%{http_code}') == 303 ]] || ! cat page.html
+    [[ $(page "$1" "$2" "${arguments[@]}" -o page.html -w '%{http_code}') == 303 ]] && return
+    if [[ -t 1 ]]; then grep -oP 'role="alert">\K.*?</(p|div)>' page.html; else cat page.html; fi
+    return 1
 }
 
 # Usage: operate restart | restore | wait | proposal/TITLE
