@@ -22,7 +22,9 @@ def literals(directory: Path, pattern: str) -> str:
 
 def new_phrases(released: Path, current: Path) -> list[str]:
     def phrases(directory: Path, pattern: str) -> set[str]:
-        return {run for run in re.findall(r"[A-Za-z ]{8,}", literals(directory, pattern)) if " " in run.strip()}
+        runs = re.findall(r"[A-Za-z ]{8,}", literals(directory, pattern))
+        # In Rust, a single word is usually a field name, which would also match test data.
+        return {run for run in runs if " " in (run.strip() if pattern == "*.rs" else run) and run.strip()}
 
     added = (phrases(current / path, pattern) - phrases(released / path, pattern) for path, pattern in SOURCES)
     return sorted(set().union(*added))
