@@ -90,8 +90,12 @@ impl Disk {
     fn crash(&self, torn: u8) -> Arc<Self> {
         let copy = tempfile::tempdir().unwrap();
         let files = files(self.dir.path());
-        for file in &files {
-            let mut content = fs::read(file).unwrap();
+        // Another thread may be deleting purged files, oldest first.
+        for file in files.iter().rev() {
+            let mut content = match fs::read(file) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => break,
+                result => result.unwrap(),
+            };
             if Some(file) == files.last() {
                 content.resize(content.len() + usize::from(torn), 0);
             }
