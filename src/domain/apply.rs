@@ -16,6 +16,7 @@ use crate::access::{Action, Credential};
 use crate::approvals;
 use crate::audit;
 use crate::bans;
+use crate::basis::{self, Basis};
 use crate::change_log;
 use crate::command::{
     AuditRetention, BootstrapCluster, Command, Compact, DeleteSchema, Node, Operation, Origin,
@@ -225,6 +226,7 @@ fn execute<R: Reader + ?Sized>(
         }
     }
 
+    basis::check(&*overlay, &meta, command)?;
     let mut writer = Writer::new(overlay, meta, command);
     let outcome = execute_operation(&mut writer, &command.operation)?;
     append_audit(&mut writer, command, &outcome)?;
@@ -402,7 +404,9 @@ fn audit_event(
         Operation::Txn(_) => {
             let sets = changes.iter().filter(|change| !change.entry.deleted()).count();
             let deletes = changes.len() - sets;
-            (AuditKind::ConfigTxn, format!("{sets} set, {deletes} deleted"))
+            let is_rollback = command.basis().is_some_and(Basis::is_rollback);
+            let kind = if is_rollback { AuditKind::ConfigRollback } else { AuditKind::ConfigTxn };
+            (kind, format!("{sets} set, {deletes} deleted"))
         }
         Operation::AdvanceNotifications(_) => return None,
         Operation::Compact(compact) => {

@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 
 use crate::access::{Action, Need, Role, Token};
 use crate::approvals::{Clearance, SetPolicy};
+use crate::basis::Basis;
 use crate::details::Details;
 use crate::event::AuditEvent;
 use crate::feature::Feature;
@@ -83,6 +84,9 @@ pub struct Origin {
     /// The authorization details. `None` if authentication is disabled.
     #[prost(message, optional, tag = "5")]
     pub authority: Option<Authorization>,
+    /// What the server relied on when it built the command.
+    #[prost(message, optional, boxed, tag = "6")]
+    pub basis: Option<Box<Basis>>,
     /// The grounds on which the command can change protected values.
     #[prost(oneof = "Clearance", tags = "20, 21, 22")]
     pub clearance: Option<Clearance>,
@@ -453,6 +457,15 @@ impl Set {
 }
 
 impl TxnOp {
+    /// Returns the entry that the operation writes and its new value, which is `None` for a delete.
+    pub fn write(&self) -> Option<(&Address, Option<&Value>)> {
+        match self {
+            Self::Set(set) => Some((&set.address, Some(&set.value))),
+            Self::Delete(delete) => Some((&delete.address, None)),
+            Self::Get(_) => None,
+        }
+    }
+
     /// Returns the address of the entry that the operation reads or writes.
     pub fn address(&self) -> &Address {
         match self {
@@ -521,43 +534,24 @@ impl Operation {
     /// Returns the JSON values contained in the operation.
     pub(crate) fn values(&self) -> Vec<&JsonValue> {
         match self {
-            Self::Set(set) => set.value.json().into_iter().collect(),
-            Self::Txn(txn) => {
-                let ops = txn.success.iter().chain(&txn.failure);
-                let sets = ops.filter_map(|op| match op {
-                    TxnOp::Set(set) => set.value.json(),
-                    TxnOp::Delete(_) | TxnOp::Get(_) => None,
-                });
-                sets.collect()
-            }
             Self::PutSchema(put) => vec![&put.schema],
-            Self::Delete(_)
-            | Self::Rollback(_)
-            | Self::SetPolicy(_)
-            | Self::Compact(_)
-            | Self::AdvanceNotifications(_)
-            | Self::StartKeyRotation(_)
-            | Self::Sweep
-            | Self::BootstrapCluster(_)
-            | Self::RegisterNode(_)
-            | Self::AddNode(_)
-            | Self::RemoveNode(_)
-            | Self::Bootstrap(_)
-            | Self::CreateToken(_)
-            | Self::RevokeToken(_)
-            | Self::PutRole(_)
-            | Self::DeleteRole(_)
-            | Self::Identity(_)
-            | Self::Ban(_)
-            | Self::LiftBan(_)
-            | Self::AddDataKey(_)
-            | Self::RewrapDataKeys(_)
-            | Self::Reseal(_)
-            | Self::DropDataKey(_)
-            | Self::Record(_)
-            | Self::SetAuditRetention(_)
-            | Self::DeleteSchema(_)
-            | Self::Upgrade(_) => Vec::new(),
+            Self::Set(set) => set.value.json().into_iter().collect(),
+            _ => self.writes().into_iter().filter_map(|(_, value)| value?.json()).collect(),
+        }
+    }
+
+    /// Returns the entries that the operation can write, each with its new value if the operation
+    /// contains it.
+    pub fn writes(&self) -> Vec<(&Address, Option<&Value>)> {
+        match self {
+            Self::Set(set) => vec![(&set.address, Some(&set.value))],
+            Self::Delete(Delete { address, .. }) | Self::Rollback(Rollback { address, .. }) => {
+                vec![(address, None)]
+            }
+            Self::Txn(txn) => {
+                txn.success.iter().chain(&txn.failure).filter_map(TxnOp::write).collect()
+            }
+            _ => Vec::new(),
         }
     }
 

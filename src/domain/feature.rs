@@ -80,7 +80,10 @@ features! {
 
     7:
     /// Activating a format requires the `cluster` permission and is audited.
-    Finalization;
+    Finalization,
+    /// A command can have a [`crate::Basis`]. Only an explicit secret rotation is exempt from
+    /// approval, and a string that overrides a secret must be a secret.
+    Effects;
 }
 
 impl Feature {

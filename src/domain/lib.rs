@@ -17,10 +17,12 @@ pub mod apply;
 pub mod approvals;
 pub mod audit;
 pub mod bans;
+mod basis;
 mod change_log;
 pub mod command;
 pub mod details;
 mod diff;
+pub mod effects;
 pub mod entry;
 pub mod event;
 mod feature;
@@ -59,6 +61,7 @@ pub use access::{Action, Credential, Grant, Need, Permissions, Role, Scope, Toke
 pub use apply::{Batch, apply, should_cache};
 pub use approvals::{ApprovalPolicy, Approvals, Clearance, PolicyScope, SetPolicy};
 pub use audit::AuditQuery;
+pub use basis::Basis;
 pub use command::{
     AddNode, AuditRetention, Authorization, Ban, BanOrder, BootstrapCluster, CheckedSchema,
     Command, Compact, Compare, DecodeError, Delete, DeleteSchema, DropDataKey, Node, Operation,

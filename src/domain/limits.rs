@@ -81,6 +81,8 @@ pub const LAYERS_MAX: usize = 4;
 pub const RESOLVE_ENTRIES_MAX: usize = 100_000;
 /// The maximum total size of the keys and values in a resolved namespace.
 pub const RESOLVE_BYTES_MAX: usize = 64 << 20;
+/// The maximum total size of the stored entries that a plan compares.
+pub const PLAN_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum size of a schema, encoded as compact JSON.
 pub const SCHEMA_BYTES_MAX: usize = 64 << 10;

@@ -51,7 +51,7 @@ pub(crate) fn reauthorize<R: Reader + ?Sized>(
     }
     let permissions =
         current_permissions(reader, authority, now_ms)?.ok_or(Rejection::Unauthenticated)?;
-    match command.operation.needs().into_iter().find(|need| !permissions.satisfies(need)) {
+    match command.needs().into_iter().find(|need| !permissions.satisfies(need)) {
         // The encoded result has no key, and must be the same on every node.
         Some(Need::Entry(action, Address { namespace, environment, .. })) => {
             Err(Rejection::PermissionDenied { need: Need::At { action, namespace, environment } }

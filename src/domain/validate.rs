@@ -173,6 +173,7 @@ fn origin_size(origin: &Origin) -> usize {
         + user.map_or(0, |profile| MESSAGE_OVERHEAD + profile.encoded_len())
         + origin.principal.len()
         + origin.clearance.as_ref().map_or(0, Clearance::encoded_len)
+        + origin.basis.as_ref().map_or(0, |basis| MESSAGE_OVERHEAD + basis.encoded_len())
         + origin.source.len()
         + origin.request_id.len()
         + roles
@@ -230,6 +231,7 @@ fn validate_origin(origin: &Origin) -> Result<(), InvalidArgument> {
             return Err(InvalidArgument::new("request", reason));
         }
     }
+    origin.basis.as_ref().map(|basis| basis.needs()).transpose()?;
     match &origin.authority {
         Some(authority) if let Some(profile) = &authority.user => profile.validate(),
         Some(authority) if authority.token_id.is_none() => {

@@ -64,6 +64,11 @@ impl JsonValue {
         &self.0
     }
 
+    /// Returns whether the value is a JSON string.
+    pub fn is_string(&self) -> bool {
+        self.as_bytes().starts_with(b"\"")
+    }
+
     /// Returns the JSON as a string slice.
     pub fn as_str(&self) -> &str {
         // Both constructors validate UTF-8, so this cannot fail.

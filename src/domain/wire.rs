@@ -114,6 +114,7 @@ impl command::Command {
             has_origin.then_some(2),
             has_user.then_some(Feature::Users.format()),
             self.clearance().map(|_| Feature::ApprovalPolicies.format()),
+            self.basis().map(|_| Feature::Effects.format()),
         ];
         envelope.into_iter().flatten().fold(operation, u8::max)
     }

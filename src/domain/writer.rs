@@ -10,6 +10,7 @@ use crate::approvals::guard::Guard;
 use crate::change_log;
 use crate::command::{CheckedSchema, Command, Delete, Rollback, Set, TxnOp};
 use crate::details::Details;
+use crate::effects;
 use crate::entry::{Change, Entry};
 use crate::feature::Feature;
 use crate::key_ring;
@@ -102,6 +103,13 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             // would expose it to all readers.
             Value::Json(_) if !set.declassify && head.as_ref().is_some_and(|head| head.secret) => {
                 return Err(Rejection::EntryIsSecret.into());
+            }
+            Value::Json(json) if is_new && !set.declassify && json.is_string() => {
+                if self.meta.supports(Feature::Effects)
+                    && effects::inherits_secret(&*self.store, &set.address, &[].into())?
+                {
+                    return Err(Rejection::EntryIsSecret.into());
+                }
             }
             Value::Json(_) => {}
         }

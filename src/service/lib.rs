@@ -25,6 +25,7 @@ mod history;
 pub mod large_reads;
 pub mod metrics;
 mod notifications;
+mod plans;
 mod proposals;
 mod request;
 mod rollouts;
@@ -78,9 +79,10 @@ pub use entries::search::{SearchRequest, searched};
 pub use entries::tenants::{TenantEntries, TenantEntriesRequest};
 pub use llm_config_settings as settings;
 pub use notifications::{Notifier, Webhook};
+pub use plans::requests::*;
 pub use proposals::{
-    DecideRequest, EffectivePolicy, GetPolicyRequest, Override, Policies, ProposeRequest,
-    SetPolicyRequest,
+    DecideRequest, EffectivePolicy, GetPolicyRequest, ImportScope, Override, Policies,
+    ProposeRequest, SetPolicyRequest,
 };
 pub use request::{
     Consistency, ListRequest, Listed, PageOptions, ReadOptions, Target, environment,

@@ -308,8 +308,10 @@ impl Service {
         let permissions = self.rights(context)?;
         let positions = self.indexed(kind, |table| {
             table.page(ended, &namespaces, after.as_ref(), limit + 1, |namespace, at| {
-                environment.is_none_or(|environment| environment == at)
-                    && permissions.allow(Action::Read, namespace, at)
+                environment.is_none_or(|environment| match kind {
+                    Workflow::Rollout => environment.lookup_order().contains(&at),
+                    _ => environment == at,
+                }) && permissions.allow(Action::Read, namespace, at)
             })
         });
         let positions = tokio::time::timeout_at(context.deadline.into(), positions).await;

@@ -4,7 +4,9 @@ use llm_config_values::rollout::Rollout;
 
 use super::{ApprovalPolicy, Approvals, Approved, Clearance, PolicyScope, above};
 use crate::access::{Action, Need};
-use crate::command::{Command, Operation, Txn};
+use crate::command::{Command, Operation, Txn, TxnOp};
+use crate::effects;
+use crate::feature::Feature;
 use crate::meta::Meta;
 use crate::names::{Address, Environment, Namespace};
 use crate::outcome::Rejection;
@@ -13,6 +15,7 @@ use crate::query::{self, QueryResult};
 use crate::rollouts::{Transition, lifecycle, rollout, subject};
 use crate::sealed::Value;
 use crate::store::Reader;
+use crate::wire::COMMAND_FORMAT;
 
 /// Checks the writes of one command.
 pub(crate) struct Guard<'c> {
@@ -24,7 +27,7 @@ pub(crate) struct Guard<'c> {
 }
 
 /// Returns the protected environment whose value changes if `address` is written, if any.
-fn affected<R: Reader + ?Sized>(
+pub fn affected<R: Reader + ?Sized>(
     reader: &R,
     scope: &PolicyScope,
     address: &Address,
@@ -32,17 +35,33 @@ fn affected<R: Reader + ?Sized>(
     if scope.covers(address.environment) {
         return Ok(Some(address.environment));
     }
-    if !scope.is_reached_from(address.environment) {
-        return Ok(None);
+    let is_reached = match subject(address) {
+        // One rollout doesn't shield the environment from another, because aborting needs no approval.
+        Some(_) => scope.is_reached_from(address.environment),
+        None => effects::reaches(reader, address, scope.environment)?,
+    };
+    Ok(is_reached.then_some(scope.environment))
+}
+
+/// Checks a command before it is submitted, with the latest rules even if their format isn't active.
+/// Returns whether only those rules would audit the command as a bypass.
+pub fn check_ahead<R: Reader + ?Sized>(reader: &R, command: &Command) -> QueryResult<bool> {
+    let mut writes = command.operation.writes();
+    if let Operation::Txn(txn) = &command.operation {
+        // Either branch can run, and the active rules miss only secrets.
+        writes = txn.failure.iter().filter_map(TxnOp::write).collect();
+        writes.retain(|(_, value)| value.is_some_and(Value::is_secret));
+        writes.extend(txn.success.iter().filter_map(TxnOp::write));
     }
-    // One rollout doesn't shield the environment from another, because aborting needs no approval.
-    let overrides = scope.environment.lookup_order().iter().filter(|_| subject(address).is_none());
-    for &environment in overrides.take_while(|other| **other != address.environment) {
-        if query::current_version(reader, &Address { environment, ..address.clone() })? > 0 {
-            return Ok(None);
-        }
-    }
-    Ok(Some(scope.environment))
+    let is_bypass = |meta: &Meta| {
+        let mut guard = Guard::new(command);
+        let checked =
+            writes.iter().try_for_each(|(at, value)| guard.check(reader, meta, at, *value));
+        checked.map(|()| guard.bypassed.is_some())
+    };
+    let active = query::meta(reader)?;
+    Ok(is_bypass(&Meta { active_format: COMMAND_FORMAT, ..active.clone() })?
+        && !is_bypass(&active)?)
 }
 
 fn bypass_need(address: &Address, environment: Environment) -> Need {
@@ -91,10 +110,29 @@ impl<'c> Guard<'c> {
                 cached.insert((address.namespace.clone(), above(reader, &address.namespace)?))
             }
         };
+        let is_allowed = |need: &Need| {
+            let Some(authority) = &origin.authority else { return QueryResult::Ok(true) };
+            let permissions = current_permissions(reader, authority, meta.last_time_ms)?;
+            Ok(permissions.is_some_and(|permissions| permissions.satisfies(need)))
+        };
         for ApprovalPolicy { scope, required, .. } in policies.iter() {
             let Some(environment) = affected(reader, scope, address)? else { continue };
-            if is_exempt(reader, &command.operation, address, value)? {
-                return Ok(());
+            let replaces_secret = meta.supports(Feature::Effects)
+                && value.is_some_and(Value::is_secret)
+                && address.namespace.proposal_target().is_none()
+                && query::head(reader, address)?.is_some_and(|head| head.secret);
+            let is_exempt = match replaces_secret {
+                true => {
+                    !command.basis().is_some_and(|basis| basis.has_implicit_secret)
+                        && is_allowed(&Need::at(
+                            Action::Write,
+                            &address.in_environment(environment),
+                        ))?
+                }
+                false => is_exempt(reader, &command.operation, address, value)?,
+            };
+            if is_exempt {
+                continue;
             }
             let resolution = match &origin.clearance {
                 Some(Clearance::Scheduled(())) => continue,
@@ -104,19 +142,15 @@ impl<'c> Guard<'c> {
                 }
                 Some(Clearance::Bypass(reason)) => {
                     let need = bypass_need(address, environment);
-                    let is_allowed = match &origin.authority {
-                        Some(authority) => {
-                            current_permissions(reader, authority, meta.last_time_ms)?
-                                .is_some_and(|permissions| permissions.satisfies(&need))
-                        }
-                        None => true,
-                    };
-                    if is_allowed {
+                    if is_allowed(&need)? {
                         self.bypassed = Some(reason);
                         continue;
                     }
                     format!("{} is missing a permission: {need}", command.actor)
                 }
+                None if replaces_secret => format!(
+                    "it is a secret, so rotate it with `--secret` and the `write` permission in {environment}, or use `--bypass REASON`"
+                ),
                 None => resolution(&command.operation, address, value).to_owned(),
             };
             let inherited = match environment == address.environment {
@@ -164,7 +198,7 @@ fn is_exempt<R: Reader + ?Sized>(
     let Some(current) = query::get(reader, address)? else { return Ok(false) };
     Ok(match (operation, value) {
         (Operation::Rollback(_), _) => false,
-        // Rotating a secret.
+        // Before format 7, every write to a secret counts as a rotation.
         (_, Some(Value::Sealed(_))) => current.is_secret(),
         // Aborting a rollout.
         (_, None) => rollout(&current).is_some(),

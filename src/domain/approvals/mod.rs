@@ -19,7 +19,7 @@ use crate::access::{Action, Need};
 use crate::limits;
 use crate::names::{Environment, InvalidArgument, Namespace, check_line};
 
-pub use guard::bypass_needs;
+pub use guard::{affected, bypass_needs, check_ahead};
 pub use table::{above, all, first, is_check, within};
 
 /// The name that selects all namespaces.
@@ -41,6 +41,15 @@ impl Approvals {
     pub fn satisfy(&self, required: &Self) -> bool {
         self.people >= required.people
             && required.checks.iter().all(|check| self.checks.contains(check))
+    }
+
+    /// Returns the requirements that `received` doesn't meet.
+    pub fn without(&self, received: &Self) -> Self {
+        let checks = self.checks.iter().filter(|check| !received.checks.contains(check));
+        Self {
+            people: self.people.saturating_sub(received.people),
+            checks: checks.cloned().collect(),
+        }
     }
 
     /// Raises these requirements so that they include `other`.

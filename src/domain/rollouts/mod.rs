@@ -169,7 +169,7 @@ pub fn pause_reason<R: Reader + ?Sized>(
 }
 
 /// Describes how the stable value has changed since the rollout started or was last resumed.
-fn stable_change<R: Reader + ?Sized>(
+pub fn stable_change<R: Reader + ?Sized>(
     reader: &R,
     entry: &Entry,
     lifecycle: &Lifecycle,

@@ -193,6 +193,7 @@ impl Caller {
             source: self.source_text(),
             request_id: self.request_id.to_string(),
             node,
+            basis: None,
             clearance: None,
             authority: self.authority.as_deref().cloned(),
         }

@@ -117,29 +117,33 @@ impl Approval {
         self.by.is(caller) && self.automated == (caller.kind != CallerKind::Person)
     }
 
-    pub(crate) fn has_lapsed<R: Reader + ?Sized>(
+    /// Returns the environments in which the approver still has the `approve` permission.
+    pub(crate) fn environments<R: Reader + ?Sized>(
         &self,
         state: &R,
         namespace: &Namespace,
-        environment: Environment,
-    ) -> Result<bool> {
+    ) -> Result<Vec<Environment>> {
         if self.by.principal.is_empty() {
-            return Ok(false);
+            return Ok(Environment::ALL.into());
         }
         let (mut token_id, now_ms) = (self.token.clone(), wall_clock_ms());
         // A token created for this user since the approval overrides the identity provider's roles.
         // An expired token locks the user out.
         if token_id.is_none() && self.by.legacy_subject().is_some() {
             match identity::subject_token(state, &self.by.name)? {
-                Some(token) if token.is_expired(now_ms) => return Ok(true),
+                Some(token) if token.is_expired(now_ms) => return Ok(Vec::new()),
                 token => token_id = token.map(|token| token.id),
             }
         }
         let (roles, user) = (self.roles.clone(), self.latest_profile(state)?.map(Box::new));
         let authority = Authorization { token_id, roles, user, ..Authorization::default() };
         let permissions = policy::current_permissions(state, &authority, now_ms)?;
-        Ok(!permissions
-            .is_some_and(|permissions| permissions.allow(Action::Approve, namespace, environment)))
+        let can_approve = |environment: &Environment| {
+            permissions
+                .as_ref()
+                .is_some_and(|all| all.allow(Action::Approve, namespace, *environment))
+        };
+        Ok(Environment::ALL.into_iter().filter(can_approve).collect())
     }
 
     /// Returns the claims that the approver had, or those of a later sign-in.

@@ -6,6 +6,7 @@ use llm_config_domain::{
 
 use super::advisory;
 use super::people::Approval;
+use super::stored::Change;
 use crate::error::Result;
 
 /// What a proposal in one namespace and environment needs.
@@ -53,13 +54,13 @@ impl Requirements {
 
     /// Counts the approvals that haven't lapsed, and marks those that came from a check. The mark is
     /// stored with the proposal, so removing the check from a policy doesn't turn it into a person.
-    pub(crate) fn count<R: Reader + ?Sized>(
+    fn count<'a, R: Reader + ?Sized>(
         &self,
         state: &R,
-        given: &mut [Approval],
+        given: impl Iterator<Item = &'a mut Approval>,
     ) -> Result<Approvals> {
         let mut received = Approvals::default();
-        for approval in given.iter_mut().filter(|approval| !approval.lapsed) {
+        for approval in given.filter(|approval| !approval.lapsed) {
             let check = self.check_name(approval).map(str::to_owned);
             if let Some(name) = check {
                 approval.is_check |=
@@ -81,13 +82,38 @@ impl Requirements {
         approval.check_name().or(is_required_user.then_some(name))
     }
 
-    pub(crate) fn missing(&self, received: &Approvals) -> Vec<String> {
-        if let Some(address) = &self.invalid {
-            return vec![format!("a valid {address}")];
+    /// Counts a pending proposal's approvals. A policy that the proposal's edits reach counts only
+    /// the reviewers of the environment that it protects.
+    pub(crate) fn review<R: Reader + ?Sized>(&self, state: &R, change: &mut Change) -> Result<()> {
+        let mut reached = Vec::new();
+        for policy in &self.enforced {
+            for edit in &change.proposal.operations {
+                let address = change.address(&edit.key)?;
+                if let Some(environment) = approvals::affected(state, &policy.scope, &address)? {
+                    reached.push((environment, &policy.required));
+                    change.protected.push(environment);
+                    break;
+                }
+            }
         }
-        let mut missing = self.combined.clone();
-        missing.people = missing.people.saturating_sub(received.people);
-        missing.checks.retain(|check| !received.checks.contains(check));
-        missing.items()
+        let (deciding, mut given) = (Vec::from_iter(change.deciding()), Vec::new());
+        for approval in &mut change.proposal.approvals {
+            let environments = approval.environments(state, &change.namespace)?;
+            approval.lapsed = !deciding.iter().any(|at| environments.contains(at));
+            given.push((approval, environments));
+        }
+        change.received =
+            self.count(state, given.iter_mut().map(|(approval, _)| &mut **approval))?;
+        let mut missing = self.combined.without(&change.received);
+        for (environment, required) in reached {
+            let counted = given.iter_mut().filter(|(_, allowed)| allowed.contains(&environment));
+            let received = self.count(state, counted.map(|(approval, _)| &mut **approval))?;
+            missing.combine(&required.without(&received));
+        }
+        change.waits_for = match &self.invalid {
+            Some(address) => vec![format!("a valid {address}")],
+            None => missing.items(),
+        };
+        Ok(())
     }
 }

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use llm_config_domain::effects::rollouts_over;
 use llm_config_domain::rollouts::{lifecycle, rollout};
 use llm_config_domain::{
-    Address, Approvals, CheckedSchema, Command, Compare, Delete, Details, Entry, Environment,
-    JsonValue, Key, Namespace, Operation, Overlay, Reader, Set, Txn, TxnOp, Value, apply, query,
-    schemas,
+    Action, Address, Approvals, CheckedSchema, Command, Compare, Delete, Details, Entry,
+    Environment, JsonValue, Key, Namespace, Operation, Overlay, Reader, Schema, Set, Step, Txn,
+    TxnOp, Value, apply, query, schemas,
 };
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,18 @@ pub struct Proposal {
     pub compare: Vec<Condition>,
     pub by: Person,
     pub approvals: Vec<Approval>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) purpose: Option<Purpose>,
+}
+
+/// The kind of plan that a proposal came from, if that changes how it is handled.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Purpose {
+    /// A rollback or a revert, whose values must reach every user.
+    Restore,
+    /// An import, with the first keys of its file.
+    Import(Vec<String>),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -93,6 +106,8 @@ pub struct Change {
     pub waits_for: Vec<String>,
     /// The approvals that count, while the proposal is pending.
     pub(crate) received: Approvals,
+    /// The protected environments that a pending proposal changes.
+    pub(crate) protected: Vec<Environment>,
     /// Keys that are no longer at the expected version, along with their current versions.
     pub outdated: Vec<(String, u64)>,
     state: ChangeState,
@@ -179,7 +194,9 @@ impl Proposal {
         };
         let stored = entry.value.as_ref().and_then(Value::json).and_then(Self::read);
         stored.is_some_and(|stored| {
-            stored.comment == self.comment && content(&stored) == content(self)
+            stored.comment == self.comment
+                && stored.purpose == self.purpose
+                && content(&stored) == content(self)
         })
     }
 
@@ -223,6 +240,7 @@ impl Change {
             proposal,
             waits_for: Vec::new(),
             received: Approvals::default(),
+            protected: Vec::new(),
             outdated: Vec::new(),
             state: ChangeState::Waits,
         };
@@ -231,13 +249,8 @@ impl Change {
                 if change.was_applied(state)? { ChangeState::Done } else { ChangeState::Declined };
             return Ok(change);
         }
-        let environment = change.environment();
-        for approval in &mut change.proposal.approvals {
-            approval.lapsed = approval.has_lapsed(state, &change.namespace, environment)?;
-        }
-        let requirements = Requirements::of(state, &change.namespace, environment)?;
-        change.received = requirements.count(state, &mut change.proposal.approvals)?;
-        change.waits_for = requirements.missing(&change.received);
+        Requirements::of(state, &change.namespace, change.environment())?
+            .review(state, &mut change)?;
         let paused = change.paused_promotions(state)?;
         for index in 0..change.proposal.operations.len() {
             let edit = &change.proposal.operations[index];
@@ -284,13 +297,27 @@ impl Change {
             // A secret that was created and deleted in the meantime leaves the version at 0.
             let exposes_secret =
                 edit.value.is_some() && query::is_secret(state, &self.address(&edit.key)?)?;
-            check(&edit.key, edit.expected_version, exposes_secret)?;
+            check(
+                &edit.key,
+                edit.expected_version,
+                exposes_secret || self.is_hidden(state, edit)?,
+            )?;
         }
         self.proposal
             .compare
             .iter()
             .try_for_each(|condition| check(&condition.key, condition.version, false))?;
         Ok(outdated_keys)
+    }
+
+    /// Returns whether a rollout that started after the proposal would hide a restored value.
+    fn is_hidden<R: Reader + ?Sized>(&self, state: &R, edit: &Edit) -> Result<bool> {
+        let is_aborted = |Entry { address, .. }: &Entry| {
+            address.environment == self.environment()
+                && self.proposal.operations.iter().any(|edit| edit.key == address.key.as_str())
+        };
+        Ok(self.proposal.purpose == Some(Purpose::Restore)
+            && !rollouts_over(state, &self.address(&edit.key)?)?.iter().all(is_aborted))
     }
 
     /// Returns the keys of the rollouts that this proposal promotes and that are paused. A pause
@@ -300,7 +327,8 @@ impl Change {
         for edit in edits.iter().filter(|edit| edit.value.is_none()) {
             let Some(stable) = edit.key.strip_prefix(PREFIX) else { continue };
             let Some(entry) = query::get(state, &self.address(&edit.key)?)? else { continue };
-            if edits.iter().any(|edit| edit.key == stable && edit.value.is_some())
+            if self.proposal.purpose != Some(Purpose::Restore)
+                && edits.iter().any(|edit| edit.key == stable && edit.value.is_some())
                 && !lifecycle(state, &entry)?.paused.is_empty()
             {
                 keys.push(edit.key.clone());
@@ -329,6 +357,20 @@ impl Change {
         self.entry
             .deleted()
             .then(|| if comment.is_empty() { plain_delete() } else { comment.clone() })
+    }
+
+    /// Returns the environments whose reviewers can decide on the proposal.
+    pub(crate) fn deciding(&self) -> impl Iterator<Item = Environment> {
+        self.protected.iter().copied().chain([self.environment()])
+    }
+
+    /// Returns the environment in which the caller is a reviewer of the proposal.
+    pub(crate) fn reviewer_environment(&self, caller: &Caller) -> Option<Environment> {
+        self.deciding().find(|at| caller.rights.allow(Action::Approve, &self.namespace, *at))
+    }
+
+    pub fn can_decide(&self, caller: &Caller) -> bool {
+        self.reviewer_environment(caller).is_some()
     }
 
     pub fn is_approved_by(&self, caller: &Caller) -> bool {
@@ -371,6 +413,7 @@ impl Change {
         Ok(Txn {
             compare: self.proposal.compare.iter().map(compare).collect::<Result<_>>()?,
             success: self.proposal.operations.iter().map(op).collect::<Result<_>>()?,
+            step: Some(Step::Approve),
             ..Txn::default()
         })
     }
@@ -395,26 +438,41 @@ pub fn preview<'s, R: Reader + ?Sized>(
             let Some(change) = Change::find(state, &address)? else { continue };
             let change = require_pending(change)?;
             change.check_current()?;
-            let txn = change.transaction(|_| String::new())?;
-            // Skip validation, so that a preview still works if a newer schema would reject the
-            // values.
-            let mut checked = Vec::new();
-            for op in &txn.success {
-                let schema = schemas::governing(state, namespace, &op.address().key)?;
-                checked.extend(schema.map(|schema| CheckedSchema {
-                    namespace: schema.namespace,
-                    key: schema.key,
-                    version: schema.version,
-                }));
-            }
-            let command = Command::new("preview", Operation::Txn(txn)).checked_by(checked);
-            let mut copy = Overlay::new(state);
-            let result = apply(&mut copy, 0, &command)?.0.result;
-            result.map_err(|rejection| ServiceError::from_rejection(rejection, String::new))?;
-            return Ok(copy);
+            return simulate(state, &change.transaction(|_| String::new())?);
         }
     }
     Err(not_found(id, &layers[0], environment))
+}
+
+/// Applies a transaction to a copy of the state, without checking schemas, permissions or approval
+/// policies. Fails if a comparison does.
+pub(crate) fn simulate<'s, R: Reader + ?Sized>(state: &'s R, txn: &Txn) -> Result<Overlay<'s, R>> {
+    for Compare { address, version } in &txn.compare {
+        let current_version = query::current_version(state, address)?;
+        if current_version != *version {
+            return Err(ServiceError::conflict(current_version).expecting(Some(*version)));
+        }
+    }
+    let (mut txn, mut checked) = (txn.clone(), Vec::new());
+    for op in &mut txn.success {
+        let TxnOp::Set(set) = op else { continue };
+        // Nothing is stored, so nothing needs to be encrypted.
+        set.declassify = true;
+        if set.value.is_secret() {
+            set.value = JsonValue::parse(b"null")?.into();
+        }
+        let schema = schemas::governing(state, &set.address.namespace, &set.address.key)?;
+        checked.extend(schema.map(|Schema { namespace, key, version, .. }| CheckedSchema {
+            namespace,
+            key,
+            version,
+        }));
+    }
+    let command = Command::new("preview", Operation::Txn(txn)).checked_by(checked);
+    let mut copy = Overlay::new(state);
+    let missing = || "the transaction deletes an entry that does not exist".into();
+    let result = apply(&mut copy, 0, &command)?.0.result;
+    result.map(|_| copy).map_err(|rejection| ServiceError::from_rejection(rejection, missing))
 }
 
 pub(crate) fn parse_id(id: &str) -> Result<Key> {

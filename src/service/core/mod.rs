@@ -10,7 +10,7 @@ mod submit;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{Clearance, Environment, Feature, query};
+use llm_config_domain::{Basis, Clearance, Environment, Feature, query};
 use llm_config_replica::{Replica, View};
 
 use crate::Service;
@@ -99,9 +99,15 @@ pub struct Context {
     pub force: bool,
     /// The grounds on which the request can change protected values.
     pub clearance: Option<Clearance>,
+    /// Set by the service for the commands that it derives from a request.
+    pub basis: Option<Box<Basis>>,
 }
 
 impl Context {
+    pub(crate) fn based_on(&self, basis: Basis) -> Self {
+        Self { basis: Some(basis.into()), ..self.clone() }
+    }
+
     pub(crate) fn cleared(&self, clearance: Clearance) -> Self {
         Self { clearance: Some(clearance), ..self.clone() }
     }
@@ -117,6 +123,7 @@ impl Service {
             deadline: self.deadline(timeout),
             force: false,
             clearance: None,
+            basis: None,
         }
     }
 

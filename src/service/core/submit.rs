@@ -52,6 +52,7 @@ impl Core {
         if context.clearance.is_some() && self.supports(Feature::ApprovalPolicies)? {
             origin.clearance.clone_from(&context.clearance);
         }
+        origin.basis.clone_from(&context.basis);
         let command = Command::new(context.caller.name.to_string(), operation).from_origin(origin);
         if command.size() > limits::COMMAND_BYTES_MAX {
             return Err(ServiceError::too_large("body", limits::COMMAND_BYTES_MAX));

@@ -1,6 +1,6 @@
 //! Compares two versions of an entry, or its values in two environments.
 
-use llm_config_domain::{Action, Address, Entry, Environment, Need, query};
+use llm_config_domain::{Action, Address, Entry, Environment, Need, Permissions, query};
 use llm_config_replica::View;
 
 use super::requests::{DiffAnswer, DiffRequest};
@@ -27,6 +27,7 @@ impl Service {
                     .to_vec(),
             };
             self.fresh(context, &request.read, &needs).await?;
+            let permissions = self.rights(context)?;
             self.on_view(context, move |view, revision| {
                 let (from, to) = match sides {
                     Sides::Versions(from, to) => {
@@ -35,7 +36,12 @@ impl Service {
                     }
                     Sides::Environments(from, to) => {
                         let side = |environment| {
-                            current(view, revision, &Address { environment, ..address.clone() })
+                            inherited(
+                                view,
+                                revision,
+                                &address.in_environment(environment),
+                                &permissions,
+                            )
                         };
                         (side(from)?, side(to)?)
                     }
@@ -88,6 +94,25 @@ fn required_environment(field: &'static str, text: &str) -> Result<Environment> 
 fn version(view: &View, revision: u64, address: &Address, version: u64) -> Result<Entry> {
     query::get_version(view, address, version).map_err(|error| {
         query_error(error, revision, || format!("version {version} of {address} not found"))
+    })
+}
+
+/// Returns the nearest entry, unless finding it requires an environment that the caller can't read.
+fn inherited(
+    view: &View,
+    revision: u64,
+    address: &Address,
+    permissions: &Permissions,
+) -> Result<Entry> {
+    let is_readable = |at: &Address| permissions.satisfies(&Need::at(Action::Read, at));
+    for at in address.lookup_order().take_while(is_readable) {
+        if let Some(entry) = query::get(view, &at)? {
+            return Ok(entry);
+        }
+    }
+    Err(ServiceError::NotFound {
+        what: format!("entry {address} not found"),
+        revision: Some(revision),
     })
 }
 

@@ -105,7 +105,7 @@ impl Flags {
         (stable, rollout): (FlagValue<'_>, Option<FlagValue<'_>>),
         select: &mut dyn FnMut(&Key, &Number) -> Choice,
     ) -> Result<Flag> {
-        let flag = choose(stable, rollout, self.scope.environment, select);
+        let flag = choose(stable, rollout, &self.scope.layers, self.scope.environment, select);
         self.service.typed(&self.scope.layers, flag.with_layer(&self.scope.layers))
     }
 
@@ -175,7 +175,8 @@ impl Service {
         let request = GetRequest { target: entry, resolve: true, ..GetRequest::default() };
         let response = self.get(context, request).await?;
         let item = FlagValue::of(&response.entry);
-        let flag = choose(item, rollout.as_deref().map(FlagValue::of), env, &mut selection(target));
+        let candidate = rollout.as_deref().map(FlagValue::of);
+        let flag = choose(item, candidate, &layers, env, &mut selection(target));
         let flag = self.typed(&layers, flag.with_layer(&layers))?;
         let entry = rollout.filter(|_| flag.choice == Choice::Candidate).unwrap_or(response.entry);
         Ok(FlagAnswer { flag, entry, revision: response.revision })
@@ -307,6 +308,7 @@ fn selection(target: Option<&str>) -> impl Fn(&Key, &Number) -> Choice {
 fn choose(
     stable: FlagValue<'_>,
     candidate: Option<FlagValue<'_>>,
+    layers: &Layers,
     env: Environment,
     select: &mut dyn FnMut(&Key, &Number) -> Choice,
 ) -> Flag {
@@ -320,9 +322,12 @@ fn choose(
     let (Some(_), Some(candidate)) = (stable.json, candidate) else {
         return default_flag;
     };
-    // A rollout does not apply if a higher-priority environment overrides the value.
-    let distance = |from| env.lookup_order().iter().position(|other| *other == from);
-    let applies = distance(candidate.environment) <= distance(stable.environment);
+    // A rollout does not apply if a higher-priority layer or environment overrides the value.
+    let distance = |item: FlagValue<'_>| {
+        let steps = env.lookup_order().iter().position(|other| *other == item.environment);
+        (layers.distance(item.namespace), steps)
+    };
+    let applies = distance(candidate) <= distance(stable);
     let Some(rollout) = candidate.rollout().filter(|_| applies) else { return default_flag };
     match select(stable.key, &rollout.share) {
         Choice::Candidate => Flag {

@@ -1,4 +1,4 @@
-//! Set, delete, rollback and transaction requests.
+//! Set, delete and transaction requests.
 //!
 //! Permissions are checked twice. The check here keeps unauthorized requests out of the Raft log.
 //! The state machine checks again when it applies the command, because the policy may have changed
@@ -8,8 +8,8 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use llm_config_domain::{
-    AuditKind, Compare, Delete, Operation, Outcome, QueryError, RequestId, Rollback, Set, Txn,
-    TxnOp, TxnResult, UNREACHABLE_VERSION, limits, query, rollouts,
+    AuditKind, Basis, Compare, Delete, Operation, Outcome, Set, Txn, TxnOp, TxnResult, limits,
+    rollouts,
 };
 
 use crate::approvals::advisory;
@@ -17,10 +17,9 @@ use crate::core::Commit;
 use crate::error::{Result, ServiceError, unexpected};
 use crate::request::named;
 use crate::secrets::operations::{Choices, check_plaintexts};
-use crate::secrets::values::next_version;
 use crate::write::requests::{
-    DeleteAnswer, DeleteRequest, RollbackRequest, SetAnswer, SetRequest, TxnAnswer, TxnOpRequest,
-    TxnRequest, delete_of, each, set_of, txn_op,
+    DeleteAnswer, DeleteRequest, SetAnswer, SetRequest, TxnAnswer, TxnRequest, choices, delete_of,
+    each, set_of, txn_op,
 };
 use crate::{Context, Service};
 
@@ -60,85 +59,6 @@ impl Service {
         self.counted_in(context, "delete", env_label, work).await
     }
 
-    pub async fn rollback(&self, context: &Context, request: RollbackRequest) -> Result<SetAnswer> {
-        let env_label = named(&request.target.environment);
-        let work = async {
-            let address = request.target.parse()?;
-            let not_found =
-                format!("cannot roll back: version {} of {address} not found", request.version);
-            let rollback = Rollback {
-                address,
-                version: request.version,
-                expected_version: request.expected_version,
-                comment: request.comment,
-                resealed: None,
-            };
-            let plain = Operation::Rollback(rollback.clone());
-            self.authorize(context, &advisory::needs(&plain)).await?;
-            // Compute the digest from the original request, since the ciphertext differs on every
-            // attempt.
-            let request = self.command(context, plain, request.idempotency_key)?.request;
-            let commit = self.submit_rollback(context, &rollback, request, not_found).await?;
-            self.changed(AuditKind::ConfigRollback, &commit);
-            set_response(commit)
-        };
-        self.counted_in(context, "rollback", env_label, work).await
-    }
-
-    /// Submits a rollback, unless it would replace a secret with a plaintext version.
-    ///
-    /// The state machine doesn't enforce this, so the command is conditional on the version that
-    /// was checked here. If the caller didn't specify an expected version, conflicts are retried
-    /// until the deadline.
-    async fn submit_rollback(
-        &self,
-        context: &Context,
-        rollback: &Rollback,
-        request: Option<RequestId>,
-        not_found: String,
-    ) -> Result<Commit> {
-        let Rollback { address, version, .. } = rollback;
-        loop {
-            self.catch_up(context.deadline).await?;
-            let (current_version, exposes_secret) = {
-                let view = self.replica().view();
-                let is_plaintext = match query::get_version(&view, address, *version) {
-                    Ok(old) => !old.deleted() && !old.is_secret(),
-                    Err(QueryError::Rejected(_)) => false,
-                    Err(error) => return Err(error.into()),
-                };
-                let exposes_secret = is_plaintext && query::is_secret(&view, address)?;
-                (query::current_version(&view, address)?, exposes_secret)
-            };
-            let expected_version = Some(match exposes_secret {
-                true => UNREACHABLE_VERSION,
-                false => rollback.expected_version.unwrap_or(current_version),
-            });
-            let build = || async {
-                let next = next_version(self, address)?;
-                let check = self.check_version(context, address, *version).await?;
-                let resealed = self.reseal_for_version(context, address, *version, next).await?;
-                let rollback = Rollback { expected_version, resealed, ..rollback.clone() };
-                let operation = Operation::Rollback(rollback);
-                Ok((self.valid_command(context, operation, request.clone())?, check))
-            };
-            match self.submit_with_retries(context, || not_found.clone(), build).await {
-                Err(ServiceError::VersionConflict { .. }) if exposes_secret => {
-                    let reason = format!(
-                        "the entry is a secret, but version {version} is plaintext; set the value again instead of rolling back, \
-                         and pass secret=false if the entry should no longer be a secret"
-                    );
-                    return Err(ServiceError::invalid("version", reason));
-                }
-                Err(ServiceError::VersionConflict { .. })
-                    if rollback.expected_version.is_none() => {}
-                result => {
-                    return result.map_err(|error| error.expecting(rollback.expected_version));
-                }
-            }
-        }
-    }
-
     pub async fn txn(&self, context: &Context, request: TxnRequest) -> Result<TxnAnswer> {
         let work = async {
             let counts = [
@@ -155,7 +75,7 @@ impl Service {
                     ));
                 }
             }
-            let choices = choices(&request);
+            let choices = choices(request.success.iter().chain(&request.failure));
             let txn = Txn {
                 compare: each("compare", request.compare, |compare| {
                     Ok(Compare { address: compare.target.parse()?, version: compare.version })
@@ -215,10 +135,11 @@ impl Service {
             }
             // Use a keyed digest, because anyone who can read the log could brute-force a plain
             // hash of the secret.
-            let choices: Vec<_> = choices.iter().map(|choice| choice.map_or(2, u8::from)).collect();
-            let parts: [&[u8]; 2] = [&command.content(), &choices];
+            let flags: Vec<_> = choices.iter().map(|choice| choice.map_or(2, u8::from)).collect();
+            let parts: [&[u8]; 2] = [&command.content(), &flags];
             let request = self.secret_request_id(context, idempotency_key.clone(), &parts).await?;
             let operation = self.sealed(context, command.operation, &secret).await?;
+            let context = &context.based_on(Basis::default().with_secrets(&secret, &choices));
             Ok((self.valid_command(context, operation, request)?, check))
         };
         let commit = self.submit_with_retries(context, || missing(&plain), build).await?;
@@ -263,21 +184,9 @@ fn has_writes(results: &[TxnResult]) -> bool {
     results.iter().any(|result| !matches!(result, TxnResult::Get(_)))
 }
 
-fn choices(request: &TxnRequest) -> Choices {
-    let ops = request.success.iter().chain(&request.failure);
-    ops.filter_map(|op| match op {
-        TxnOpRequest::Set(set) => Some(set.secret),
-        TxnOpRequest::Delete(_) | TxnOpRequest::Get(_) => None,
-    })
-    .collect()
-}
-
 fn set_response(Commit { outcome, revision, replayed }: Commit) -> Result<SetAnswer> {
     match outcome {
         Outcome::Set { entry, created } => Ok(SetAnswer { entry, created, revision, replayed }),
-        Outcome::RolledBack { entry } => {
-            Ok(SetAnswer { entry, created: false, revision, replayed })
-        }
         // The write restarted a rollout.
         Outcome::Txn { ref results, .. } if let [TxnResult::Set(entry)] = &results[..] => {
             Ok(SetAnswer { entry: entry.clone(), created: true, revision, replayed })

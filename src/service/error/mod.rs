@@ -60,6 +60,9 @@ pub enum ServiceError {
          different cluster, so reload the current state"
     )]
     RevisionAhead { revision: u64, newest: u64, oldest_revision: u64 },
+    /// A plan has changed since it was reviewed, or has conflicts.
+    #[error("{reason}")]
+    PlanConflict { reason: String },
     #[error("{reason}")]
     RolloutConflict { reason: String },
     #[error("{reason}")]
@@ -159,7 +162,7 @@ fn version_conflict(expected: Option<u64>, current: u64) -> String {
     }
 }
 
-fn format_timestamp(ms: u64) -> String {
+pub(crate) fn format_timestamp(ms: u64) -> String {
     let seconds = i64::try_from(ms / 1_000).unwrap_or(i64::MAX);
     jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX).to_string()
 }
@@ -199,6 +202,7 @@ impl ServiceError {
             E::NotFound { .. }             => &codes::NOT_FOUND,
             E::VersionConflict { .. }
             | E::Outdated { .. }
+            | E::PlanConflict { .. }
             | E::PreconditionFailed { .. } => &codes::VERSION_CONFLICT,
             E::IdempotencyKeyReused        => &codes::IDEMPOTENCY_KEY_REUSED,
             E::RolloutConflict { .. }      => &codes::ROLLOUT_CONFLICT,
@@ -257,6 +261,16 @@ impl ServiceError {
     pub(crate) fn expecting(mut self, version: Option<u64>) -> Self {
         if let Self::VersionConflict { expected_version, .. } = &mut self {
             *expected_version = version;
+        }
+        self
+    }
+
+    /// Rewrites the paths of schema violations, for a caller who didn't send a transaction.
+    pub(crate) fn replace_in_paths(mut self, old: &str, new: &str) -> Self {
+        if let Self::SchemaViolation { violations, .. } = &mut self {
+            for violation in violations {
+                violation.path = violation.path.replacen(old, new, 1);
+            }
         }
         self
     }

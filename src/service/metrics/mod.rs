@@ -49,7 +49,7 @@ pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Values of the `operation` label.
-pub const OPERATIONS: [&str; 52] = [
+pub const OPERATIONS: [&str; 54] = [
     "set",
     "get",
     "delete",
@@ -102,6 +102,8 @@ pub const OPERATIONS: [&str; 52] = [
     "decide",
     "changes",
     "clients",
+    "plan",
+    "plan_apply",
 ];
 
 /// Buckets range from a cached read to the default timeout, and include the latency target (100 ms)

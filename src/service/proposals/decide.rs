@@ -4,11 +4,12 @@
 use llm_config_domain::approvals::Approved;
 use llm_config_domain::limits::APPROVALS_MAX;
 use llm_config_domain::{
-    Action, Clearance, Delete, Operation, Set, Step, Txn, TxnOp, UNREACHABLE_VERSION, limits,
+    Action, Basis, Clearance, Delete, Environment, Need, Operation, Set, Step, Txn, TxnOp,
+    UNREACHABLE_VERSION, limits,
 };
 use llm_config_replica::wall_clock_ms;
 
-use super::{check_comment, rewrite_violation_paths};
+use super::{ProposalScope, check_comment, rewrite_violation_paths};
 use crate::access::CallerKind;
 use crate::approvals::people::Approval;
 use crate::approvals::stored::{self, APPROVED, Change, Proposal};
@@ -43,7 +44,13 @@ impl Service {
             };
             check_comment(&comment)?;
             let needs = [scope.need(Action::Read), scope.need(Action::Approve)];
-            self.authorize(context, if approves { &needs } else { &needs[..1] }).await?;
+            // The reviewers of an environment that inherits the proposal's values may be able to decide.
+            let is_reviewer = Environment::ALL.into_iter().any(|environment| {
+                environment.lookup_order().contains(&scope.environment)
+                    && context.caller.rights.allow(Action::Approve, &scope.namespace, environment)
+            });
+            self.authorize(context, if approves && !is_reviewer { &needs } else { &needs[..1] })
+                .await?;
             let get = Txn { success: vec![TxnOp::Get(scope.change(id)?)], ..Txn::default() };
             let request_command = self.command(context, Operation::Txn(get), None)?;
             let request_command =
@@ -56,12 +63,20 @@ impl Service {
                 }
                 let revision = self.replica().applied_revision();
                 let change = stored::require_pending(self.find_change(context, &scope, id).await?)?;
+                let environment =
+                    change.reviewer_environment(&context.caller).unwrap_or(scope.environment);
+                let needs = [ProposalScope { environment, ..scope.clone() }.need(Action::Approve)];
+                if approves {
+                    self.authorize(context, &needs).await?;
+                }
                 let (txn, last, Change { proposal, received, .. }) = if approves {
                     self.approve_step(context, change, &comment).await?
                 } else {
                     decline_step(context, change, &comment)
                 };
                 let approved = Approved { received, revision, author: proposal.by.name.clone() };
+                let needs = if txn.step == Some(Step::Approve) { &needs[..] } else { &[] };
+                let context = context.based_on(Basis::new(needs, Some(revision)));
                 let context = &context.cleared(Clearance::Approved(approved));
                 if let Some(entry) = self.commit_step(context, &request_command, txn, last).await? {
                     return Change::evaluate(&self.replica().view(), entry, proposal);
@@ -111,6 +126,20 @@ impl Service {
             (change.entry.address.clone(), Some(change.entry.version));
         let step = Some(Step::Approve);
         if !change.waits_for.is_empty() {
+            // Don't report success for an approval that no policy counts.
+            if change.waits_for == missing
+                && let Some(&environment) = change.protected.first()
+                && !change
+                    .reviewer_environment(caller)
+                    .is_some_and(|at| change.protected.contains(&at))
+            {
+                let namespace = change.namespace.clone();
+                self.authorize(
+                    context,
+                    &[Need::At { action: Action::Approve, namespace, environment }],
+                )
+                .await?;
+            }
             if change.proposal.approvals.len() > APPROVALS_MAX && change.waits_for == missing {
                 let reason = format!(
                     "proposal {id} already has {APPROVALS_MAX} approvals; only its required checks can still approve it"
@@ -144,7 +173,7 @@ impl Service {
             expected_version: Some(UNREACHABLE_VERSION),
             ..delete.clone()
         })];
-        Ok((Txn { step, ..txn }, TxnOp::Delete(delete), change))
+        Ok((txn, TxnOp::Delete(delete), change))
     }
 }
 

@@ -5,6 +5,7 @@
 //! or leaders cannot apply a proposal twice.
 
 mod decide;
+mod imports;
 mod overrides;
 mod policies;
 mod propose;
@@ -23,14 +24,17 @@ use crate::workflows::{DESCENDANTS, Workflow, WorkflowQuery};
 use crate::{Context, Service};
 
 pub use decide::DecideRequest;
+pub use imports::ImportScope;
+pub(crate) use imports::superseded;
 pub use overrides::Override;
 pub use policies::{EffectivePolicy, GetPolicyRequest, Policies, SetPolicyRequest};
+pub(crate) use propose::check_proposable;
 pub use propose::{OPERATIONS_MAX, ProposeRequest};
 
 pub const COMMENT_BYTES_MAX: usize = 1_024;
 
 /// The namespace and environment that a proposal applies to.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 struct ProposalScope {
     namespace: Namespace,
     environment: Environment,
@@ -206,11 +210,6 @@ fn check_comment(comment: &str) -> Result<()> {
 
 /// Rewrites violation paths from the transaction's `success` list to the proposal's `operations`
 /// list.
-fn rewrite_violation_paths(mut error: ServiceError) -> ServiceError {
-    if let ServiceError::SchemaViolation { violations, .. } = &mut error {
-        for violation in violations {
-            violation.path = violation.path.replacen("/success/", "/operations/", 1);
-        }
-    }
-    error
+fn rewrite_violation_paths(error: ServiceError) -> ServiceError {
+    error.replace_in_paths("/success/", "/operations/")
 }

@@ -12,6 +12,7 @@ use llm_config_replica::View;
 use llm_config_values::rollout::PREFIX;
 
 use super::ProposalScope;
+use crate::approvals::stored::Change;
 use crate::error::Result;
 use crate::{Context, Service};
 
@@ -43,6 +44,17 @@ impl Override {
 }
 
 impl Service {
+    pub(crate) async fn overrides_of(
+        &self,
+        context: &Context,
+        change: &Change,
+    ) -> Result<Vec<Override>> {
+        let edits = change.proposal.operations.iter();
+        let sets = edits.filter(|edit| edit.value.is_some() && !change.entry.deleted());
+        let keys = sets.map(|edit| Key::parse(&edit.key)).collect::<Result<_, _>>()?;
+        self.overrides(context, &ProposalScope::of(&change.address(change.id())?), keys).await
+    }
+
     pub(super) async fn overrides(
         &self,
         context: &Context,

@@ -11,8 +11,9 @@ use llm_config_replica::View;
 use sha2::{Digest, Sha256};
 
 use super::{ProposalScope, check_comment, rewrite_violation_paths};
+use crate::access::Caller;
 use crate::approvals::people::Person;
-use crate::approvals::stored::{Change, Condition, Edit, Proposal};
+use crate::approvals::stored::{Change, Condition, Edit, Proposal, Purpose};
 use crate::core::ATTEMPTS_MAX;
 use crate::error::{Result, ServiceError};
 use crate::request::paging::each_entry;
@@ -116,7 +117,7 @@ impl Service {
             request_command.validate()?;
             let request_command =
                 with_idempotency_key(request_command, idempotency_key, &[&comment]);
-            self.propose_in(context, &scope, &comment, &txn, &request_command).await
+            self.propose_in(context, &scope, &comment, &txn, None, &request_command).await
         };
         self.counted_in(context, "propose", env_label, work).await.map_err(rewrite_violation_paths)
     }
@@ -129,19 +130,27 @@ impl Service {
         address: &Address,
         comment: &str,
         txn: &Txn,
+        purpose: Option<Purpose>,
         request_command: &Command,
     ) -> Result<Change> {
         self.command(context, Operation::Txn(txn.clone()), None)?.validate()?;
-        self.propose_in(context, &ProposalScope::of(address), comment, txn, request_command).await
+        self.propose_in(
+            context,
+            &ProposalScope::of(address),
+            comment,
+            txn,
+            purpose,
+            request_command,
+        )
+        .await
     }
 
-    /// Returns the proposal that an earlier attempt of a [`Service::propose_txn`] request created.
-    pub(crate) fn replayed_proposal(
-        &self,
-        address: &Address,
-        request_command: &Command,
-    ) -> Result<Change> {
-        ProposalScope::of(address).find(&self.replica().view(), &new_id(request_command))
+    /// Returns the proposal that an earlier attempt of a request created at `revision`.
+    pub(crate) fn proposed_at(&self, revision: u64) -> Result<Change> {
+        let view = self.replica().view();
+        let written = query::changes(&view, revision, 1)?.pop().and_then(|mut at| at.changes.pop());
+        let change = written.map(|written| Change::find(&view, &written.entry.address));
+        change.transpose()?.flatten().ok_or(ServiceError::IdempotencyKeyReused)
     }
 
     async fn propose_in(
@@ -150,6 +159,7 @@ impl Service {
         scope: &ProposalScope,
         comment: &str,
         txn: &Txn,
+        purpose: Option<Purpose>,
         request_command: &Command,
     ) -> Result<Change> {
         if comment.trim().is_empty() {
@@ -162,7 +172,10 @@ impl Service {
             if let Some(change) = self.find_replayed(context, request_command, scope, &id).await? {
                 return Ok(change);
             }
-            let proposal = self.proposal(context, comment, txn).await?;
+            let proposal = Proposal {
+                purpose: purpose.clone(),
+                ..self.proposal(context, comment, txn).await?
+            };
             if let Some(change) = self.find_duplicate(context, scope, &proposal).await? {
                 return Ok(change);
             }
@@ -248,6 +261,7 @@ impl Service {
                 compare,
                 by: Person::of(&caller),
                 approvals: vec![],
+                purpose: None,
             })
         });
         let proposal = proposal.await?;
@@ -259,14 +273,50 @@ impl Service {
     }
 }
 
+/// Explains why the caller can't submit a planned transaction as a proposal.
+pub(crate) fn check_proposable(view: &View, caller: &Caller, operation: &Operation) -> Result<()> {
+    let (writes, mut keys) = (operation.writes(), HashSet::new());
+    let (Operation::Txn(txn), Some((first, _))) = (operation, writes.first()) else {
+        return Ok(());
+    };
+    let (scope, invalid) =
+        (ProposalScope::of(first), |why| Err(ServiceError::invalid("propose", why)));
+    if let Some(need) = caller.lacks(&[scope.need(Action::Read), scope.need(Action::Propose)]) {
+        return Err(caller.missing_permission(need));
+    }
+    if writes.len() + txn.compare.len() > OPERATIONS_MAX {
+        return invalid(format!("a proposal can change at most {OPERATIONS_MAX} entries"));
+    }
+    let compared = txn.compare.iter().map(|compare| &compare.address);
+    let mut addresses = writes.iter().map(|(address, _)| *address).chain(compared);
+    if let Some(other) = addresses.find(|address| ProposalScope::of(address) != scope) {
+        return invalid(format!(
+            "a proposal covers one namespace and environment, but this change also needs {other}; \
+            change it separately, or abort it first if it is a rollout"
+        ));
+    }
+    for (address, value) in writes {
+        if !keys.insert(address) {
+            return invalid(format!("{} is modified more than once", address.key));
+        }
+        if let Some(value) = value
+            && (value.is_secret() || replaces_secret(view, address)?)
+        {
+            return Err(no_secrets());
+        }
+    }
+    Ok(())
+}
+
+fn replaces_secret(view: &View, address: &Address) -> Result<bool> {
+    let served = query::resolve_entry(view, &address.namespace, &address.key, address.environment)?;
+    Ok(served.is_some_and(|entry| entry.is_secret()) || query::is_secret(view, address)?)
+}
+
 fn edit(view: &View, op: &TxnOp) -> Result<Edit> {
     let address = op.address();
-    let resolved =
-        query::resolve_entry(view, &address.namespace, &address.key, address.environment)?;
-    let is_secret =
-        resolved.is_some_and(|entry| entry.is_secret()) || query::is_secret(view, address)?;
     let version = match op {
-        TxnOp::Set(_) if is_secret => return Err(no_secrets()),
+        TxnOp::Set(_) if replaces_secret(view, address)? => return Err(no_secrets()),
         TxnOp::Set(set) => current(view, address, set.expected_version)?,
         TxnOp::Delete(delete) => match current(view, address, delete.expected_version)? {
             0 => {

@@ -1,10 +1,10 @@
 //! Starts, advances, pauses, resumes, promotes and aborts rollouts on request.
 
 use bytes::Bytes;
-use llm_config_domain::rollouts::{Found, pause_reason, rollout, subject};
+use llm_config_domain::rollouts::{Found, pause_reason, rollout, stable_change, subject};
 use llm_config_domain::{
-    Action, Address, AuditKind, Command, Details, Feature, JsonValue, Need, Operation, Transition,
-    Txn, TxnOp, applied_at, query,
+    Action, Address, AuditKind, Basis, Command, Details, Environment, Feature, JsonValue, Need,
+    Operation, Transition, Txn, TxnOp, applied_at, query,
 };
 use llm_config_values::rollout::{Labels, Next, PREFIX, Rollout, percent};
 use serde_json::Number;
@@ -75,14 +75,38 @@ struct Call {
     /// The address of `rollout/KEY`.
     address: Address,
     /// The permissions that the action requires unless it is proposed.
-    actions: &'static [Action],
+    needs: Vec<Need>,
     propose: Option<String>,
     idempotency_key: Option<String>,
     /// The remaining fields of the request. They tell a retry from a reused idempotency key.
     fields: String,
 }
 
+impl StartRolloutRequest {
+    /// Validates the request, and returns the candidate and the steps.
+    fn parse(&self) -> Result<(Box<RawValue>, Vec<Number>)> {
+        self.details.validate()?;
+        let steps = rising_steps(&self.steps)?;
+        for (field, seconds) in
+            [("every_seconds", self.every_seconds), ("bake_seconds", self.bake_seconds)]
+        {
+            if seconds.is_some_and(|seconds| !(1..=STEP_SECONDS_MAX).contains(&seconds)) {
+                return Err(ServiceError::invalid(field, "must be between 1 second and 30 days"));
+            }
+        }
+        let value = RawValue::from_string(JsonValue::parse(&self.value)?.as_str().to_owned());
+        Ok((value.map_err(|error| ServiceError::internal(error.to_string()))?, steps))
+    }
+}
+
 impl RolloutAction {
+    pub fn parse(name: &str) -> Result<Self> {
+        let all = [Self::Advance, Self::Pause, Self::Resume, Self::Promote, Self::Abort];
+        all.into_iter().find(|action| action.as_str() == name).ok_or_else(|| {
+            ServiceError::invalid("action", "must be advance, pause, resume, promote or abort")
+        })
+    }
+
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Advance => "advance",
@@ -106,7 +130,7 @@ impl RolloutAction {
     fn check_fields(self, request: &UpdateRolloutRequest) -> Result<()> {
         let unsupported = [
             ("percent", request.percent.is_some() && self != Self::Advance),
-            ("force", request.force && !matches!(self, Self::Advance | Self::Promote)),
+            ("force", request.force && matches!(self, Self::Pause | Self::Abort)),
             ("propose", request.propose.is_some() && matches!(self, Self::Pause | Self::Resume)),
         ];
         match unsupported.into_iter().find(|(_, is_set)| *is_set) {
@@ -125,66 +149,43 @@ impl Service {
         request: StartRolloutRequest,
     ) -> Result<RolloutAnswer> {
         let work = async {
-            let StartRolloutRequest {
-                target, every_seconds, bake_seconds, abort_on, comment, ..
-            } = &request;
-            let (stable, address) = addresses(target)?;
-            request.details.validate()?;
-            let steps = rising_steps(&request.steps)?;
-            for (field, seconds) in
-                [("every_seconds", every_seconds), ("bake_seconds", bake_seconds)]
-            {
-                if seconds.is_some_and(|seconds| !(1..=STEP_SECONDS_MAX).contains(&seconds)) {
-                    return Err(ServiceError::invalid(
-                        field,
-                        "must be between 1 second and 30 days",
-                    ));
-                }
-            }
-            let value = JsonValue::parse(&request.value)?;
-            let value: &RawValue = serde_json::from_str(value.as_str())
-                .map_err(|error| ServiceError::internal(error.to_string()))?;
+            let (stable, address) = addresses(&request.target)?;
+            let (value, steps) = request.parse()?;
             let call = Call {
-                stable: stable.clone(),
-                address: address.clone(),
-                actions: &[Action::Read, Action::Write],
+                needs: vec![Need::at(Action::Read, &stable), Need::at(Action::Write, &stable)],
+                stable,
+                address,
                 propose: request.propose.clone(),
                 idempotency_key: request.idempotency_key.clone(),
                 fields: fingerprint::start(&request, value.get(), &steps),
             };
-            let build = |current: Option<RolloutStatus>| {
-                std::future::ready(self.check_startable(&stable, &address, current).and_then(
-                    |from| {
-                        let rollout = Rollout {
-                            value,
-                            from,
-                            share: steps[0].clone(),
-                            steps: steps.clone(),
-                            every: *every_seconds,
-                            bake: *bake_seconds,
-                            abort_on: abort_on.clone(),
-                        };
-                        steps::start(&address, &rollout, request.details.clone(), comment)
-                    },
-                ))
-            };
-            self.perform(context, call, build).await
+            self.perform(context, call, |_| std::future::ready(self.start_txn(&request))).await
         };
         self.counted(context, "txn", work).await
     }
 
+    pub(crate) fn start_txn(&self, request: &StartRolloutRequest) -> Result<Txn> {
+        let ((stable, address), (value, steps)) = (addresses(&request.target)?, request.parse()?);
+        let rollout = Rollout {
+            value: &value,
+            from: self.check_startable(&stable, &address)?,
+            share: steps[0].clone(),
+            steps,
+            every: request.every_seconds,
+            bake: request.bake_seconds,
+            abort_on: request.abort_on.clone(),
+        };
+        steps::start(&address, &rollout, request.details.clone(), &request.comment)
+    }
+
     /// Returns the stable entry's version if a rollout can start.
-    fn check_startable(
-        &self,
-        stable: &Address,
-        address: &Address,
-        current: Option<RolloutStatus>,
-    ) -> Result<u64> {
+    fn check_startable(&self, stable: &Address, address: &Address) -> Result<u64> {
+        let view = self.replica().view();
+        let current = RolloutStatus::find(&view, address, None)?;
         if let Some(current) = current.filter(|current| !current.state.has_ended()) {
             let (key, id) = (&stable.key, current.id);
             return conflict(format!("{key} already has rollout {id}; promote or abort it first"));
         }
-        let view = self.replica().view();
         if query::get(&view, address)?.is_some_and(|entry| rollout(&entry).is_none()) {
             return conflict(format!("{} is an ordinary entry; delete it first", address.key));
         }
@@ -207,25 +208,54 @@ impl Service {
         action: RolloutAction,
         request: UpdateRolloutRequest,
     ) -> Result<RolloutAnswer> {
+        self.update_rollout_from(context, None, action, request).await
+    }
+
+    /// If `environment` is set, it inherits the rollout, and the caller's permissions there apply.
+    pub(super) async fn update_rollout_from(
+        &self,
+        context: &Context,
+        environment: Option<Environment>,
+        action: RolloutAction,
+        request: UpdateRolloutRequest,
+    ) -> Result<RolloutAnswer> {
         let work = async {
             action.check_fields(&request)?;
             let (stable, address) = addresses(&request.target)?;
+            let scope = stable.in_environment(environment.unwrap_or(stable.environment));
+            let needs =
+                Vec::from_iter(action.permissions().iter().map(|need| Need::at(*need, &scope)));
+            let context =
+                if scope == stable { context } else { &context.based_on(Basis::new(&needs, None)) };
             let call = Call {
                 stable: stable.clone(),
                 address,
-                actions: action.permissions(),
+                needs,
                 propose: request.propose.clone(),
                 idempotency_key: request.idempotency_key.clone(),
                 fields: fingerprint::update(action, &request),
             };
             let (stable, request) = (&stable, &request);
             let build = |current: Option<RolloutStatus>| async move {
-                let status = current.ok_or_else(|| no_rollout(stable, None))?;
+                let status = current.ok_or_else(|| self.no_own_rollout(context, stable))?;
                 self.update(context, action, request, &status).await
             };
             self.perform(context, call, build).await
         };
         self.counted(context, "txn", work).await
+    }
+
+    pub(crate) async fn update_txn(
+        &self,
+        context: &Context,
+        action: RolloutAction,
+        request: &UpdateRolloutRequest,
+    ) -> Result<Txn> {
+        action.check_fields(request)?;
+        let (stable, address) = addresses(&request.target)?;
+        let status = RolloutStatus::find(&self.replica().view(), &address, None)?;
+        let status = status.ok_or_else(|| self.no_own_rollout(context, &stable))?;
+        self.update(context, action, request, &status).await
     }
 
     /// Builds the transaction for an action, if the rollout's state allows it.
@@ -241,7 +271,8 @@ impl Service {
             return conflict(format!("the most recent rollout is {name}, not rollout {id}"));
         }
         if status.state.has_ended() {
-            return conflict(format!("{name} was already {}", status.state.as_str()));
+            let hint = self.inherited_hint(context, &status.address);
+            return conflict(format!("{name} was already {}{hint}", status.state.as_str()));
         }
         if request.expected_version.is_some_and(|expected| expected != status.version) {
             return Err(ServiceError::conflict(status.version).expecting(request.expected_version));
@@ -264,7 +295,16 @@ impl Service {
                 if let Some(reason) = self.rejection(status).await? {
                     return conflict(format!("cannot resume {name}: {reason}"));
                 }
-                return steps::resume(&self.replica().view(), status, note);
+                let view = self.replica().view();
+                if !request.force
+                    && let Some(change) = stable_change(&view, &status.step, &status.lifecycle)?
+                {
+                    return conflict(format!(
+                        "cannot resume {name}: {change}, and the promotion would overwrite that change; \
+                        abort the rollout, or use `force` to resume it anyway"
+                    ));
+                }
+                return steps::resume(&view, status, note);
             }
             RolloutAction::Advance => Next::Share(next_percent(status, request.percent)?),
             RolloutAction::Promote => Next::Promotion,
@@ -303,9 +343,10 @@ impl Service {
         call: Call,
         build: impl Fn(Option<RolloutStatus>) -> F,
     ) -> Result<RolloutAnswer> {
-        let Call { stable, address, actions, propose, idempotency_key, fields } = call;
-        let actions = if propose.is_some() { &[Action::Read, Action::Propose] } else { actions };
-        let needs: Vec<_> = actions.iter().map(|action| Need::at(*action, &stable)).collect();
+        let Call { stable, address, mut needs, propose, idempotency_key, fields } = call;
+        if propose.is_some() {
+            needs = vec![Need::at(Action::Read, &stable), Need::at(Action::Propose, &stable)];
+        }
         self.authorize(context, &needs).await?;
         if propose.as_ref().is_some_and(|why| why.trim().is_empty()) {
             return Err(ServiceError::invalid(
@@ -329,8 +370,8 @@ impl Service {
                 (RolloutStatus::find(&view, &address, None)?, applied_at(&view, &identity)?)
             };
             match (&propose, replayed_at) {
-                (Some(_), Some(_)) => {
-                    let change = self.replayed_proposal(&stable, &identity)?;
+                (Some(_), Some(revision)) => {
+                    let change = self.proposed_at(revision)?;
                     return Ok(RolloutAnswer::Proposed(Box::new(change)));
                 }
                 (None, Some(revision)) => {
@@ -345,7 +386,7 @@ impl Service {
             let txn = build(current.clone()).await?;
             if let Some(why) = &propose {
                 let txn = Txn { transition: None, ..txn };
-                let change = self.propose_txn(context, &stable, why, &txn, &identity).await;
+                let change = self.propose_txn(context, &stable, why, &txn, None, &identity).await;
                 return Ok(RolloutAnswer::Proposed(Box::new(change.map_err(relative_paths)?)));
             }
             if let Some(found) = self.commit(context, txn, Some(&identity), current).await? {
@@ -426,11 +467,6 @@ fn conflict<T>(reason: String) -> Result<T> {
 }
 
 /// Makes violation paths relative to the rollout, since the caller didn't send a transaction.
-fn relative_paths(mut error: ServiceError) -> ServiceError {
-    if let ServiceError::SchemaViolation { violations, .. } = &mut error {
-        for violation in violations {
-            violation.path = violation.path.replacen("/success/0/value", "", 1);
-        }
-    }
-    error
+fn relative_paths(error: ServiceError) -> ServiceError {
+    error.replace_in_paths("/success/0/value", "")
 }

@@ -1,5 +1,6 @@
 //! Aborts rollouts when alerts fire.
 
+use llm_config_domain::effects::reaches;
 use llm_config_domain::rollouts::{rollout, subject};
 use llm_config_domain::{Action, Namespace, Need};
 use llm_config_values::rollout::{Labels, PREFIX};
@@ -14,8 +15,8 @@ use crate::{Context, Service};
 const NAME_CHARS_MAX: usize = 200;
 
 impl Service {
-    /// Aborts the rollouts whose `abort_on` labels match any of the firing alerts, and returns
-    /// their keys.
+    /// Aborts the rollouts whose `abort_on` labels match any of the firing alerts, including the
+    /// rollouts that the environment inherits, and returns their keys.
     pub async fn abort_rollouts(
         &self,
         context: &Context,
@@ -32,32 +33,40 @@ impl Service {
         self.catch_up(context.deadline).await?;
         let requests = self.on_view(context, move |view, _| {
             let mut requests = Vec::new();
-            each_entry(view, &namespace, environment, PREFIX, |entry| {
-                if let Some((rollout, stable)) = rollout(entry).zip(subject(&entry.address))
-                    && let Some(alert) = alerts.iter().find(|alert| rollout.aborts_on(alert))
-                {
-                    requests.push(UpdateRolloutRequest {
-                        target: Target::of(&stable),
-                        id: entry.rollout_id(),
-                        comment: format!("aborted by the alert {}", name(alert)),
-                        idempotency_key: Some(uuid::Uuid::now_v7().to_string()),
-                        ..UpdateRolloutRequest::default()
-                    });
-                }
-                Ok(())
-            })?;
+            for &source in environment.lookup_order() {
+                each_entry(view, &namespace, source, PREFIX, |entry| {
+                    if let Some((rollout, stable)) = rollout(entry).zip(subject(&entry.address))
+                        && let Some(alert) = alerts.iter().find(|alert| rollout.aborts_on(alert))
+                        && reaches(view, &stable, environment)?
+                    {
+                        requests.push(UpdateRolloutRequest {
+                            target: Target::of(&stable),
+                            id: entry.rollout_id(),
+                            comment: format!("aborted by the alert {}", name(alert)),
+                            idempotency_key: Some(uuid::Uuid::now_v7().to_string()),
+                            ..UpdateRolloutRequest::default()
+                        });
+                    }
+                    Ok(())
+                })?;
+            }
             Ok(requests)
         });
         let mut keys = Vec::new();
         for request in requests.await? {
             let key = request.target.key.clone();
-            match self.update_rollout(context, RolloutAction::Abort, request).await {
+            match self
+                .update_rollout_from(context, Some(environment), RolloutAction::Abort, request)
+                .await
+            {
                 Ok(_) => keys.push(key),
                 // The rollout has ended in the meantime.
                 Err(ServiceError::RolloutConflict { .. } | ServiceError::NotFound { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
+        keys.sort();
+        keys.dedup();
         Ok(keys)
     }
 }

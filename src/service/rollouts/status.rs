@@ -1,5 +1,6 @@
 //! Reads the state of rollouts.
 
+use llm_config_domain::effects::{Point, State, reaches};
 use llm_config_domain::rollouts::{self, Found, subject};
 use llm_config_domain::{Action, Address, Entry, Lifecycle, Need, Value};
 use llm_config_replica::View;
@@ -9,7 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::error::{Result, ServiceError};
 use crate::history::wrote;
-use crate::request::{Listed, PageOptions, ReadOptions, Target};
+use crate::request::{Listed, PageOptions, ReadOptions, Target, named};
 use crate::workflows::{Workflow, WorkflowQuery};
 use crate::{Context, Service};
 
@@ -179,12 +180,37 @@ impl Service {
             let address = target.rollout().parse().map_err(|_| no_rollout(&stable, id))?;
             let find = move |view: &View, _| RolloutStatus::find(view, &address, id);
             let status = self.on_view(context, find).await?;
-            self.with_schema_check(context, status.ok_or_else(|| no_rollout(&stable, id))?).await
+            let missing = || match id {
+                Some(_) => no_rollout(&stable, id),
+                None => self.no_own_rollout(context, &stable),
+            };
+            self.with_schema_check(context, status.ok_or_else(missing)?).await
         };
         self.counted(context, "get", work).await
     }
 
-    /// Lists the rollouts that the caller can read.
+    pub(super) fn no_own_rollout(&self, context: &Context, stable: &Address) -> ServiceError {
+        let what = format!("{}{}", no_rollout(stable, None), self.inherited_hint(context, stable));
+        ServiceError::NotFound { what, revision: None }
+    }
+
+    /// Points to the rollout that `stable` inherits. Returns an empty string if there is none.
+    pub(super) fn inherited_hint(&self, context: &Context, stable: &Address) -> String {
+        let served = State::at(&self.replica().view(), Point::NOW).served(stable);
+        match served.ok().and_then(|served| served.rollout) {
+            Some(entry)
+                if context.caller.rights.satisfies(&Need::at(Action::Read, &entry.address)) =>
+            {
+                format!(
+                    "; it inherits a rollout from {0}, so specify the environment {0}",
+                    entry.address.environment
+                )
+            }
+            _ => String::new(),
+        }
+    }
+
+    /// Lists the rollouts that the caller can read. An environment includes those that it inherits.
     pub async fn list_rollouts(
         &self,
         context: &Context,
@@ -192,9 +218,15 @@ impl Service {
     ) -> Result<Listed<RolloutStatus>> {
         let work = async {
             let ListRolloutsRequest { namespace, environment, ended, page } = request;
+            let reader = named(&environment).filter(|_| !environment.is_empty());
             let query =
                 WorkflowQuery { kind: Workflow::Rollout, namespace, environment, ended, page };
             let read = move |view: &View, address: &Address| {
+                if let Some((stable, reader)) = subject(address).zip(reader)
+                    && !reaches(view, &stable, reader)?
+                {
+                    return Ok(None);
+                }
                 let status = RolloutStatus::find(view, address, None)?;
                 let status = status.filter(|status| status.state.has_ended() == ended);
                 Ok(status.map(|status| (status.step.size(), status)))

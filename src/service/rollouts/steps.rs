@@ -28,6 +28,8 @@ pub(super) fn step(view: &View, status: &RolloutStatus, next: Next, note: &str) 
                 details: details.clone(),
                 comment: comment.clone(),
                 expected_version: Some(before.as_ref().map_or(0, |before| before.version)),
+                // The candidate was never a secret, even if the inherited value has become one.
+                declassify: before.is_none(),
                 ..Set::new(status.address.clone(), value)
             };
             vec![TxnOp::Set(set), end(status, comment)]

@@ -1,8 +1,11 @@
 //! Identifies and encrypts the secret values in a write.
 
-use std::collections::{HashMap, HashSet};
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, HashMap};
 
-use llm_config_domain::{Address, Operation, Set, TxnOp, Value, query};
+use llm_config_domain::effects::inherits_secret;
+use llm_config_domain::query::QueryResult;
+use llm_config_domain::{Address, JsonValue, Operation, Set, Txn, TxnOp, Value, query};
 
 use super::values::{is_mask, next_version, seal_version};
 use crate::cache::Slot;
@@ -39,41 +42,58 @@ impl Service {
 
     /// Returns whether each set in the operation writes a secret, based on this node's local state.
     pub(crate) fn secrets_in(&self, operation: &Operation, choices: &Choices) -> Result<Vec<bool>> {
-        let mut view = None;
-        let sets = sets(operation);
-        let mut secret = Vec::with_capacity(sets.len());
-        let failure_start = match operation {
-            Operation::Txn(txn) => {
-                txn.success.iter().filter(|op| matches!(op, TxnOp::Set(_))).count()
-            }
-            _ => 0,
+        let branches = match operation {
+            Operation::Txn(txn) => [&txn.success, &txn.failure]
+                .map(|ops| ops.iter().filter_map(TxnOp::write).collect()),
+            _ => [operation.writes(), Vec::new()],
         };
-        // Entries written as secrets earlier in the same transaction branch.
-        let mut secret_addresses = HashSet::new();
-        for (index, (set, choice)) in sets.into_iter().zip(choices).enumerate() {
-            if index == failure_start {
-                secret_addresses.clear();
-            }
-            secret.push(match choice {
-                Some(true) => {
-                    secret_addresses.insert(&set.address);
-                    true
-                }
-                Some(false) => {
-                    secret_addresses.remove(&set.address);
-                    false
-                }
-                None if secret_addresses.contains(&set.address) => true,
-                None => match self.is_cached_secret(&set.address) {
+        let (view, mut secret) = (LazyCell::new(|| self.replica().view()), Vec::new());
+        for writes in branches {
+            // The secrecy of the entries that the branch has written, and of their last values.
+            let (mut pending, mut last) = (BTreeMap::new(), BTreeMap::new());
+            for (index, &(address, value)) in writes.iter().enumerate() {
+                let Some(value) = value else {
+                    pending.insert(address, None);
+                    continue;
+                };
+                let known = match pending.get(address) {
+                    _ if last.get(address) == Some(&true) => Some(true),
+                    Some(_) => None,
+                    None => self.is_cached_secret(address),
+                };
+                let overrides_secret = || {
+                    QueryResult::Ok(
+                        value.json().is_some_and(JsonValue::is_string)
+                            && inherits_secret(&*view, address, &pending)?
+                            && match pending.get(address) {
+                                Some(written) => written.is_none(),
+                                None => query::current_version(&*view, address)? == 0,
+                            },
+                    )
+                };
+                let is_secret = match choices[secret.len()].or(known) {
                     Some(is_secret) => is_secret,
-                    None => {
-                        let view = view.get_or_insert_with(|| self.replica().view());
-                        query::is_secret(view, &set.address)?
-                    }
-                },
-            });
+                    None => query::is_secret(&*view, address)? || overrides_secret()?,
+                };
+                secret.push(is_secret);
+                if index + 1 < writes.len() {
+                    pending.insert(address, Some(is_secret));
+                    last.insert(address, is_secret);
+                }
+            }
         }
         Ok(secret)
+    }
+
+    /// Decrypts the stored secrets that a transaction writes again.
+    pub(crate) fn decrypted(&self, txn: &Txn) -> Result<Operation> {
+        let mut operation = Operation::Txn(txn.clone());
+        for set in sets_mut(&mut operation) {
+            if let Value::Sealed(sealed) = &set.value {
+                set.value = JsonValue::parse(self.open(&set.address, sealed)?.expose())?.into();
+            }
+        }
+        Ok(operation)
     }
 
     /// Returns whether the cached entry is a secret. Returns `None` if the entry is absent or not

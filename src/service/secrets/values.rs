@@ -29,7 +29,7 @@ impl Service {
     /// Parses a secret's plaintext, which must be a JSON string.
     pub(crate) fn plaintext(value: &[u8]) -> Result<Plaintext> {
         let json = JsonValue::parse(value)?;
-        if !json.as_bytes().starts_with(b"\"") {
+        if !json.is_string() {
             let reason = "a secret must be a JSON string; to replace a secret, even a deleted one, with a plaintext \
                           value, pass secret=false";
             return Err(ServiceError::invalid("value", reason));
@@ -75,23 +75,6 @@ impl Service {
         };
         let key = self.unwrapped(&data_key)?;
         open(&key, place(address, sealed.version), &sealed.bytes).map_err(unreadable)
-    }
-
-    /// Re-encrypts the secret at version `from` for a new version. Returns `None` if that version
-    /// is not a secret.
-    pub(crate) async fn reseal_for_version(
-        &self,
-        context: &Context,
-        address: &Address,
-        from: u64,
-        version: u64,
-    ) -> Result<Option<Sealed>> {
-        let view = self.replica().view();
-        let secret = key_ring::sealed_version(&view, address, from)?;
-        let Some(sealed) = secret else { return Ok(None) };
-        let plaintext = self.open(address, &sealed)?;
-        let key = self.newest_key(context, address.namespace.as_str()).await?;
-        seal_version(&key, address, version, &plaintext).map(Some)
     }
 
     pub(crate) fn unwrapped(&self, stored: &StoredKey) -> Result<Arc<DataKey>> {

@@ -2,14 +2,15 @@
 //! commands that were built from stale state.
 
 pub(crate) mod requests;
+mod unfinalized;
 mod validate;
 mod validate_rollout;
 
 use std::sync::Arc;
 
 use llm_config_domain::{
-    AuditKind, Command, Entry, Operation, Outcome, Rejection, RequestId, Transition, Txn, TxnOp,
-    TxnResult, UNREACHABLE_VERSION,
+    AuditKind, Command, Entry, Feature, Operation, Outcome, Rejection, RequestId, Transition, Txn,
+    TxnOp, TxnResult, UNREACHABLE_VERSION,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -41,6 +42,9 @@ impl Service {
             if check.must_fail {
                 force_failure(&mut command.operation);
             }
+            if command.basis().is_some() && !self.supports(Feature::Effects)? {
+                Box::pin(self.check_basis(context, &mut command)).await?;
+            }
             let rejection = match self.submit(context, command.checked_by(check.schemas())).await? {
                 Ok(commit) => return Ok(commit),
                 Err(rejection) => rejection,
@@ -66,6 +70,32 @@ impl Service {
         Err(ServiceError::overloaded("too many concurrent changes to the entry or its schema"))
     }
 
+    /// Submits a command that was built from the current state. Returns `None` if the state changed
+    /// concurrently, or if an earlier attempt of the request was applied.
+    pub(crate) async fn submit_conditional<F>(
+        &self,
+        context: &Context,
+        build: impl FnMut() -> F,
+    ) -> Result<Option<Commit>>
+    where
+        F: Future<Output = Result<(Command, SchemaCheck)>>,
+    {
+        match self.submit_with_retries(context, String::new, build).await {
+            Ok(commit) if !commit.replayed => Ok(Some(commit)),
+            // An earlier attempt already committed a step, possibly a different one. From here on,
+            // errors must not claim that nothing was applied.
+            Ok(_) | Err(ServiceError::IdempotencyKeyReused) => {
+                let unknown = |error: ServiceError| ServiceError::OutcomeUnknown {
+                    reason: error.to_string(),
+                    idempotent: true,
+                };
+                self.catch_up(context.deadline).await.map(|()| None).map_err(unknown)
+            }
+            Err(ServiceError::VersionConflict { .. } | ServiceError::NotFound { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Commits a transaction that was built from the current state, counts `events`, and returns
     /// the last entry written. Returns `None` if the state changed concurrently, or if an earlier
     /// attempt of `request` was applied.
@@ -79,7 +109,7 @@ impl Service {
         // A pause keeps the value, and must also succeed if that value is no longer valid.
         let is_pause = matches!(txn.transition, Some(Transition::Pause(_)));
         let operation = &Operation::Txn(txn);
-        self.authorize(context, &operation.needs()).await?;
+        self.authorize(context, &self.command(context, operation.clone(), None)?.needs()).await?;
         let build = || async {
             let check = match is_pause {
                 true => SchemaCheck::default(),
@@ -87,22 +117,7 @@ impl Service {
             };
             Ok((self.valid_command(context, operation.clone(), request.clone())?, check))
         };
-        let commit = match self.submit_with_retries(context, String::new, build).await {
-            Ok(commit) if !commit.replayed => commit,
-            // An earlier attempt already committed a step, possibly a different one. From here on,
-            // errors must not claim that nothing was applied.
-            Ok(_) | Err(ServiceError::IdempotencyKeyReused) => {
-                let unknown = |error: ServiceError| ServiceError::OutcomeUnknown {
-                    reason: error.to_string(),
-                    idempotent: true,
-                };
-                return self.catch_up(context.deadline).await.map(|()| None).map_err(unknown);
-            }
-            Err(ServiceError::VersionConflict { .. } | ServiceError::NotFound { .. }) => {
-                return Ok(None);
-            }
-            Err(error) => return Err(error),
-        };
+        let Some(commit) = self.submit_conditional(context, build).await? else { return Ok(None) };
         match &commit.outcome {
             Outcome::Txn { succeeded: false, .. } => Ok(None),
             Outcome::Txn { results, .. }

@@ -8,13 +8,15 @@ use llm_config_domain::{Delete, Details, Entry, JsonValue, Set, TxnOp, TxnResult
 use crate::Service;
 use crate::error::{Result, ServiceError};
 use crate::request::Target;
+use crate::secrets::operations::Choices;
 
 #[derive(Debug, Clone, Default)]
 pub struct SetRequest {
     pub target: Target,
     /// The value as JSON.
     pub value: Bytes,
-    /// Whether to store the value as a secret. If `None`, the entry keeps its current setting.
+    /// Whether to store the value as a secret. If `None`, the entry keeps its current setting,
+    /// and a string that overrides a secret is a secret.
     pub secret: Option<bool>,
     pub details: Details,
     pub comment: String,
@@ -112,6 +114,12 @@ pub(crate) fn each<T, U>(
         .enumerate()
         .map(|(index, element)| convert(element).map_err(|error| at(index, error)))
         .collect()
+}
+
+pub(crate) fn choices<'o>(ops: impl IntoIterator<Item = &'o TxnOpRequest>) -> Choices {
+    let choice =
+        |op: &TxnOpRequest| if let TxnOpRequest::Set(set) = op { Some(set.secret) } else { None };
+    ops.into_iter().filter_map(choice).collect()
 }
 
 pub(crate) fn set_of(request: SetRequest) -> Result<Set> {

@@ -9,11 +9,10 @@
 //! request may be a retry of a write that succeeded before the schema existed, so it is submitted
 //! in a form that can only fail or replay the original response.
 
-use llm_config_domain::rollouts::subject;
-use llm_config_domain::{Address, JsonValue, Operation, QueryError, TxnOp, Value, query};
+use llm_config_domain::{Address, JsonValue, Operation, TxnOp};
 
 use crate::approvals::advisory;
-use crate::error::{Result, ServiceError};
+use crate::error::Result;
 use crate::schemas::check::SchemaCheck;
 use crate::schemas::references::References;
 use crate::{Context, Service};
@@ -47,49 +46,6 @@ impl Service {
             }
         }
         self.check_deletes(context, references, &mut check).await?;
-        Ok(check)
-    }
-
-    /// Validates the target version of a rollback. If this node doesn't have that version, the
-    /// state machine decides.
-    pub(crate) async fn check_version(
-        &self,
-        context: &Context,
-        address: &Address,
-        version: u64,
-    ) -> Result<SchemaCheck> {
-        let mut check = SchemaCheck::default();
-        let schema = self.schema_of(address)?;
-        if schema.is_none()
-            && subject(address).is_none()
-            && address.namespace.proposal_target().is_none()
-        {
-            return Ok(check);
-        }
-        let view = self.replica().view();
-        let entry = match query::get_version(&view, address, version) {
-            Ok(entry) => entry,
-            Err(QueryError::Rejected(_)) => return Ok(check),
-            Err(error) => return Err(error.into()),
-        };
-        if let Some(Value::Json(json)) = &entry.value {
-            check.add_builtin(address, "", self.check_rollout(context, address, json).await?);
-            check.add_builtin(address, "", advisory::violations(address, json));
-        }
-        let Some(schema) = schema else { return Ok(check) };
-        let json = match entry.value {
-            None => return Ok(check),
-            Some(Value::Json(json)) => json.to_json(),
-            Some(Value::Sealed(sealed)) => {
-                let plaintext = self.open(address, &sealed)?;
-                serde_json::from_slice(plaintext.expose())
-                    .map_err(|_| ServiceError::internal("decrypted secret is not valid JSON"))?
-            }
-        };
-        let (mut violations, names) = self.check(context, &schema, json).await?;
-        let mut references = References::default();
-        violations.extend(self.unresolved(context, &mut references, "", address, names).await?);
-        check.add(&schema, "", violations);
         Ok(check)
     }
 }

@@ -2,7 +2,7 @@
 
 use llm_config_domain::approvals::Approved;
 use llm_config_domain::{
-    Address, Applied, Approvals, BootstrapCluster, Clearance, Command, Delete, Environment,
+    Address, Applied, Approvals, Basis, BootstrapCluster, Clearance, Command, Delete, Environment,
     Feature, JsonValue, MemoryStore, Operation, Origin, PolicyScope, Rejection, Set, SetPolicy,
     Transition, Txn, TxnOp, query,
 };
@@ -170,4 +170,23 @@ fn older_members_never_receive_policies_or_clearances() {
         Command::new("ada", delete("k", "base")).from_origin(origin).format(),
         Feature::ApprovalPolicies.format()
     );
+}
+
+#[test]
+fn rejects_a_planned_write_if_its_effects_may_have_changed() {
+    for (concurrent, is_rejected) in [
+        (set("k", "base", "2"), true),
+        (set("k", "edge", "2"), true),
+        (set("rollout/k", "production", PLAN), true),
+        (set("k", "staging", "2"), false),
+        (set("other", "production", "2"), false),
+    ] {
+        let upgrade = Operation::Upgrade(Feature::Effects.format());
+        let mut store = Store::with([upgrade, set("k", "base", "1"), concurrent.clone()]);
+        let origin = Origin { basis: Some(Basis::new(&[], Some(1)).into()), ..Origin::default() };
+        let command = Command::new("ada", set("k", "production", "3")).from_origin(origin);
+        assert_eq!(command.format(), 7);
+        let applied = store.0.apply(0, &Command::decode(command.encode()).unwrap()).unwrap().0;
+        assert_eq!(applied.result.is_err(), is_rejected, "{concurrent:?}");
+    }
 }

@@ -306,7 +306,7 @@ fn origin() -> impl Strategy<Value = Origin> {
         request_id: "r".into(),
         node: 1,
         authority,
-        clearance: None,
+        ..Origin::default()
     })
 }
 

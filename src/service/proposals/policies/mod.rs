@@ -1,5 +1,7 @@
 //! Sets, lists and explains approval policies. The state machine enforces them.
 
+mod holders;
+
 use llm_config_domain::{
     Action, Address, ApprovalPolicy, Approvals, AuditKind, Environment, Key, Namespace, Need,
     Operation, PolicyScope, SetPolicy, approvals, query,
@@ -13,6 +15,7 @@ use crate::error::{Result, ServiceError};
 use crate::request::{ReadOptions, environment};
 use crate::workflows::Workflow;
 use crate::{Context, Service};
+use holders::Holders;
 
 /// The fields are documented in `policy.proto`.
 #[derive(Debug, Clone, Default)]
@@ -31,7 +34,7 @@ pub struct GetPolicyRequest {
     pub namespace: String,
     pub environment: String,
     pub keys: Vec<String>,
-    /// Leaves `can_approve` and `can_bypass` empty. Only the console sets this field.
+    /// Leaves the `can_*` lists empty. Only the console sets this field.
     pub omit_holders: bool,
     pub read: ReadOptions,
 }
@@ -52,6 +55,11 @@ pub struct EffectivePolicy {
     pub sources: Policies,
     pub can_approve: Vec<String>,
     pub can_bypass: Vec<String>,
+    pub can_approve_inherited: Vec<String>,
+    pub can_write: Vec<String>,
+    pub can_rotate_secrets: Vec<String>,
+    pub can_abort: Vec<String>,
+    pub can_change_schemas: Vec<String>,
     pub overrides: Vec<Override>,
 }
 
@@ -119,32 +127,35 @@ impl Service {
                 let reason = format!("must have at most {OPERATIONS_MAX} items");
                 return Err(ServiceError::invalid("keys", reason));
             }
-            let keys = request.keys.iter().map(|key| Key::parse(key)).collect::<Result<_, _>>()?;
+            let keys: Vec<_> =
+                request.keys.iter().map(|key| Key::parse(key)).collect::<Result<_, _>>()?;
             self.fresh(context, &request.read, &[scope.need(Action::Read)]).await?;
-            let overrides = self.overrides(context, &scope, keys).await?;
-            let approve = [scope.need(Action::Approve), scope.need(Action::Read)];
-            let bypass = self.bypass_needs(&scope.namespace.any_key(scope.environment))?;
-            let access = self.access.clone();
-            let (can_approve, can_bypass) = match request.omit_holders {
-                true => Default::default(),
-                false => {
-                    let list = move || (access.holders(&approve), access.holders(&bypass));
-                    self.on_view(context, move |_, _| Ok(list())).await?
-                }
-            };
-
-            let (view, revision) = self.view()?;
-            let Requirements { combined, enforced, advisory, .. } =
-                Requirements::of(&view, &scope.namespace, scope.environment)?;
-            Ok(EffectivePolicy {
-                can_approve,
-                can_bypass,
-                namespace: scope.namespace,
-                environment: scope.environment,
-                required: combined,
-                sources: Policies { enforced, advisory, revision },
-                overrides,
+            let overrides = self.overrides(context, &scope, keys.clone()).await?;
+            let access = (!request.omit_holders).then(|| self.access.clone());
+            let ProposalScope { namespace, environment } = scope;
+            self.on_view(context, move |view, revision| {
+                let Requirements { combined, enforced, advisory, .. } =
+                    Requirements::of(view, &namespace, environment)?;
+                let is_protected = enforced.iter().any(|policy| policy.scope.covers(environment));
+                let holders =
+                    Holders { access, view, address: namespace.any_key(environment), is_protected };
+                let (can_approve, can_approve_inherited) = holders.approvers(&keys)?;
+                Ok(EffectivePolicy {
+                    can_approve,
+                    can_approve_inherited,
+                    can_bypass: holders.bypassers()?,
+                    can_write: holders.writers(),
+                    can_rotate_secrets: holders.secret_rotators()?,
+                    can_abort: holders.aborters(),
+                    can_change_schemas: holders.schema_writers(),
+                    namespace,
+                    environment,
+                    required: combined,
+                    sources: Policies { enforced, advisory, revision },
+                    overrides,
+                })
             })
+            .await
         };
         self.counted(context, "policies", work).await
     }

@@ -1,0 +1,151 @@
+//! Reads earlier states from the histories of entries, which outlive the change log.
+
+use std::collections::{BTreeSet, BinaryHeap};
+use std::sync::Arc;
+
+use crate::entry::Entry;
+use crate::limits;
+use crate::names::{Address, Environment, Key, Namespace};
+use crate::outcome::Rejection;
+use crate::query::{self, QueryError, QueryResult};
+use crate::store::{self, Reader};
+
+/// A point in the store's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Point {
+    /// Right after this revision.
+    Revision(u64),
+    /// At this time, in milliseconds since the Unix epoch.
+    Time(u64),
+}
+
+impl Point {
+    /// The latest state.
+    pub const NOW: Self = Self::Revision(u64::MAX);
+
+    /// Returns whether `entry` had been written at this point.
+    pub fn includes(self, entry: &Entry) -> bool {
+        match self {
+            Self::Revision(revision) => entry.revision <= revision,
+            Self::Time(time_ms) => entry.updated_at_ms <= time_ms,
+        }
+    }
+}
+
+/// Returns the version that was the latest at `point`, which may be a tombstone. Fails with
+/// `Compacted` if that version was removed. For purged entries, see [`has_purged_since`].
+pub fn version_at<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+    point: Point,
+) -> QueryResult<Option<Entry>> {
+    let Some(head) = query::head(reader, address)? else { return Ok(None) };
+    let mut later = query::referenced_version(reader, address, head.latest_version)?;
+    if point.includes(&later) {
+        return Ok(Some(later));
+    }
+    // Versions are removed oldest first, so the binary search treats a missing version as earlier.
+    let (mut low, mut found) = (0, None);
+    while low + 1 < later.version {
+        let middle = later.version.midpoint(low);
+        match query::stored_version(reader, address, middle)? {
+            Some(entry) if !point.includes(&entry) => later = entry,
+            entry => (low, found) = (middle, entry),
+        }
+    }
+    let is_first = later.version == head.oldest_version.max(1)
+        && !later.deleted()
+        && later.created_at_ms == later.updated_at_ms;
+    match found {
+        None if !is_first => Err(Rejection::Compacted { oldest_revision: later.revision }.into()),
+        found => Ok(found),
+    }
+}
+
+/// Returns whether an entry that `environment` served at or after `point` may have been deleted and
+/// purged, which leaves no trace of its key.
+pub fn has_purged_since<R: Reader + ?Sized>(
+    reader: &R,
+    namespace: &Namespace,
+    environment: Environment,
+    point: Point,
+) -> QueryResult<bool> {
+    // An entry is purged when its deletion leaves the change log.
+    let oldest = query::meta(reader)?.oldest_revision;
+    let is_logged = match point {
+        Point::Revision(revision) => revision.saturating_add(1) >= oldest,
+        Point::Time(_) => (query::changes(reader, oldest, 1)?.iter())
+            .any(|first| first.changes.iter().any(|change| point.includes(&change.entry))),
+    };
+    for address in namespace.any_key(environment).lookup_order().filter(|_| !is_logged) {
+        if query::forgotten_version(reader, &address)? > 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the keys with this prefix that `environment` has or inherits, including deleted ones.
+pub fn keys<R: Reader + ?Sized>(
+    reader: &R,
+    namespace: &Namespace,
+    environment: Environment,
+    prefix: &str,
+) -> QueryResult<BTreeSet<Key>> {
+    let (mut found, max) = (BTreeSet::new(), limits::RESOLVE_ENTRIES_MAX);
+    for &environment in environment.lookup_order() {
+        let range = crate::keys::head_range(namespace, environment, prefix, None);
+        let read = |key: &[u8], _| crate::keys::head_key(namespace, key);
+        found.extend(store::first(reader, range, max, read)?);
+        Rejection::check_capacity("number of compared keys", found.len() as u64, max as u64)?;
+    }
+    Ok(found)
+}
+
+/// Visits the revisions that wrote to an environment or to those it inherits from, newest first.
+#[derive(Debug)]
+pub struct RevisionWalk<'r, R: ?Sized> {
+    reader: &'r R,
+    /// The revision, address and version number of each entry's next version.
+    next: BinaryHeap<(u64, Address, u64)>,
+}
+
+impl<'r, R: Reader + ?Sized> RevisionWalk<'r, R> {
+    /// Starts at `point`.
+    pub fn new(
+        reader: &'r R,
+        namespace: &Namespace,
+        environment: Environment,
+        point: Point,
+    ) -> QueryResult<Self> {
+        let mut walk = Self { reader, next: BinaryHeap::new() };
+        for key in keys(reader, namespace, environment, "")? {
+            for address in
+                (Address { namespace: namespace.clone(), key, environment }).lookup_order()
+            {
+                match version_at(reader, &address, point) {
+                    Err(QueryError::Rejected(_)) => {}
+                    entry => walk.push(entry?),
+                }
+            }
+        }
+        Ok(walk)
+    }
+
+    fn push(&mut self, entry: Option<Entry>) {
+        self.next.extend(entry.map(|entry| (entry.revision, entry.address, entry.version)));
+    }
+
+    /// Returns the versions that the next revision wrote, or an empty list at the end.
+    pub fn next_revision(&mut self) -> QueryResult<Vec<Arc<Entry>>> {
+        let (revision, mut versions) = (self.next.peek().map(|next| next.0), Vec::new());
+        while self.next.peek().map(|next| next.0) == revision
+            && let Some((_, address, version)) = self.next.pop()
+        {
+            versions.push(Arc::new(query::referenced_version(self.reader, &address, version)?));
+            self.push(query::stored_version(self.reader, &address, version - 1)?);
+        }
+        versions.reverse();
+        Ok(versions)
+    }
+}

@@ -1,0 +1,307 @@
+//! What a change does to the values that applications receive.
+//!
+//! A write is stored in one environment, but takes effect in every environment that inherits the
+//! entry, and a rollout can hide it from some users. [`State::effects`] computes the difference for
+//! previews, reviews and history. Guards run on every write, so they use the same rules without
+//! reading values, through [`reaches`] and [`rollouts_over`].
+
+mod history;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use llm_config_values::rollout::PREFIX;
+
+use crate::approvals;
+use crate::command::TxnOp;
+use crate::entry::Entry;
+use crate::limits;
+use crate::names::{Address, Environment, Key, Namespace};
+use crate::outcome::Rejection;
+use crate::query::{self, QueryError, QueryResult};
+use crate::rollouts::{rollout, subject};
+use crate::store::Reader;
+
+pub use history::{Point, RevisionWalk, has_purged_since, keys, version_at};
+
+/// A new version, and the stored entry that it replaces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Write {
+    /// `None` if the entry is new.
+    pub before: Option<Arc<Entry>>,
+    /// A tombstone for a deletion. The revision is 0 until the version is written.
+    pub after: Arc<Entry>,
+}
+
+/// What an environment serves for a key. Both entries can be inherited.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Served {
+    /// The stable value.
+    pub entry: Option<Arc<Entry>>,
+    /// The entry `rollout/KEY`, if some users receive a candidate instead.
+    pub rollout: Option<Arc<Entry>>,
+}
+
+/// The change to one key, in all the environments where it is the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Effect {
+    /// The namespace.
+    pub namespace: Namespace,
+    /// The key that applications read.
+    pub key: Key,
+    /// The environments, which are never empty.
+    pub environments: Vec<Environment>,
+    /// What they serve before the change.
+    pub before: Served,
+    /// What they serve after the change.
+    pub after: Served,
+    /// Whether the key is a secret before the change, after it or now.
+    pub is_secret: bool,
+    /// The `environments` that an enforced approval policy protects.
+    pub protected: Vec<Environment>,
+}
+
+impl Address {
+    /// Returns the same key in another environment.
+    pub fn in_environment(&self, environment: Environment) -> Self {
+        Self { environment, ..self.clone() }
+    }
+
+    /// Returns this address, followed by the addresses that it inherits from.
+    pub fn lookup_order(&self) -> impl Iterator<Item = Self> {
+        self.environment.lookup_order().iter().map(|other| self.in_environment(*other))
+    }
+
+    /// Returns the address of this entry's rollout, unless the key can't have one.
+    pub fn rollout(&self) -> Option<Self> {
+        let key = Key::parse(&format!("{PREFIX}{}", self.key)).ok()?;
+        (!self.key.as_str().starts_with(PREFIX)).then(|| Self { key, ..self.clone() })
+    }
+}
+
+/// Returns whether `environment` serves what is written to `address`.
+pub fn reaches<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+    environment: Environment,
+) -> QueryResult<bool> {
+    let order = environment.lookup_order();
+    let Some(distance) = order.iter().position(|other| *other == address.environment) else {
+        return Ok(false);
+    };
+    for nearer in &order[..distance] {
+        if query::current_version(reader, &address.in_environment(*nearer))? > 0 {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the rollouts whose users wouldn't receive a value that is written to `address`.
+pub fn rollouts_over<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryResult<Vec<Entry>> {
+    let mut rollouts = Vec::new();
+    for environment in Environment::ALL {
+        if reaches(reader, address, environment)?
+            && let Some(at) = address.in_environment(environment).rollout()
+        {
+            rollouts.extend(query::get(reader, &at)?.filter(|entry| rollout(entry).is_some()));
+        }
+    }
+    Ok(rollouts)
+}
+
+/// Returns whether the value that `address` inherits is a secret. `pending` has the secrecy of
+/// the entries that are written first, with `None` for a deletion.
+pub fn inherits_secret<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+    pending: &BTreeMap<&Address, Option<bool>>,
+) -> QueryResult<bool> {
+    for at in address.lookup_order().skip(1) {
+        let secrecy = match pending.get(&at) {
+            Some(secrecy) => *secrecy,
+            None => query::head(reader, &at)?.filter(|head| head.live).map(|head| head.secret),
+        };
+        if let Some(is_secret) = secrecy {
+            return Ok(is_secret);
+        }
+    }
+    Ok(false)
+}
+
+/// The versions that take the place of stored entries.
+type Written<'w> = BTreeMap<&'w Address, &'w Arc<Entry>>;
+
+/// The entries at one point. Each entry is read once, up to [`limits::PLAN_BYTES_MAX`] in total.
+#[derive(Debug)]
+pub struct State<'r, R: ?Sized> {
+    reader: &'r R,
+    point: Point,
+    entries: RefCell<BTreeMap<Address, Option<Arc<Entry>>>>,
+    bytes: Cell<usize>,
+    missing: RefCell<BTreeSet<Address>>,
+}
+
+impl<'r, R: Reader + ?Sized> State<'r, R> {
+    /// Returns the state at `point`.
+    pub fn at(reader: &'r R, point: Point) -> Self {
+        let (entries, bytes, missing) = Default::default();
+        Self { reader, point, entries, bytes, missing }
+    }
+
+    /// Returns the entries that were treated as absent, because their history was removed.
+    pub fn missing(&self) -> BTreeSet<Address> {
+        self.missing.borrow().clone()
+    }
+
+    /// Returns the total size of the entries that were read.
+    pub fn bytes_read(&self) -> usize {
+        self.bytes.get()
+    }
+
+    /// Returns the entry that is stored at `address`.
+    pub fn stored(&self, address: &Address) -> QueryResult<Option<Arc<Entry>>> {
+        if let Some(known) = self.entries.borrow().get(address) {
+            return Ok(known.clone());
+        }
+        let entry = match version_at(self.reader, address, self.point) {
+            Err(QueryError::Rejected(_)) => {
+                self.missing.borrow_mut().insert(address.clone());
+                None
+            }
+            result => result?.filter(|entry| !entry.deleted()).map(Arc::new),
+        };
+        let size = self.bytes.get() + entry.as_deref().map_or(size_of::<Address>(), Entry::size);
+        if size > limits::PLAN_BYTES_MAX {
+            let (size, limit) = (size as u64, limits::PLAN_BYTES_MAX as u64);
+            let what = "size of the compared entries in bytes".into();
+            return Err(Rejection::TooLarge { what, size, limit }.into());
+        }
+        self.bytes.set(size);
+        self.entries.borrow_mut().insert(address.clone(), entry.clone());
+        Ok(entry)
+    }
+
+    /// Returns what is served at `address`.
+    pub fn served(&self, address: &Address) -> QueryResult<Served> {
+        self.served_with(address, &Written::new())
+    }
+
+    /// Returns what would be served at `address` if its environment had no entry or rollout.
+    pub fn inherited(&self, address: &Address) -> QueryResult<Served> {
+        address.lookup_order().nth(1).map_or(Ok(Served::default()), |next| self.served(&next))
+    }
+
+    /// Finds the nearest value, and the nearest rollout that this value doesn't override.
+    fn served_with(&self, address: &Address, written: &Written<'_>) -> QueryResult<Served> {
+        let get = |at: &Address| match written.get(at) {
+            Some(entry) => Ok((!entry.deleted()).then(|| Arc::clone(entry))),
+            None => self.stored(at),
+        };
+        let mut served = Served::default();
+        for at in address.lookup_order() {
+            if let Some(at) = at.rollout().filter(|_| served.rollout.is_none()) {
+                served.rollout = get(&at)?.filter(|entry| rollout(entry).is_some());
+            }
+            served.entry = get(&at)?.filter(|entry| rollout(entry).is_none());
+            if served.entry.is_some() {
+                break;
+            }
+        }
+        Ok(served)
+    }
+
+    /// Returns the versions that these operations would write.
+    pub fn versions(&self, operations: &[TxnOp]) -> QueryResult<Vec<Arc<Entry>>> {
+        let (mut versions, mut counts) = (Vec::new(), BTreeMap::new());
+        for operation in operations {
+            let (value, details, comment) = match operation.clone() {
+                TxnOp::Set(set) => (Some(set.value), set.details, set.comment),
+                TxnOp::Delete(delete) => (None, Default::default(), delete.comment),
+                TxnOp::Get(_) => continue,
+            };
+            let address = operation.address();
+            let count = counts.entry(address).and_modify(|count| *count += 1).or_insert(1);
+            let latest = match self.stored(address)? {
+                Some(stored) => stored.version,
+                None => query::latest_version(self.reader, address)?,
+            };
+            versions.push(Arc::new(Entry {
+                address: address.clone(),
+                version: latest + *count,
+                revision: 0,
+                value,
+                created_at_ms: 0,
+                created_by: String::new(),
+                updated_at_ms: 0,
+                updated_by: String::new(),
+                details,
+                comment,
+                rollout: None,
+            }));
+        }
+        Ok(versions)
+    }
+
+    /// Pairs each version with the entry that it replaces.
+    pub fn writes(&self, versions: &[Arc<Entry>]) -> QueryResult<Vec<Write>> {
+        let (mut writes, mut written) = (Vec::new(), Written::new());
+        for after in versions {
+            let before = match written.insert(&after.address, after) {
+                Some(earlier) => (!earlier.deleted()).then(|| Arc::clone(earlier)),
+                None => self.stored(&after.address)?,
+            };
+            writes.push(Write { before, after: Arc::clone(after) });
+        }
+        Ok(writes)
+    }
+
+    /// Returns the effects of writing `versions` on top of this state, sorted by namespace and key.
+    pub fn effects(&self, versions: &[Arc<Entry>]) -> QueryResult<Vec<Effect>> {
+        let written: Written<'_> = versions.iter().map(|entry| (&entry.address, entry)).collect();
+        let mut readers = BTreeSet::new();
+        for address in written.keys().flat_map(|at| [Some((*at).clone()), subject(at)]).flatten() {
+            let inherits =
+                |other: &Environment| other.lookup_order().contains(&address.environment);
+            let environments = Environment::ALL.into_iter().filter(inherits);
+            readers.extend(environments.map(|other| address.in_environment(other)));
+        }
+        let (mut effects, mut policies) = (Vec::<Effect>::new(), Vec::new());
+        for address in readers {
+            let (before, after) = (self.served(&address)?, self.served_with(&address, &written)?);
+            if before == after {
+                continue;
+            }
+            let is_secret = before.entry.iter().chain(&after.entry).any(|entry| entry.is_secret())
+                || self.point != Point::NOW
+                    && (query::is_secret(self.reader, &address)?
+                        || query::current_version(self.reader, &address)? == 0
+                            && inherits_secret(self.reader, &address, &BTreeMap::new())?);
+            let Address { namespace, key, environment } = address;
+            if effects.last().is_none_or(|last| last.namespace != namespace) {
+                policies = approvals::above(self.reader, &namespace)?;
+            }
+            let is_protected = policies.iter().any(|policy| policy.scope.covers(environment));
+            let protected = Vec::from_iter(is_protected.then_some(environment));
+            let mut recent = effects.iter_mut().rev().take(Environment::ALL.len());
+            match recent.find(|other| other.before == before && other.after == after) {
+                Some(same) => {
+                    same.environments.push(environment);
+                    same.protected.extend(protected);
+                    same.is_secret |= is_secret;
+                }
+                None => effects.push(Effect {
+                    namespace,
+                    key,
+                    environments: vec![environment],
+                    before,
+                    after,
+                    is_secret,
+                    protected,
+                }),
+            }
+        }
+        Ok(effects)
+    }
+}

@@ -1,0 +1,296 @@
+//! Applies a plan in one transaction, or submits it as one proposal.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use llm_config_domain::effects::{Point, version_at};
+use llm_config_domain::{
+    Action, AuditKind, Command, Delete, Feature, Need, Operation, Outcome, Rollback, TxnOp,
+    TxnResult, UNREACHABLE_VERSION, applied_at,
+};
+use serde_json::json;
+
+use super::Prepared;
+use super::draft::Draft;
+use super::requests::{AppliedPlan, ApplyOptions, Intent, Plan, Promotion};
+use crate::approvals::advisory;
+use crate::approvals::stored::Purpose;
+use crate::core::Commit;
+use crate::error::{Result, ServiceError};
+use crate::request::{ReadOptions, Target, named};
+use crate::write::requests::{RollbackRequest, SetAnswer};
+use crate::write::with_idempotency_key;
+use crate::{Context, Service};
+
+impl Service {
+    pub async fn apply_plan(
+        &self,
+        context: &Context,
+        intent: Intent,
+        options: ApplyOptions,
+    ) -> Result<AppliedPlan> {
+        let work = async {
+            let identity = self.plan_identity(context, &intent, &options).await?;
+            let mut applied = self.run_plan(context, &intent, &options, &identity).await?;
+            if applied.replayed {
+                let past = applied.proposal.as_ref().map(|change| change.address(change.id()));
+                let past = past.transpose()?.map(|address| Intent::Proposal(Target::of(&address)));
+                let past = past.unwrap_or(Intent::Revision(applied.revision));
+                let plan = self.plan(context, past, &ReadOptions::default()).await;
+                let unknown = |reason| ServiceError::OutcomeUnknown { reason, idempotent: true };
+                applied.plan = plan.map_err(|error| unknown(error.to_string()))?;
+            }
+            if let Intent::Write { import_scope: Some(import), .. } = &intent
+                && options.propose.is_some()
+            {
+                let withdrawn =
+                    self.withdraw_superseded(context, import, applied.proposal.as_ref());
+                applied.plan.supersedes = withdrawn.await?;
+            }
+            // A caller who has just lost access must still learn that the plan was applied.
+            let plan = self.readable_part(context, applied.plan).unwrap_or_default();
+            Ok(AppliedPlan { plan, ..applied })
+        };
+        self.counted(context, "plan_apply", work).await
+    }
+
+    pub async fn rollback(&self, context: &Context, request: RollbackRequest) -> Result<SetAnswer> {
+        let env_label = named(&request.target.environment);
+        let work = async {
+            let RollbackRequest { target, version, expected_version, comment, .. } = request;
+            let address = target.parse()?;
+            let operation = Operation::Rollback(Rollback {
+                address: address.clone(),
+                version,
+                expected_version,
+                comment: comment.clone(),
+                resealed: None,
+            });
+            self.authorize(context, &advisory::needs(&operation)).await?;
+            let identity = self.command(context, operation, request.idempotency_key)?;
+            identity.validate()?;
+            let intent = Intent::Rollback { target, version, expected_version };
+            let options = ApplyOptions { comment, ..ApplyOptions::default() };
+            let applied = self.run_plan(context, &intent, &options, &identity).await;
+            let AppliedPlan { plan, revision, replayed, .. } =
+                applied.map_err(|error| error.replace_in_paths("/success/0/value", ""))?;
+            let entry = match plan.writes.into_iter().next() {
+                Some(write) => write.after,
+                None => version_at(&self.replica().view(), &address, Point::Revision(revision))?
+                    .ok_or(ServiceError::RevisionCompacted { oldest_revision: revision + 1 })?
+                    .into(),
+            };
+            Ok(SetAnswer { entry, created: false, revision, replayed })
+        };
+        self.counted_in(context, "rollback", env_label, work).await
+    }
+
+    /// Returns a command whose request ID tells a retry from a reused idempotency key. The digest is
+    /// replicated, so this encoding must never change.
+    async fn plan_identity(
+        &self,
+        context: &Context,
+        intent: &Intent,
+        options: &ApplyOptions,
+    ) -> Result<Command> {
+        let mut draft = Draft::default();
+        let fields = match intent.clone() {
+            Intent::Write { operations, compare, import_scope } => {
+                draft = Draft::parse(operations, compare)?;
+                let action = |need: &Need| {
+                    options.propose.as_ref().map_or(need.action(), |_| Action::Propose)
+                };
+                let needs = draft
+                    .needs
+                    .iter()
+                    .filter_map(|need| Some(Need::at(action(need), &need.address()?)));
+                self.authorize(context, &Vec::from_iter(needs)).await?;
+                json!([
+                    draft.choices,
+                    import_scope.map(|scope| [scope.keys, scope.replaced_prefixes])
+                ])
+            }
+            Intent::Rollback { target, version, expected_version } => {
+                json!([target.namespace, target.key, target.environment, version, expected_version])
+            }
+            Intent::Promote(Promotion { namespace, from, to, keys, prefix, prune }) => {
+                json!([namespace, from, to, keys, prefix, prune])
+            }
+            Intent::Revert(revision) => json!(revision),
+            Intent::RevertTo { namespace, environment, point } => match point {
+                Point::Revision(at) => json!([namespace, environment, "revision", at]),
+                Point::Time(at) => json!([namespace, environment, "time", at]),
+            },
+            _ => return Err(ServiceError::invalid("plan", "this kind of plan can't be applied")),
+        };
+        // A script that is run again computes a new fingerprint, but is still a retry.
+        let fields = json!([fields, options.comment, options.propose]).to_string();
+        let command = self.command(context, Operation::Txn(draft.txn), None)?;
+        let key = options.idempotency_key.clone();
+        if !self.secrets_in(&command.operation, &draft.choices)?.contains(&true) {
+            return Ok(with_idempotency_key(command, key, &[&fields]));
+        }
+        let parts: [&[u8]; 2] = [&command.content(), fields.as_bytes()];
+        Ok(Command { request: self.secret_request_id(context, key, &parts).await?, ..command })
+    }
+
+    /// Plans and commits until no concurrent write interferes. The plan of a replay is empty.
+    async fn run_plan(
+        &self,
+        context: &Context,
+        intent: &Intent,
+        options: &ApplyOptions,
+        identity: &Command,
+    ) -> Result<AppliedPlan> {
+        loop {
+            self.catch_up(context.deadline).await?;
+            let prepared = self.prepare(context, intent, &options.comment).await;
+            // Check this last, because an earlier attempt can be applied while the plan is computed.
+            if let Some(revision) = applied_at(&self.replica().view(), identity)? {
+                let proposal = options.propose.as_ref().map(|_| self.proposed_at(revision));
+                let (plan, proposal) = (Plan::default(), proposal.transpose()?);
+                return Ok(AppliedPlan { plan, proposal, revision, replayed: true });
+            }
+            let mut prepared = prepared?;
+            self.check_applicable(context, &prepared, options).await?;
+            let (mut proposal, mut revision) = (None, prepared.plan.revision);
+            let Draft { txn, import, .. } = &prepared.draft;
+            match (txn.success.first(), &options.propose) {
+                (None, _) => {}
+                (Some(first), Some(why)) => {
+                    let purpose = import.as_ref().map(|import| import.purpose());
+                    let purpose = purpose.or(intent.restores().then_some(Purpose::Restore));
+                    let change =
+                        self.propose_txn(context, first.address(), why, txn, purpose, identity);
+                    revision = proposal.insert(change.await?).entry.revision;
+                }
+                (Some(_), None) => {
+                    match self.commit_plan(context, intent, &prepared, options, identity).await? {
+                        Some(commit) => revision = record(&mut prepared.plan, commit),
+                        None if Instant::now() < context.deadline => continue,
+                        None => return Err(ServiceError::overloaded("the entries keep changing")),
+                    }
+                }
+            }
+            return Ok(AppliedPlan { plan: prepared.plan, proposal, revision, replayed: false });
+        }
+    }
+
+    async fn check_applicable(
+        &self,
+        context: &Context,
+        Prepared { plan, draft, failure, .. }: &Prepared,
+        options: &ApplyOptions,
+    ) -> Result<()> {
+        if options.propose.is_none() {
+            self.authorize(context, &draft.needs).await.map_err(explain_abort)?;
+        } else if let Some(first) = draft.txn.success.first() {
+            let needs =
+                [Action::Read, Action::Propose].map(|action| Need::at(action, first.address()));
+            self.authorize(context, &needs).await?;
+            plan.cannot_propose.clone().map_or(Ok(()), Err)?;
+        }
+        if options.fingerprint.as_ref().is_some_and(|seen| *seen != plan.fingerprint) {
+            let reason = "the plan has changed since you reviewed it; review it again".into();
+            return Err(ServiceError::PlanConflict { reason });
+        }
+        if let Some(first) = plan.conflicts().next().filter(|_| !options.force) {
+            let count = plan.conflicts().count();
+            let reason = format!("conflict 1 of {count}: {first}; use `force` to proceed anyway");
+            return Err(ServiceError::PlanConflict { reason });
+        }
+        // The commit reports other failures itself, but would mistake these for concurrent writes.
+        match failure {
+            Some(
+                error @ (ServiceError::VersionConflict { .. } | ServiceError::NotFound { .. }),
+            ) => Err(error.clone()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns `None` if the state changed concurrently.
+    async fn commit_plan(
+        &self,
+        context: &Context,
+        intent: &Intent,
+        Prepared { plan, draft, is_secret, basis, .. }: &Prepared,
+        options: &ApplyOptions,
+        identity: &Command,
+    ) -> Result<Option<Commit>> {
+        let (context, mut txn) = (&context.based_on(basis.clone()), draft.txn.clone());
+        // Turn a failed comparison into a rejection, which isn't stored for the idempotency key.
+        txn.failure.extend(txn.compare.first().map(|compare| {
+            let (address, expected_version) = (compare.address.clone(), Some(UNREACHABLE_VERSION));
+            TxnOp::Delete(Delete { address, expected_version, comment: String::new() })
+        }));
+        let plain = &self.decrypted(&txn)?;
+        // Earlier formats exempt a rotation from approval only if it is an ordinary write.
+        let is_final = self.supports(Feature::Effects)?;
+        let is_exempt =
+            !plan.needs_approval && !self.bypass_needs(txn.success[0].address())?.is_empty();
+        let is_single = txn.success.len() == 1 && txn.compare.is_empty();
+        let kind = match (intent, &txn.success[0]) {
+            (Intent::Write { .. }, TxnOp::Set(_)) if is_single => AuditKind::ConfigSet,
+            (Intent::Write { .. }, _) if is_single => AuditKind::ConfigDelete,
+            (Intent::Rollback { .. }, _) if is_single && !is_exempt => AuditKind::ConfigRollback,
+            _ if is_final && basis.is_rollback() => AuditKind::ConfigRollback,
+            _ => AuditKind::ConfigTxn,
+        };
+        let build = || async {
+            let check = self.check_values(context, plain).await?;
+            let mut operation = self.sealed(context, plain.clone(), is_secret).await?;
+            if is_single && kind != AuditKind::ConfigTxn {
+                operation = unwrap_single(operation, intent, &options.comment);
+            }
+            Ok((self.valid_command(context, operation, identity.request.clone())?, check))
+        };
+        let commit = self.submit_conditional(context, build).await?;
+        if let Some(commit) = &commit {
+            self.changed(kind, commit);
+            if is_secret.contains(&true) && !intent.restores() {
+                self.metrics.secret_access("write");
+            }
+        }
+        Ok(commit)
+    }
+}
+
+/// Replaces a transaction with its only write, so that it is audited as a set, delete or rollback.
+fn unwrap_single(operation: Operation, intent: &Intent, comment: &str) -> Operation {
+    let Operation::Txn(txn) = &operation else { return operation };
+    match (intent, txn.success[0].clone()) {
+        (Intent::Write { .. }, TxnOp::Set(set)) => Operation::Set(set),
+        (Intent::Write { .. }, TxnOp::Delete(delete)) => Operation::Delete(delete),
+        (Intent::Rollback { version, .. }, TxnOp::Set(set)) => Operation::Rollback(Rollback {
+            address: set.address,
+            version: *version,
+            expected_version: set.expected_version,
+            comment: comment.to_owned(),
+            resealed: set.value.sealed().cloned(),
+        }),
+        _ => operation,
+    }
+}
+
+/// Replaces the planned versions with the stored ones, and returns their revision.
+fn record(plan: &mut Plan, commit: Commit) -> u64 {
+    let results = match commit.outcome {
+        Outcome::Txn { results, .. } => results,
+        Outcome::Set { entry, .. } | Outcome::RolledBack { entry } => vec![TxnResult::Set(entry)],
+        Outcome::Deleted { entry } => vec![TxnResult::Delete(entry)],
+        _ => Vec::new(),
+    };
+    for (write, result) in plan.writes.iter_mut().zip(&results) {
+        if let TxnResult::Set(entry) | TxnResult::Delete(entry) = result {
+            write.after = Arc::clone(entry);
+        }
+    }
+    commit.revision
+}
+
+fn explain_abort(mut error: ServiceError) -> ServiceError {
+    if let ServiceError::PermissionDenied { reason, action: Some(Action::Abort) } = &mut error {
+        reason.push_str("; a rollout there would hide the restored value, so it must be aborted");
+    }
+    error
+}

@@ -1,0 +1,235 @@
+//! Turns an intent into a transaction.
+
+use std::sync::Arc;
+
+use llm_config_domain::effects::{Point, Write, version_at};
+use llm_config_domain::{
+    Action, Address, Compare, Delete, Entry, Namespace, Need, Operation, Set, Txn, TxnOp, Value,
+    limits, query,
+};
+use llm_config_replica::View;
+use llm_config_values::json::Tree;
+
+use super::requests::{Intent, Notice, NoticeKind};
+use super::{can_read, promote, revert};
+use crate::approvals::advisory;
+use crate::approvals::stored::{Change, ChangeState};
+use crate::error::{Result, ServiceError};
+use crate::proposals::ImportScope;
+use crate::request::{ReadOptions, environment};
+use crate::secrets::operations::Choices;
+use crate::write::requests::{CompareRequest, TxnOpRequest, choices, each, txn_op};
+use crate::{Context, Service};
+
+#[derive(Default)]
+pub(super) struct Draft {
+    /// A restored secret is still encrypted for its old version.
+    pub(super) txn: Txn,
+    pub(super) choices: Choices,
+    /// The comment for operations that have none.
+    pub(super) comment: String,
+    /// The permissions for applying the transaction directly.
+    pub(super) needs: Vec<Need>,
+    /// The permissions for the inherited entries that the draft copies or mentions.
+    pub(super) reads: Vec<Need>,
+    pub(super) notices: Vec<Notice>,
+    pub(super) unchanged: u64,
+    pub(super) import: Option<ImportScope>,
+    /// The state that the change is compared with, if it is a past change.
+    pub(super) earlier: Option<Point>,
+    /// The versions that a past revision wrote.
+    pub(super) written: Vec<Arc<Entry>>,
+}
+
+/// Builds a draft in the same view that its effects are computed in.
+type Drafter = Box<dyn FnOnce(&View) -> Result<Draft> + Send>;
+
+impl Draft {
+    /// Creates a draft for a transaction that contains no secrets.
+    fn of(txn: Txn) -> Self {
+        let needs = advisory::needs(&Operation::Txn(txn.clone()));
+        Self { choices: vec![Some(false); txn.success.len()], needs, txn, ..Self::default() }
+    }
+
+    pub(super) fn parse(mut ops: Vec<TxnOpRequest>, compare: Vec<CompareRequest>) -> Result<Self> {
+        if ops.len().max(compare.len()) > limits::TXN_OPS_MAX {
+            let reason = format!("must have at most {} items", limits::TXN_OPS_MAX);
+            return Err(ServiceError::invalid("operations", reason));
+        }
+        ops.retain(|op| !matches!(op, TxnOpRequest::Get(_)));
+        let choices = choices(&ops);
+        let compare = each("compare", compare, |CompareRequest { target, version }| {
+            Ok(Compare { address: target.parse()?, version })
+        })?;
+        let txn = Txn { compare, success: each("operations", ops, txn_op)?, ..Txn::default() };
+        Ok(Self { choices, ..Self::of(txn) })
+    }
+
+    /// Adds an operation that writes the value and details of `source` to `address`, or deletes the
+    /// entry. The operation requires `action`.
+    pub(super) fn copy(&mut self, action: Action, address: &Address, source: Option<&Entry>) {
+        self.needs.push(Need::at(action, address));
+        // Otherwise, an owner could relax an advisory policy without review.
+        let is_policy = address.namespace.proposal_target().is_some();
+        self.needs.extend(is_policy.then(|| Need::at(Action::Write, address)));
+        let address = address.clone();
+        self.txn.success.push(match source {
+            Some(Entry { value: Some(value), details, .. }) => {
+                self.choices.push(Some(value.is_secret()));
+                let (details, declassify) = (details.clone(), !value.is_secret());
+                TxnOp::Set(Set { details, declassify, ..Set::new(address, value.clone()) })
+            }
+            _ => TxnOp::Delete(Delete { address, expected_version: None, comment: String::new() }),
+        });
+    }
+
+    pub(super) fn note(&mut self, kind: NoticeKind, address: &Address, message: impl Into<String>) {
+        self.notices.push(kind.at(address, message));
+    }
+
+    pub(super) fn add_comment(&mut self, requested: &str) {
+        for op in &mut self.txn.success {
+            if let TxnOp::Set(Set { comment, .. }) | TxnOp::Delete(Delete { comment, .. }) = op
+                && comment.is_empty()
+            {
+                comment.push_str(if requested.is_empty() { &self.comment } else { requested });
+            }
+        }
+    }
+
+    /// Makes each operation conditional on the version that the plan shows.
+    pub(super) fn expect_versions(&mut self, writes: &[Write]) {
+        for (op, write) in self.txn.success.iter_mut().zip(writes) {
+            if let TxnOp::Set(Set { expected_version, .. })
+            | TxnOp::Delete(Delete { expected_version, .. }) = op
+            {
+                expected_version.get_or_insert(write.before.as_ref().map_or(0, |old| old.version));
+            }
+        }
+    }
+
+    /// Adds the details that the state machine doesn't report.
+    pub(super) fn explain(&self, view: &View, error: ServiceError) -> ServiceError {
+        let is_missing = |op: &&TxnOp| {
+            matches!(op, TxnOp::Delete(_)) && query::current_version(view, op.address()) == Ok(0)
+        };
+        match (error, self.txn.success.as_slice()) {
+            (ServiceError::NotFound { revision, .. }, ops)
+                if let Some(op) = ops.iter().find(is_missing) =>
+            {
+                ServiceError::NotFound {
+                    what: format!("entry {} not found", op.address()),
+                    revision,
+                }
+            }
+            (error, [TxnOp::Set(set)]) => error.expecting(set.expected_version),
+            (error, [TxnOp::Delete(delete)]) => error.expecting(delete.expected_version),
+            (error, _) => error,
+        }
+    }
+}
+
+/// Returns whether two entries have the same value and details. Secrets are never decrypted, so a
+/// secret only equals itself.
+pub(super) fn is_same(one: Option<&Entry>, other: Option<&Entry>) -> bool {
+    let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
+    let tree = |entry: &Entry| Tree::parse(entry.value.as_ref().and_then(Value::json)?.as_str());
+    one.details == other.details
+        && (one.value == other.value
+            || tree(one).zip(tree(other)).is_some_and(|(one, other)| one.same(&other)))
+}
+
+impl Service {
+    /// Checks that the caller is allowed to plan the intent, and does the work that has to wait.
+    pub(super) async fn drafter(&self, context: &Context, intent: &Intent) -> Result<Drafter> {
+        let permissions = self.rights(context)?;
+        let scope = async |namespace: &str, name: &str| {
+            let scope = Namespace::parse(namespace)?.any_key(environment(name)?);
+            self.authorize(context, &[Need::at(Action::Read, &scope)]).await.map(|()| scope)
+        };
+        let draft = match intent.clone() {
+            Intent::Write { operations, compare, import_scope } => {
+                let draft = Draft { import: import_scope, ..Draft::parse(operations, compare)? };
+                if let Some(import) = &draft.import {
+                    scope(&import.namespace, &import.environment).await?;
+                    import.check(&draft.txn)?;
+                }
+                self.authorize_preview(context, &draft.needs).await?;
+                draft
+            }
+            Intent::Rollback { target, version, expected_version } => {
+                let address = target.parse()?;
+                self.authorize_preview(context, &[Need::at(Action::Rollback, &address)]).await?;
+                return Ok(Box::new(move |view| {
+                    revert::version(view, &permissions, &address, version, expected_version)
+                }));
+            }
+            Intent::Promote(promotion) => {
+                promotion.check()?;
+                let from = scope(&promotion.namespace, &promotion.from).await?.environment;
+                let to = scope(&promotion.namespace, &promotion.to).await?;
+                return Ok(Box::new(move |view| promote::draft(view, &promotion, from, &to)));
+            }
+            Intent::Revert(revision) => {
+                return Ok(Box::new(move |view| revert::revision(view, &permissions, revision)));
+            }
+            Intent::RevertTo { namespace, environment, point } => {
+                let scope = scope(&namespace, &environment).await?;
+                return Ok(Box::new(move |view| revert::to(view, &permissions, &scope, point)));
+            }
+            Intent::Revision(revision) => {
+                return Ok(Box::new(move |view| {
+                    let mut written = revert::written_at(view, revision)?;
+                    written.retain(|entry| can_read(&permissions, &entry.address));
+                    let earlier = Some(Point::Revision(revision - 1));
+                    Ok(Draft { written, earlier, ..Draft::default() })
+                }));
+            }
+            Intent::Proposal(target) => {
+                let change = self.get_change(context, &target, &ReadOptions::default()).await?;
+                self.proposal_draft(context, &change).await?
+            }
+            Intent::StartRollout(request) => {
+                scope(&request.target.namespace, &request.target.environment).await?;
+                Draft::of(self.start_txn(&request)?)
+            }
+            Intent::UpdateRollout(action, request) => {
+                let stable = request.target.parse()?;
+                let needs = action.permissions().iter().map(|action| Need::at(*action, &stable));
+                self.authorize_preview(context, &Vec::from_iter(needs)).await?;
+                Draft::of(self.update_txn(context, action, &request).await?)
+            }
+        };
+        Ok(Box::new(|_| Ok(draft)))
+    }
+
+    /// Accepts `read` in place of each permission.
+    async fn authorize_preview(&self, context: &Context, needs: &[Need]) -> Result<()> {
+        let (permissions, mut needs) = (self.rights(context)?, needs.to_vec());
+        needs.retain(|need| !need.address().is_some_and(|at| can_read(&permissions, &at)));
+        self.authorize(context, &needs).await
+    }
+
+    async fn proposal_draft(&self, context: &Context, change: &Change) -> Result<Draft> {
+        let mut draft = Draft::of(change.transaction(|edit| edit.comment.clone())?);
+        let Entry { address, revision, created_at_ms, .. } = &change.entry;
+        draft.earlier = match change.state() {
+            ChangeState::Waits if change.outdated.is_empty() => None,
+            ChangeState::Done => Some(Point::Revision(revision - 1)),
+            // Show what the author saw.
+            ChangeState::Waits | ChangeState::Declined => {
+                let created = Point::Time(*created_at_ms);
+                let first = version_at(&self.replica().view(), address, created).ok().flatten();
+                Some(first.map_or(created, |first| Point::Revision(first.revision)))
+            }
+        };
+        for (key, _) in &change.outdated {
+            let message = "has changed since the proposal was created";
+            draft.note(NoticeKind::Error, &change.address(key)?, message);
+        }
+        for found in self.overrides_of(context, change).await? {
+            draft.note(NoticeKind::Warning, &change.address(found.key.as_str())?, found.warning());
+        }
+        Ok(draft)
+    }
+}

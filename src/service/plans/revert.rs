@@ -1,0 +1,255 @@
+//! Drafts the writes that restore a version, undo a revision or return to an earlier point.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use llm_config_domain::effects::{self, Point, State};
+use llm_config_domain::rollouts::{rollout, subject};
+use llm_config_domain::{Action, Address, Entry, Need, Permissions, limits, query};
+use llm_config_replica::{View, wall_clock_ms};
+
+use super::can_read;
+use super::draft::{Draft, is_same};
+use super::requests::NoticeKind::{Conflict, Skipped};
+use super::warnings::describe;
+use crate::error::{Result, ServiceError};
+use crate::request::query_error;
+
+struct Undo<'v> {
+    view: &'v View,
+    now: State<'v, View>,
+    then: State<'v, View>,
+    draft: Draft,
+    /// The rollouts to abort.
+    aborts: BTreeSet<Address>,
+}
+
+/// Restores one version of an entry, even if the entry already has the same value.
+pub(super) fn version(
+    view: &View,
+    permissions: &Permissions,
+    address: &Address,
+    version: u64,
+    expected_version: Option<u64>,
+) -> Result<Draft> {
+    let (revision, current) = (query::revision(view)?, query::current_version(view, address)?);
+    let missing = || format!("cannot roll back: version {version} of {address} not found");
+    let old = query::get_version(view, address, version);
+    let old = old.map_err(|error| query_error(error, revision, missing))?;
+    if expected_version.is_some_and(|expected| expected != current) {
+        return Err(ServiceError::conflict(current).expecting(expected_version));
+    }
+    let mut undo = Undo::new(view, Point::NOW, format!("rollback to version {version}"));
+    let reason = if old.deleted() {
+        format!("cannot roll back to version {version} because it is a deletion")
+    } else if undo.exposes_secret(address, Some(&old))? {
+        format!(
+            "the entry is a secret, but version {version} is plaintext; set the value again instead of rolling back, \
+             and pass secret=false if the entry should no longer be a secret"
+        )
+    } else {
+        undo.write(address, Some(&old))?;
+        return undo.finish(permissions);
+    };
+    Err(ServiceError::invalid("version", reason))
+}
+
+/// Returns the versions that a revision wrote, other than those of proposals.
+pub(super) fn written_at(view: &View, revision: u64) -> Result<Vec<Arc<Entry>>> {
+    let found = query::changes(view, revision, 1)?.pop().filter(|found| found.revision == revision);
+    let what = format!("revision {revision} not found");
+    let changes = found.ok_or(ServiceError::NotFound { what, revision: None })?.changes;
+    let entries = changes.into_iter().map(|change| change.entry);
+    Ok(entries.filter(|entry| entry.address.namespace.proposal_target().is_none()).collect())
+}
+
+pub(super) fn revision(view: &View, permissions: &Permissions, revision: u64) -> Result<Draft> {
+    let written = written_at(view, revision)?;
+    if written.is_empty() {
+        let reason = format!("{revision} changed no values, so there is nothing to revert");
+        return Err(ServiceError::invalid("revision", reason));
+    }
+    if !written.iter().all(|entry| can_read(permissions, &entry.address)) {
+        let reason =
+            format!("revision {revision} changed entries that you are not allowed to read");
+        return Err(ServiceError::PermissionDenied { reason, action: Some(Action::Read) });
+    }
+    let mut undo =
+        Undo::new(view, Point::Revision(revision - 1), format!("revert revision {revision}"));
+    let last: BTreeMap<_, _> = written.iter().map(|entry| (&entry.address, &**entry)).collect();
+    for (address, new) in last {
+        let (old, current) = (undo.then.stored(address)?, undo.now.stored(address)?);
+        let (old, current) = (old.as_deref(), current.as_deref());
+        let new = Some(new).filter(|new| !new.deleted());
+        if let Some(stable) = subject(address)
+            && old.into_iter().chain(new).any(|entry| rollout(entry).is_some())
+        {
+            match old {
+                None if is_same_rollout(new, current) => undo.aborts.extend([address.clone()]),
+                None => undo.draft.note(Skipped, &stable, "the rollout has already ended"),
+                Some(old) => undo.skip_rollout(&stable, old, current),
+            }
+        } else if !is_same(old, new)
+            && undo.restore(address, old)?
+            && !is_same(new, current)
+            && let Some(later) = effects::version_at(view, address, Point::NOW)?
+        {
+            let Entry { updated_by, revision, .. } = later;
+            let message = format!("also undoes a later edit by {updated_by} (revision {revision})");
+            undo.draft.note(Conflict, address, message);
+        }
+    }
+    undo.finish(permissions)
+}
+
+/// `scope` is any address in the namespace and environment.
+pub(super) fn to(
+    view: &View,
+    permissions: &Permissions,
+    scope: &Address,
+    point: Point,
+) -> Result<Draft> {
+    let Address { namespace, environment, .. } = scope;
+    let name = match point {
+        Point::Revision(at) if at <= query::revision(view)? => format!("revision {at}"),
+        Point::Time(at) if at <= wall_clock_ms() + limits::TIME_STEP_BACK_MS => {
+            crate::error::format_timestamp(at)
+        }
+        _ => return Err(ServiceError::invalid("point", "is in the future")),
+    };
+    if effects::has_purged_since(view, namespace, *environment, point)? {
+        return Err(missing_history(&format!("the deleted entries of {namespace}")));
+    }
+    let (mut undo, mut was_empty) = (Undo::new(view, point, format!("revert to {name}")), true);
+    let keys = effects::keys(view, namespace, *environment, "")?;
+    if keys.is_empty() {
+        let what = format!("{namespace} has no entries or history in {environment}");
+        return Err(ServiceError::NotFound { what, revision: None });
+    }
+    for key in keys {
+        let address = Address { key, ..scope.clone() };
+        was_empty &= undo.then.served(&address)?.entry.is_none();
+        undo.serve_again(&address)?;
+    }
+    if was_empty && !undo.draft.txn.success.is_empty() {
+        let message = format!("deletes everything, because {environment} was empty at {name}");
+        undo.draft.notices.push(Conflict.overall(message));
+    }
+    undo.finish(permissions)
+}
+
+impl<'v> Undo<'v> {
+    fn new(view: &'v View, point: Point, comment: String) -> Self {
+        let (now, then) = (State::at(view, Point::NOW), State::at(view, point));
+        Self { view, now, then, draft: Draft { comment, ..Draft::default() }, aborts: [].into() }
+    }
+
+    /// Restores what was served at `address`, without changing the environments that it inherits from.
+    fn serve_again(&mut self, address: &Address) -> Result<()> {
+        let (then, now) = (self.then.served(address)?, self.now.served(address)?);
+        if then == now {
+            return Ok(());
+        }
+        let is_own = |entry: &&Entry| entry.address.environment == address.environment;
+        let (old, inherited) = (then.entry.as_deref(), self.now.inherited(address)?);
+        let reads = [&then.entry, &then.rollout, &now.entry, &now.rollout].into_iter().flatten();
+        self.draft.reads.extend(reads.map(|entry| Need::at(Action::Read, &entry.address)));
+        let mut sources = inherited.entry.as_deref().into_iter().chain(old);
+        if old.is_some_and(|old| is_own(&old)) {
+            self.restore(address, old)?;
+        } else if is_same(old, inherited.entry.as_deref()) {
+            self.restore(address, None)?;
+            let earlier = self.then.inherited(address)?.rollout;
+            if let Some(new) = inherited.rollout.as_deref()
+                && !is_same_rollout(earlier.as_deref(), Some(new))
+            {
+                let message = format!("still inherits {}; abort it there", describe(new));
+                self.draft.note(Conflict, address, message);
+            }
+        } else if old.is_some() && !sources.clone().any(Entry::is_secret) {
+            self.restore(address, old)?;
+        } else if let Some(source) = sources.next() {
+            let what = if old.is_some() { "is a secret that changed" } else { "was added" };
+            let environment = source.address.environment;
+            let message = format!("is left as it is: it {what} in {environment}; revert it there");
+            self.draft.note(Conflict, address, message);
+        }
+
+        let (old, current) = (then.rollout.as_deref(), now.rollout.as_deref());
+        let started = current.filter(is_own).filter(|_| !is_same_rollout(old, current));
+        self.aborts.extend(started.map(|entry| entry.address.clone()));
+        if let Some(old) = old.filter(|old| Some(&old.value) != current.map(|new| &new.value)) {
+            self.skip_rollout(address, old, current);
+        }
+        Ok(())
+    }
+
+    fn skip_rollout(&mut self, stable: &Address, old: &Entry, current: Option<&Entry>) {
+        let message = match is_same_rollout(Some(old), current) {
+            true => "the steps of a rollout can't be reverted; use `rollout abort` to end it",
+            false => "a rollout that has ended is not restarted; use `rollout start`",
+        };
+        self.draft.note(Skipped, stable, message);
+    }
+
+    fn exposes_secret(&self, address: &Address, old: Option<&Entry>) -> Result<bool> {
+        Ok(old.is_some_and(|old| !old.is_secret()) && query::is_secret(self.view, address)?)
+    }
+
+    /// Stores `old` at `address` if that is necessary and safe, and returns whether it was.
+    fn restore(&mut self, address: &Address, old: Option<&Entry>) -> Result<bool> {
+        if is_same(old, self.now.stored(address)?.as_deref()) {
+            return Ok(false);
+        }
+        if self.exposes_secret(address, old)? {
+            let message =
+                "is left as it is: it is now a secret, but the earlier value is plaintext";
+            self.draft.note(Conflict, address, message);
+            return Ok(false);
+        }
+        self.write(address, old).map(|()| true)
+    }
+
+    fn write(&mut self, address: &Address, old: Option<&Entry>) -> Result<()> {
+        self.draft.copy(old.map_or(Action::Delete, |_| Action::Rollback), address, old);
+        let hiding = effects::rollouts_over(self.view, address)?;
+        self.aborts.extend(hiding.into_iter().map(|entry| entry.address));
+        Ok(())
+    }
+
+    fn finish(mut self, permissions: &Permissions) -> Result<Draft> {
+        if let Some(address) = self.then.missing().first() {
+            let is_readable = can_read(permissions, address);
+            return Err(missing_history(if is_readable {
+                address.key.as_str()
+            } else {
+                "an entry"
+            }));
+        }
+        for address in &self.aborts {
+            let can_roll_back = permissions.satisfies(&Need::at(Action::Rollback, address));
+            let action = if can_roll_back { Action::Rollback } else { Action::Abort };
+            self.draft.copy(action, address, None);
+        }
+        let is_readable = self.draft.reads.iter().all(|need| permissions.satisfies(need));
+        match self.draft.notices.first() {
+            Some(notice) if self.draft.txn.success.is_empty() && is_readable => {
+                let reason = format!("nothing can be reverted: {notice}");
+                Err(ServiceError::PlanConflict { reason })
+            }
+            _ => Ok(self.draft),
+        }
+    }
+}
+
+fn is_same_rollout(one: Option<&Entry>, other: Option<&Entry>) -> bool {
+    let id = |entry: &Entry| (entry.address.environment, entry.rollout_id());
+    one.map(id) == other.map(id)
+}
+
+fn missing_history(of: &str) -> ServiceError {
+    let what = format!(
+        "cannot revert: the history of {of} doesn't reach back that far; choose a later point, or roll back single entries"
+    );
+    ServiceError::NotFound { what, revision: None }
+}

@@ -1,0 +1,78 @@
+//! Lists the revisions that changed what an environment serves.
+
+use llm_config_domain::effects::{Point, RevisionWalk, State, has_purged_since};
+use llm_config_domain::{Action, Address, Namespace, Need, Permissions};
+use llm_config_replica::View;
+
+use super::requests::{Revision, Revisions, RevisionsRequest};
+use super::{can_read, readable_effects};
+use crate::error::Result;
+use crate::request::cursor::Listing;
+use crate::request::paging::{PAGE_BYTES, page_limit};
+use crate::request::{Listed, environment};
+use crate::{Context, Service};
+
+impl Service {
+    pub async fn revisions(
+        &self,
+        context: &Context,
+        request: RevisionsRequest,
+    ) -> Result<Revisions> {
+        let work = async {
+            let RevisionsRequest { namespace, environment: name, since, page } = request;
+            let scope = Namespace::parse(&namespace)?.any_key(environment(&name)?);
+            let listing = Listing::of(&["revisions", &namespace, scope.environment.as_str()]);
+            let start = listing.position(page.cursor.as_deref(), |text| text.parse().ok())?;
+            let range =
+                (start.map_or(Point::NOW, Point::Revision), since.unwrap_or(Point::Revision(0)));
+            let limit = page_limit(page.limit)?;
+            self.fresh(context, &page.read, &[Need::at(Action::Read, &scope)]).await?;
+            let permissions = self.rights(context)?;
+            let read =
+                move |view: &View, _| list(view, &permissions, &scope, range, limit, &listing);
+            self.on_view(context, read).await
+        };
+        self.counted(context, "history", work).await
+    }
+}
+
+fn list(
+    view: &View,
+    permissions: &Permissions,
+    Address { namespace, environment, .. }: &Address,
+    (start, since): (Point, Point),
+    limit: usize,
+    listing: &Listing,
+) -> Result<Revisions> {
+    let mut walk = RevisionWalk::new(view, namespace, *environment, start)?;
+    let mut page = Listed { items: Vec::new(), next_cursor: None, revision: view.revision()? };
+    let (mut incomplete, mut bytes) = (has_purged_since(view, namespace, *environment, since)?, 0);
+    loop {
+        let mut versions = walk.next_revision()?;
+        let Some(first) = versions.first().filter(|first| !since.includes(first)).cloned() else {
+            break;
+        };
+        if page.items.len() == limit || bytes >= PAGE_BYTES {
+            page.next_cursor = Some(listing.cursor(&first.revision));
+            break;
+        }
+        let state = State::at(view, Point::Revision(first.revision - 1));
+        let mut effects = state.effects(&versions)?;
+        bytes += state.bytes_read() + versions.iter().map(|entry| entry.size()).sum::<usize>();
+        let order = environment.lookup_order();
+        incomplete |= state.missing().iter().any(|address| order.contains(&address.environment));
+        effects.iter_mut().for_each(|effect| effect.environments.retain(|at| at == environment));
+        let effects = readable_effects(effects, permissions);
+        versions.retain(|entry| can_read(permissions, &entry.address) && !entry.comment.is_empty());
+        if !effects.is_empty() {
+            page.items.push(Revision {
+                revision: first.revision,
+                time_ms: first.updated_at_ms,
+                author: first.updated_by.clone(),
+                comment: versions.first().map(|entry| entry.comment.clone()).unwrap_or_default(),
+                effects,
+            });
+        }
+    }
+    Ok(Revisions { page, incomplete })
+}

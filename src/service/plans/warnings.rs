@@ -1,0 +1,96 @@
+//! Describes the consequences of a plan that a diff doesn't make obvious.
+
+use std::collections::BTreeSet;
+
+use llm_config_domain::effects::Effect;
+use llm_config_domain::rollouts::{lifecycle, pause_reason, rollout};
+use llm_config_domain::{Address, Entry, Value};
+use llm_config_replica::View;
+use llm_config_values::rollout::percent;
+
+use super::requests::{Notice, NoticeKind, Plan};
+use crate::error::Result;
+
+/// `view` is `None` for a past change. `missing` are the entries whose earlier versions are unknown.
+pub(super) fn of(
+    view: Option<&View>,
+    plan: &Plan,
+    missing: &BTreeSet<Address>,
+) -> Result<Vec<Notice>> {
+    let written: BTreeSet<_> = plan.writes.iter().map(|write| &write.after.address).collect();
+    let (mut notices, mut seen) = (Vec::new(), BTreeSet::new());
+    for effect in &plan.effects {
+        let (namespace, key) = (effect.namespace.clone(), effect.key.clone());
+        let address = Address { namespace, key, environment: effect.environments[0] };
+        let messages = about_rollouts(view, effect, &written)?.into_iter();
+        for message in messages.chain(about_inheritance(effect)) {
+            if seen.insert((&effect.namespace, &effect.key, message.clone())) {
+                notices.push(NoticeKind::Warning.at(&address, message));
+            }
+        }
+    }
+    let message = "the previous version is no longer in the history";
+    notices.extend(missing.iter().map(|address| NoticeKind::Warning.at(address, message)));
+    Ok(notices)
+}
+
+fn about_inheritance(effect: &Effect) -> Option<String> {
+    let old = effect.before.entry.as_ref()?.address.environment;
+    let new = effect.after.entry.as_ref()?.address.environment;
+    (old != new).then(|| match old.lookup_order().contains(&new) {
+        true => format!("applications will fall back to the value from {new}"),
+        false => {
+            format!("overrides the value from {old}; later changes there will not be inherited")
+        }
+    })
+}
+
+fn about_rollouts(
+    view: Option<&View>,
+    Effect { before, after, .. }: &Effect,
+    written: &BTreeSet<&Address>,
+) -> Result<Vec<String>> {
+    let (old, new) = (before.rollout.as_deref(), after.rollout.as_deref());
+    let mut messages = Vec::new();
+    let stable = after.entry.as_deref().filter(|entry| written.contains(&entry.address));
+    if let Some((new, plan)) = new.zip(new.and_then(rollout)) {
+        let is_written = written.contains(&new.address);
+        if old == Some(new) || is_written && stable.is_some_and(|entry| entry.version != plan.from)
+        {
+            messages.push(
+                "this pauses the entry's rollout; users in the rollout keep its value".into(),
+            );
+        } else if !is_written {
+            messages.push(format!("users will receive the candidate of {}", describe(new)));
+        }
+    }
+    let old = old.filter(|old| written.contains(&old.address));
+    let Some((old, plan)) = old.zip(old.and_then(rollout)) else { return Ok(messages) };
+    let stable = stable.and_then(|entry| entry.value.as_ref()).and_then(Value::json);
+    let step = match new.filter(|new| new.address == old.address).and_then(rollout) {
+        Some(next) if percent(&next.share) > percent(&plan.share) => "the next step",
+        Some(_) => return Ok(messages),
+        None if stable.is_some_and(|json| json.as_str() == plan.value.get()) => "the promotion",
+        None => {
+            messages.push(format!("aborts {}", describe(old)));
+            return Ok(messages);
+        }
+    };
+    let reason = match view {
+        Some(view) => pause_reason(view, old, &lifecycle(view, old)?)?,
+        None => {
+            old.rollout.as_ref().map(|state| state.paused.clone()).filter(|why| !why.is_empty())
+        }
+    };
+    let forced = |reason| format!("forces {step} of {}, which is paused: {reason}", describe(old));
+    messages.extend(reason.map(forced));
+    Ok(messages)
+}
+
+/// Describes an entry that contains a rollout, such as `rollout 3 in base (10% of users)`.
+pub(super) fn describe(entry: &Entry) -> String {
+    let (id, environment) =
+        (entry.rollout_id().unwrap_or(entry.version), entry.address.environment);
+    let percent = rollout(entry).map_or(0.0, |plan| percent(&plan.share));
+    format!("rollout {id} in {environment} ({percent}% of users)")
+}
