@@ -33,6 +33,13 @@ impl Store {
                 std::fs::write(self.deployment.path("import.json"), document.to_string())?;
                 self.sample_cli("import import.json --namespace imported").await
             }
+            Operation::PlanRevert => {
+                // This key's history grows with the store.
+                let put = self.numbered(r#"PUT /api/v1/configs/bot/count {"value":$N}"#);
+                let revision = api.json(&put).await?["revision"].take();
+                let plan = format!(r#"POST /api/v1/plan {{"revert":{{"revision":{revision}}}}}"#);
+                sample(pid, BATCH, async || api.send(&plan).await).await
+            }
             Operation::Approve => {
                 let approval = self.propose("app-0").await?;
                 sample(pid, 1, async || self.reviewer.send(&approval).await).await

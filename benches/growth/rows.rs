@@ -2,7 +2,8 @@
 
 use Growth::{Flat, Job, Output};
 use Operation::{
-    Approve, AuditFrom, Cli, Disk, Http, Idle, Import, Join, Memory, Once, Restart, Rotate,
+    Approve, AuditFrom, Cli, Disk, Http, Idle, Import, Join, Memory, Once, PlanRevert, Restart,
+    Rotate,
 };
 
 use crate::deployment::SET_SECRET;
@@ -13,6 +14,10 @@ pub const PUT_SCHEMA: &str = r#"PUT /api/v1/schemas/app-$N/key-0 {"schema":{"typ
 pub const PUT_ROLE: &str =
     r#"PUT /api/v1/auth/roles/app-$N {"grants":[{"actions":["read"],"namespaces":["app-$N"]}]}"#;
 pub const PUT: &str = r#"PUT /api/v1/configs/unwatched/counter {"value":$N}"#;
+const PLAN_WRITE: &str = r#"POST /api/v1/plan {"write":{"operations":[
+    {"op":"set","namespace":"app-0","key":"key-3","value":$N}]}}"#;
+const PLAN_PROMOTE: &str = r#"POST /api/v1/plan {"promote":
+    {"namespace":"app-0","from":"staging","to":"production","keys":["key-3","key-4"]}}"#;
 
 /// How the cost of an operation is allowed to grow.
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +39,7 @@ pub enum Operation {
     /// A CLI command, including all of the pages that it reads.
     Cli(&'static str),
     Import,
+    PlanRevert,
     Approve,
     AuditFrom,
     Rotate,
@@ -73,6 +79,9 @@ pub const ROWS: &[(&str, Growth, Operation)] = &[
     ("export", Flat, Cli("export --namespace app-0")),
     ("import", Flat, Import),
     ("check", Flat, Cli("check app-0")),
+    ("plan-write", Flat, Http(PLAN_WRITE)),
+    ("plan-revert", Flat, PlanRevert),
+    ("plan-promote", Flat, Http(PLAN_PROMOTE)),
     ("change-list", Flat, Http("GET /api/v1/changes")),
     ("change-approve", Flat, Approve),
     ("console-overview", Output, Http("GET /console/")),

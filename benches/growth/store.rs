@@ -29,6 +29,8 @@ const WRITERS: usize = 500;
 /// Exceeds the number in any name that the store is filled with.
 const FIRST_UNUSED_NUMBER: usize = 1_000_000;
 const START_ROLLOUT: &str = r#"POST /api/v1/rollouts/app-$N/key-1/start {"value":"candidate"}"#;
+/// Gives `plan-promote` a difference to find.
+const SET_STAGING: &str = r#"PUT /api/v1/configs/app-0/key-3 {"env":"staging","value":"next"}"#;
 
 pub struct Store {
     pub deployment: Deployment,
@@ -56,6 +58,7 @@ impl Store {
         ] {
             deployment.repeat(scaled(count), request).await?;
         }
+        deployment.api.send(SET_STAGING).await?;
         let tokens = deployment.repeat(scaled(TOKENS), CREATE_TOKEN).await?;
         let account = |n: usize| Some((tokens[n]["token"].as_str()?.to_owned(), namespace(n)));
         let accounts: Option<Vec<_>> = (0..scaled(APPLICATIONS)).map(account).collect();

@@ -69,6 +69,9 @@ impl From<v1::Entry> for Entry {
             comment,
             rollout_id,
         } = entry;
+        // A version that is only planned has no timestamps.
+        let time =
+            |at: Option<_>| if revision == 0 && at.is_none() { String::new() } else { time(at) };
         Self {
             namespace,
             key,
@@ -103,6 +106,9 @@ pub struct SetBody<'a> {
     /// If true, the value must be a string, and is encrypted at rest and masked in responses. If
     /// false, the value is stored in plaintext, even if the entry was a secret. If omitted, the
     /// entry keeps its current setting.
+    ///
+    /// A new string that overrides an inherited secret is a secret by default. To rotate a protected
+    /// secret without approval, set this field to true.
     pub secret: Option<bool>,
     pub description: Option<String>,
     pub tags: Option<Vec<String>>,

@@ -11,6 +11,7 @@ mod cluster;
 mod entry;
 mod identity;
 mod json;
+mod plan;
 mod policy;
 mod rollout;
 mod schema;
@@ -31,6 +32,7 @@ pub use entry::{
 };
 pub use identity::{BindingView, UserBlockView, UserView};
 pub use json::{Json, JsonObject, present};
+pub use plan::{AppliedPlan, Effect, Notice, Plan, PlannedWrite, Revision, RevisionList, Served};
 pub use policy::{EffectivePolicyView, OverrideView, PolicyBody, PolicyList, PolicyView};
 pub use rollout::{RolloutResult, RolloutView};
 pub use schema::Schema;

@@ -83,11 +83,23 @@ document! {
         checks: Vec<String>,
         /// The policies that these requirements come from.
         policies: Vec<PolicyView> => all,
-        /// The tokens and role bindings that have the `approve` permission.
+        /// The tokens and role bindings whose approval counts for a proposal in this environment. If
+        /// the proposal reaches protected environments, they have `approve` in one of those.
         can_approve: Vec<String>,
-        /// The tokens and role bindings that have the `bypass` permission. Empty if nothing is
-        /// enforced.
+        /// The tokens and role bindings that can bypass approval, here or for the protected values
+        /// that this environment inherits. Empty if nothing is enforced.
         can_bypass: Vec<String>,
+        /// The others who can approve proposals in the environments that this one inherits from.
+        can_approve_inherited: Vec<String>,
+        /// Who can write, delete or roll back values without approval, here or in an environment that
+        /// this one inherits from. Empty if a policy protects this environment.
+        can_write: Vec<String>,
+        /// Who can replace this environment's secrets without approval, including inherited ones.
+        can_rotate_secrets: Vec<String>,
+        /// Who can abort this environment's rollouts, including inherited ones.
+        can_abort: Vec<String>,
+        /// Who can change the namespace's schemas, which never requires approval.
+        can_change_schemas: Vec<String>,
         /// The protected entries that `key` overrides if this namespace is used as a layer.
         overrides: Vec<OverrideView> => all,
     }
@@ -120,6 +132,16 @@ impl EffectivePolicyView {
             ("Can approve", list(&self.can_approve)),
         ];
         rows.extend(self.enforced.then(|| ("Can bypass", list(&self.can_bypass))));
+        // An empty list is omitted, because it can also mean that the node is too old to report it.
+        for (label, names) in [
+            ("Can approve inherited", &self.can_approve_inherited),
+            ("Can write", &self.can_write),
+            ("Can rotate secrets", &self.can_rotate_secrets),
+            ("Can abort rollouts", &self.can_abort),
+            ("Can change schemas", &self.can_change_schemas),
+        ] {
+            rows.extend((!names.is_empty()).then(|| (label, list(names))));
+        }
         rows
     }
 }

@@ -120,7 +120,7 @@ fields! {
     GetRequest ListRequest ListNamespacesRequest HistoryRequest DiffRequest ResolveRequest ExportRequest
     GetSchemaRequest ListSchemasRequest ListAuditRequest GetChangeRequest ListChangesRequest ListClientsRequest
     GetRolloutRequest ListRolloutsRequest GetEffectivePolicyRequest ListPoliciesRequest ListTenantEntriesRequest
-    SearchRequest
+    SearchRequest PlanRequest ListRevisionsRequest
 }
 impl Read for v1::PreviewRequest {
     fn options(&mut self) -> &mut Option<ReadOptions> {
@@ -131,6 +131,7 @@ fields! {
     Write, key, idempotency_key: String,
     SetRequest DeleteRequest RollbackRequest TxnRequest PutSchemaRequest DeleteSchemaRequest
     ProposeRequest DecideRequest StartRolloutRequest UpdateRolloutRequest SetPolicyRequest DeletePolicyRequest
+    ApplyPlanRequest
 }
 impl Write for v1::StartRolloutWithDetailsRequest {
     fn key(&mut self) -> &mut String {

@@ -61,6 +61,7 @@ mod nodes;
 mod object;
 mod options;
 mod pages;
+mod plans;
 mod policies;
 mod reads;
 mod report;

@@ -24,7 +24,8 @@ impl Client {
         /// Stops a rollout's timed steps. Users who have the candidate keep it.
         write() pause_rollout(UpdateRolloutRequest) -> RolloutResponse;
         /// Resumes a paused rollout on top of the current stable value. Fails with
-        /// `ROLLOUT_CONFLICT` while a client rejects the candidate.
+        /// `ROLLOUT_CONFLICT` while a client rejects the candidate, or if the stable value has
+        /// changed and [`v1::UpdateRolloutRequest::force`] is not set.
         write() resume_rollout(UpdateRolloutRequest) -> RolloutResponse;
         /// Writes the candidate to the entry and ends the rollout. Requires `force` in the same
         /// cases as [`Client::advance_rollout`].

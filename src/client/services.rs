@@ -17,6 +17,7 @@ services! {
     clients: client_service_client::ClientServiceClient,
     cluster: cluster_service_client::ClusterServiceClient,
     identity: identity_service_client::IdentityServiceClient,
+    plans: plan_service_client::PlanServiceClient,
     policies: policy_service_client::PolicyServiceClient,
     rollouts: rollout_service_client::RolloutServiceClient,
     schemas: schema_service_client::SchemaServiceClient,

@@ -60,6 +60,16 @@ ACCEPTED: dict[str, list[str]] = {
         "9a9eae1d current python: test_placeholder_items_are_untouched",
         "9a9eae1d current node: passes placeholder items through untouched",
     ],
+    "Resuming a rollout silently overwrote a later fix, and now accepts `force` to confirm that.": [
+        "9a9eae1d current python: *invalid rollout arguments are rejected before sending*",
+        "9a9eae1d current node: *invalid rollout arguments are rejected before sending*",
+    ],
+    "The rollout list of an environment omitted the rollouts that it inherits.": [
+        "9a9eae1d current python: *rollouts are listed across namespaces*",
+        "9a9eae1d current node: *rollouts are listed across namespaces*",
+        "9a9eae1d released python: *rollouts are listed across namespaces*",
+        "9a9eae1d released node: *rollouts are listed across namespaces*",
+    ],
 }
 
 

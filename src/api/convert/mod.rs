@@ -16,6 +16,7 @@ use prost_types::Timestamp;
 
 pub(crate) mod change;
 pub(crate) mod cluster;
+pub(crate) mod plan;
 pub(crate) mod policy;
 pub(crate) mod rollout;
 pub(crate) mod security;

@@ -44,6 +44,11 @@ pub fn effective_policy(policy: EffectivePolicy) -> v1::EffectivePolicy {
         policies: policies(policy.sources).items,
         can_approve: policy.can_approve,
         can_bypass: policy.can_bypass,
+        can_approve_inherited: policy.can_approve_inherited,
+        can_write: policy.can_write,
+        can_rotate_secrets: policy.can_rotate_secrets,
+        can_abort: policy.can_abort,
+        can_change_schemas: policy.can_change_schemas,
         overrides: overrides.collect(),
     }
 }

@@ -24,6 +24,13 @@ pub(crate) fn start_request(message: v1::StartRolloutRequest) -> StartRolloutReq
     }
 }
 
+pub(crate) fn detailed_start_request(
+    message: v1::StartRolloutWithDetailsRequest,
+) -> StartRolloutRequest {
+    let details = Details { description: message.description, tags: message.tags };
+    StartRolloutRequest { details, ..start_request(message.rollout.unwrap_or_default()) }
+}
+
 pub(crate) fn update_request(message: v1::UpdateRolloutRequest) -> UpdateRolloutRequest {
     UpdateRolloutRequest {
         target: target(message.namespace, message.key, message.environment),

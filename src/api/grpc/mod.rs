@@ -15,6 +15,7 @@ mod identity;
 mod large_response;
 mod metadata;
 mod options;
+mod plan;
 mod policy;
 mod rollout;
 mod schema;

@@ -1,6 +1,5 @@
 //! `llmconfig.v1.RolloutService`.
 
-use llm_config_domain::Details;
 use llm_config_proto::v1;
 use llm_config_proto::v1::rollout_service_server::RolloutService;
 use llm_config_service::{ListRolloutsRequest, RolloutAction};
@@ -8,7 +7,9 @@ use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply, read};
 use super::options;
-use crate::convert::rollout::{response, rollout, start_request, update_request};
+use crate::convert::rollout::{
+    detailed_start_request, response, rollout, start_request, update_request,
+};
 use crate::convert::target;
 
 type Update = Request<v1::UpdateRolloutRequest>;
@@ -29,8 +30,7 @@ impl RolloutService for Handlers {
         request: Request<v1::StartRolloutWithDetailsRequest>,
     ) -> Reply<v1::RolloutResponse> {
         let (context, message) = self.open(request)?;
-        let mut request = start_request(message.rollout.unwrap_or_default());
-        request.details = Details { description: message.description, tags: message.tags };
+        let request = detailed_start_request(message);
         Ok(Response::new(response(self.ok(self.0.start_rollout(&context, request).await)?)))
     }
 

@@ -36,9 +36,9 @@ pub(super) struct AbortedView {
 
 /// Abort rollouts on alerts
 ///
-/// Receives Alertmanager webhooks (payload version 4). Aborts every rollout in the environment for
-/// which a firing alert matches one of the `abort_on` label sets. Requires the `abort` permission
-/// on the namespace and environment.
+/// Receives Alertmanager webhooks (payload version 4). Aborts every rollout that the environment
+/// has or inherits, if a firing alert matches one of its `abort_on` label sets. Requires the
+/// `abort` permission on the namespace and environment.
 #[utoipa::path(
     post, path = ROUTE, tag = "configs", operation_id = "abortRollouts",
     params(NamespacePath, EnvOnly),

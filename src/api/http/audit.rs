@@ -1,7 +1,6 @@
 //! Audit log endpoints.
 
 use http::StatusCode;
-use jiff::Timestamp;
 use llm_config_api_types::{AuditRecordView, AuditVerdictView, RetentionView};
 use llm_config_domain::AuditRetention;
 use llm_config_service::AuditRequest;
@@ -13,6 +12,7 @@ use super::body::JsonBody;
 use super::call::Call;
 use super::params::{
     ACTOR, AUDIT_KEY, AUDIT_NAMESPACE, AUDIT_TYPE, ORDER, Param, Query, SINCE, UNTIL, parameters,
+    parse_time,
 };
 use super::problem::{ReadErrors, WriteErrors};
 use super::{HandlerResult, render};
@@ -72,16 +72,8 @@ pub(super) async fn audit(call: Call<AuditParameters>) -> HandlerResult {
 }
 
 fn time(query: &Query<AuditParameters>, param: Param) -> Result<Option<u64>> {
-    let Some(text) = query.get(param).filter(|text| !text.is_empty()) else {
-        return Ok(None);
-    };
-    let time = text.parse::<Timestamp>().map_err(|_| {
-        ServiceError::invalid(
-            param.name,
-            "must be an RFC 3339 timestamp, such as 2026-01-31T12:00:00Z",
-        )
-    })?;
-    Ok(Some(u64::try_from(time.as_millisecond()).unwrap_or_default()))
+    let text = query.get(param).filter(|text| !text.is_empty());
+    text.map(|text| parse_time(param.name, text)).transpose()
 }
 
 /// Verify the audit log

@@ -51,6 +51,9 @@ pub(super) async fn propose(
 /// The final required approval applies the proposal atomically in a single revision. Requires the
 /// `read` and `approve` permissions. Authors cannot approve their own proposals, but can withdraw
 /// them with the `propose` permission.
+///
+/// If the proposal changes a protected environment, `approve` is required in that environment,
+/// even for a proposal in `base`.
 #[utoipa::path(
     post, path = "/api/v1/changes/{ns}/{id}", tag = "changes", operation_id = "decideChange",
     params(ChangePath, IdempotencyKey, EnvOnly),

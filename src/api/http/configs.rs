@@ -185,6 +185,8 @@ pub(super) struct RollbackBody {
 /// Roll back an entry
 ///
 /// Restores the value of an earlier version by writing it as a new version. History is preserved.
+/// Also aborts the rollouts that would hide the value, which requires the `rollback` or `abort`
+/// permission in their environments.
 #[utoipa::path(
     post, path = "/api/v1/configs/{ns}/{key}/rollback/{version}", tag = "configs", operation_id = "rollbackConfig",
     params(

@@ -47,7 +47,8 @@ parameters! {
 
 /// Compare two versions or two environments
 ///
-/// Returns the diff as a JSON Patch (RFC 6902). A deleted version is treated as `null`.
+/// Returns the diff as a JSON Patch (RFC 6902). A deleted version is treated as `null`. An
+/// environment's value can be inherited from an environment that the caller can read.
 #[utoipa::path(
     get, path = "/api/v1/configs/{ns}/{key}/diff", tag = "configs", operation_id = "configDiff",
     params(KeyPath, DiffParameters),

@@ -84,7 +84,8 @@ pub(super) async fn handle<F: Frontend>(
                         response = compression::compressed(response, is_gzip_accepted).await;
                     }
                     let bytes = response.body().size_hint().exact().unwrap_or(0) as usize;
-                    if method.is_safe() && bytes >= LARGE_BYTES && permit.take().is_some() {
+                    let is_read = method.is_safe() || route == super::plans::ROUTE;
+                    if is_read && bytes >= LARGE_BYTES && permit.take().is_some() {
                         let reserved = reserve_memory(&service, response).await;
                         response = reserved.map_err(Failure).into_response();
                     }

@@ -20,7 +20,7 @@ use utoipa_axum::routes;
 use super::problem::Problem;
 use super::{
     alerts, audit, backup, changes, clients, cluster, configs, history, identity, listings,
-    members, openfeature, policies, resolve, rollouts, schemas, security, txn, watch,
+    members, openfeature, plans, policies, resolve, rollouts, schemas, security, txn, watch,
 };
 
 #[derive(OpenApi)]
@@ -36,6 +36,7 @@ use super::{
     components(schemas(Problem, Entry)),
     tags(
         (name = "configs", description = "Configuration entries"),
+        (name = "plans", description = "Previews, promotions and reverts"),
         (name = "rollouts", description = "Gradual rollouts of new values"),
         (name = "changes", description = "Proposals and approvals"),
         (name = "clients", description = "Client status reports"),
@@ -74,6 +75,9 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(rollouts::abort))
         .routes(routes!(alerts::webhook))
         .routes(routes!(txn::txn))
+        .routes(routes!(plans::get))
+        .routes(routes!(plans::apply))
+        .routes(routes!(plans::list_revisions))
         .routes(routes!(watch::watch))
         .routes(routes!(changes::list_all))
         .routes(routes!(changes::list, changes::propose))

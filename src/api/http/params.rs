@@ -91,9 +91,11 @@ pub(super) const AUDIT_NAMESPACE: Param =
 pub(super) const AUDIT_KEY: Param =
     param("key", Kind::Text, "Filter by the key of the affected entries.");
 pub(super) const OVERRIDING_KEY: Param =
-    param("key", Kind::Text, "The key to report `overrides` for.");
+    param("key", Kind::Text, "The key to report `overrides` and approvers for.");
 pub(super) const SINCE: Param =
     param("from", Kind::Text, "The start of the time range (inclusive), in RFC 3339 format.");
+pub(super) const SINCE_POINT: Param =
+    param("since", Kind::Text, "Only list the revisions after this revision or RFC 3339 time.");
 pub(super) const UNTIL: Param =
     param("to", Kind::Text, "The end of the time range (exclusive), in RFC 3339 format.");
 pub(super) const ORDER: Param =
@@ -363,6 +365,14 @@ impl<A: ParameterSet> Query<A> {
             max_staleness_ms: self.number(MAX_STALENESS)?,
         })
     }
+}
+
+/// Parses an RFC 3339 timestamp as milliseconds since the Unix epoch.
+pub(super) fn parse_time(field: &'static str, text: &str) -> Result<u64> {
+    let time = text.parse::<jiff::Timestamp>().map_err(|_| {
+        ServiceError::invalid(field, "must be an RFC 3339 timestamp, such as 2026-01-31T12:00:00Z")
+    })?;
+    Ok(u64::try_from(time.as_millisecond()).unwrap_or_default())
 }
 
 fn unknown<A: ParameterSet>(name: &str) -> ServiceError {

@@ -6,9 +6,10 @@ use axum::response::Response;
 use http::StatusCode;
 use llm_config_api_types::{RolloutResult, RolloutView, present};
 use llm_config_domain::Details;
-use llm_config_service::error::ServiceError;
+use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{
-    ListRolloutsRequest, RolloutAction, RolloutAnswer, StartRolloutRequest, UpdateRolloutRequest,
+    ListRolloutsRequest, RolloutAction, RolloutAnswer, StartRolloutRequest, Target,
+    UpdateRolloutRequest,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -60,6 +61,32 @@ pub(super) struct StartRolloutBody<'a> {
     propose: Option<String>,
 }
 
+impl StartRolloutBody<'_> {
+    pub(super) fn request<const MAX: usize>(
+        self,
+        target: Target,
+        idempotency_key: Option<String>,
+        body: &JsonBody<MAX>,
+    ) -> Result<StartRolloutRequest> {
+        let missing = || ServiceError::invalid("value", "is required (null is allowed)");
+        Ok(StartRolloutRequest {
+            target,
+            value: body.text(self.value.ok_or_else(missing)?),
+            steps: self.steps.unwrap_or_default(),
+            every_seconds: self.every_seconds,
+            bake_seconds: self.bake_seconds,
+            abort_on: self.abort_on.unwrap_or_default(),
+            details: Details {
+                description: self.description.unwrap_or_default(),
+                tags: self.tags.unwrap_or_default(),
+            },
+            comment: self.comment.unwrap_or_default(),
+            propose: self.propose,
+            idempotency_key,
+        })
+    }
+}
+
 /// A request to advance, pause, resume, promote or abort a rollout.
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -71,14 +98,33 @@ pub(super) struct UpdateRolloutBody {
     expected_version: Option<u64>,
     /// For `advance` only. The new percentage. Defaults to the next step.
     percent: Option<f64>,
-    /// For `advance` and `promote` only. Proceeds even if the rollout is paused or a client rejects
-    /// the candidate.
+    /// Advances or promotes a rollout even if it is paused or a client rejects the candidate. Resumes
+    /// a rollout even if the stable value has changed. Not supported by other actions.
     force: Option<bool>,
     /// The reason for this update. For `pause` and `abort`, it becomes the rollout's `reason`.
     comment: Option<String>,
     /// If set, creates a proposal with this reason instead. Requires the `read` and `propose`
     /// permissions. Not supported by `pause` and `resume`.
     propose: Option<String>,
+}
+
+impl UpdateRolloutBody {
+    pub(super) fn request(
+        self,
+        target: Target,
+        idempotency_key: Option<String>,
+    ) -> UpdateRolloutRequest {
+        UpdateRolloutRequest {
+            target,
+            id: self.id,
+            expected_version: self.expected_version,
+            percent: self.percent,
+            force: self.force.unwrap_or_default(),
+            comment: self.comment.unwrap_or_default(),
+            propose: self.propose,
+            idempotency_key,
+        }
+    }
 }
 
 /// A page of rollouts.
@@ -94,7 +140,7 @@ pub(super) struct RolloutList {
 /// List rollouts
 ///
 /// Lists the running and paused rollouts that the caller can read, sorted by namespace, key and
-/// environment.
+/// environment. An environment's list includes the rollouts that it inherits.
 #[utoipa::path(
     get, path = "/api/v1/rollouts", tag = "rollouts", operation_id = "listRollouts",
     params(ListParameters),
@@ -140,22 +186,8 @@ pub(super) async fn get(call: Call<GetParameters>) -> HandlerResult {
 )]
 pub(super) async fn start(call: Call<EnvOnly>, headers: Headers, body: JsonBody) -> HandlerResult {
     let input: StartRolloutBody<'_> = body.required()?;
-    let missing = || ServiceError::invalid("value", "is required (null is allowed)");
-    let request = StartRolloutRequest {
-        target: target(&call.path, call.query.text(ENV))?,
-        value: body.text(input.value.ok_or_else(missing)?),
-        steps: input.steps.unwrap_or_default(),
-        every_seconds: input.every_seconds,
-        bake_seconds: input.bake_seconds,
-        abort_on: input.abort_on.unwrap_or_default(),
-        details: Details {
-            description: input.description.unwrap_or_default(),
-            tags: input.tags.unwrap_or_default(),
-        },
-        comment: input.comment.unwrap_or_default(),
-        propose: input.propose,
-        idempotency_key: headers.idempotency_key()?,
-    };
+    let target = target(&call.path, call.query.text(ENV))?;
+    let request = input.request(target, headers.idempotency_key()?, &body)?;
     Ok(write_response(call.service.start_rollout(&call.context(), request).await?))
 }
 
@@ -188,7 +220,8 @@ actions! {
     /// Resume a rollout
     ///
     /// Resumes a paused rollout on top of the current stable value, and restarts the timer of the
-    /// current step. Requires the `read` and `write` permissions.
+    /// current step. Requires the `read` and `write` permissions, and `force` if the stable value
+    /// has changed since the rollout was started or last resumed.
     resume: Resume, "/api/v1/rollouts/{ns}/{key}/resume", "resumeRollout", "The rollout";
     /// Promote a rollout
     ///
@@ -208,16 +241,8 @@ async fn update(
     body: JsonBody,
 ) -> HandlerResult {
     let input: UpdateRolloutBody = body.optional()?;
-    let request = UpdateRolloutRequest {
-        target: target(&call.path, call.query.text(ENV))?,
-        id: input.id,
-        expected_version: input.expected_version,
-        percent: input.percent,
-        force: input.force.unwrap_or_default(),
-        comment: input.comment.unwrap_or_default(),
-        propose: input.propose,
-        idempotency_key: headers.idempotency_key()?,
-    };
+    let target = target(&call.path, call.query.text(ENV))?;
+    let request = input.request(target, headers.idempotency_key()?);
     Ok(write_response(call.service.update_rollout(&call.context(), action, request).await?))
 }
 

@@ -199,9 +199,18 @@ export class Client {
     return this.#writeRollout([namespace, key, "pause"], options, UPDATE_ROLLOUT);
   }
 
-  /** Resumes a paused rollout. Throws `RolloutConflict` if a client rejects the candidate. */
-  async resumeRollout(namespace: string, key: string, options: UpdateRolloutOptions = {}): Promise<RolloutResult> {
-    return this.#writeRollout([namespace, key, "resume"], options, UPDATE_ROLLOUT);
+  /**
+   * Resumes a paused rollout.
+   *
+   * Throws `RolloutConflict` if a client rejects the candidate, or if the stable value has changed
+   * and `force` is not set.
+   */
+  async resumeRollout(
+    namespace: string,
+    key: string,
+    options: UpdateRolloutOptions & ForceOption = {},
+  ): Promise<RolloutResult> {
+    return this.#writeRollout([namespace, key, "resume"], options, ["force", ...UPDATE_ROLLOUT]);
   }
 
   /**

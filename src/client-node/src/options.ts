@@ -102,7 +102,10 @@ export type ProposeOption = Optional<{
 }>;
 
 export type ForceOption = Optional<{
-  /** Proceed even if the rollout is paused or a client rejects the candidate. */
+  /**
+   * Advance or promote even if the rollout is paused or a client rejects the candidate. Resume even
+   * if the stable value has changed.
+   */
   force: boolean;
 }>;
 

@@ -66,8 +66,10 @@ export function split(items: ReadonlyMap<string, Item>, environments: readonly s
     stable.delete(name);
     const key = name.slice(PREFIX.length);
     const stableItem = items.get(key);
-    // A rollout doesn't apply if a higher-priority environment overrides the key.
-    if (stableItem && environments.indexOf(env) <= environments.indexOf(stableItem.env)) {
+    if (!stableItem) continue;
+    // A rollout doesn't apply if a higher-priority environment of its own layer overrides the key.
+    // Rollouts that a higher-priority layer overrides are not in `items`.
+    if (layer !== stableItem.layer || environments.indexOf(env) <= environments.indexOf(stableItem.env)) {
       candidates.push({ key, value: value.value, share: value.share, id: rolloutId || version, layer });
     }
   }

@@ -107,11 +107,12 @@ def split(resolved: Resolved, environments: tuple[str, ...]) -> tuple[Resolved, 
             key = name.removeprefix(PREFIX)
             if key not in resolved.values:
                 continue
-            # A rollout does not override a value from a higher-priority environment.
+            # A rollout does not override a value from a higher-priority environment of its own
+            # layer. Rollouts that a higher-priority layer overrides are not in `resolved`.
             distance = [environments.index(resolved.sources[entry]) for entry in (name, key)]
-            if distance[0] <= distance[1]:
+            layer = resolved.namespaces.get(name)
+            if layer != resolved.namespaces.get(key) or distance[0] <= distance[1]:
                 rollout_id = resolved.rollout_ids.get(name) or resolved.versions.get(name, 0)
-                layer = resolved.namespaces.get(name)
                 yield Candidate(key, rollout["value"], float(rollout["share"]), rollout_id, layer)
 
     stable = replace(

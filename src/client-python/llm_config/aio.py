@@ -354,10 +354,16 @@ class AsyncClient:
         *,
         env: str | None = None,
         id: int | None = None,
+        force: bool = False,
         **write: Unpack[Write],
     ) -> RolloutResult:
-        """Resumes a paused rollout. Raises `RolloutConflict` if a client rejects the candidate."""
-        return await self._write_rollout(namespace, key, "resume", env, {"id": id}, write)
+        """Resumes a paused rollout.
+
+        Raises `RolloutConflict` if a client rejects the candidate, or if the stable value has
+        changed and `force` is not set.
+        """
+        document = {"id": id, "force": force or None}
+        return await self._write_rollout(namespace, key, "resume", env, document, write)
 
     async def promote_rollout(
         self,

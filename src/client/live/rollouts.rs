@@ -71,9 +71,10 @@ impl Candidate {
         let index = position(values, key)?;
         let rollout = Rollout::read(&entry.value)?;
         let environment: Environment = resolved.environment.parse().unwrap_or_default();
-        // A rollout doesn't apply if a more specific environment overrides its entry.
-        let is_overridden =
-            environment.distance(&values[index].source) < environment.distance(&entry.source);
+        // A rollout doesn't apply if a more specific environment of its own layer overrides its
+        // entry. Rollouts that a higher-priority layer overrides are not in `resolved`.
+        let is_overridden = values[index].namespace == entry.namespace
+            && environment.distance(&values[index].source) < environment.distance(&entry.source);
         (!values[index].secret && !is_overridden).then(|| Self {
             index,
             value: entry.value.slice_ref(rollout.value.get().as_bytes()),
@@ -379,4 +380,28 @@ fn variant(stable: &ResolvedValue, candidate: Option<&Candidate>) -> Option<Stri
     };
     let colon = if layer.is_empty() { "" } else { ":" };
     (version > 0).then(|| format!("{layer}{colon}{source}@{version}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::v1::ResolveResponse;
+
+    #[test]
+    fn environment_overrides_a_rollout_only_within_its_layer() {
+        let value = |layer: &str, source: &str, key: &str, json: &'static str| ResolvedValue {
+            namespace: layer.into(),
+            source: source.into(),
+            key: key.into(),
+            value: json.into(),
+            ..Default::default()
+        };
+        let resolved = ResolveResponse { environment: "production".into(), ..Default::default() };
+        let resolved = Values::from(resolved);
+        let rollout = value("acme", "base", "rollout/k", r#"{"value":2,"from":1,"share":100}"#);
+        for (layer, applies) in [("acme", false), ("shop", true)] {
+            let stable = [Arc::new(value(layer, "production", "k", "1"))];
+            assert_eq!(Candidate::of(&rollout, &stable, &resolved).is_some(), applies, "{layer}");
+        }
+    }
 }

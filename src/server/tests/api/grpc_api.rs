@@ -8,13 +8,14 @@ use tonic::Request;
 use crate::support::grpc::*;
 use crate::support::*;
 
-const SERVICES: [&str; 13] = [
+const SERVICES: [&str; 14] = [
     "llmconfig.v1.BackupService",
     "llmconfig.v1.ChangeService",
     "llmconfig.v1.ClientService",
     "llmconfig.v1.ClusterService",
     "llmconfig.v1.ConfigService",
     "llmconfig.v1.IdentityService",
+    "llmconfig.v1.PlanService",
     "llmconfig.v1.PolicyService",
     "llmconfig.v1.RolloutService",
     "llmconfig.v1.SchemaService",
@@ -292,4 +293,33 @@ async fn stopped_node_releases_ports_and_data_dir() {
     node.stop().await;
     let entry = ok(node.start().await.get(get("k"))).await.entry.unwrap();
     assert_eq!(&entry.value[..], b"1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plans_applies_and_lists_a_revert() {
+    use v1::plan_request::{Intent, RevertTo};
+    let (node, mut config) = ListeningNode::connect().await;
+    wait_until_upgraded(node.service()).await;
+    let mut plans = v1::plan_service_client::PlanServiceClient::new(channel(node.ports.grpc).await);
+    ok(config.set(set("k", "1"))).await;
+    ok(config.set(set("k", "2"))).await;
+    let first = v1::Point { at: Some(v1::point::At::Revision(1)) };
+    let revert = |point| {
+        let revert = RevertTo { namespace: "ns".into(), point, ..Default::default() };
+        message!(PlanRequest, intent: Intent::RevertTo(revert))
+    };
+    for invalid in [v1::PlanRequest::default(), revert(None)] {
+        assert_eq!(reason(&plans.get_plan(invalid).await.unwrap_err()), "INVALID_ARGUMENT");
+    }
+
+    let plan = ok(plans.get_plan(revert(Some(first)))).await;
+    let after = plan.writes[0].after.clone().unwrap();
+    assert_eq!((after.value, after.revision, after.updated_at), ("1".into(), 0, None));
+    let apply = |id: &str| message!(ApplyPlanRequest, plan: revert(Some(first)), fingerprint: id);
+    assert_eq!(reason(&plans.apply_plan(apply("other")).await.unwrap_err()), "VERSION_CONFLICT");
+    assert_eq!(ok(plans.apply_plan(apply(&plan.fingerprint))).await.revision, 3);
+
+    let request = message!(ListRevisionsRequest, namespace: "ns", since: first);
+    let items = ok(plans.list_revisions(request)).await.items;
+    assert_eq!(items.iter().map(|item| item.revision).collect::<Vec<_>>(), [3, 2]);
 }

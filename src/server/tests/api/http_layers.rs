@@ -42,6 +42,13 @@ async fn higher_layer_overrides_values_and_rollouts() {
     assert_eq!(variants().await, "shop:rollout@1");
     let single_layer = node.get_as(ROOT, "/api/v1/resolve/shop").await.expect(200);
     assert!(single_layer.get("namespaces").is_none(), "{single_layer}");
+
+    // The layer takes priority over the environment.
+    put(&node, "acme/model", json!({"value": "large"})).await;
+    let start = json!({"value": "own", "steps": [100]});
+    node.post_as(ROOT, "/api/v1/rollouts/acme/model/start", &start).await.expect(200);
+    node.delete_as(ROOT, "/api/v1/configs/acme/model").await.expect(204);
+    assert_eq!(variants().await, "acme:rollout@1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

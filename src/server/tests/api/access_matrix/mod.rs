@@ -65,6 +65,11 @@ POST /api/v1/txn get <- {"success": [{"op": "get", "namespace": "{ns}", "key": "
 POST /api/v1/txn set <- {"success": [{"op": "set", "namespace": "{ns}", "key": "matrix", "env": "{env}", "value": 1}]}
 POST /api/v1/txn compare <- {"compare": [{"namespace": "{ns}", "key": "matrix", "env": "{env}", "version": 9999}]}
 POST /api/v1/txn delete in the branch not taken <- {"failure": [{"op": "delete", "namespace": "{ns}", "key": "matrix", "env": "{env}"}]}
+POST /api/v1/plan write <- {"write": {"operations": [{"op": "set", "namespace": "{ns}", "key": "planned", "env": "{env}", "value": 1}]}}
+POST /api/v1/plan promote <- {"promote": {"namespace": "{ns}", "from": "{env}", "to": "base"}}
+POST /api/v1/plan revert_to <- {"revert_to": {"namespace": "{ns}", "env": "{env}", "revision": 3}}
+POST /api/v1/plan/apply <- {"plan": {"write": {"operations": [{"op": "set", "namespace": "{ns}", "key": "planned", "env": "{env}", "value": 1}]}}}
+GET /api/v1/revisions/{ns} ?env={env}&limit=1
 GET /api/v1/rollouts
 GET /api/v1/rollouts ?namespace={ns}&env={env}
 GET /api/v1/rollouts/{ns}/{key} ?env={env}
@@ -196,6 +201,9 @@ fn grpc_probes() -> Vec<Probe> {
         "ConfigService/Export": ExportRequest(namespace: ns, environment: env);
         "ConfigService/Watch": WatchRequest(namespace: ns, environment: env);
         "SearchService/Search": SearchRequest(query: KEY);
+        "PlanService/GetPlan": PlanRequest(intent: write(ns, env));
+        "PlanService/ApplyPlan": ApplyPlanRequest(plan: message!(PlanRequest, intent: write(ns, env)));
+        "PlanService/ListRevisions": ListRevisionsRequest(namespace: ns, environment: env, limit: 1_u32);
         "RolloutService/ListRollouts": ListRolloutsRequest(namespace: ns, environment: env);
         "RolloutService/GetRollout": GetRolloutRequest(namespace: ns, environment: env, key: KEY);
         "RolloutService/StartRollout":
@@ -284,6 +292,14 @@ fn grpc_probes() -> Vec<Probe> {
 fn get(namespace: &str, environment: &str) -> v1::TxnOp {
     let (namespace, environment) = (namespace.into(), environment.into());
     op(v1::txn_op::Op::Get(v1::txn_op::Get { namespace, key: KEY.into(), environment }))
+}
+
+fn write(namespace: &str, environment: &str) -> v1::plan_request::Intent {
+    let (namespace, environment) = (namespace.into(), environment.into());
+    let (key, value) = ("planned".into(), "1".into());
+    let set = v1::txn_op::Set { namespace, environment, key, value, ..Default::default() };
+    let operations = vec![op(v1::txn_op::Op::Set(set))];
+    v1::plan_request::Intent::Write(v1::plan_request::Write { operations, ..Default::default() })
 }
 
 fn absent() -> v1::TxnOp {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
-use prost_types::{DescriptorProto, FileDescriptorSet};
+use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 use serde_json::Value;
 
 use crate::http_openapi::{document, operations};
@@ -26,13 +26,21 @@ fn rpcs() -> BTreeMap<String, Fields> {
     rpcs
 }
 
-/// Flattens nested messages such as `ReadOptions`, as the HTTP API does.
+/// Flattens nested messages such as `ReadOptions`, as the HTTP API does. Alternatives keep their
+/// names, and so does a message that has them.
 fn message_fields(messages: &[&DescriptorProto], name: &str) -> Option<Fields> {
-    let name = name.strip_prefix(".llmconfig.v1.")?;
-    let fields = messages.iter().find(|message| message.name() == name)?.field.iter();
-    let names = fields.flat_map(|field| {
+    let fields_of = |name: &str| {
+        let name = name.strip_prefix(".llmconfig.v1.")?;
+        Some(messages.iter().find(|message| message.name() == name)?.field.iter())
+    };
+    let is_alternative =
+        |field: &FieldDescriptorProto| field.oneof_index.is_some() && !field.proto3_optional();
+    let names = fields_of(name)?.flat_map(|field| {
         let is_list = field.label() == prost_types::field_descriptor_proto::Label::Repeated;
-        let nested = message_fields(messages, field.type_name()).filter(|_| !is_list);
+        let is_named = is_list
+            || is_alternative(field)
+            || fields_of(field.type_name()).is_some_and(|mut inner| inner.any(is_alternative));
+        let nested = message_fields(messages, field.type_name()).filter(|_| !is_named);
         nested.unwrap_or_else(|| [field.name().to_owned()].into())
     });
     Some(names.collect())

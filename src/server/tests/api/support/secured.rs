@@ -32,6 +32,18 @@ pub async fn secured_with(configure: impl FnOnce(&mut Options)) -> SingleNode {
     node
 }
 
+/// Like [`secured`], but on the data of an earlier release, so that the upgrade is not finalized.
+pub async fn unfinalized() -> SingleNode {
+    let (dir, mut copy) = (tempfile::tempdir().unwrap(), std::process::Command::new("cp"));
+    copy.args(["-R", concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/0.1.0/data")]);
+    assert!(copy.arg(dir.path().join("node-1")).status().unwrap().success());
+    let node = single_node_in(dir, secure).await;
+    let format = || query::meta(&node.service.replica().view()).unwrap().active_format;
+    wait_until("format 6", async || node.service.ready() && format() == 6).await;
+    node.service.replica().linearizable(node.service.deadline(None)).await.unwrap();
+    node
+}
+
 /// Starts a three-node cluster that accepts the [`ROOT`] token.
 pub async fn secured_cluster() -> Cluster {
     secured_cluster_with(|_| ()).await

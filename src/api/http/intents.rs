@@ -1,0 +1,236 @@
+//! The request body that describes the change to plan.
+
+use llm_config_api_types::{CompareBody, JsonObject, OpBody};
+use llm_config_domain::effects::Point;
+use llm_config_service::error::{Result, ServiceError};
+use llm_config_service::{ImportScope, Intent, Promotion, RolloutAction};
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::body::{JsonBody, TXN_BODY_BYTES_MAX};
+use super::params::parse_time;
+use super::rollouts::{StartRolloutBody, UpdateRolloutBody};
+use super::txn;
+use crate::convert::target;
+
+pub(super) type Body = JsonBody<TXN_BODY_BYTES_MAX>;
+
+/// The change to plan. Set exactly one field.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PlanBody<'a> {
+    #[serde(borrow)]
+    #[schema(value_type = Option<WriteIntent>)]
+    write: Option<JsonObject<WriteIntent<'a>>>,
+    #[schema(value_type = Option<RollbackIntent>)]
+    rollback: Option<JsonObject<RollbackIntent>>,
+    #[schema(value_type = Option<PromoteIntent>)]
+    promote: Option<JsonObject<PromoteIntent>>,
+    #[schema(value_type = Option<RevertIntent>)]
+    revert: Option<JsonObject<RevertIntent>>,
+    #[schema(value_type = Option<RevertToIntent>)]
+    revert_to: Option<JsonObject<RevertToIntent>>,
+    #[schema(value_type = Option<ProposalIntent>)]
+    proposal: Option<JsonObject<ProposalIntent>>,
+    /// Shows what a revision did.
+    revision: Option<u64>,
+    #[serde(borrow)]
+    #[schema(value_type = Option<StartRolloutIntent>)]
+    start_rollout: Option<JsonObject<StartRolloutIntent<'a>>>,
+    #[schema(value_type = Option<UpdateRolloutIntent>)]
+    update_rollout: Option<JsonObject<UpdateRolloutIntent>>,
+}
+
+/// Sets and deletes entries.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct WriteIntent<'a> {
+    #[serde(borrow, default)]
+    #[schema(value_type = Vec<OpBody>)]
+    operations: Vec<JsonObject<OpBody<'a>>>,
+    #[serde(default)]
+    #[schema(value_type = Vec<CompareBody>)]
+    compare: Vec<JsonObject<CompareBody>>,
+    /// Set if the operations import a file. They can then be empty.
+    #[schema(value_type = Option<ImportScopeBody>)]
+    import_scope: Option<JsonObject<ImportScopeBody>>,
+}
+
+/// A proposed import withdraws its author's earlier proposed imports whose scopes overlap its own.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ImportScopeBody {
+    namespace: String,
+    /// The environment. Defaults to `base`.
+    #[serde(default)]
+    env: String,
+    /// All keys in the file, including the unchanged ones.
+    #[serde(default)]
+    keys: Vec<String>,
+    /// The prefixes of the keys that the import deletes if the file doesn't have them.
+    #[serde(default)]
+    replaced_prefixes: Vec<String>,
+}
+
+/// Restores a version of an entry, and aborts the rollouts that would hide it.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RollbackIntent {
+    namespace: String,
+    key: String,
+    /// The environment. Defaults to `base`.
+    #[serde(default)]
+    env: String,
+    version: u64,
+    expected_version: Option<u64>,
+}
+
+/// Makes `to` serve the stable values of `from`, with their descriptions and tags. Secrets are
+/// skipped. Each entry in `to` that is overwritten or deleted is a conflict.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct PromoteIntent {
+    namespace: String,
+    from: String,
+    to: String,
+    /// Defaults to all keys that start with `prefix`.
+    #[serde(default)]
+    keys: Vec<String>,
+    #[serde(default)]
+    prefix: String,
+    /// Also deletes the entries that have no value in `from`.
+    #[serde(default)]
+    prune: bool,
+}
+
+/// Undoes one revision. Each entry that was changed again later is a conflict.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RevertIntent {
+    revision: u64,
+}
+
+/// Makes an environment serve what it served right after `revision`, or at `time`. Writes only to
+/// that environment. Each key that can't be restored this way is a conflict.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RevertToIntent {
+    namespace: String,
+    /// The environment. Defaults to `base`.
+    #[serde(default)]
+    env: String,
+    revision: Option<u64>,
+    /// An RFC 3339 timestamp.
+    time: Option<String>,
+}
+
+/// Shows what a proposal does, or did.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ProposalIntent {
+    /// Use `*` to find the proposal by its ID alone.
+    namespace: String,
+    /// The environment. Defaults to `base`.
+    #[serde(default)]
+    env: String,
+    id: String,
+}
+
+/// Shows what starting a rollout would do.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct StartRolloutIntent<'a> {
+    namespace: String,
+    key: String,
+    /// The environment. Defaults to `base`.
+    #[serde(default)]
+    env: String,
+    #[serde(borrow)]
+    #[schema(value_type = StartRolloutBody)]
+    request: JsonObject<StartRolloutBody<'a>>,
+}
+
+/// Shows what updating a rollout would do.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct UpdateRolloutIntent {
+    namespace: String,
+    key: String,
+    /// The environment. Defaults to `base`.
+    #[serde(default)]
+    env: String,
+    /// One of `advance`, `pause`, `resume`, `promote` or `abort`.
+    action: String,
+    #[schema(value_type = Option<UpdateRolloutBody>)]
+    request: Option<JsonObject<UpdateRolloutBody>>,
+}
+
+impl PlanBody<'_> {
+    pub(super) fn intent(self, body: &Body) -> Result<Intent> {
+        let intents = [
+            self.write.map(|JsonObject(write)| write.intent(body)),
+            self.rollback.map(|JsonObject(rollback)| {
+                let RollbackIntent { namespace, key, env, version, expected_version } = rollback;
+                let target = target(namespace, key, env);
+                Ok(Intent::Rollback { target, version, expected_version })
+            }),
+            self.promote.map(|JsonObject(promote)| {
+                let PromoteIntent { namespace, from, to, keys, prefix, prune } = promote;
+                Ok(Intent::Promote(Promotion { namespace, from, to, keys, prefix, prune }))
+            }),
+            self.revert.map(|JsonObject(revert)| Ok(Intent::Revert(revert.revision))),
+            self.revert_to.map(|JsonObject(revert)| revert.intent()),
+            self.proposal.map(|JsonObject(ProposalIntent { namespace, env, id })| {
+                Ok(Intent::Proposal(target(namespace, id, env)))
+            }),
+            self.revision.map(|revision| Ok(Intent::Revision(revision))),
+            self.start_rollout.map(|JsonObject(start)| {
+                let target = target(start.namespace, start.key, start.env);
+                start.request.0.request(target, None, body).map(Intent::StartRollout)
+            }),
+            self.update_rollout.map(|JsonObject(update)| {
+                let input = update.request.map(|JsonObject(input)| input).unwrap_or_default();
+                let request = input.request(target(update.namespace, update.key, update.env), None);
+                Ok(Intent::UpdateRollout(RolloutAction::parse(&update.action)?, request))
+            }),
+        ];
+        let mut intents = intents.into_iter().flatten();
+        match (intents.next(), intents.next()) {
+            (Some(intent), None) => intent,
+            _ => Err(ServiceError::invalid(
+                "plan",
+                "must have exactly one of: write, rollback, promote, revert, revert_to, proposal, \
+                 revision, start_rollout, update_rollout",
+            )),
+        }
+    }
+}
+
+impl WriteIntent<'_> {
+    fn intent(self, body: &Body) -> Result<Intent> {
+        Ok(Intent::Write {
+            operations: txn::ops("write.operations", self.operations, body)?,
+            compare: self.compare.into_iter().map(txn::compare).collect(),
+            import_scope: self.import_scope.map(|JsonObject(scope)| {
+                let ImportScopeBody { namespace, env, keys, replaced_prefixes } = scope;
+                ImportScope { namespace, environment: env, keys, replaced_prefixes }
+            }),
+        })
+    }
+}
+
+impl RevertToIntent {
+    fn intent(self) -> Result<Intent> {
+        let point = match (self.revision, self.time) {
+            (Some(revision), None) => Point::Revision(revision),
+            (None, Some(time)) => Point::Time(parse_time("revert_to.time", &time)?),
+            _ => {
+                return Err(ServiceError::invalid(
+                    "revert_to",
+                    "must have either revision or time",
+                ));
+            }
+        };
+        Ok(Intent::RevertTo { namespace: self.namespace, environment: self.env, point })
+    }
+}

@@ -1,0 +1,20 @@
+//! Plans, which show what applications would receive after a change.
+
+use crate::client::{Client, Effect};
+use crate::error::Error;
+use crate::newer_calls::newer_calls;
+use crate::services::plans;
+use crate::v1;
+
+impl Client {
+    newer_calls! {
+        plans, "plans";
+        /// Computes the effects of a change without applying it.
+        read(Effect::Read) get_plan(PlanRequest) -> Plan;
+        /// Applies a plan in one transaction, or submits it as one proposal. Fails with
+        /// `VERSION_CONFLICT` if the plan no longer matches [`v1::ApplyPlanRequest::fingerprint`].
+        write() apply_plan(ApplyPlanRequest) -> ApplyPlanResponse;
+        /// Fetches a page of the revisions that changed what an environment serves, newest first.
+        read(Effect::Read) list_revisions(ListRevisionsRequest) -> ListRevisionsResponse;
+    }
+}

@@ -1,0 +1,200 @@
+//! Tests plans and the guards that follow their effects, in the namespace `team`.
+
+mod guards;
+mod revert;
+
+use crate::support::*;
+
+/// One caller of a node.
+struct User<'a>(&'a Api, String);
+
+fn admin(node: &Api) -> User<'_> {
+    User(node, ROOT.into())
+}
+
+async fn finalized() -> SingleNode {
+    let node = secured().await;
+    node.wait_until_upgraded().await;
+    node
+}
+
+impl<'a> User<'a> {
+    /// Creates a token. `actions` and `environments` are separated by spaces.
+    async fn new(node: &'a Api, name: &str, actions: &str, environments: &str) -> Self {
+        let role = json!({"grants": [{"actions": Vec::from_iter(actions.split(' '))}]});
+        assert!(
+            node.put_as(ROOT, &format!("/api/v1/auth/roles/{name}"), &role)
+                .await
+                .status
+                .is_success()
+        );
+        let scope = json!({"environments": Vec::from_iter(environments.split(' '))});
+        let token = node.make_token(name, scope).await.1;
+        node.wait_until_token_accepted(&token).await;
+        Self(node, token)
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        self.0.get_as(&self.1, &format!("/api/v1/{path}")).await.expect(200)
+    }
+
+    async fn post(&self, path: &str, body: Value) -> TestResponse {
+        self.0.post_as(&self.1, &format!("/api/v1/{path}"), &body).await
+    }
+
+    async fn put(&self, key: &str, env: &str, body: Value) -> TestResponse {
+        self.0.put_as(&self.1, &format!("/api/v1/configs/team/{key}?env={env}"), &body).await
+    }
+
+    /// Writes the values in one transaction, and returns its revision. `null` deletes an entry.
+    async fn write(&self, env: &str, values: Value) -> Value {
+        self.post("txn", json!({"success": operations(env, &values)})).await.expect(200)["revision"]
+            .take()
+    }
+
+    async fn start(&self, key: &str, env: &str) {
+        let body = json!({"value": "bad", "steps": [100], "abort_on": [{"alertname": "Errors"}]});
+        assert!(
+            self.post(&format!("rollouts/team/{key}/start?env={env}"), body)
+                .await
+                .status
+                .is_success()
+        );
+    }
+
+    async fn protect(&self, env: &str) {
+        self.0
+            .put_as(&self.1, &format!("/api/v1/policies/team?env={env}"), &json!({}))
+            .await
+            .expect(200);
+    }
+
+    async fn served(&self, env: &str) -> Value {
+        self.get(&format!("resolve/team?env={env}&reveal=true")).await["values"].take()
+    }
+
+    async fn plan(&self, intent: &Value) -> Value {
+        self.post("plan", intent.clone()).await.expect(200)
+    }
+
+    async fn apply(&self, intent: &Value, options: Value) -> TestResponse {
+        self.post("plan/apply", merged(json!({"plan": intent}), &options)).await
+    }
+
+    async fn propose(&self, intent: &Value) -> Value {
+        self.apply(intent, json!({"propose": "why"})).await.expect(200)["proposal"]["id"].take()
+    }
+
+    async fn decide(&self, id: &Value, decision: &str) -> TestResponse {
+        self.post(&format!("changes/*/{}", id.as_str().unwrap()), json!({"decision": decision}))
+            .await
+    }
+}
+
+fn operations(env: &str, values: &Value) -> Value {
+    let operation = |(key, value): (&String, &Value)| match value {
+        Value::Null => json!({"op": "delete", "namespace": "team", "env": env, "key": key}),
+        _ => json!({"op": "set", "namespace": "team", "env": env, "key": key, "value": value}),
+    };
+    values.as_object().unwrap().iter().map(operation).collect()
+}
+
+fn write(env: &str, values: Value) -> Value {
+    json!({"write": {"operations": operations(env, &values)}})
+}
+
+fn secret(value: &str) -> Value {
+    json!({"value": value, "secret": true})
+}
+
+/// Returns the keys of a plan's notices of one kind.
+fn notices(plan: &Value, kind: &str) -> Value {
+    let all = plan["notices"].as_array().unwrap().iter();
+    all.filter(|notice| notice["kind"] == kind).map(|notice| notice["key"].clone()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plan_shows_only_what_the_caller_can_read() {
+    let node = finalized().await;
+    let root = admin(&node);
+    root.write("base", json!({"k": 1})).await;
+    root.write("development", json!({"k": 2})).await;
+    root.start("k", "production").await;
+    root.protect("production").await;
+    let intent = write("base", json!({"k": 3}));
+
+    let plan = root.plan(&intent).await;
+    assert_eq!(
+        column(&plan["effects"], "environments"),
+        [json!(["base", "staging"]), json!(["production", "edge"])]
+    );
+    assert_eq!(plan["effects"][1]["protected_environments"], json!(["production", "edge"]));
+    assert_eq!((&plan["needs_approval"], notices(&plan, "warning")), (&json!(true), json!(["k"])));
+
+    let plan = User::new(&node, "tester", "read", "staging").await.plan(&intent).await;
+    assert_eq!(column(&plan["effects"], "environments"), [json!(["base", "staging"])]);
+    assert_eq!(plan["notices"], json!([]));
+    assert_contains(plan["missing_permission"].as_str().unwrap(), "write");
+    let plan = User::new(&node, "blind", "write", "base").await.plan(&intent).await;
+    assert_eq!([&plan["writes"], &plan["effects"]], [&json!([]); 2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apply_fails_if_the_plan_changed_and_replays_a_retry() {
+    let node = finalized().await;
+    let (root, intent) = (admin(&node), write("production", json!({"k": null})));
+    root.write("production", json!({"k": 1})).await;
+    let seen = json!({"fingerprint": root.plan(&intent).await["fingerprint"]});
+    root.write("base", json!({"k": 999})).await;
+    root.apply(&intent, seen).await.problem(409, "VERSION_CONFLICT");
+
+    let body = json!({"plan": intent, "fingerprint": root.plan(&intent).await["fingerprint"]});
+    root.write("production", json!({"unrelated": 1})).await;
+    let send = async || {
+        node.call_idempotent(Method::POST, "/api/v1/plan/apply", "once", &body).await.expect(200)
+    };
+    let (first, retry) = (send().await, send().await);
+    assert_eq!(
+        (&first["revision"], &first["plan"]["writes"]),
+        (&retry["revision"], &retry["plan"]["writes"])
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promotion_ships_inherited_values_but_no_secrets() {
+    let node = finalized().await;
+    let root = admin(&node);
+    root.write("base", json!({"model": "new", "same": 1})).await;
+    root.write("staging", json!({"key": "placeholder"})).await;
+    root.put("added", "staging", json!({"value": 1, "tags": ["t"]})).await.expect(201);
+    root.write("production", json!({"model": "old", "extra": 1})).await;
+    root.put("key", "production", secret("live")).await.expect(201);
+    let promote = |prune| json!({"promote": {"namespace": "team", "from": "staging", "to": "production", "prune": prune}});
+
+    assert_eq!(notices(&root.plan(&promote(false)).await, "skipped"), json!(["extra", "key"]));
+    assert_eq!(notices(&root.plan(&promote(true)).await, "conflict"), json!(["extra", "model"]));
+    root.apply(&promote(true), json!({})).await.problem(409, "VERSION_CONFLICT");
+    root.apply(&promote(true), json!({"force": true})).await.expect(200);
+    assert_eq!(
+        root.served("production").await,
+        json!({"added": 1, "key": "live", "model": "new", "same": 1})
+    );
+    assert_eq!(root.get("configs/team/added?env=production").await["tags"], json!(["t"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn import_supersedes_only_its_authors_overlapping_imports() {
+    let node = finalized().await;
+    let (root, ci) = (admin(&node), User::new(&node, "ci", "read propose", "base").await);
+    let import = |values: Value, keys: Value| json!({"write": {"operations": operations("base", &values), "import_scope": {"namespace": "team", "keys": keys}}});
+    let added = import(json!({"new": 1}), json!(["limit", "new"]));
+    let reverted = ci.propose(&added).await;
+    assert_eq!(ci.propose(&added).await, reverted);
+    root.propose(&added).await;
+    ci.propose(&import(json!({"other": 1}), json!(["other"]))).await;
+    ci.propose(&write("base", json!({"limit": 1}))).await;
+
+    let result = ci.apply(&import(json!({}), json!(["limit"])), json!({"propose": "sync"})).await;
+    assert_eq!(result.expect(200)["plan"]["supersedes"], json!([reverted]));
+    assert_eq!(column(&root.get("changes/team").await["items"], "id").len(), 3);
+}

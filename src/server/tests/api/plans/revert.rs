@@ -1,0 +1,95 @@
+//! Tests reverts and the history of an environment.
+
+use super::*;
+
+fn revert(revision: &Value) -> Value {
+    json!({"revert": {"revision": revision}})
+}
+
+fn revert_to(revision: &Value) -> Value {
+    json!({"revert_to": {"namespace": "team", "env": "production", "revision": revision}})
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revert_undoes_a_revision_but_no_later_edit() {
+    let node = finalized().await;
+    let (root, on_call) =
+        (admin(&node), User::new(&node, "on-call", "read rollback delete", "base").await);
+    root.put("key", "base", secret("first")).await.expect(201);
+    root.write("base", json!({"changed": 1, "deleted": 1})).await;
+    let before = root.served("base").await;
+    let bad =
+        root.write("base", json!({"added": 2, "changed": 2, "deleted": null, "key": "x"})).await;
+    let later = root.write("base", json!({"changed": 3})).await;
+
+    let problem = on_call.apply(&revert(&bad), json!({})).await.problem(409, "VERSION_CONFLICT");
+    assert_contains(detail(&problem), "changed: also undoes a later edit");
+    on_call.apply(&revert(&later), json!({})).await.expect(200);
+    assert!(
+        !on_call.apply(&revert(&bad), json!({})).await.expect(200).to_string().contains("first")
+    );
+    assert_eq!(root.served("base").await, before);
+    assert_eq!(column(&root.get("audit?type=config.rollback").await["items"], "actor").len(), 2);
+
+    let hidden = root.write("production", json!({"changed": 4})).await;
+    on_call.post("plan", revert(&hidden)).await.expect(403);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revert_to_a_point_changes_only_that_environment() {
+    let node = finalized().await;
+    let root = admin(&node);
+    let point = root.write("base", json!({"a": 1, "b": 1, "c": 1})).await;
+    root.write("base", json!({"a": 2, "new": 2})).await;
+    root.write("production", json!({"b": 2})).await;
+    root.start("c", "production").await;
+    let staging = root.served("staging").await;
+
+    assert_eq!(notices(&root.plan(&revert_to(&point)).await, "conflict"), json!(["new"]));
+    root.apply(&revert_to(&point), json!({"force": true})).await.expect(200);
+    assert_eq!(root.served("production").await, json!({"a": 1, "b": 1, "c": 1, "new": 2}));
+    assert_eq!(root.served("staging").await, staging);
+    root.post("plan", revert_to(&json!(999))).await.problem(400, "INVALID_ARGUMENT");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revert_fails_without_the_history() {
+    for later in [[json!(2), json!(3)], [json!(2), Value::Null]] {
+        let node = secured_with(|options| options.history_limit = 2).await;
+        node.wait_until_upgraded().await;
+        let root = admin(&node);
+        let point = root.write("base", json!({"k": 1})).await;
+        for value in later {
+            root.write("base", json!({"k": value})).await;
+        }
+        let last = root.write("base", json!({"other": 1})).await;
+        root.post("admin/compact", json!({"revision": last})).await.expect(200);
+        let problem = root.apply(&revert_to(&point), json!({"force": true})).await.expect(404);
+        assert_contains(detail(&problem), "doesn't reach back that far");
+        root.post("plan", revert(&point)).await.problem(410, "REVISION_COMPACTED");
+        assert_eq!(root.get("revisions/team").await["incomplete"], true);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn history_lists_what_the_environment_served() {
+    let node = finalized().await;
+    let (root, reader) = (admin(&node), User::new(&node, "reader", "read", "production").await);
+    let since = root.write("base", json!({"k": 100})).await;
+    let inherited = root.write("base", json!({"k": 0})).await;
+    let own = root.write("production", json!({"k": 1})).await;
+    root.write("base", json!({"k": 2})).await;
+    root.write("staging", json!({"k": 3})).await;
+
+    let path = format!("revisions/team?env=production&since={since}&limit=1");
+    let page = reader.get(&path).await;
+    assert_eq!(column(&page["items"], "revision"), [own]);
+    let page =
+        reader.get(&format!("{path}&cursor={}", page["next_cursor"].as_str().unwrap())).await;
+    assert_eq!(
+        (column(&page["items"], "revision"), &page["next_cursor"]),
+        (vec![inherited], &Value::Null)
+    );
+    let effect = &page["items"][0]["effects"][0];
+    assert_eq!([&effect["before"]["entry"]["value"], &effect["after"]["entry"]["value"]], [100, 0]);
+}
