@@ -24,7 +24,8 @@ use llm_config_service::settings::SecuritySettings;
 use links::{CLI_LOGIN, ROOT, SAMPLE_DATA, SIGN_IN, SIGN_OUT, SSO_START, STYLE, link, redirect};
 use pages::{
     access, audit, browse, changes, clients, cluster, compare, entry, environments, layers, manual,
-    namespace, overview, policy, revert, rollout_actions, rollouts, sample_data, schemas, search,
+    namespace, overview, policy, revision, rollback, rollout_actions, rollouts, sample_data,
+    schemas, search,
 };
 use session::error_page::RequestSnapshot;
 use session::{cli_login, issuer};
@@ -53,7 +54,8 @@ fn routes() -> Router<Service> {
         .route("/console/authorize", get(cli_login::confirm).post(cli_login::authorize))
         .route(SIGN_OUT, post(session::sign_out))
         .route("/console/namespaces", get(browse::namespaces))
-        .route("/console/revision", get(overview::revision))
+        .route("/console/revision", get(revision::show))
+        .route("/console/revert", get(revision::confirm_revert).post(revision::revert))
         .route("/console/manual", get(manual::index))
         .route("/console/manual/", get(manual::index))
         .route("/console/manual/{*page}", get(manual::show))
@@ -61,7 +63,8 @@ fn routes() -> Router<Service> {
         .route("/console/new", get(editor::new))
         .route("/console/ns/{ns}", get(namespace::show))
         .route("/console/layers", get(layers::show))
-        .route("/console/compare/{ns}", get(environments::show).post(environments::promote))
+        .route("/console/compare/{ns}", get(environments::show).post(environments::promote_pinned))
+        .route("/console/promote/{ns}", get(environments::confirm).post(environments::promote))
         .route("/console/changes", get(changes::all))
         .route("/console/change/{ns}/{id}", get(changes::show).post(changes::decide))
         .route("/console/policy/{ns}", get(policy::show).post(policy::save))
@@ -70,9 +73,9 @@ fn routes() -> Router<Service> {
         .route("/console/rollout/{ns}/{key}", get(rollouts::show).post(rollout_actions::act))
         .route("/console/e/{ns}/{key}", get(entry::show).post(entry::reveal))
         .route("/console/schema/{ns}/{key}", get(entry::schema))
-        .route("/console/difference/{ns}/{key}", get(compare::show).post(revert::roll_back))
-        .route("/console/rollback/{ns}/{key}", get(revert::confirm_rollback))
-        .route("/console/delete/{ns}/{key}", get(revert::confirm_delete).post(revert::delete))
+        .route("/console/difference/{ns}/{key}", get(compare::show).post(rollback::apply))
+        .route("/console/rollback/{ns}/{key}", get(rollback::confirm))
+        .route("/console/delete/{ns}/{key}", get(rollback::confirm_delete).post(rollback::delete))
         .route("/console/edit/{ns}/{key}", get(editor::open).post(editor::act))
         .route("/console/clients", get(clients::show))
         .route("/console/cluster", get(cluster::show))

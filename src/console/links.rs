@@ -91,6 +91,10 @@ pub(crate) fn revision_link(revision: u64) -> String {
     link(&["revision"], &[("revision", &revision.to_string())])
 }
 
+pub(crate) fn revert_link(revision: u64) -> String {
+    link(&["revert"], &[("revision", &revision.to_string())])
+}
+
 pub(crate) fn policy_link(namespace: &Namespace, environment: Environment) -> String {
     link(&["policy", namespace.as_str()], &[("env", environment.as_str())])
 }

@@ -15,6 +15,8 @@ use llm_config_service::auth::access::Caller;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{Context, GetRequest, PageOptions, Service, Target, environment};
 
+use crate::prefix;
+
 /// Maximum number of fields in a form or query string. Legitimate forms stay far below this.
 pub(crate) const FIELDS_MAX: usize = 10_000;
 
@@ -49,6 +51,13 @@ impl ConsoleCall {
         let reason = self.form.text("bypass").trim();
         let clearance = (!reason.is_empty()).then(|| Clearance::Bypass(reason.to_owned()));
         Context { clearance, ..self.service.context(self.caller.clone(), None) }
+    }
+
+    /// Returns the page's own URL with one query parameter replaced.
+    pub(crate) fn url_with(&self, name: &str, value: &str) -> String {
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        query.extend_pairs(self.query.pairs().filter(|(other, _)| *other != name));
+        format!("{}?{}", prefix::add(self.uri.path()), query.append_pair(name, value).finish())
     }
 
     /// Returns a decoded path segment, such as the namespace in `/console/e/{ns}/{key}`.

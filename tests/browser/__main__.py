@@ -44,6 +44,7 @@ def main(chromium_path: str, firefox_path: str, glewlwyd_path: str, directory: s
             remove_clients(nodes)
             stories.handles_incident(user)
             on_call.rolls_back_rejected_entry(user)
+            on_call.reverts_import(user)
             snippets.run_all(user)
             stories.edits_and_rolls_back(user)
             stories.restores_draft_after_reload(user)

@@ -1,4 +1,4 @@
-"""An on-call engineer finds a stuck application and rolls back the entry that it rejects, in two clicks."""
+"""An on-call engineer undoes an entry that an application rejects, or a whole import, in two clicks."""
 
 from dataclasses import dataclass
 
@@ -52,3 +52,21 @@ def rolls_back_rejected_entry(user: User) -> None:
 
             until(lambda: live.value == Settings(3, "Sale"), "the application recovers")
             until(lambda: not overview_has_problem(), "the overview no longer shows the client")
+
+
+def reverts_import(user: User) -> None:
+    nodes, keys = user.nodes, [f"tenant-{number:03}" for number in range(500)]
+    for limit in (100, 0):
+        sets = [{"op": "set", "namespace": "rates", "key": key, "value": limit, "env": "production"} for key in keys]
+        revision = nodes.call("POST", "txn", {"success": sets})["revision"]
+    user.open(f"revision?revision={revision}")
+    user.expect_text("100 → 0")
+    user.inspect(user.page, "revision-import")
+    user.press("Revert")
+    user.expect_text("500 keys in production")
+    user.inspect(user.page, "revert-import")
+    user.press(f"Revert revision {revision}")
+    user.expect_text("0 → 100")
+    entries = nodes.call("GET", "configs/rates?env=production&limit=1000&consistency=linearizable")["items"]
+    assert [entry["value"] for entry in entries] == [100] * 500
+    assert len({entry["revision"] for entry in entries}) == 1

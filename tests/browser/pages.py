@@ -14,6 +14,7 @@ PAGES = [
     # Client reports expire, so this page comes early.
     ("clients", "clients", "Environment"),
     ("revision", "revision?revision=1", "1 change"),
+    ("revert", "revert?revision=1", "Revert revision 1"),
     ("namespaces", "namespaces", "shop/assistant"),
     ("entries", f"ns/{SHOP}?env=production", "Rollouts"),
     ("all-environments", f"ns/{SHOP}", "Inherited from base"),
@@ -34,6 +35,7 @@ PAGES = [
     ("difference", f"difference/{SHOP}/prompt%2Fgreet?from=1", "Preview rollback"),
     ("long-difference", f"difference/{SHOP}/prompt%2Fsupport?from=42&to=45", "unchanged lines"),
     ("environments", f"compare/{SHOP}", "Promote selected"),
+    ("promote", f"promote/{SHOP}?all=1&prune=1", "conflicts"),
     ("new", "new", "Type"),
     ("edit", f"edit/{SHOP}/prompt%2Fsupport", "Add tool"),
     ("edit-model", f"edit/{SHOP}/model%2Fchat", "Deployment 2"),

@@ -113,6 +113,10 @@ def handles_incident(user: User) -> None:
     user.press("Promote…")
     user.expect_text("Promote anyway")
     user.inspect(user.page, "rollout-confirmation")
+    for name in ("Cancel", "Resume"):
+        user.press(name)
+    expect(user.page.locator("del, ins")).to_have_text(["600", "1024"])
+    user.inspect(user.page, "rollout-resume")
     user.press("Cancel")
     user.fill("Comment", "overtaken")
     user.press("Abort")

@@ -7,7 +7,7 @@ use llm_config_domain::rollouts::rollout;
 use llm_config_domain::{Details, Entry};
 use llm_config_service::error::{Result, ServiceError, Violation};
 use llm_config_service::{
-    CompareRequest, ReadOptions, SetRequest, Target, TxnOpRequest, TxnRequest,
+    CompareRequest, Intent, ReadOptions, SetRequest, Target, TxnOpRequest, TxnRequest,
 };
 use llm_config_values::json::Tree;
 use llm_config_values::rollout::Rollout;
@@ -17,6 +17,7 @@ use maud::{Markup, html};
 use super::inputs::Subschema;
 use super::{buttons, fields, review};
 use crate::links::entry_link;
+use crate::parts::plan;
 use crate::request::{ConsoleCall, in_environment};
 use crate::ui::widgets::hidden;
 use crate::ui::{details, prompt, value};
@@ -204,6 +205,11 @@ impl Draft {
             comment: self.comment.clone(),
             ..SetRequest::default()
         }
+    }
+
+    pub(crate) fn intent(&self) -> Intent {
+        let set = SetRequest { expected_version: Some(self.version), ..self.set() };
+        plan::write(vec![TxnOpRequest::Set(set)])
     }
 
     /// Returns the version the draft is based on, if it is still stored, or the inherited entry

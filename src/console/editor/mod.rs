@@ -12,15 +12,15 @@ pub(crate) mod review;
 
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::Action;
-use llm_config_service::Target;
 use llm_config_service::error::{Result, ServiceError, Violation};
+use llm_config_service::{NoticeKind, Target};
 use llm_config_values::json::Tree;
 use maud::{Markup, html};
 
 use crate::assets::Script;
 use crate::links::{entry_link, redirect};
-use crate::parts::policy::{self, Protection};
-use crate::parts::{confirmation, history, rollouts};
+use crate::parts::plan::{self, Access};
+use crate::parts::{confirmation, history, policy};
 use crate::request::ConsoleCall;
 use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
@@ -98,7 +98,7 @@ pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
             let inferred = draft.with_inferred_variables(&call).await?;
             match review::act(&call, &inferred, action).await.map_err(|failure| failure.0) {
                 Ok(page) => return Ok(page),
-                Err(ServiceError::VersionConflict { .. }) => {
+                Err(ServiceError::VersionConflict { .. } | ServiceError::Outdated { .. }) => {
                     notice = conflict(&call, &mut draft).await?
                 }
                 Err(error) => errors = into_violations(error)?,
@@ -161,10 +161,11 @@ async fn form(
     let (target, at) = (&draft.target, draft.target.parse()?);
     let action = if draft.secret { Action::Write } else { Action::Propose };
     let can_write = call.can(action, &at.namespace, at.environment);
-    // Rotating a secret needs no approval, but a new secret can only be added with a bypass.
-    let is_new_secret =
-        draft.secret && !call.entry(target, None).await?.is_some_and(|entry| entry.is_secret());
-    let protection = if is_new_secret { Protection::of(call, &at) } else { Protection::None };
+    // The editor must also open for a draft that can't be planned. Saving it reports the error.
+    let plan = plan::preview(call, draft.intent()).await.unwrap_or_default();
+    let access = if draft.secret { Access::of(&plan) } else { Access::Direct };
+    // Other warnings wait for the review step, which a secret doesn't have.
+    let warns = draft.secret || plan.effects.iter().any(|effect| effect.before.rollout.is_some());
     let (submit_action, submit_label) =
         if draft.secret { ("save", "Save secret") } else { ("review", "Review changes") };
     let content = html! {
@@ -176,19 +177,19 @@ async fn form(
                 (Inputs::new(errors).secret(&draft.value)) (idempotency_input())
                 p { label { input type="checkbox" name="as_typed" value="1"; " Save exactly as typed" } }
                 (details::inputs(&draft.details))
-                @if protection == Protection::Bypassable { (policy::reason_input()) }
+                @if access == Access::Bypass { (policy::reason_input()) }
                 // A confirmation page would have to contain the secret.
                 @if confirmation::reaches_production(at.environment) {
-                    p.notice.warn { label { input type="checkbox" required; " " strong { "Apply to production. " } (confirmation::effect(at.environment)) } }
+                    p.notice.warn { label { input type="checkbox" required; " " strong { "Apply immediately. " } @if !plan.effects.is_empty() { (plan::reach(&plan)) "." } } }
                 }
             }
         } @else { (workspace(call, draft, errors, can_write).await) }
-        @if can_write && protection != Protection::Enforced { div.row.bar.narrow[draft.secret] { (comment_input(&draft.comment)) button.main name="do" value=(submit_action) { (submit_label) } } }
+        @if can_write && access != Access::Denied { div.row.bar.narrow[draft.secret] { (comment_input(&draft.comment)) button.main name="do" value=(submit_action) { (submit_label) } } }
     };
     let main = html! {
         @if !errors.is_empty() { div.notice.bad #errors role="alert" { strong { "Fix the following errors" } (preview::list(errors)) } }
-        @if !protection.is_none() { p.notice.warn { "Secrets can't be proposed, so adding one to a protected environment requires the bypass permission." } }
-        @if can_write { (rollouts::warning(call, target).await?) }
+        @if draft.secret && plan.needs_approval { p.notice.warn { "Secrets can't be proposed, so this change to a protected environment requires the bypass permission." } }
+        @for found in &plan.notices { @if can_write && warns && found.kind == NoticeKind::Warning { (plan::notice(found)) } }
         @if draft.is_behind {
             p.notice.warn { "This entry has been updated since the proposal was created. Saving this draft will overwrite the newer changes." }
         }
@@ -208,7 +209,7 @@ async fn form(
                 "This draft is for " (target.environment) "."
             }
         }
-        @if !draft.secret { (policy::notice(call, &at)) }
+        @if !draft.secret { (plan::policy_notice(&plan)) }
     };
     let page =
         Page::new(if can_write { "Edit" } else { "Preview" }).for_entry(target).actions(source);

@@ -3,24 +3,21 @@
 use std::slice;
 
 use llm_config_api::http::HandlerResult;
-use llm_config_domain::Action;
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{SetRequest, StartRolloutRequest, TxnOpRequest};
-use llm_config_values::rollout::{Labels, PREFIX, Rollout, labels};
+use llm_config_service::{Intent, Plan, SetRequest, StartRolloutRequest};
+use llm_config_values::rollout::{Labels, Rollout, labels};
 use maud::{Markup, html};
 use serde_json::Number;
 
 use super::draft::Draft;
 use super::preview;
 use crate::assets::Script;
-use crate::parts::policy::{self, Protection};
-use crate::parts::{confirmation, history, proposals, rollouts};
+use crate::parts::plan::{self, Access, PlanView};
+use crate::parts::{history, policy, proposals, rollouts};
 use crate::request::ConsoleCall;
-use crate::ui::advice::schema_warnings;
-use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
 use crate::ui::prompt::{likely_mistakes, new_variable_warning};
-use crate::ui::widgets::{comment_input, hidden, idempotency_input, input, text};
+use crate::ui::widgets::{comment_input, hidden, input, text};
 use crate::ui::{details, value};
 
 /// Name prefix of the rollout form fields.
@@ -33,21 +30,21 @@ const BAKE: [&str; 3] = ["rollout-bake", "Minutes at 100% (defaults to the step 
 const ALERT: [&str; 3] = ["rollout-alert", "Abort on alerts matching", ""];
 
 pub(crate) async fn act(call: &ConsoleCall, draft: &Draft, action: &str) -> HandlerResult {
-    let set = SetRequest {
-        expected_version: Some(draft.version),
-        idempotency_key: call.form.non_empty("once"),
-        ..draft.set()
-    };
-    // Pages rendered by older nodes request a rollout with `do=save&for=share`.
-    if action == "save" && call.form.text("for") != "share" || draft.secret {
+    if draft.secret {
+        let set = SetRequest {
+            expected_version: Some(draft.version),
+            idempotency_key: call.form.non_empty("once"),
+            ..draft.set()
+        };
         return history::saved(call, &call.service.set(&call.context(), set).await?.entry);
     }
     if action == "review" {
         return show(call, draft, None).await;
     }
     let submit = async {
-        if action == "propose" {
-            return proposals::propose(call, &draft.target, vec![TxnOpRequest::Set(set)]).await;
+        // Pages rendered by older nodes request a rollout with `do=save&for=share`.
+        if action == "propose" || action == "save" && call.form.text("for") != "share" {
+            return plan::submit_entry(call, draft.intent()).await;
         }
         // A rollout starts from the current value, so check that the draft is based on it.
         draft.dry_run(call).await?;
@@ -61,6 +58,7 @@ pub(crate) async fn act(call: &ConsoleCall, draft: &Draft, action: &str) -> Hand
         Err(
             error @ (ServiceError::InvalidArgument { .. }
             | ServiceError::SchemaViolation { .. }
+            | ServiceError::PlanConflict { .. }
             | ServiceError::RolloutConflict { .. }),
         ) => show(call, draft, Some(&error.to_string())).await,
         Err(error) => Err(error.into()),
@@ -126,60 +124,34 @@ fn start_request(
 
 async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> HandlerResult {
     draft.dry_run(call).await?;
-    let (target, before) = (&draft.target, draft.before(call).await?);
-    let name = before.as_ref().map_or_else(
-        || "No value".to_owned(),
-        |entry| format!("{}, version {}", entry.address.environment, entry.version),
-    );
-    let diff_view = DiffView([&name, "Your draft"], false);
-    let can_roll_out = before.is_some()
-        && !target.key.starts_with(PREFIX)
-        && rollouts::active(call, target).await?.is_none();
-    let at = target.parse()?;
-    let (has_write, protection) =
-        (call.can(Action::Write, &at.namespace, at.environment), Protection::of(call, &at));
-    let can_write = has_write && protection.is_none();
-    let overrides = policy::effective(call, &at, vec![target.key.clone()]).await?.overrides;
-    let old_value = before.as_deref().and_then(value::tree);
-    let advice = if can_roll_out {
-        "Update them first, or roll out gradually to limit the impact."
-    } else {
-        "Update them first."
-    };
-    let warning = new_variable_warning(old_value.as_ref(), &draft.value, advice);
-    let prefer_rollout = can_roll_out && warning.is_some();
+    let (target, plan) = (&draft.target, plan::preview(call, draft.intent()).await?);
+    let (value, at) = (draft.value.compact().into(), target.parse()?);
+    let start = StartRolloutRequest { target: target.clone(), value, ..Default::default() };
+    let rollout = plan::preview(call, Intent::StartRollout(start)).await.ok();
+    let before = plan.effects.first().and_then(|effect| value::tree(effect.before.entry.as_ref()?));
+    let prefer_rollout =
+        rollout.is_some() && new_variable_warning(before.as_ref(), &draft.value, "").is_some();
     let content = html! {
         // Disable implicit submission, so that pressing Enter in a rollout field doesn't save the
         // value for all users.
         button hidden disabled { "Select an action" }
-        (hidden([("whole-json", &*draft.value.compact())])) (idempotency_input())
+        (hidden([("whole-json", &*draft.value.compact())]))
         (hidden(details::fields(&draft.details).iter().map(|(_, name, text)| (*name, text.as_str()))))
         (comment_input(&draft.comment))
         div.card {
-            h2 { "Apply to all users" }
-            p {
-                @if can_write { (confirmation::effect(at.environment)) " To get a review first, propose the change." }
-                @else { "The change takes effect in " (at.environment) " once it's approved. The comment is required, and becomes the proposal's title." }
-            }
-            div.actions {
-                @if can_write { button.main[!prefer_rollout] name="do" value="save" { "Save to " (target.environment) } }
-                button.main[!can_write && !prefer_rollout] name="do" value="propose" { "Propose" }
-            }
-            @if has_write { (protection.bypass(&html! { button.danger name="do" value="save" { "Save without approval" } })) }
+            h2 { "Change the value" }
+            (plan::buttons(&plan, &format!("Save to {}", target.environment), !prefer_rollout))
         }
-        @if can_roll_out { (rollout_fields(call, can_write, prefer_rollout)) }
+        @if let Some(rollout) = &rollout { (rollout_fields(call, rollout, prefer_rollout)) }
         button name="do" value="edit" { "Back to editing" }
     };
     let main = html! {
         div.columns {
             div {
                 @if let Some(error) = error { p.notice.bad role="alert" { (text(error)) } }
-                (warning.unwrap_or_default()) (likely_mistakes(&draft.value))
-                (policy::notice(call, &at)) (policy::override_warnings(&overrides))
-                (schema_warnings(call, target, &draft.value).await)
-                (rollouts::warning(call, target).await?)
-                (diff_view.values([old_value.as_ref(), Some(&draft.value)]))
-                (details::render_diff(diff_view, [&before.map(|entry| entry.details.clone()).unwrap_or_default(), &draft.details]))
+                (likely_mistakes(&draft.value))
+                (plan::policy_notice(&plan)) (policy::layer_warnings(call, &at).await?)
+                (PlanView::new(&plan).render(call).await)
                 p.hint { "This draft has not been saved yet. " (draft.validation_result()) }
             }
             div.sticky { (draft.form(call, preview::FIELDS, &content)) }
@@ -192,7 +164,8 @@ async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> Handler
         .render(call, &main))
 }
 
-fn rollout_fields(call: &ConsoleCall, can_write: bool, is_recommended: bool) -> Markup {
+fn rollout_fields(call: &ConsoleCall, plan: &Plan, is_recommended: bool) -> Markup {
+    let can_write = Access::of(plan) == Access::Direct;
     let field = |field: [&str; 3]| input(field[1], field[0], field_value(call, field));
     html! {
         div.card {

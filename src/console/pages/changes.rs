@@ -1,31 +1,23 @@
 //! Pages for listing, reviewing, approving and declining proposals.
 
 use llm_config_api::http::HandlerResult;
+use llm_config_domain::Action;
 use llm_config_domain::approvals::Approvals;
-use llm_config_domain::rollouts::rollout as stored_rollout;
-use llm_config_domain::{Action, Details, Environment};
 use llm_config_service::error::Result;
-use llm_config_service::{Change, ChangeState, DecideRequest, Edit, ReadOptions, Target};
-use llm_config_values::json::Tree;
-use llm_config_values::rollout::{PREFIX, Rollout, percent};
+use llm_config_service::{Change, ChangeState, DecideRequest, Intent, ReadOptions, Target};
 use maud::{Markup, html};
 
 use crate::links::{entry_link, link, policy_link, revision_link};
+use crate::parts::plan::{self, PlanView};
 use crate::parts::proposals::{all_pending, list, open, state, target};
-use crate::parts::{confirmation, policy, rollouts};
-use crate::request::{ConsoleCall, from_cursor};
-use crate::ui::advice::schema_warnings;
-use crate::ui::difference::DiffView;
+use crate::parts::{confirmation, policy};
+use crate::request::{ConsoleCall, from_cursor, in_environment};
 use crate::ui::page::Page;
-use crate::ui::prompt::new_variable_warning;
 use crate::ui::widgets::{
     badge, empty_state, idempotency_input, input, next_page, relative_time, text, truncate,
     updated_by,
 };
-use crate::ui::{details, value};
 
-/// Maximum number of operations shown per page.
-const SHOWN_MAX: usize = 50;
 const TITLE_CHARS: usize = 120;
 const APPROVERS_SHOWN: usize = 10;
 const CLOSED_SHOWN: u64 = 20;
@@ -51,30 +43,12 @@ pub(crate) async fn all(call: ConsoleCall) -> HandlerResult {
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let target = call.target()?;
     let change = call.service.get_change(&call.context(), &target, &ReadOptions::default()).await?;
-    let start = usize::try_from(call.query.number("start")?.unwrap_or(0)).unwrap_or(usize::MAX);
-    let (proposal, end) = (&change.proposal, start.saturating_add(SHOWN_MAX));
-    let sets =
-        proposal.operations.iter().filter(|edit| edit.value.is_some() && !change.entry.deleted());
-    let keys = sets.map(|edit| edit.key.clone()).collect();
-    let policy =
-        policy::effective(&call, &change.namespace.any_key(change.environment()), keys).await?;
+    let plan = plan::preview(&call, Intent::Proposal(target.clone())).await?;
+    let (proposal, controls) = (&change.proposal, |entry: &Target| editor_link(&change, entry));
+    let view = PlanView { plan: &plan, is_past: change.entry.deleted(), controls: &controls };
     let diffs = html! {
         @if proposal.comment.chars().count() > TITLE_CHARS { p.card { (text(&proposal.comment)) } }
-        @if change.environment() == Environment::Base && !change.entry.deleted() {
-            p.notice { "This proposal targets base. It affects every environment that inherits from base, including production." }
-        }
-        (policy::override_warnings(&policy.overrides))
-        @for (key, _) in &change.outdated {
-            p.notice.bad {
-                a href=(entry_link("e", &Target { key: key.clone(), ..target.clone() }, &[])) { (text(key)) }
-                " was updated after this proposal was created, so the proposal can no longer be approved. Decline it and create a new proposal."
-            }
-        }
-        @if proposal.operations.len() > SHOWN_MAX {
-            p.notice.warn { "This proposal modifies " (proposal.operations.len()) " entries, shown " (SHOWN_MAX) " per page. Your decision applies to all of them." }
-        }
-        @for (index, edit) in proposal.operations.iter().enumerate().take(end).skip(start) { (operation_diff(&call, &change, index, edit).await?) }
-        (next_page("Next page", (proposal.operations.len() > end).then(|| entry_link("change", &target, &[("start", &end.to_string())]))))
+        (view.render(&call).await)
     };
     let main = html! {
         div.columns {
@@ -107,9 +81,9 @@ fn summary(change: &Change) -> Markup {
 
 /// Renders the policy, the approvals so far, and who can provide the missing ones.
 async fn reviewers(call: &ConsoleCall, change: &Change) -> Result<Markup> {
+    let keys = change.proposal.operations.iter().map(|edit| edit.key.clone()).collect();
     let policy =
-        policy::effective(call, &change.namespace.any_key(change.environment()), Vec::new())
-            .await?;
+        policy::effective(call, &change.namespace.any_key(change.environment()), keys).await?;
     let (proposal, checks) = (&change.proposal, &policy.required.checks);
     let approvers = proposal.approvals.iter().map(|approval| &approval.by.name);
     let excluded: Vec<&String> = approvers.chain([&proposal.by.name]).chain(checks).collect();
@@ -152,99 +126,31 @@ async fn reviewers(call: &ConsoleCall, change: &Change) -> Result<Markup> {
     })
 }
 
-/// Renders the diff between an operation and the value in effect when it was proposed.
-async fn operation_diff(
-    call: &ConsoleCall,
-    change: &Change,
-    index: usize,
-    edit: &Edit,
-) -> Result<Markup> {
-    let rollout = edit.value.as_ref().and_then(|value| Rollout::read(value.get().as_bytes()));
-    let rollout = edit.key.strip_prefix(PREFIX).zip(rollout);
-    let (key, version, value) = match &rollout {
-        Some((key, rollout)) => (*key, rollout.from, Some(rollout.value)),
-        None => (edit.key.as_str(), edit.expected_version, edit.value.as_deref()),
-    };
-    let target = Target::of(&change.address(key)?);
-    let before = match version {
-        0 => call.inherited(&target).await?,
-        version => call.entry(&target, Some(version)).await?,
-    };
-    let name = match &before {
-        Some(entry) => format!("{}, version {}", entry.address.environment, entry.version),
-        None if version == 0 => "No value".to_owned(),
-        None => format!("Version {version} is not available"),
-    };
-    if let Some(ended) = before.as_deref().filter(|_| value.is_none()).and_then(stored_rollout) {
-        let entry_target = Target { key: key.trim_start_matches(PREFIX).to_owned(), ..target };
-        let is_promotion =
-            change.proposal.operations.iter().any(|other| other.key == entry_target.key);
-        return Ok(html! {
-            div.card {
-                h2 { (if is_promotion { "Complete " } else { "Abort " }) a href=(entry_link("rollout", &entry_target, &[])) { "rollout of " (text(&entry_target.key)) } }
-                p { (ended.share) "% of users currently receive the candidate value. Once this is applied, all users will receive the entry's value." }
-            }
-        });
-    }
-    let after = value.and_then(Tree::of);
-    let fallback = if after.is_none() { call.inherited(&target).await? } else { None };
-    let other_name = fallback.as_ref().map_or_else(
-        || "Proposed".to_owned(),
-        |entry| format!("Proposed (inherited from {})", entry.address.environment),
-    );
-    let diff_view = DiffView([&name, &other_name], false);
-    let details = Details { description: edit.description.clone(), tags: edit.tags.clone() };
-    let running = match edit.expected_version {
-        version @ 1.. if rollout.is_some() => call.entry(&target.rollout(), Some(version)).await?,
-        _ => None,
-    };
-    let ends_rollout =
-        change.proposal.operations.iter().any(|other| other.key == target.rollout().key);
-    let can_reuse = after.is_some() && change.state() != ChangeState::Done;
-    let query = [("like_change", change.id()), ("like_operation", &index.to_string())];
-    Ok(html! {
-        div.card {
-            div.heading {
-                h2 { a href=(entry_link("e", &target, &[])) { (text(key)) } }
-                @if rollout.is_some() { (badge("staging", "rollout")) } @else if after.is_none() { (badge("bad", "delete")) } @else if version == 0 { (badge("good", "new")) }
-                @if can_reuse { a.actions href=(entry_link("edit", &target, &query)) aria-label={ "Open in editor: " (key) } { "Open in editor" } }
-            }
-            @if let Some((_, rollout)) = &rollout {
-                @if let Some(active) = running.as_deref().and_then(stored_rollout) {
-                    p.notice { "This proposal moves the active rollout from " (active.share) "% to " (rollout.share) "%." }
-                }
-                (rollouts::plan(rollout))
-            }
-            @if !change.entry.deleted() {
-                @if rollout.is_none() && !ends_rollout { (rollouts::warning(call, &target).await?) }
-                @if let Some(after) = &after {
-                    (schema_warnings(call, &target, after).await)
-                    (new_variable_warning(before.as_deref().and_then(value::tree).as_ref(), after, "").unwrap_or_default())
-                }
-            }
-            @if let Some(entry) = &fallback { p.notice.warn { "This key will fall back to the value in " (entry.address.environment) "." } }
-            @if before.as_ref().is_some_and(|entry| entry.is_secret()) { p { "The current value is a secret." } }
-            (diff_view.values([before.as_deref().and_then(value::tree).as_ref(), after.as_ref().or(fallback.as_deref().and_then(value::tree).as_ref())]))
-            @if after.is_some() && rollout.is_none() {
-                (details::render_diff(diff_view, [&before.map(|entry| entry.details.clone()).unwrap_or_default(), &details]))
-            }
+/// Renders a link that opens the proposed value or candidate of `entry` in the editor.
+fn editor_link(change: &Change, entry: &Target) -> Markup {
+    let (keys, edits) = ([entry.key.clone(), entry.rollout().key], &change.proposal.operations);
+    let index = edits.iter().position(|edit| edit.value.is_some() && keys.contains(&edit.key));
+    html! {
+        @if let Some(index) = index.filter(|_| change.state() != ChangeState::Done) {
+            @let query = [("like_change", change.id()), ("like_operation", &index.to_string())];
+            a.actions href=(entry_link("edit", &in_environment(entry, change.environment()), &query)) aria-label={ "Open in editor: " (entry.key) } { "Open in editor" }
         }
-    })
+    }
 }
 
 fn decisions(call: &ConsoleCall, change: &Change) -> Markup {
-    let can = |action| call.can(action, &change.namespace, change.environment());
+    let can_decide = change.can_decide(&call.caller);
     let is_own = change.proposal.by.is(&call.caller);
     let has_approved = change.is_approved_by(&call.caller) && !change.waits_for.is_empty();
-    let can_approve =
-        can(Action::Approve) && !is_own && !has_approved && change.outdated.is_empty();
-    if !(can(Action::Approve) || is_own && can(Action::Propose)) {
+    let can_approve = can_decide && !is_own && !has_approved && change.outdated.is_empty();
+    if !(can_decide || is_own && call.can(Action::Propose, &change.namespace, change.environment()))
+    {
         return html! { p.hint { "You don't have permission to approve this proposal." } };
     }
     html! {
         form.card method="post" action=(entry_link("change", &target(change), &[])) {
             p {
-                @if !change.outdated.is_empty() { "This proposal is outdated." }
+                @if !change.outdated.is_empty() { "This proposal is outdated. Decline it and create a new one." }
                 @else if is_own { "You can't approve your own proposal. Share this page with a reviewer." }
                 @else if has_approved { "You approved this proposal." }
                 @else if change.waits_for.is_empty() { "The policy has changed, and this proposal now meets it. Approve to apply it." }
@@ -275,38 +181,18 @@ pub(crate) async fn decide(call: ConsoleCall) -> HandlerResult {
         let target = &request.change;
         let change =
             call.service.get_change(&call.context(), target, &ReadOptions::default()).await?;
-        let edits = &change.proposal.operations;
+        let plan = plan::preview(&call, Intent::Proposal(target.clone())).await?;
         let last_approval = Approvals { people: 1, checks: Vec::new() }.items();
         let is_last = change.waits_for.is_empty() || change.waits_for == last_approval;
-        if change.state() == ChangeState::Waits && is_last && edits.iter().any(affects_all_users) {
-            let summary = html! {
-                p { "Yours is the last approval that “" (text(&change.proposal.comment)) "” needs. It will change:" }
-                ul {
-                    @for edit in edits.iter().take(SHOWN_MAX) { li { code { (text(&edit.key)) } } }
-                    @if edits.len() > SHOWN_MAX { li { "and " (edits.len() - SHOWN_MAX) " more" } }
-                }
-            };
+        if change.state() == ChangeState::Waits && is_last && confirmation::affects_all_users(&plan)
+        {
+            let summary = html! { p { "Yours is the last approval that “" (text(&change.proposal.comment)) "” needs." } };
             let url = entry_link("change", target, &[]);
-            let main = confirmation::form(
-                &call,
-                &url,
-                change.environment(),
-                &summary,
-                "Approve and apply",
-            );
+            let main = confirmation::form(&call, &url, &plan, &summary, "Approve and apply").await;
             return Ok(Page::new("Apply this proposal?")
                 .in_namespace(&target.namespace, &target.environment)
                 .render(&call, &main));
         }
     }
     open(&call, &call.service.decide(&call.context(), request).await?)
-}
-
-/// Returns false for an operation that ends a rollout or moves it to less than 100%.
-fn affects_all_users(edit: &Edit) -> bool {
-    !edit.key.starts_with(PREFIX)
-        || edit.value.as_ref().is_some_and(|value| {
-            Rollout::read(value.get().as_bytes())
-                .is_none_or(|rollout| percent(&rollout.share) >= 100.0)
-        })
 }

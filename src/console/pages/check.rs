@@ -79,10 +79,7 @@ async fn violations(call: &ConsoleCall, sets: Vec<SetRequest>) -> Result<Vec<(Ta
 
 /// Resolves a violation path such as `/success/7/value/model` to an entry and a path within its
 /// value.
-pub(crate) fn locate_violation(
-    targets: &[Target],
-    violation: Violation,
-) -> Option<(Target, Violation)> {
+fn locate_violation(targets: &[Target], violation: Violation) -> Option<(Target, Violation)> {
     let (index, path) = violation.path.splitn(3, '/').nth(2)?.split_once("/value")?;
     let target = targets.get(index.parse::<usize>().ok()?)?.clone();
     Some((target, Violation { path: path.to_owned(), message: violation.message.clone() }))

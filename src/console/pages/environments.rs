@@ -1,33 +1,23 @@
 //! Handlers for comparing two environments and promoting entries between them in a single
 //! transaction.
 
-use std::collections::BTreeMap;
-
 use llm_config_api::http::HandlerResult;
-use llm_config_domain::rollouts::rollout;
-use llm_config_domain::{Action, Entry, Environment};
+use llm_config_domain::{Action, Environment};
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{ListRequest, SetRequest, Target, TxnOpRequest, TxnRequest, environment};
+use llm_config_service::{Intent, Plan, Promotion, SetRequest, Target, TxnOpRequest, environment};
 use maud::{Markup, html};
 
-use super::check::locate_violation;
-use crate::links::{entry_link, link, redirect, revision_link};
-use crate::parts::policy::{self, Protection};
-use crate::parts::{confirmation, proposals, rollouts};
-use crate::request::{ConsoleCall, from_cursor, in_environment};
-use crate::ui::advice::schema_warnings;
-use crate::ui::difference::DiffView;
+use crate::links::{link, redirect};
+use crate::parts::confirmation;
+use crate::parts::errors::correctable;
+use crate::parts::plan::{self, PlanForm, PlanView};
+use crate::request::{ConsoleCall, in_environment};
 use crate::ui::page::Page;
-use crate::ui::prompt::new_variable_warning;
 use crate::ui::value;
-use crate::ui::widgets::{comment_input, idempotency_input, input, next_page, select, text};
+use crate::ui::widgets::{count, hidden, input, select, text};
 
-/// Maximum number of differing entries shown per page.
-const SHOWN_MAX: usize = 50;
-/// Values larger than this link to a separate diff page instead of being compared inline.
-const INLINE_BYTES_MAX: usize = 64 << 10;
-/// Maximum number of bytes read from each environment.
-const READ_BYTES_MAX: usize = 32 << 20;
+/// The number of entries that the form of an older node can select.
+const PINNED_MAX: usize = 50;
 
 fn selected_environments(call: &ConsoleCall) -> Result<[Environment; 2]> {
     let side = |field, default, other: Option<&Environment>| match call.query.text(field) {
@@ -41,224 +31,142 @@ fn selected_environments(call: &ConsoleCall) -> Result<[Environment; 2]> {
     ])
 }
 
-pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
-    render_page(call, &[]).await
+fn promotion(call: &ConsoleCall) -> Result<Promotion> {
+    let [from, to] = selected_environments(call)?.map(|environment| environment.to_string());
+    Ok(Promotion {
+        namespace: call.namespace()?.to_string(),
+        from,
+        to,
+        keys: [call.query.all("key"), call.form.all("key")].concat(),
+        prefix: call.query.text("in").to_owned(),
+        prune: call.query.has("prune") || call.form.has("prune"),
+    })
 }
 
-/// Renders the comparison. After a failed promotion, also shows `errors` and preserves the
-/// selection.
-async fn render_page(call: ConsoleCall, errors: &[String]) -> HandlerResult {
-    let selected = call.form.all("entry");
-    let (namespace, [from, to]) = (call.namespace()?, selected_environments(&call)?);
-    let (name, prefix) = (namespace.as_str(), call.query.text("in"));
-    let mut pairs = BTreeMap::<String, [Option<Entry>; 2]>::new();
-    for (side, env) in [from, to].into_iter().enumerate() {
-        for entry in effective(&call, name, env).await? {
-            let key = entry.address.key.to_string();
-            pairs.entry(key).or_default()[side] = Some(entry);
-        }
+/// Returns the promotion of the selected keys. An empty selection must not mean all keys.
+fn selection(call: &ConsoleCall) -> Result<Promotion> {
+    let promotion = promotion(call)?;
+    match (promotion.keys.is_empty(), call.query.has("all") || call.form.has("all")) {
+        (true, false) => Err(ServiceError::invalid("key", "select the entries to promote")),
+        (true, true) => Ok(promotion),
+        (false, _) => Ok(Promotion { prefix: String::new(), ..promotion }),
     }
-    let all = pairs.len();
-    pairs.retain(|_, pair| match pair {
-        [Some(left), Some(right)] => {
-            left.value != right.value
-                && !value::tree(left)
-                    .zip(value::tree(right))
-                    .is_some_and(|(left, right)| left.same(&right))
-        }
-        _ => true,
-    });
-    let differing = pairs.len();
-    let pairs = pairs.split_off(call.query.text("start"));
-    let page_url = |start| {
-        link(
-            &["compare", name],
-            &[("from", from.as_str()), ("to", to.as_str()), ("in", prefix), ("start", start)],
-        )
-    };
+}
+
+fn scope(promotion: &Promotion) -> [(&str, &str); 3] {
+    [("from", &promotion.from), ("to", &promotion.to), ("in", &promotion.prefix)]
+}
+
+fn url(page: &str, promotion: &Promotion, query: &[(&str, &str)]) -> String {
+    link(&[page, &promotion.namespace], &[&scope(promotion), query].concat())
+}
+
+pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
+    let all = Promotion { prune: true, ..promotion(&call)? };
     let environments = || call.readable().into_iter().map(|env| (env.as_str(), env.as_str()));
-    let [has_write, can_propose] =
-        [Action::Write, Action::Propose].map(|action| call.can(action, &namespace, to));
-    let protection = Protection::of(&call, &namespace.any_key(to));
-    let can_write = has_write && protection.is_none();
     let main = html! {
-        @if let Some(revision) = call.query.number("revision")? { p.notice.good role="status" { "Promoted in " a href=(revision_link(revision)) { "revision " (revision) } "." } }
-        @if !errors.is_empty() {
-            div.notice.bad role="alert" { strong { "No entries were promoted." } ul { @for error in errors { li { (text(error)) } } } }
-        }
         form.row {
-            (select("From", "from", from.as_str(), environments())) (select("To", "to", to.as_str(), environments()))
-            (input("Key prefix", "in", prefix))
+            (select("From", "from", &all.from, environments())) (select("To", "to", &all.to, environments()))
+            (input("Key prefix", "in", &all.prefix))
             button { "Compare" }
         }
-        (policy::notice(&call, &namespace.any_key(to)))
-        p { (differing) " of " (all) " entries differ, including inherited values." }
-        form method="post" action=(page_url("")) {
-            @for (key, pair) in pairs.iter().take(SHOWN_MAX) {
-                @let target = Target { namespace: name.to_owned(), key: key.clone(), environment: to.to_string() };
-                div.card {
-                    (row(&target, from, pair, can_propose, &selected))
-                    (rollouts::warning(&call, &target).await?)
-                    @if let Some(source) = pair[0].as_ref().and_then(value::tree) {
-                        (schema_warnings(&call, &target, &source).await)
-                        (new_variable_warning(pair[1].as_ref().and_then(value::tree).as_ref(), &source, "").unwrap_or_default())
-                    }
-                }
-            }
-            @if can_propose && !pairs.is_empty() {
-                div.card {
-                    // Pressing Enter in the bypass reason must not create a proposal.
-                    button hidden disabled { "Select an action" }
-                    (confirmation::request(to)) (idempotency_input()) (comment_input(call.form.text("comment")))
-                    div.actions {
-                        @if can_write { button.main { "Promote selected to " (to) } }
-                        button.main[!can_write] name="do" value="propose" { "Propose selected" }
-                    }
-                    @if has_write { (protection.bypass(&html! { button.danger { "Promote without approval" } })) }
-                }
+        @if all.from == all.to { p.card { "Select two different environments." } } @else {
+            @match plan::preview(&call, Intent::Promote(all.clone())).await {
+                Ok(plan) => (comparison(&call, &all, &plan).await?),
+                Err(error) => p.notice.bad role="alert" { (text(correctable(error)?)) },
             }
         }
-        (next_page("Next page", pairs.keys().nth(SHOWN_MAX).map(|key| page_url(key))))
     };
-    Ok(Page::new("Compare environments")
-        .in_namespace(name, to.as_str())
-        .preserve_input(true)
-        .render(&call, &main))
+    let page = Page::new("Compare environments").in_namespace(&all.namespace, &all.to);
+    Ok(page.preserve_input(true).render(&call, &main))
 }
 
-/// Returns the effective entries in an environment, including inherited entries.
-async fn effective(call: &ConsoleCall, namespace: &str, env: Environment) -> Result<Vec<Entry>> {
-    let (mut entries, mut cursor) = (Vec::new(), None);
-    while entries.iter().map(Entry::size).sum::<usize>() <= READ_BYTES_MAX {
-        let request = ListRequest {
-            namespace: namespace.to_owned(),
-            environment: env.to_string(),
-            prefix: call.query.text("in").to_owned(),
-            resolve: true,
-            page: from_cursor(cursor, 1_000),
-            ..ListRequest::default()
-        };
-        let page = call.service.list(&call.context(), request).await?;
-        entries.extend(page.items.into_iter().filter(|entry| rollout(entry).is_none()));
-        cursor = page.next_cursor;
-        if cursor.is_none() {
-            return Ok(entries);
+async fn comparison(call: &ConsoleCall, all: &Promotion, plan: &Plan) -> Result<Markup> {
+    let to = environment(&all.to)?;
+    let effects = || plan.effects.iter().filter(|effect| effect.environments.contains(&to));
+    let keys = effects().count();
+    let deletions = effects().filter(|effect| effect.after.entry.is_none()).count();
+    let can_promote = keys > 0 && call.can(Action::Propose, &call.namespace()?, to);
+    let controls = |target: &Target| {
+        html! {
+            @if can_promote { label.actions { input type="checkbox" name="key" aria-label={ "Promote " (target.key) } value=(target.key); "Promote" } }
         }
-    }
-    Err(ServiceError::invalid(
-        "namespace",
-        "too large to compare; open a directory in the namespace and compare that instead",
-    ))
-}
-
-fn row(
-    target: &Target,
-    from: Environment,
-    pair: &[Option<Entry>; 2],
-    can_propose: bool,
-    selected: &[String],
-) -> Markup {
-    let [source, current] = pair.each_ref().map(Option::as_ref);
-    let existing = current.filter(|entry| entry.address.environment.as_str() == target.environment);
-    let can_copy = can_propose && !pair.iter().flatten().any(Entry::is_secret);
-    let page = entry_link("difference", target, &[("env_from", from.as_str())]);
-    html! {
-        div.heading {
-            h2 { a href=(page) { (text(&target.key)) } }
-            @if source.is_none() { span.badge.warn { "not in " (from) } }
-            @if current.is_none() { span.badge.warn { "not in " (target.environment) } }
-            @if let Some(source) = source.filter(|_| can_copy) {
-                label.actions {
-                    // Include both versions so that the promotion applies exactly the diff shown.
-                    @let choice = format!("{} {} {} {}", source.address.environment, source.version, existing.map_or(0, |existing| existing.version), target.key);
-                    input type="checkbox" name="entry" aria-label={ "Promote " (target.key) } value=(choice) checked[selected.contains(&choice)];
-                    "Promote"
+    };
+    let view = PlanView { controls: &controls, ..PlanView::new(plan) };
+    Ok(html! {
+        form action=(link(&["promote", &all.namespace], &[])) {
+            (hidden(scope(all))) (hidden([("prune", "1")]))
+            div.heading {
+                span { (count(keys, "key")) " to promote and " (plan.unchanged) " unchanged, including inherited values." }
+                @if can_promote {
+                    div.actions {
+                        @if deletions < keys { a.button href=(url("promote", all, &[("all", "1")])) { "Promote all…" } }
+                        @if deletions > 0 { a.button href=(url("promote", all, &[("all", "1"), ("prune", "1")])) { "Promote all, with " (count(deletions, "deletion")) "…" } }
+                    }
                 }
             }
+            (view.render(call).await)
+            @if can_promote { button.main { "Promote selected to " (all.to) } }
         }
-        @if pair.iter().flatten().all(|entry| entry.size() <= INLINE_BYTES_MAX) {
-            (DiffView([&format!("{} (current)", target.environment), &format!("from {from}")], false).entries([current, source]))
-        } @else {
-            p { "This value is too large to display inline. " a href=(page) { "View diff" } }
-        }
-    }
+    })
+}
+
+pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
+    let selected = selection(&call)?;
+    let plan = plan::preview(&call, Intent::Promote(selected.clone())).await?;
+    let Promotion { namespace, from, to, .. } = &selected;
+    let (label, comment) = (format!("Promote to {to}"), format!("promoted from {from}"));
+    let form = PlanForm {
+        action_url: call.url_with("start", "0"),
+        cancel_url: url("compare", &selected, &[]),
+        label: &label,
+        comment: &comment,
+        content: html! { p { "These keys will get their values from " (from) " in one transaction." } },
+    };
+    let main = form.render(&call, &plan).await;
+    Ok(Page::new("Promote").in_namespace(namespace, to).preserve_input(true).render(&call, &main))
 }
 
 pub(crate) async fn promote(call: ConsoleCall) -> HandlerResult {
-    let (namespace, [from, to], selected) =
-        (call.namespace()?, selected_environments(&call)?, call.form.all("entry"));
-    let invalid_selection =
-        || ServiceError::invalid("entry", format!("select between 1 and {SHOWN_MAX} entries"));
-    if !(1..=SHOWN_MAX).contains(&selected.len()) {
-        return render_page(call, &["Select the entries to promote.".into()]).await;
+    let selected = selection(&call)?;
+    let previous = url("compare", &selected, &[]);
+    plan::submit(&call, Intent::Promote(selected), &previous).await
+}
+
+/// Accepts the form of an older node, whose entries are `ENVIRONMENT VERSION EXPECTED KEY`.
+pub(crate) async fn promote_pinned(call: ConsoleCall) -> HandlerResult {
+    let (all, selected) = (promotion(&call)?, call.form.all("entry"));
+    let invalid =
+        || ServiceError::invalid("entry", format!("select between 1 and {PINNED_MAX} entries"));
+    if !(1..=PINNED_MAX).contains(&selected.len()) {
+        return Err(invalid().into());
     }
-    let (mut success, mut targets) = (Vec::new(), Vec::new());
+    let (mut operations, mut keys) = (Vec::new(), Vec::new());
     for choice in &selected {
         let [env, version, expected, key] = choice.splitn(4, ' ').collect::<Vec<_>>()[..] else {
-            return Err(invalid_selection().into());
+            return Err(invalid().into());
         };
         let [version, expected] =
-            [version, expected].map(|number| number.parse().map_err(|_| invalid_selection()));
-        let target = Target {
-            namespace: namespace.to_string(),
-            key: key.to_owned(),
-            environment: to.to_string(),
-        };
-        let source = call
-            .entry(&in_environment(&target, env), Some(version?))
-            .await?
-            .ok_or_else(invalid_selection)?;
-        let expected = expected?;
-        let existing = if expected > 0 { call.entry(&target, Some(expected)).await? } else { None };
-        targets.push(target.clone());
-        success.push(TxnOpRequest::Set(SetRequest {
-            value: value::json(&source).ok_or_else(invalid_selection)?.to_owned().into(),
+            [version, expected].map(|number| number.parse().map_err(|_| invalid()));
+        let (namespace, environment) = (all.namespace.clone(), all.to.clone());
+        let target = Target { namespace, key: key.to_owned(), environment };
+        let source = call.entry(&in_environment(&target, env), Some(version?)).await?;
+        let (source, existing) = (source.ok_or_else(invalid)?, call.entry(&target, None).await?);
+        keys.push(("key", key));
+        operations.push(TxnOpRequest::Set(SetRequest {
+            value: value::json(&source).ok_or_else(invalid)?.to_owned().into(),
             details: existing.unwrap_or(source).details.clone(),
             comment: call
                 .form
                 .non_empty("comment")
-                .unwrap_or_else(|| format!("promoted from {from}")),
-            expected_version: Some(expected),
+                .unwrap_or(format!("promoted from {}", all.from)),
+            expected_version: Some(expected?),
             target,
             ..SetRequest::default()
         }));
     }
-    let promoted = async {
-        if call.form.text("do") == "propose" {
-            return proposals::propose(&call, &targets[0], success).await;
-        }
-        let query = [("from", from.as_str()), ("to", to.as_str()), ("in", call.query.text("in"))];
-        let url = link(&["compare", namespace.as_str()], &query);
-        if confirmation::is_requested(&call) {
-            let label = format!("Promote to {to}");
-            let summary = html! {
-                p { "These entries in " (to) " will get their values from " (from) ":" }
-                ul { @for target in &targets { li { code { (text(&target.key)) } } } }
-            };
-            let page = Page::new(format!("{label}?")).in_namespace(namespace.as_str(), to.as_str());
-            return Ok(page.render(&call, &confirmation::form(&call, &url, to, &summary, &label)));
-        }
-        let idempotency_key = call.form.non_empty("once");
-        let request = TxnRequest { success, idempotency_key, ..TxnRequest::default() };
-        let revision = call.service.txn(&call.context(), request).await?.revision;
-        redirect(&format!("{url}&revision={revision}"))
-    };
-    let errors = match promoted.await.map_err(|failure| failure.0) {
-        Err(ServiceError::SchemaViolation { violations, .. }) => {
-            let locate_violation = violations
-                .into_iter()
-                .filter_map(|violation| locate_violation(&targets, violation));
-            locate_violation
-                .map(|(target, violation)| {
-                    format!("{} {}: {}", target.key, violation.path, violation.message)
-                })
-                .collect()
-        }
-        Err(ServiceError::VersionConflict { .. }) => {
-            vec!["An entry was updated after you loaded this page. Review the new diff and select it again.".into()]
-        }
-        Err(error @ ServiceError::InvalidArgument { .. }) => vec![error.to_string()],
-        result => return Ok(result?),
-    };
-    render_page(call, &errors).await
+    if confirmation::is_requested(&call) && call.form.text("do") != "propose" {
+        return redirect(&url("promote", &all, &keys));
+    }
+    plan::submit(&call, plan::write(operations), &url("compare", &all, &[])).await
 }

@@ -60,7 +60,9 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         @if call.query.has("check") {
             @for checked in environment.map_or(columns, |only| vec![only]) { (check::report(&call, name, checked.as_str()).await?) }
         }
-        @if let Some(environment) = environment { (policy::notice(&call, &namespace.any_key(environment))) }
+        @if let Some(environment) = environment {
+            @if !call.service.bypass_needs(&namespace.any_key(environment))?.is_empty() { (policy::notice(&namespace, environment)) }
+        }
         (proposals::pending(&call, name, env, None).await?)
         (rollouts::for_namespace(&call, name, env).await?)
         form.row {

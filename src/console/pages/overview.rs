@@ -1,20 +1,18 @@
 //! The overview page, which shows whether anything is wrong and what changed.
 
 use llm_config_api::http::HandlerResult;
-use llm_config_domain::rollouts::{rollout, subject};
+use llm_config_domain::rollouts::rollout;
 use llm_config_domain::{Action, Entry};
 use llm_config_service::clients::{ClientProblems, ProblemFilter};
-use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{ClusterHealth, HistoryRequest, RolloutOverview, Target};
+use llm_config_service::error::Result;
+use llm_config_service::{ClusterHealth, Intent, Plan, RolloutOverview};
 use maud::{Markup, html};
 
 use super::{browse, sample_data};
-use crate::links::{
-    entry_link, link, proposal_link, revision_link, rollout_link, version_diff_link,
-};
+use crate::links::{link, proposal_link, revert_link, revision_link, rollout_link};
 use crate::parts::attention::{self, Banner, SHOWN, alert_runbook};
 use crate::parts::health::Health;
-use crate::parts::{history, proposals, rollouts};
+use crate::parts::{history, plan, proposals, rollouts};
 use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::page::Page;
 use crate::ui::widgets::{
@@ -26,7 +24,6 @@ const REVISIONS: usize = 8;
 const REVISIONS_EXPANDED: usize = 50;
 /// The number of proposals and of rollouts to list.
 const LISTED: usize = 5;
-const CHANGES_MAX: usize = 1_000;
 const COLUMNS: [&str; 6] = ["Entry", "Change", "Comment", "Updated", "Revision", "Action"];
 
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
@@ -133,15 +130,7 @@ async fn recent_changes(call: &ConsoleCall) -> Result<Markup> {
     let recent = call.service.recent(&call.context(), limit + 1).await?;
     let mut rows = Vec::new();
     for (entry, others) in recent.iter().take(limit) {
-        // A promotion ends a rollout and saves a version. Show the version, which can be rolled back.
-        let promoted = match subject(&entry.address).filter(|_| entry.deleted() && *others == 1) {
-            Some(at) => call.entry(&Target::of(&at), None).await?,
-            None => None,
-        };
-        rows.push(match promoted.filter(|saved| saved.revision == entry.revision) {
-            Some(saved) => change(call, &saved, 0).await?,
-            None => change(call, entry, *others).await?,
-        });
+        rows.push(change(call, entry, *others).await?);
     }
     let has_more = limit == REVISIONS && recent.len() > limit;
     Ok(html! {
@@ -157,67 +146,46 @@ async fn recent_changes(call: &ConsoleCall) -> Result<Markup> {
     })
 }
 
-/// Lists all changes made in a revision.
-pub(crate) async fn revision(call: ConsoleCall) -> HandlerResult {
-    let revision = call.query.number("revision")?.unwrap_or(0);
-    let entries = call.service.revision(&call.context(), revision).await?;
-    let mut rows = Vec::new();
-    for entry in entries.iter().take(CHANGES_MAX) {
-        rows.push(change(&call, entry, 0).await?);
-    }
-    let main = html! {
-        (table(&count(entries.len(), "change"), COLUMNS, rows))
-        @if entries.len() > CHANGES_MAX { p { "Showing the first " (CHANGES_MAX) " changes." } }
-    };
-    Ok(Page::new(format!("Revision {revision}"))
-        .breadcrumb("Overview", link(&[""], &[]))
-        .render(&call, &main))
-}
-
 async fn change(call: &ConsoleCall, entry: &Entry, others: usize) -> Result<[Markup; 6]> {
+    let (revision, is_proposal) = (entry.revision, proposal_link(&entry.address).is_some());
+    // A change to one key writes at most its value and its rollout. Larger plans cost too much here.
+    let plan = match others <= 1 && !is_proposal {
+        true => plan::preview(call, Intent::Revision(revision)).await.unwrap_or_default(),
+        false => Plan::default(),
+    };
+    let effect = plan.effects.iter().find(|effect| effect.before.entry != effect.after.entry);
+    let written = effect.and_then(|effect| {
+        plan.writes.iter().map(|write| &*write.after).find(|entry| {
+            let at = &entry.address;
+            (&at.namespace, &at.key) == (&effect.namespace, &effect.key)
+                && effect.environments.contains(&at.environment)
+        })
+    });
+    let entry = written.unwrap_or(entry);
     let is_rollout = rollouts::is_rollout(call, entry).await?;
     let summary = html! {
-        @if proposal_link(&entry.address).is_some() { (badge("", "proposal")) }
+        @if is_proposal { (badge("", "proposal")) }
+        @else if let Some(change) = effect.and_then(plan::short_change) { (change) }
         @else if let Some(rollout) = rollout(entry) { (rollout.share) "%" }
         @else if is_rollout { (badge("", "ended")) }
         @else if entry.deleted() { (badge("bad", "deleted")) }
-        @else { a.word href=(version_diff_link(entry)) { "Version " (entry.version) } }
-        @if others > 0 { small { "and " a href=(revision_link(entry.revision)) { (count(others, "other change")) } } }
+        @else { a.word href=(revision_link(revision)) { "Version " (entry.version) } }
+        @if others > 0 { small { "and " a href=(revision_link(revision)) { (count(others, "other change")) } } }
     };
     let name = match is_rollout {
         true => rollouts::name(&entry.address, entry.rollout_id()),
         false => entry_location(&entry.address),
     };
-    // Rolling back one entry would undo only part of a transaction, so the revision page has those links.
-    let rollback = if is_rollout || others > 0 { None } else { rollback_link(call, entry).await? };
+    let can_revert =
+        !is_proposal && (!is_rollout || others > 0) && history::can_roll_back(call, &entry.address);
     Ok([
         name,
         summary,
         text(truncate(&entry.comment, 200)),
         updated_by(entry),
-        text(entry.revision),
-        html! { @if let Some(url) = rollback { a.word href=(url) aria-label={ "Roll back " (entry.address.key) } { "Roll back" } } },
+        html! { @if is_proposal { (revision) } @else { a href=(revision_link(revision)) aria-label={ "Revision " (revision) } { (revision) } } },
+        html! { @if can_revert { a href=(revert_link(revision)) aria-label={ "Revert revision " (revision) } { "Revert" } } },
     ])
-}
-
-/// Returns the URL of the page that undoes a change, unless a later change has replaced it.
-async fn rollback_link(call: &ConsoleCall, entry: &Entry) -> Result<Option<String>> {
-    let (at, target) = (&entry.address, Target::of(&entry.address));
-    if at.namespace.proposal_target().is_some() || !history::can_roll_back(call, at) {
-        return Ok(None);
-    }
-    let request = HistoryRequest { target: target.clone(), page: from_cursor(None, 2) };
-    let versions = match call.service.history(&call.context(), request).await {
-        Err(ServiceError::NotFound { .. }) => return Ok(None),
-        result => result?.items,
-    };
-    let version = match &versions[..] {
-        [latest, ..] if latest.version != entry.version => return Ok(None),
-        [_, previous] if !previous.deleted() => previous.version,
-        _ if !entry.deleted() && entry.created_at_ms == entry.updated_at_ms => 0,
-        _ => return Ok(None),
-    };
-    Ok(Some(entry_link("rollback", &target, &[("version", &version.to_string())])))
 }
 
 async fn expiring_tokens(call: &ConsoleCall) -> Result<Option<Banner>> {

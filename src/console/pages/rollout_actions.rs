@@ -1,27 +1,50 @@
 //! The form that advances, pauses, resumes, promotes or aborts a rollout, or proposes to do so.
 
-use axum::response::Response;
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::Action;
-use llm_config_service::error::ServiceError;
+use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{
-    RolloutAction, RolloutState, RolloutStatus, Target, UpdateRolloutRequest,
+    Consistency, Intent, Plan, ReadOptions, RolloutAction, RolloutState, RolloutStatus, Target,
+    UpdateRolloutRequest,
 };
-use llm_config_values::json::Tree;
-use llm_config_values::rollout::percent;
 use maud::{Markup, html};
 
 use crate::links::entry_link;
-use crate::parts::policy::Protection;
-use crate::parts::{confirmation, proposals, rollouts};
+use crate::parts::plan::{self, Access};
+use crate::parts::{confirmation, policy, proposals, rollouts};
 use crate::request::ConsoleCall;
-use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
-use crate::ui::value;
 use crate::ui::widgets::{comment_input, hidden, idempotency_input, text};
 
+/// Returns what an action would do if neither a pause nor a client's rejection prevented it.
+async fn forced_plan(
+    call: &ConsoleCall,
+    action: RolloutAction,
+    request: &UpdateRolloutRequest,
+) -> Result<Plan> {
+    let request = UpdateRolloutRequest { force: true, ..request.clone() };
+    plan::preview(call, Intent::UpdateRollout(action, request)).await
+}
+
+/// Returns `None` if the rollout's state prevents the action, which the action itself then reports.
+async fn possible_plan(
+    call: &ConsoleCall,
+    action: RolloutAction,
+    request: &UpdateRolloutRequest,
+) -> Result<Option<Plan>> {
+    // A node that is behind must not skip a confirmation.
+    let read = ReadOptions { consistency: Consistency::Linearizable, ..ReadOptions::default() };
+    let intent = Intent::UpdateRollout(action, request.clone());
+    match call.service.plan(&call.context(), intent, &read).await {
+        Err(ServiceError::RolloutConflict { .. } | ServiceError::VersionConflict { .. }) => {
+            Ok(None)
+        }
+        plan => plan.map(Some),
+    }
+}
+
 /// Renders the actions that the rollout's state and the caller's permissions allow.
-pub(crate) fn form(call: &ConsoleCall, status: &RolloutStatus) -> Markup {
+pub(crate) async fn form(call: &ConsoleCall, status: &RolloutStatus) -> Markup {
     let can = |action| call.can(action, &status.address.namespace, status.address.environment);
     let allows = |action: RolloutAction| action.permissions().iter().copied().all(can);
     let can_propose = can(Action::Propose);
@@ -30,8 +53,13 @@ pub(crate) fn form(call: &ConsoleCall, status: &RolloutStatus) -> Markup {
         return html! {};
     }
     let is_paused = status.state == RolloutState::Paused;
-    let step = Target::of(&status.address).rollout().parse();
-    let protection = step.map_or(Protection::Enforced, |step| Protection::of(call, &step));
+    let request =
+        UpdateRolloutRequest { target: Target::of(&status.address), ..Default::default() };
+    let [advance, promote] = [
+        forced_plan(call, RolloutAction::Advance, &request).await,
+        forced_plan(call, RolloutAction::Promote, &request).await,
+    ]
+    .map(|plan| plan.as_ref().map_or(Access::Denied, Access::of));
     let content = html! {
         p {
             "Abort to return all users to the stable value."
@@ -43,19 +71,19 @@ pub(crate) fn form(call: &ConsoleCall, status: &RolloutStatus) -> Markup {
         div.row {
             (comment_input(""))
             @if let Some(next) = status.next_percent.as_ref().filter(|_| !is_paused) {
-                @if allows(RolloutAction::Advance) && protection.is_none() { button.main name="do" value="advance" { "Advance to " (next) "%" } }
+                @if advance == Access::Direct { button.main name="do" value="advance" { "Advance to " (next) "%" } }
                 @else if can_propose { button name="do" value="propose-step" { "Propose " (next) "%" } }
             }
             @if is_paused && allows(RolloutAction::Resume) { button name="do" value="resume" { "Resume" } }
             @if !is_paused && allows(RolloutAction::Pause) { button name="do" value="pause" { "Pause" } }
-            @if allows(RolloutAction::Promote) && protection.is_none() { button name="do" value="promote" { "Promote" @if is_paused || confirmation::reaches_production(status.address.environment) { "…" } } }
+            @if promote == Access::Direct { button name="do" value="promote" { "Promote" @if is_paused || confirmation::reaches_production(status.address.environment) { "…" } } }
             @else if can_propose { button name="do" value="propose-promotion" { "Propose promotion" @if is_paused { "…" } } }
             @if allows(RolloutAction::Abort) { button.danger name="do" value="abort" { "Abort" } }
             @else { button name="do" value="propose-abort" { "Propose abort" } }
         }
-        (protection.bypass(&html! {
-            @if !is_paused && status.next_percent.is_some() && allows(RolloutAction::Advance) { button name="do" value="advance" { "Advance without approval" } }
-            @if allows(RolloutAction::Promote) { button.danger name="do" value="promote" { "Promote without approval" } }
+        (policy::bypass(&html! {
+            @if !is_paused && advance == Access::Bypass { button name="do" value="advance" { "Advance without approval" } }
+            @if promote == Access::Bypass { button.danger name="do" value="promote" { "Promote without approval" } }
         }))
     };
     pinned_form(status, &content)
@@ -109,66 +137,61 @@ pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
     if is_step
         && request.propose.is_none()
         && confirmation::is_requested(&call)
-        && let Some(status) = rollouts::active(&call, &request.target).await?
-        // The service rejects a step from an outdated page.
-        && request.expected_version >= Some(status.version)
-        && (action == RolloutAction::Promote || status.next_percent.as_ref().is_some_and(|next| percent(next) >= 100.0))
+        && let Some(plan) = possible_plan(&call, action, &request).await?
+        && confirmation::affects_all_users(&plan)
     {
-        return confirm_all_users(&call, &status, action).await;
-    }
-    match call.service.update_rollout(&call.context(), action, request.clone()).await {
-        Err(ServiceError::RolloutConflict { reason }) if action == RolloutAction::Promote => {
-            // Forcing can't promote a rollout that has ended or was replaced.
-            let status = rollouts::active(&call, &request.target).await?;
-            match status.filter(|status| Some(status.version) == request.expected_version) {
-                Some(status) if !request.force => Ok(confirm_promotion(&call, &status, &reason)),
-                _ => Err(ServiceError::RolloutConflict { reason }.into()),
+        let (label, undo) = match action {
+            RolloutAction::Promote => {
+                ("Promote to all users", "To undo this, roll back the entry.")
             }
-        }
-        response => rollouts::open(&call, response?),
+            _ => ("Advance to 100%", "You can still abort the rollout until it's promoted."),
+        };
+        return confirm(&call, &plan, &html! { p { (undo) } }, label).await;
     }
+    update(&call, action, &request).await
 }
 
-/// Asks the user to confirm a step that serves the candidate value to all users.
-async fn confirm_all_users(
+/// Performs an action, or asks for confirmation if the action has to be forced.
+async fn update(
     call: &ConsoleCall,
-    status: &RolloutStatus,
     action: RolloutAction,
+    request: &UpdateRolloutRequest,
 ) -> HandlerResult {
-    let target = Target::of(&status.address);
-    let current = call.effective(&target).await?.as_deref().and_then(value::tree);
-    let (label, outcome) = match action {
-        RolloutAction::Promote => (
-            "Promote to all users",
-            "The rollout will end, and the candidate will be saved as a new version. To undo that, roll back the entry.",
-        ),
-        _ => ("Advance to 100%", "You can still abort the rollout until it's promoted."),
-    };
-    let summary = html! { p { "The candidate value will go from " (status.percent) "% to 100% of users. " (outcome) } };
-    let main = html! {
-        (confirmation::form(call, &entry_link("rollout", &target, &[]), status.address.environment, &summary, label))
-        (DiffView(["Current value", "Candidate value"], false).values([current.as_ref(), Tree::of(&status.value).as_ref()]))
-    };
-    Ok(Page::new(format!("{label}?")).for_entry(&target).render(call, &main))
+    // Force must not overwrite a value that was saved after the confirmation page was rendered.
+    if let Some(confirmed) = call.form.non_empty("fingerprint")
+        && possible_plan(call, action, request)
+            .await?
+            .is_some_and(|plan| plan.fingerprint != confirmed)
+    {
+        return Err(ServiceError::conflict(0).into());
+    }
+    let result = call.service.update_rollout(&call.context(), action, request.clone()).await;
+    if let Err(ServiceError::RolloutConflict { reason }) = &result
+        && !request.force
+        && matches!(action, RolloutAction::Promote | RolloutAction::Resume)
+        && let Ok(plan) = forced_plan(call, action, request).await
+    {
+        let label = match action {
+            RolloutAction::Resume => "Resume anyway",
+            _ if request.propose.is_some() => "Propose promotion anyway",
+            _ => "Promote anyway",
+        };
+        let summary = html! {
+            p.notice.bad role="alert" { (text(reason)) }
+            p {
+                "When the rollout is promoted, its candidate overwrites the current stable value. "
+                "Clients that reject the candidate will stop receiving updates, and may fail to start."
+            }
+            (hidden([("force", "1"), ("fingerprint", &plan.fingerprint)]))
+        };
+        return confirm(call, &plan, &summary, label).await;
+    }
+    rollouts::open(call, result?)
 }
 
-/// Asks the user to confirm a promotion that the service rejected for `reason`.
-fn confirm_promotion(call: &ConsoleCall, status: &RolloutStatus, reason: &str) -> Response {
-    let (target, button) = (Target::of(&status.address), call.form.text("do"));
-    let content = html! {
-        p {
-            "Forcing the promotion replaces the current stable value for all users. "
-            "Clients that reject the candidate value will stop receiving updates, and may fail to start."
-        }
-        (hidden([("force", "1"), ("bypass", call.form.text("bypass"))])) (comment_input(call.form.text("comment")))
-        div.actions {
-            button.danger name="do" value=(button) { (if button == "promote" { "Promote anyway" } else { "Propose promotion anyway" }) }
-            a.button href=(entry_link("rollout", &target, &[])) { "Cancel" }
-        }
-    };
-    let main = html! {
-        p.notice.bad role="alert" { strong { "The rollout was not promoted: " } (text(reason)) }
-        (pinned_form(status, &content))
-    };
-    Page::new(format!("Promote rollout {}", status.id)).for_entry(&target).render(call, &main)
+async fn confirm(call: &ConsoleCall, plan: &Plan, summary: &Markup, label: &str) -> HandlerResult {
+    let target = call.target()?;
+    let url = entry_link("rollout", &target, &[]);
+    let main = confirmation::form(call, &url, plan, summary, label).await;
+    Ok(Page::new(format!("{label}?")).for_entry(&target).render(call, &main))
 }

@@ -65,7 +65,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             (None, Some(id)) => p.card { "Rollout " (id) " was not found. Ended rollouts are removed when the change log is compacted." },
             (Some(status), _) => {
                 (summary(status))
-                (rollout_actions::form(&call, status))
+                (rollout_actions::form(&call, status).await)
                 p { a href=(entry_link("edit", &target, &[("like_rollout", &status.step.version.to_string())])) { "Open candidate value in editor" } }
                 (DiffView(["Current value", "Candidate value"], false).values([current.as_ref(), Tree::of(&status.value).as_ref()]))
             }

@@ -1,8 +1,12 @@
 //! Confirmations for actions that reach all of production or remove a safeguard.
 
 use llm_config_domain::Environment;
+use llm_config_domain::rollouts::rollout;
+use llm_config_service::Plan;
+use llm_config_values::rollout::percent;
 use maud::{Markup, html};
 
+use super::plan::{PlanView, reach};
 use crate::request::ConsoleCall;
 use crate::ui::widgets::hidden;
 
@@ -12,15 +16,13 @@ pub(crate) fn reaches_production(environment: Environment) -> bool {
     matches!(environment, Environment::Base | Environment::Production | Environment::Edge)
 }
 
-/// Describes who receives a change to `environment`.
-pub(crate) fn effect(environment: Environment) -> String {
-    let scope = match environment {
-        Environment::Base => {
-            "every environment that doesn't override the value, including production"
-        }
-        other => other.as_str(),
-    };
-    format!("This takes effect immediately for all users in {scope}.")
+/// Returns false for a plan that only aborts rollouts or moves them to less than 100%.
+pub(crate) fn affects_all_users(plan: &Plan) -> bool {
+    plan.effects.iter().any(|effect| {
+        let step = effect.after.rollout.as_deref().and_then(rollout);
+        effect.before.entry != effect.after.entry
+            || step.is_some_and(|step| percent(&step.share) >= 100.0)
+    })
 }
 
 /// Renders the field with which a form requests a confirmation. Forms from older releases and
@@ -33,20 +35,23 @@ pub(crate) fn is_requested(call: &ConsoleCall) -> bool {
     call.form.has(FIELD)
 }
 
-/// Renders a form that repeats the submitted one. `url` is the page that the user came from.
-pub(crate) fn form(
+/// Renders a plan, and a form that repeats the submitted one. `url` is the previous page.
+pub(crate) async fn form(
     call: &ConsoleCall,
     url: &str,
-    environment: Environment,
+    plan: &Plan,
     summary: &Markup,
     label: &str,
 ) -> Markup {
     html! {
-        form.card.narrow method="post" action=(url) {
-            (summary)
-            p.notice.warn { (effect(environment)) }
-            (hidden(call.form.pairs().filter(|(name, _)| *name != FIELD)))
-            div.actions { button.main { (label) } a.button href=(url) { "Cancel" } }
+        div.columns {
+            div { (PlanView::new(plan).render(call).await) }
+            form.card.sticky method="post" action=(url) {
+                (summary)
+                p.notice.warn { (reach(plan)) "." }
+                (hidden(call.form.pairs().filter(|(name, _)| *name != FIELD)))
+                div.actions { button.main { (label) } a.button href=(url) { "Cancel" } }
+            }
         }
     }
 }

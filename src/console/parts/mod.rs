@@ -6,6 +6,7 @@ pub(crate) mod errors;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod paging;
+pub(crate) mod plan;
 pub(crate) mod policy;
 pub(crate) mod proposals;
 pub(crate) mod rollouts;

@@ -1,8 +1,8 @@
 //! Shows which entries an approval policy protects, and offers a bypass to users who have one.
 
-use llm_config_domain::Address;
+use llm_config_domain::{Address, Environment, Namespace};
 use llm_config_service::error::Result;
-use llm_config_service::{EffectivePolicy, GetPolicyRequest, Override};
+use llm_config_service::{EffectivePolicy, GetPolicyRequest};
 use maud::{Markup, html};
 
 use crate::links::policy_link;
@@ -11,39 +11,11 @@ use crate::ui::widgets::{input, text};
 
 const REASON: &str = "Reason for bypassing approval (recorded in the audit log)";
 
-/// Whether the caller can write to an entry without approval.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Protection {
-    None,
-    Bypassable,
-    Enforced,
-}
-
-impl Protection {
-    pub(crate) fn of(call: &ConsoleCall, address: &Address) -> Self {
-        match call.service.bypass_needs(address) {
-            Ok(needs) if needs.is_empty() => Self::None,
-            Ok(needs) if call.caller.lacks(&needs).is_none() => Self::Bypassable,
-            // This only selects the buttons. The state machine makes the decision.
-            _ => Self::Enforced,
-        }
-    }
-
-    pub(crate) fn is_none(self) -> bool {
-        self == Self::None
-    }
-
-    /// Renders the buttons for a direct write behind a request for a reason, if the caller can bypass
-    /// the policy. A form can contain only one such section.
-    pub(crate) fn bypass(self, buttons: &Markup) -> Markup {
-        html! {
-            @if self == Self::Bypassable && !buttons.0.is_empty() {
-                details {
-                    summary { "Bypass approval" }
-                    (input(REASON, "bypass", ""))
-                    div.actions { (buttons) }
-                }
-            }
+/// Renders buttons behind a request for a bypass reason. A form can contain only one such section.
+pub(crate) fn bypass(buttons: &Markup) -> Markup {
+    html! {
+        @if !buttons.0.is_empty() {
+            details { summary { "Bypass approval" } (input(REASON, "bypass", "")) div.actions { (buttons) } }
         }
     }
 }
@@ -53,32 +25,29 @@ pub(crate) fn reason_input() -> Markup {
     html! { div.field { label for="bypass" { (REASON) } input #bypass name="bypass" dir="auto" required; } }
 }
 
-pub(crate) fn notice(call: &ConsoleCall, address: &Address) -> Markup {
-    html! {
-        @if !Protection::of(call, address).is_none() {
-            p.notice { "Changes here need approval. " a href=(policy_link(&address.namespace, address.environment)) { "View the policy" } }
-        }
-    }
+pub(crate) fn notice(namespace: &Namespace, environment: Environment) -> Markup {
+    html! { p.notice { "Changes here need approval. " a href=(policy_link(namespace, environment)) { "View the policy" } } }
 }
 
-/// Returns the policy for the namespace and environment of `address`, with the overrides for `keys`.
-/// Approvers are only listed if there are no keys, because only the policy page shows them.
+/// Requests the policy for these keys, in the namespace and environment of `address`.
+fn request(address: &Address, keys: Vec<String>) -> GetPolicyRequest {
+    let (namespace, environment) = (address.namespace.to_string(), address.environment.to_string());
+    GetPolicyRequest { namespace, environment, keys, ..Default::default() }
+}
+
 pub(crate) async fn effective(
     call: &ConsoleCall,
     address: &Address,
     keys: Vec<String>,
 ) -> Result<EffectivePolicy> {
-    let (namespace, environment) = (address.namespace.to_string(), address.environment.to_string());
-    let request = GetPolicyRequest {
-        namespace,
-        environment,
-        omit_holders: !keys.is_empty(),
-        keys,
-        ..Default::default()
-    };
-    call.service.effective_policy(&call.context(), request).await
+    call.service.effective_policy(&call.context(), request(address, keys)).await
 }
 
-pub(crate) fn override_warnings(overrides: &[Override]) -> Markup {
-    html! { @for found in overrides { p.notice.warn { strong { (text(&found.key)) } ": " (text(found.warning())) "." } } }
+/// Renders a warning if the entry's namespace could override a protected key as a layer.
+pub(crate) async fn layer_warnings(call: &ConsoleCall, at: &Address) -> Result<Markup> {
+    let request = GetPolicyRequest { omit_holders: true, ..request(at, vec![at.key.to_string()]) };
+    let overrides = call.service.effective_policy(&call.context(), request).await?.overrides;
+    Ok(
+        html! { @for found in overrides { p.notice.warn { strong { (text(&found.key)) } ": " (text(found.warning())) "." } } },
+    )
 }

@@ -3,7 +3,7 @@
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::Environment;
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{Change, ChangeState, Edit, Listed, ProposeRequest, Target, TxnOpRequest};
+use llm_config_service::{Change, ChangeState, Edit, Listed, Target};
 use llm_config_values::rollout::PREFIX;
 use maud::{Markup, html};
 
@@ -33,33 +33,7 @@ pub(crate) fn comment(call: &ConsoleCall) -> Result<String> {
     comment.ok_or_else(|| ServiceError::invalid("Comment", reason))
 }
 
-/// Creates a proposal with the submitted comment and redirects to it. The proposal page discards
-/// the browser's local draft.
-pub(crate) async fn propose(
-    call: &ConsoleCall,
-    at: &Target,
-    operations: Vec<TxnOpRequest>,
-) -> HandlerResult {
-    let request = ProposeRequest {
-        namespace: at.namespace.clone(),
-        environment: at.environment.clone(),
-        comment: comment(call)?,
-        operations,
-        idempotency_key: call.form.non_empty("once"),
-        compare: Vec::new(),
-    };
-    let change =
-        call.service.propose_change(&call.context(), request).await.map_err(
-            |error| match error {
-                ServiceError::Outdated { current_version, .. } => {
-                    ServiceError::conflict(current_version)
-                }
-                other => other,
-            },
-        )?;
-    open(call, &change)
-}
-
+/// Redirects to a proposal. Its page discards the browser's local draft.
 pub(crate) fn open(call: &ConsoleCall, change: &Change) -> HandlerResult {
     let revision = change.entry.revision.to_string();
     redirect(&entry_link(

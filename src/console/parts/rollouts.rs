@@ -1,4 +1,4 @@
-//! Rollout tables, progress indicators and warnings shared by multiple pages.
+//! Rollout tables and progress indicators shared by multiple pages.
 
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::rollouts::{rollout, subject};
@@ -146,15 +146,15 @@ pub(crate) fn steps(current: &Number, steps: &[Number], abort_on: &[Labels]) -> 
     }
 }
 
-/// Renders the steps of a proposed rollout, and which of them happen automatically.
-pub(crate) fn plan(rollout: &Rollout<'_>) -> Markup {
+/// Renders the steps of a rollout, and which of them happen automatically.
+pub(crate) fn schedule(rollout: &Rollout<'_>) -> Markup {
     let last = rollout.steps.iter().map(percent).fold(percent(&rollout.share), f64::max);
     html! {
         (steps(&rollout.share, &rollout.steps, &rollout.abort_on))
         p.hint {
             @if rollout.next_share().is_some() {
                 @match rollout.every {
-                    Some(seconds) => { "Once approved, the rollout advances automatically every " (duration(seconds)) ". " }
+                    Some(seconds) => { "The rollout advances automatically every " (duration(seconds)) ". " }
                     None => "Each step must be advanced manually. ",
                 }
             }
@@ -195,16 +195,4 @@ pub(crate) async fn for_entry(
         rollouts.extend(active(call, &Target::of(at)).await?);
     }
     Ok(list("Rollout", &rollouts))
-}
-
-/// Renders a warning if the entry being modified has an active rollout.
-pub(crate) async fn warning(call: &ConsoleCall, target: &Target) -> Result<Markup> {
-    Ok(html! {
-        @if let Some(status) = active(call, target).await? {
-            p.notice.warn {
-                "This entry has an " a href=(entry_link("rollout", target, &[])) { "active rollout" } ". Changing the entry will pause the rollout, and "
-                (status.percent) "% of users will keep receiving the candidate value. Abort or promote the rollout first."
-            }
-        }
-    })
 }

@@ -29,7 +29,7 @@ pub(super) fn navigation(call: &ConsoleCall) -> Markup {
     let current = match call.uri.path().split('/').nth(2).unwrap_or_default() {
         "rollout" => "rollouts",
         "change" => "changes",
-        "revision" => "",
+        "revision" | "revert" => "",
         page if pages.iter().any(|(_, known, _)| *known == page) => page,
         _ => "namespaces",
     };

@@ -21,15 +21,15 @@ async fn only_steps_that_reach_all_production_users_need_confirmation() {
                 (user.open(&format!("{ROLLOUT_PAGE}?env={env}")).await, status().await);
             let mut response = user.press(&page, button, &[]).await;
             if env == "production" && !label.is_empty() {
-                contains_all(&response.text(), &["all users in production", "hi</ins>"]);
+                contains_all(&response.text(), &["in <strong>production", "hi</ins>"]);
                 assert_eq!(status().await, before);
                 response = user.press(&response.text(), label, &[]).await;
             }
             assert_eq!(response.status, 303, "{env} {button}");
         }
         assert_eq!(status().await["state"], "promoted");
-        let undo = href(&user.open("/console/").await, "Roll back");
-        assert_eq!(undo, format!("/console/rollback/app/greeting?env={env}&version=0"));
+        let undo = user.open(&href(&user.open("/console/").await, "Revert")).await;
+        contains_all(&undo, &["<del>hi</del>", "After: inherited from base"]);
     }
 }
 
@@ -94,9 +94,11 @@ async fn removing_a_protected_entry_offers_bypass_or_explains_why_not() {
     let path = "/console/rollback/app/greeting";
     for (role, missing) in [("viewer", "delete"), ("editor", "bypass")] {
         let user = User::signed_in(&node, &node.make_token(role, json!({})).await.1).await;
-        assert_contains(&user.open(path).await, &format!("you need the <code>{missing}<"));
+        let page = user.open(path).await;
+        let reason = page.split_once("You can't apply this directly").unwrap().1;
+        assert_contains(reason.split_once("</p>").unwrap().0, missing);
     }
     let admin = User::signed_in(&node, ROOT).await;
-    admin.press(&admin.open(path).await, "Delete", &[("bypass", "outage")]).await;
+    admin.press(&admin.open(path).await, "Delete without approval", &[("bypass", "outage")]).await;
     node.get_as(ROOT, GREETING).await.problem(404, "NOT_FOUND");
 }

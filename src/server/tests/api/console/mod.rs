@@ -6,6 +6,7 @@ mod confirmations;
 mod manual;
 mod on_call;
 mod overview_rollouts;
+mod plans;
 mod prefix;
 mod prompts;
 mod signed_out;
@@ -200,7 +201,7 @@ async fn edits_and_rolls_back_prompt() {
     let diff = user.open("/console/difference/app/prompt%2Fgreet?from=1").await;
     contains_all(&diff, &["<del>kindly</del>", "<ins>briefly</ins>"]);
     let preview = user.open(&href(&entry, "Roll back")).await;
-    contains_all(&preview, &["<del>briefly</del>", "<ins>kindly</ins>", "including production"]);
+    contains_all(&preview, &["<del>briefly</del>", "<ins>kindly</ins>", ">production<"]);
     let back = user.press(&preview, "Roll back to version 1", &[]).await;
     assert!(back.header("location").contains("saved=3"));
     assert_eq!(value(&node, "/api/v1/configs/app/prompt%2Fgreet").await, first);
@@ -296,11 +297,7 @@ async fn starts_and_promotes_rollout() {
     contains_all(&rejected, &["must increase, but 5 follows 50", "app=shop"]);
     assert_contains(&begin("half").await.text(), "must be a list of percentages");
     let address = begin("5, 20 %").await.header("location").to_owned();
-    assert!(
-        user.open("/console/edit/app/greeting")
-            .await
-            .contains("Abort or promote the rollout first")
-    );
+    contains_all(&user.open("/console/edit/app/greeting").await, &["Warning: ", "pauses"]);
     let first = user.open(&address).await;
     contains_all(&first, &["<h1>Rollout 1<", "Running", "rollout@1", "Aborts on app=shop"]);
     node.put("/api/v1/schemas/app/greeting", r#"{"schema": {"minLength": 3}}"#).await.expect(201);
@@ -384,7 +381,7 @@ async fn promoting_paused_rollout_requires_confirmation() {
     let confirmation = user.press(&page, "do=promote", &[("comment", "checked")]).await.text();
     contains_all(&confirmation, &["is paused", "Promote anyway"]);
     assert_eq!(value(&node, GREETING).await, "hotfix");
-    assert_eq!(user.press(&confirmation, "do=promote", &[]).await.status, 303);
+    assert_eq!(user.press(&confirmation, "Promote anyway", &[]).await.status, 303);
     let entry = node.get(GREETING).await.text();
     contains_all(&entry, &[r#""value":"hi""#, "checked"]);
 }
@@ -396,12 +393,12 @@ async fn promoting_rejected_candidate_requires_confirmation() {
     let report = json!({"name": "pod-1", "sdk": "test", "cluster": "", "revision": 1, "problem": "rollout/greeting: too short"});
     assert!(node.put("/api/v1/clients/app/1", report).await.status.is_success());
     let page = user.open(ROLLOUT_PAGE).await;
-    let confirmation = user.confirm(&page, "do=promote", &[], "Promote to all users").await.text();
+    let confirmation = user.press(&page, "do=promote", &[]).await.text();
     contains_all(&confirmation, &["pod-1", "too short", "Promote anyway"]);
     // The confirmation doesn't carry over to a later rollout.
     user.press(&page, "do=abort", &[]).await;
     node.post(&format!("{ROLLOUT}/start"), json!({"value": "hey"})).await.expect(200);
-    assert_eq!(user.press(&confirmation, "do=promote", &[]).await.status, 409);
+    assert_eq!(user.press(&confirmation, "Promote anyway", &[]).await.status, 409);
     assert_eq!(value(&node, GREETING).await, "hello");
 }
 
@@ -459,7 +456,7 @@ async fn proposal_describes_rollout_plan() {
     node.put(GREETING, json!({"value": "hello"})).await.expect(201);
     let review = user.review(&user.open("/console/edit/app/greeting").await, &[]).await;
     let manual = "Each step must be advanced manually. ";
-    let timed = "Once approved, the rollout advances automatically every 1 min. ";
+    let timed = "The rollout advances automatically every 1 min. ";
     let promoted = |seconds: u32| {
         format!("The candidate value is promoted automatically after {} min at 100%.", seconds / 60)
     };
@@ -690,6 +687,7 @@ async fn pages_enforce_permissions() {
         ("difference/app/key?env_from=base&env_to=production", "", BASE),
         ("compare/app", "", READ),
         ("compare/app?from=base", "", BASE),
+        ("promote/app?from=base&all=1", "", BASE),
         ("edit/app/text", "", READ),
         ("edit/app/text?like=base", "", BASE),
         ("edit/app/key", "", READ),
@@ -732,8 +730,15 @@ async fn pages_enforce_permissions() {
             assert!(!has("<script>") && !has(SECRET), "{role} {path}: {page}");
             assert!(status != 403 || has("Sign out"), "403 pages should include navigation");
             // Buttons are hidden from users who are not allowed to use them.
-            let buttons =
-                [">Edit<", ">Delete</a", ">Abort<", ">Promote", ">Roll back</a", ">Roll back to"];
+            let buttons = [
+                ">Edit<",
+                ">Delete</a",
+                ">Abort<",
+                ">Promote",
+                ">Roll back</a",
+                ">Roll back to",
+                ">Revert<",
+            ];
             match (*role, path) {
                 ("viewer", _) => assert!(!buttons.into_iter().any(has), "{path}"),
                 ("editor", _) => assert!(!has(">Reveal<") && !has("only-base"), "{path}: {page}"),
@@ -873,19 +878,6 @@ async fn diffs_first_override_against_inherited_value() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_promotion_shows_error_and_preserves_selection() {
-    let node = single_node().await;
-    node.put("/api/v1/configs/app/limit", r#"{"value": 9, "env": "staging"}"#).await.expect(201);
-    node.put("/api/v1/schemas/app/limit", r#"{"schema": {"maximum": 5}}"#).await.expect(201);
-    let form = "entry=staging+1+0+limit&comment=more";
-    let page = User::anonymous(&node).send(Method::POST, "/console/compare/app", form).await.text();
-    contains_all(
-        &page,
-        &["No entries were promoted", "<li>limit", "limit\" checked", "value=\"more\""],
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn proposal_approval_workflow() {
     let node = secured().await;
     node.wait_until_upgraded().await;
@@ -899,18 +891,16 @@ async fn proposal_approval_workflow() {
     let (ada, ben, entry) = (&users[0], &users[1], "/api/v1/configs/app/greet");
     node.put_as(ROOT, entry, &json!({"value": "Greet kindly."})).await.expect(201);
     let editor = ada.open("/console/edit/app/greet?json=1").await;
-    let review = ada.review(&editor, &[("whole-json", r#""Greet briefly.""#)]).await;
+    let review = ada
+        .review(&editor, &[("whole-json", r#""Greet briefly.""#), ("description", "Opens a chat")])
+        .await;
     assert!(!review.contains(r#"value="save""#), "{review}");
     assert!(!review.contains(r#"value="roll-out""#), "{review}");
     let review = ada.press(&review, "do=propose", &[]).await.text();
     contains_all(&review, &["required for proposals", "briefly"]);
     let mut changes = Vec::new();
     for button in ["do=propose", "do=propose-rollout"] {
-        let plan = [
-            ("rollout-alert", "alertname=Bad"),
-            ("rollout-bake", "60"),
-            ("description", "Opens a chat"),
-        ];
+        let plan = [("rollout-alert", "alertname=Bad"), ("rollout-bake", "60")];
         let fields = [&plan[..], &[("comment", "<i>shorter"), ("once", button)]].concat();
         let response = ada.press(&review, button, &fields).await;
         changes.push(response.header("location").to_owned());
@@ -952,7 +942,7 @@ async fn proposal_approval_workflow() {
     let legacy_form = "do=propose-abortion&version=1&comment=legacy";
     let response = ada.send(Method::POST, "/console/rollout/app/greet", legacy_form).await;
     let page = ben.open(response.header("location")).await;
-    assert_contains(&page, "<h2>Abort ");
+    assert_contains(&page, "5% of users stop receiving its candidate value");
     ben.press(&page, "do=decline", &[]).await;
     for (button, decision) in [
         ("do=propose-abort", "do=decline"),
@@ -969,14 +959,10 @@ async fn proposal_approval_workflow() {
     let page = ada.open("/console/rollout/app/greet").await;
     let page = ada.press(&page, "do=propose-promotion", &[("comment", "enough")]).await.text();
     assert_contains(&page, "Propose promotion anyway");
-    let response = ada.press(&page, "do=propose-promotion", &[]).await;
-    ben.confirm(
-        &ben.open(response.header("location")).await,
-        "do=approve",
-        &[],
-        "Approve and apply",
-    )
-    .await;
+    let response = ada.press(&page, "Propose promotion anyway", &[]).await;
+    let page = ben.open(response.header("location")).await;
+    contains_all(&page, &[">Paused<", "force"]);
+    ben.confirm(&page, "do=approve", &[], "Approve and apply").await;
     assert_eq!(node.get_as(ROOT, entry).await.json()["value"], "Hi.");
 }
 
@@ -992,7 +978,10 @@ async fn protected_entry_offers_propose_instead_of_save() {
     let page = review(&editor, "/console/edit/app/greeting?env=production").await;
     assert_eq!(actions(&page), ["propose", "propose-rollout", "edit"]);
     let policy = editor.open(&href(&page, "View the policy")).await;
-    contains_all(&policy, &["rejected", "evals", "enforced", "token test editor", "Can bypass"]);
+    contains_all(
+        &policy,
+        &["rejected", "evals", "enforced", "token test editor", "Can bypass", "Can rotate secrets"],
+    );
     let page = review(&editor, "/console/edit/app/greeting?env=staging").await;
     assert!(page.contains("Save to staging"));
     let page = review(&editor, "/console/edit/acme/greeting?env=production&kind=text").await;

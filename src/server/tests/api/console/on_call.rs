@@ -72,8 +72,7 @@ async fn groups_clients_and_links_to_accepted_version() {
     set(&node, "app/limit", "base", 2).await;
     let page = user.open("/console/").await;
     assert!(page.contains("has been undone") && !page.contains(REVIEW), "{page}");
-    assert_eq!(href(&page, "Roll back"), "/console/rollback/app/limit?env=base&version=4");
-    assert_eq!(page.matches(">Roll back<").count(), 4);
+    assert_eq!(href(&page, "Revert"), "/console/revert?revision=8");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,7 +142,7 @@ async fn shows_only_what_the_caller_can_read() {
     let user = User::signed_in(&node, &token).await;
     let page = user.open("/console/").await;
     contains_all(&page, &["2 clients", "limit: too large", "Cause:", "a layer you cannot read"]);
-    for hidden in ["payroll", REVIEW, ">Roll back<", "Latest backup"] {
+    for hidden in ["payroll", REVIEW, ">Revert<", "Latest backup"] {
         assert!(!page.contains(hidden), "{hidden}: {page}");
     }
     let cluster = user.open("/console/cluster").await;
