@@ -7,9 +7,9 @@ use llm_config_client::Error;
 
 use crate::args::{Cli, Command, names};
 use crate::commands::{
-    audit, backup, bans, bindings, changes, check, clients, cluster, contexts, edit, entries,
-    export, follow, import, keys, login, man, policies, roles, rollouts, schema, set, status,
-    tokens, txn, users, watch,
+    audit, backup, bans, bindings, changes, check, clients, cluster, contexts, diff, edit, entries,
+    export, follow, history, import, keys, login, man, policies, promote, revert, roles, rollback,
+    rollouts, schema, set, status, tokens, txn, users, watch,
 };
 use crate::error::{Usage, WaitFailed, at_path, is_write_denied, needs_upgrade, violations};
 use crate::mcp;
@@ -34,6 +34,9 @@ pub fn run(cli: Cli) -> LocalBoxFuture<'static, u8> {
 }
 
 async fn execute(cli: Cli) -> anyhow::Result<()> {
+    for option in cli.ignored_options() {
+        say!("warning: {option} has no effect on this command");
+    }
     let Cli { global, command } = cli;
     // These commands don't need a cluster, so handle them before loading the context file, which
     // may be invalid.
@@ -63,9 +66,11 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
         Command::Delete(args) => entries::delete(session, args).await,
         Command::List(args) => entries::list(session, args).await,
         Command::Namespaces(args) => entries::namespaces(session, args).await,
-        Command::History(args) => entries::history(session, args).await,
-        Command::Rollback(args) => entries::rollback(session, args).await,
-        Command::Diff(args) => entries::diff(session, args).await,
+        Command::History(args) => history::run(session, args).await,
+        Command::Rollback(args) => rollback::run(session, args).await,
+        Command::Diff(args) => diff::run(session, args).await,
+        Command::Promote(args) => promote::run(session, args).await,
+        Command::Revert(args) => revert::run(session, args).await,
         Command::Resolve(args) => entries::resolve(session, args).await,
         Command::Watch(args) => watch::run(session, args).await,
         Command::Edit(args) => edit::run(session, args).await,

@@ -45,6 +45,10 @@ pub(crate) fn is_unimplemented(error: &anyhow::Error) -> bool {
     rejection(error).is_some_and(|rejection| rejection.code == "UNIMPLEMENTED")
 }
 
+pub(crate) fn is_too_large(error: &anyhow::Error) -> bool {
+    rejection(error).is_some_and(|rejection| rejection.code == "PAYLOAD_TOO_LARGE")
+}
+
 pub(crate) fn violations(error: &anyhow::Error) -> &[Violation] {
     rejection(error).map_or(&[], |rejection| &rejection.violations)
 }

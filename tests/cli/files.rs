@@ -36,7 +36,7 @@ fn accepts_unusual_arguments() {
 
     run(cli.command("set n k 1").args(["--comment", "- reverts May"]), "").ok();
     assert_eq!(cli.get("k").json()["comment"], "- reverts May");
-    cli.fails("set n k 2 --comment --dry-run", 2, "unexpected");
+    cli.fails("set n k 2 --comment --dry-run", 2, "a value is required");
 }
 
 #[test]

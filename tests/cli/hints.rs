@@ -21,7 +21,7 @@ fn suggests_only_readable_namespaces() {
 fn explains_inherited_entries() {
     let cli = Cli::secured();
     cli.ok("set n k 1");
-    for command in ["get n k", "history n k", "edit n k", "delete n k", "rollback n k 1"] {
+    for command in ["get n k", "history n k", "delete n k", "rollback n k 1"] {
         cli.fails(&format!("{command} -e production"), 1, "inherited from base");
     }
     cli.add_token("ada", "--role viewer -e production");

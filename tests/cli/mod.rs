@@ -16,6 +16,7 @@ mod inherited_secrets;
 mod inspect;
 mod mcp;
 mod ops;
+mod plans;
 mod policies;
 mod prometheus;
 mod proxy;

@@ -114,7 +114,7 @@ fn lists_without_namespace_cover_all_namespaces() {
     }
     for (line, expected) in [
         ("rollout list", json!(["m", "n", "n/child"])),
-        ("rollout list --env prod", json!(["m"])),
+        ("rollout list --env prod", json!(["m", "n", "n/child"])),
         ("rollout list n", json!(["n"])),
         ("rollout list m", json!([])),
         ("rollout list --ended", json!([])),
@@ -198,13 +198,14 @@ fn reports_a_fix_that_a_rollout_hides() {
     cli.ok("rollout list n").says("no rollouts in base");
     cli.ok("rollout pause n greet --comment freeze --env production");
     cli.write("fix.json", r#"{"greet": 4}"#);
-    for fix in ["set n greet 3", "rollback n greet 1", "import fix.json --namespace n"] {
+    for fix in ["set n greet 3", "import fix.json --namespace n"] {
         cli.ok(fix).says("in production is paused, and 30% of users still get its value");
     }
     cli.ok("set n greet 3 --env staging").omits("paused");
     let reason = "freeze; the stable value changed in base";
     cli.ok("rollout get n greet --env production").prints(reason);
-    cli.ok("rollout resume n greet --env production").says(reason);
+    cli.fails("rollout resume n greet --env production", 1, "--force");
+    cli.ok("rollout resume n greet --env production --force").says(reason);
 
     cli.write(
         "plan.json",

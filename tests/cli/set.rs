@@ -75,7 +75,7 @@ fn write_only_token_is_never_denied() {
     cli.add_token("ci", "--role writer");
     cli.ok("set n k 1 --description hidden");
     cli.ok("set n k 2 --token-file ci -o json").says("`read` permission").omits("hidden");
-    assert_eq!(cli.json("audit list n --type access.denied --key k"), json!([]));
+    assert_eq!(cli.json("audit list --type access.denied"), json!([]));
 }
 
 #[test]

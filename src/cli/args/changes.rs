@@ -25,6 +25,15 @@ pub(crate) struct Propose {
     pub(crate) bypass: Bypass,
 }
 
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("propose_or_wait").args(["propose", "wait", "dry_run"]))]
+pub(crate) struct ProposeOrWait {
+    #[command(flatten)]
+    pub(crate) propose: Propose,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Changes {
     /// List pending proposals, oldest first.
@@ -38,6 +47,9 @@ pub(crate) enum Changes {
     Approve {
         #[command(flatten)]
         decision: Decide,
+        /// Preview what the proposal changes without approving it.
+        #[arg(long, conflicts_with = "wait")]
+        dry_run: bool,
         #[command(flatten)]
         wait: Wait,
     },

@@ -32,7 +32,7 @@ pub(crate) struct Clients {
     pub(crate) read: Read,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct Wait {
     /// Wait until all reporting clients have applied the new values. Exits with code 3 if a client
     /// rejects them or is still behind after TIME [default: 2m].

@@ -10,12 +10,12 @@ use super::cluster::{self, Backup, Cluster, Status};
 use super::contexts::Contexts;
 use super::documents::{self, Check, Edit, Export, Import, Schemas, Txn};
 use super::entries::{
-    self, DeleteEntries, Diff, Get, ListEntries, Namespaces, ReadTarget, Resolve, Rollback, Set,
-    Watch,
+    self, DeleteEntries, Get, ListEntries, Namespaces, Resolve, Rollback, Set, Watch,
 };
 use super::global::Global;
 use super::identity::{Bindings, Users};
 use super::operations::{Baseline, Ops};
+use super::plans::{self, Diff, History, Promote, Revert};
 use super::policies::{self, Policies};
 use super::rollouts::Rollouts;
 use super::security::{Audit, Bans, Keys, Roles, Tokens};
@@ -74,7 +74,8 @@ pub(crate) enum Command {
     ///
     /// Prints the diff and writes the new value. If the entry was modified in the meantime, your
     /// edits are saved to a file instead. Nothing is written if you make no changes. If the JSON is
-    /// invalid, the editor reopens; save without changes to cancel.
+    /// invalid, the editor reopens; save without changes to cancel. Editing an inherited value
+    /// creates an override.
     #[command(after_help = documents::EDIT_EXAMPLES)]
     Edit(Edit),
     /// Delete an entry, or all entries with a key prefix.
@@ -87,16 +88,33 @@ pub(crate) enum Command {
     List(ListEntries),
     /// List namespaces.
     Namespaces(Namespaces),
-    /// List the versions of an entry, newest first, including deletions.
-    History(ReadTarget),
+    /// List the versions of an entry, or the changes to a namespace, newest first.
+    ///
+    /// Without KEY, lists the changes to what the environment serves, including inherited values.
+    #[command(after_help = plans::HISTORY_EXAMPLES)]
+    History(History),
     /// Restore an earlier value of an entry as a new version.
+    ///
+    /// Also aborts the rollouts that would hide the restored value.
     #[command(after_help = entries::ROLLBACK_EXAMPLES)]
     Rollback(Rollback),
-    /// Compare an entry between two versions or two environments.
+    /// Undo a revision, or return a namespace's environment to an earlier point.
     ///
-    /// Prints a line diff, or a JSON Patch with --output json or --output yaml.
-    #[command(after_help = entries::DIFF_EXAMPLES)]
+    /// Restores all entries in one transaction, and aborts the rollouts that would hide them.
+    #[command(after_help = plans::REVERT_EXAMPLES)]
+    Revert(Revert),
+    /// Compare two environments, or two versions of an entry.
+    ///
+    /// Environments include their inherited values. With KEY, prints a line diff, or a JSON Patch
+    /// with --output json or --output yaml. Without KEY, prints what `promote --prune` would change.
+    #[command(after_help = plans::DIFF_EXAMPLES)]
     Diff(Diff),
+    /// Copy values from one environment to another in a single transaction.
+    ///
+    /// Includes inherited values, descriptions and tags. Secrets and rollouts are never copied.
+    /// Prompts before overwriting or deleting the target environment's own entries.
+    #[command(after_help = plans::PROMOTE_EXAMPLES)]
+    Promote(Promote),
     /// Print the effective values of a namespace, including inherited ones.
     ///
     /// To merge layers, pass a comma-separated list of up to four namespaces, highest priority
@@ -130,15 +148,15 @@ pub(crate) enum Command {
     Export(Export),
     /// List, review, approve and reject proposals.
     ///
-    /// To create a proposal, add `--propose WHY` to set, edit, delete, rollback, txn, import, or
-    /// to rollout start, advance, promote or abort. A proposal needs one approval, unless a policy
-    /// says otherwise (see `llm-config help policy`).
+    /// To create a proposal, add `--propose WHY` to set, edit, delete, rollback, txn, import,
+    /// promote, revert, or to rollout start, advance, promote or abort. A proposal needs one
+    /// approval, unless a policy says otherwise (see `llm-config help policy`).
     #[command(subcommand, after_help = changes::EXAMPLES)]
     Change(Changes),
     /// Protect environments with approval policies.
     ///
     /// A protected environment changes only through approved proposals, or with `--bypass REASON`.
-    /// Rotating a secret and aborting a rollout need neither.
+    /// Rotating a secret with --secret and aborting a rollout need neither.
     #[command(subcommand, after_help = policies::EXAMPLES)]
     Policy(Policies),
     /// Roll out a new value gradually to a percentage of users.
@@ -159,7 +177,7 @@ pub(crate) enum Command {
     /// Find entries that violate their schema or reference missing entries.
     ///
     /// Entries written before their schema was set can be invalid. Exits with code 1 if problems
-    /// are found. Requires the `write` or `propose` permission.
+    /// are found. Includes inherited values. Requires the `write` or `propose` permission.
     ///
     /// With layers, the resolved values are validated against the last layer's schemas and can
     /// reference entries in any layer.
@@ -204,6 +222,9 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Ban(Bans),
     /// Read and verify the audit log.
+    ///
+    /// With --env, `list` and `export` omit the records about other environments, except for those
+    /// that it inherits from.
     #[command(subcommand)]
     Audit(Audit),
     /// List and rotate encryption keys.
@@ -269,6 +290,9 @@ impl Command {
             Self::Delete(args) => &args.propose,
             Self::Edit(args) => &args.propose,
             Self::Rollback(args) => &args.propose,
+            Self::Promote(Promote { apply, .. }) | Self::Revert(Revert { apply, .. }) => {
+                &apply.delivery.propose
+            }
             Self::Txn(args) => &args.propose,
             Self::Import(args) => &args.propose,
             Self::Rollout(command) if let Some(propose) = command.propose() => propose,

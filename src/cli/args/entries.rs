@@ -39,11 +39,6 @@ Examples:
   llm-config rollback shop/assistant model 3 --comment 'version 4 was too slow'
   llm-config rollback shop/assistant model 3 --env production --wait --client 'assistant/*'";
 
-pub(super) const DIFF_EXAMPLES: &str = "\
-Examples:
-  llm-config diff shop/assistant model --from 3 --to 4
-  llm-config diff shop/assistant model --env-from staging --env-to production";
-
 pub(super) const RESOLVE_EXAMPLES: &str = "\
 Examples:
   llm-config resolve shop/assistant --env production
@@ -90,7 +85,7 @@ pub(crate) struct Set {
     #[arg(long, value_enum, conflicts_with = "string")]
     pub(crate) format: Option<FileFormat>,
     /// Store a string as an encrypted secret. Use `--secret=false` to store it in plaintext
-    /// [default: the entry's current setting].
+    /// [default: the setting of the current or inherited value].
     #[arg(
         long,
         value_name = "BOOL",
@@ -104,6 +99,9 @@ pub(crate) struct Set {
     pub(crate) allow_empty: bool,
     #[command(flatten)]
     pub(crate) details: Details,
+    /// Preview the change without writing it.
+    #[arg(long, conflicts_with = "propose")]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) propose: Propose,
     #[command(flatten)]
@@ -143,7 +141,7 @@ pub(crate) struct DeleteEntries {
     #[arg(long, conflicts_with_all = ["expected_version", "idempotency_key"])]
     pub(crate) prefix: Option<String>,
     /// Preview the changes without writing them.
-    #[arg(long, conflicts_with_all = ["key", "propose"])]
+    #[arg(long, conflicts_with = "propose")]
     pub(crate) dry_run: bool,
     /// Skip the confirmation prompt.
     #[arg(long, conflicts_with = "key")]
@@ -225,27 +223,6 @@ pub(crate) struct Rollback {
     pub(crate) write: Write,
     #[command(flatten)]
     pub(crate) wait: Wait,
-}
-
-#[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
-pub(crate) struct Diff {
-    #[command(flatten)]
-    pub(crate) target: Target,
-    /// Version to compare from.
-    #[arg(long, value_name = "N", requires = "to", group = "what", conflicts_with_all = ["env_from", "env_to"])]
-    pub(crate) from: Option<u64>,
-    /// Version to compare to.
-    #[arg(long, value_name = "N", requires = "from", group = "what")]
-    pub(crate) to: Option<u64>,
-    /// Environment to compare from.
-    #[arg(long, value_name = "ENV", requires = "env_to", group = "what")]
-    pub(crate) env_from: Option<String>,
-    /// Environment to compare to.
-    #[arg(long, value_name = "ENV", requires = "env_from", group = "what")]
-    pub(crate) env_to: Option<String>,
-    #[command(flatten)]
-    pub(crate) read: Read,
 }
 
 #[derive(Debug, Args)]

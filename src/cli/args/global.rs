@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use llm_config_client::Environment;
 use serde::{Deserialize, Serialize};
 
 use super::units::seconds;
@@ -44,7 +45,7 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_enum, value_name = "WHEN", default_value_t = Color::Auto)]
     pub(crate) color: Color,
     /// Timeout for each request, including retries [default: 10, or 60 for import, txn, check,
-    /// cluster, baseline and ops].
+    /// promote, revert, cluster, baseline and ops].
     #[arg(help_heading = CONNECTION)]
     #[arg(long, global = true, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) timeout: Option<Duration>,
@@ -99,6 +100,14 @@ impl Global {
     pub(crate) fn environment(&self) -> String {
         let environment = self.env.clone().or_else(|| self.context_environment.clone());
         environment.unwrap_or_else(|| "base".to_owned())
+    }
+
+    /// Returns the environment as responses spell it, such as `production` for `prod`.
+    pub(crate) fn environment_name(&self) -> String {
+        match self.environment() {
+            name if name.is_empty() => Environment::Base.to_string(),
+            name => name.parse().map_or(name, |known: Environment| known.to_string()),
+        }
     }
 }
 

@@ -11,8 +11,10 @@ mod entries;
 mod global;
 mod help;
 mod identity;
+mod ignored;
 pub(crate) mod names;
 mod operations;
+mod plans;
 mod policies;
 mod rollouts;
 mod scope;
@@ -20,7 +22,7 @@ mod security;
 mod shared;
 mod units;
 
-pub(crate) use changes::{ChangeTarget, Changes, Decide};
+pub(crate) use changes::{ChangeTarget, Changes, Decide, ProposeOrWait};
 pub(crate) use clients::{Clients, Selection, Wait};
 pub(crate) use cluster::*;
 pub use command::Cli;
@@ -31,6 +33,7 @@ pub(crate) use entries::*;
 pub(crate) use global::*;
 pub(crate) use identity::{Bindings, CreateBinding, Users};
 pub(crate) use operations::*;
+pub(crate) use plans::{Apply, Diff, History, Promote, Revert};
 pub(crate) use policies::Policies;
 pub(crate) use rollouts::*;
 pub(crate) use scope::ListScope;
@@ -95,7 +98,16 @@ mod tests {
             "",
             "get ns",
             "delete ns",
-            "delete ns key --dry-run",
+            "delete ns key --dry-run --propose why",
+            "promote ns --from staging",
+            "promote ns --from staging --to prod --dry-run --wait",
+            "revert",
+            "revert ns",
+            "revert --to 1h",
+            "revert ns --revision 1",
+            "revert ns --to 2026-01-31T12:00:00",
+            "history ns key --since 1h",
+            "rollout abort ns key --dry-run --propose why",
             "delete ns key --prefix p",
             "get ns key --version x",
             "get ns key --version 1 --resolve",

@@ -6,8 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use llm_config_values::rollout::{Labels, labels};
 
-use super::changes::Propose;
-use super::clients::Wait;
+use super::changes::{Propose, ProposeOrWait};
 use super::documents::FileFormat;
 use super::policies::Bypass;
 use super::scope::ListScope;
@@ -47,6 +46,8 @@ pub(crate) enum Rollouts {
         id: Option<u64>,
     },
     /// List running and paused rollouts, with their next step.
+    ///
+    /// An environment includes the rollouts that it inherits.
     #[command(after_help = LIST_EXAMPLES)]
     List {
         #[command(flatten)]
@@ -71,12 +72,15 @@ pub(crate) enum Rollouts {
     },
     /// Stop the timed steps. Users who have the new value keep it.
     Pause(UpdateRollout),
-    /// Resume a paused rollout on top of the current stable value.
+    /// Resume a paused rollout.
     ///
     /// Restarts the timer of the current step. Fails while a client rejects the new value.
     Resume {
         #[command(flatten)]
         update: UpdateRollout,
+        /// Resume even if the stable value has changed. The promotion then overwrites that change.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         bypass: Bypass,
     },
@@ -132,6 +136,9 @@ pub(crate) struct StartRollout {
     pub(crate) abort_on: Vec<Labels>,
     #[command(flatten)]
     pub(crate) comment: Comment,
+    /// Preview the change without writing it.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) delivery: ProposeOrWait,
 }
@@ -159,15 +166,9 @@ pub(crate) struct UpdateRollout {
     pub(crate) id: Option<u64>,
     #[command(flatten)]
     pub(crate) comment: Comment,
-}
-
-#[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("propose_or_wait").args(["propose", "wait"]))]
-pub(crate) struct ProposeOrWait {
-    #[command(flatten)]
-    pub(crate) propose: Propose,
-    #[command(flatten)]
-    pub(crate) wait: Wait,
+    /// Preview the change without writing it.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 fn percent(text: &str) -> Result<f64, String> {

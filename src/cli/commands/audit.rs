@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use comfy_table::Table;
 use futures::future::join_all;
 use llm_config_api_types::{AuditRecordView, AuditVerdictView, RetentionView};
-use llm_config_client::{Error, v1};
+use llm_config_client::{Environment, Error, v1};
 use serde::Serialize;
 
 use crate::args::{Audit, AuditFilter, Consistency, ListAudit, Retention};
@@ -63,7 +63,7 @@ async fn list(session: &Session, args: ListAudit) -> anyhow::Result<()> {
     let max_records = usize::try_from(limit)?;
     let request = v1::ListAuditRequest {
         oldest_first,
-        limit: limit.min(PAGE_LIMIT),
+        limit: if session.global.env.is_some() { PAGE_LIMIT } else { limit.min(PAGE_LIMIT) },
         read: read.options(),
         ..request(filter)?
     };
@@ -96,8 +96,15 @@ async fn page(
     request: &v1::ListAuditRequest,
     cursor: String,
 ) -> Result<(Vec<AuditRecordView>, String), Error> {
-    let page =
+    let environment = session.global.env.as_deref().map(str::parse::<Environment>).transpose()?;
+    let mut page =
         session.client.list_audit(v1::ListAuditRequest { cursor, ..request.clone() }).await?;
+    if let Some(environment) = environment {
+        let applies = |target: &v1::AuditTarget| {
+            target.environment.parse().ok().is_none_or(|at| environment.fallback().contains(&at))
+        };
+        page.items.retain(|record| record.targets.is_empty() || record.targets.iter().any(applies));
+    }
     Ok((views(page.items), page.next_cursor))
 }
 

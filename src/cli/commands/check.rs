@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use llm_config_client::{Client, v1};
+use llm_config_client::{Client, Environment, v1};
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde::Serialize;
 
 use crate::args::{Check, Consistency};
 use crate::commands::export;
 use crate::commands::import::{Step, parts, parts_beside};
-use crate::error::is_write_denied;
+use crate::error::{is_too_large, is_write_denied};
 use crate::output::{self, cell, name, table};
 use crate::session::dry_run::{Finding, findings, set};
 use crate::session::{Session, hints, layers};
@@ -38,7 +38,7 @@ pub(crate) async fn run(session: &Session, args: Check) -> anyhow::Result<()> {
     let (client, environment) = (&session.client, &session.global.environment());
     let is_layered = args.namespace.contains(',');
     let verdict = match (is_layered, args.change) {
-        (false, None) => stored(client, &args.namespace, environment).await,
+        (false, None) => served(client, &args.namespace, environment).await,
         (_, change) => resolved(client, &args.namespace, environment, change).await,
     };
     let Verdict { problems, checked, secrets } =
@@ -81,15 +81,18 @@ pub(crate) fn explain_permission_error(error: anyhow::Error, layers: &str) -> an
     }
 }
 
-/// Checks the entries stored in one namespace and environment.
-async fn stored(client: &Client, namespace: &str, environment: &str) -> anyhow::Result<Verdict> {
-    let snapshot = export::snapshot(client, namespace, environment).await?;
+/// Checks the entries that one environment stores or inherits.
+async fn served(client: &Client, namespace: &str, environment: &str) -> anyhow::Result<Verdict> {
+    let stored = export::snapshot(client, namespace, environment).await?.entries.into_iter();
+    let stored = stored.map(|(key, entry)| (key, entry.value, entry.secret));
+    let inherited = inherited(client, namespace, environment).await?.into_iter();
+    let inherited = inherited.map(|value| (value.key, value.value, value.secret));
     let (secrets, entries): (Vec<_>, Vec<_>) =
-        snapshot.entries.into_iter().partition(|(_, current)| current.entry.secret);
+        stored.chain(inherited).partition(|(.., is_secret)| *is_secret);
     let checked = entries.len();
-    let steps = entries.into_iter().map(|(key, current)| Step {
+    let steps = entries.into_iter().map(|(key, value, _)| Step {
         compare: v1::Compare::default(),
-        op: set((namespace, &key, environment), current.entry.value, false),
+        op: set((namespace, &key, environment), value, false),
         key,
     });
     let mut problems = Vec::new();
@@ -103,6 +106,29 @@ async fn stored(client: &Client, namespace: &str, environment: &str) -> anyhow::
         }));
     }
     Ok(Verdict { problems, checked, secrets: secrets.len() })
+}
+
+/// Returns the stable values that an environment inherits.
+async fn inherited(
+    client: &Client,
+    namespace: &str,
+    environment: &str,
+) -> anyhow::Result<Vec<v1::ResolvedValue>> {
+    if environment == Environment::Base.as_str() {
+        return Ok(Vec::new());
+    }
+    let (namespace, environment) = (namespace.to_owned(), environment.to_owned());
+    let request = v1::ResolveRequest { namespace, environment, ..Default::default() };
+    let v1::ResolveResponse { mut values, environment, .. } =
+        match layers::resolve(client, request, None).await {
+            Err(error) if is_too_large(&error) => {
+                say!("warning: inherited values were not checked: {error}");
+                return Ok(Vec::new());
+            }
+            resolved => resolved?,
+        };
+    values.retain(|value| value.source != environment && candidate(value).is_none());
+    Ok(values)
 }
 
 /// Checks the resolved values as if they were written to the last layer.

@@ -1,6 +1,6 @@
-//! The commands that read or write entries: `get`, `delete`, `list`, `history`, `rollback`, `diff` and `resolve`.
+//! The `get`, `delete`, `list`, `namespaces` and `resolve` commands.
 
-use llm_config_api_types::{Json, NamespaceItem, Resolved, replace_value, set_request};
+use llm_config_api_types::{NamespaceItem, Resolved};
 use llm_config_client::v1;
 use llm_config_client::v1::txn_op::Op;
 use llm_config_values::json::Tree;
@@ -8,14 +8,15 @@ use llm_config_values::rollout::is_rollout;
 use serde::Serialize;
 
 use crate::args::{self, Format, names};
-use crate::commands::clients::{self, Written};
+use crate::commands::clients::Written;
+use crate::commands::plans::{self, report};
 use crate::commands::{changes, import, rollouts, workflow};
 use crate::error::Usage;
-use crate::output::view::{EntryView, entries_table, history_table, raw, views};
-use crate::output::{self, Output, cell, diff, name, table};
+use crate::output::view::{EntryView, entries_table, views};
+use crate::output::{self, Output, cell, name, table};
 use crate::session::hints::{self, Lookup};
 use crate::session::pagination::{self, PAGE_LIMIT};
-use crate::session::{Session, dry_run, layers, stored};
+use crate::session::{Session, layers};
 
 const NAMESPACES_PAGE_LIMIT: u32 = 1000;
 
@@ -36,6 +37,11 @@ pub(crate) async fn get(session: &Session, args: args::Get) -> anyhow::Result<()
     let entry =
         hints::explain_missing(session, result, (&request.namespace, &request.key), lookup).await?;
     let entry = EntryView::new(entry)?;
+    // A value hides the rollouts in the layers below it.
+    let higher = request.namespace.split(',').take_while(|layer| *layer != entry.namespace);
+    for layer in higher.chain([entry.namespace.as_str()]) {
+        rollouts::list::mention(session, layer, Some(&request.key), request.read).await;
+    }
     if args.string {
         let value = entry.raw().as_deref().and_then(Tree::of);
         let Some(Tree::String(text)) = value else {
@@ -62,7 +68,7 @@ pub(crate) async fn delete(session: &Session, args: args::DeleteEntries) -> anyh
         revision: u64,
     }
     let Some(key) = args.key else { return import::delete(session, &args).await };
-    if let Some(why) = args.propose.why {
+    if args.dry_run || args.propose.why.is_some() {
         let delete = Op::Delete(v1::txn_op::Delete {
             namespace: args.namespace,
             key,
@@ -71,7 +77,10 @@ pub(crate) async fn delete(session: &Session, args: args::DeleteEntries) -> anyh
             comment: args.write.comment.text,
         });
         let txn = changes::single(delete, args.write.idempotency_key);
-        return changes::propose(session, txn, why).await;
+        return match args.propose.why {
+            Some(why) => changes::propose(session, txn, why).await,
+            None => plans::dry_run_txn(session, txn).await,
+        };
     }
     let request = v1::DeleteRequest {
         namespace: args.namespace,
@@ -85,6 +94,9 @@ pub(crate) async fn delete(session: &Session, args: args::DeleteEntries) -> anyh
     let v1::DeleteResponse { version, revision } =
         hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
             .await?;
+    let v1::DeleteRequest { namespace, key, environment, .. } = request;
+    let written = Written { namespace, environment, revision, keys: vec![(key, false)] };
+    report::inherited_value(&report::revision(session, &written).await);
     let deletion = Deleted { version, revision };
     session.output.print(&deletion, |deletion| {
         let row = [deletion.version, deletion.revision];
@@ -142,164 +154,6 @@ pub(crate) async fn namespaces(session: &Session, args: args::Namespaces) -> any
     session.output.print(&rows, |rows| {
         let row = |row: &NamespaceItem| [name(&row.namespace), row.entries.to_string()];
         table(["NAMESPACE", "ENTRIES"], rows, row)
-    })
-}
-
-pub(crate) async fn history(session: &Session, args: args::ReadTarget) -> anyhow::Result<()> {
-    let read = args.read.options();
-    let result = pagination::all(async |cursor| {
-        let request = v1::HistoryRequest {
-            namespace: args.target.namespace.clone(),
-            key: args.target.key.clone(),
-            environment: session.global.environment(),
-            limit: PAGE_LIMIT,
-            cursor,
-            read,
-        };
-        let page = session.client.history(request).await?;
-        Ok((page.items, page.next_cursor))
-    })
-    .await;
-    let args::Target { namespace, key } = &args.target;
-    let result = hints::explain_missing(session, result, (namespace, key), Lookup::History).await;
-    session.output.print(&EntryView::all(result?)?, |versions| history_table(versions))
-}
-
-pub(crate) async fn rollback(session: &Session, args: args::Rollback) -> anyhow::Result<()> {
-    if args.dry_run {
-        return rollback_preview(session, args).await;
-    }
-    if let Some(why) = args.propose.why.clone() {
-        return changes::propose(session, rollback_as_set(session, args).await?, why).await;
-    }
-    let request = v1::RollbackRequest {
-        namespace: args.target.namespace,
-        key: args.target.key,
-        environment: session.global.environment(),
-        version: args.version,
-        comment: args.write.comment.text,
-        expected_version: args.write.expected_version,
-        idempotency_key: args.write.idempotency_key,
-    };
-    let result = session.client.rollback(request.clone()).await;
-    let entry =
-        hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
-            .await?;
-    rollouts::warn(session, &entry.namespace, |key| key == entry.key).await;
-    let written = Written {
-        namespace: entry.namespace.clone(),
-        environment: entry.environment.clone(),
-        revision: entry.revision,
-        keys: vec![(entry.key.clone(), true)],
-    };
-    print_entry(EntryView::new(entry)?, session.output)?;
-    clients::wait(session, written, args.wait).await
-}
-
-/// Expresses a rollback as a set of the old value, description and tags, because proposals have no
-/// rollback operation.
-async fn rollback_as_set(
-    session: &Session,
-    args: args::Rollback,
-) -> anyhow::Result<v1::TxnRequest> {
-    let request = v1::GetRequest {
-        namespace: args.target.namespace,
-        key: args.target.key,
-        environment: session.global.environment(),
-        read: Some(args::Consistency::Linearizable.options()),
-        ..Default::default()
-    };
-    let version = args.version;
-    let old = session.client.get(v1::GetRequest { version: Some(version), ..request }).await?;
-    anyhow::ensure!(!old.deleted, "version {version} is a deletion; propose `delete` instead");
-    anyhow::ensure!(!old.secret, "version {version} is a secret; proposals cannot contain secrets");
-    let comment = match args.write.comment.text {
-        text if text.is_empty() => format!("rollback to version {version}"),
-        text => text,
-    };
-    Ok(changes::txn_from_set(v1::SetRequest {
-        comment,
-        expected_version: args.write.expected_version,
-        idempotency_key: args.write.idempotency_key,
-        ..set_request(replace_value(old.clone(), old.value))
-    }))
-}
-
-async fn rollback_preview(session: &Session, args: args::Rollback) -> anyhow::Result<()> {
-    let args::Target { namespace, key } = args.target;
-    let address = (namespace, key, session.global.environment());
-    let current = stored::current(&session.client, &address).await?;
-    let (namespace, key, environment) = address;
-    let version = current.as_ref().map_or(0, |current| current.version);
-    if let Some(expected) = args.write.expected_version
-        && expected != version
-    {
-        anyhow::bail!("the rollback would fail: expected version {expected}, found {version}");
-    }
-    let request = v1::GetRequest {
-        namespace: namespace.clone(),
-        key: key.clone(),
-        environment: environment.clone(),
-        version: Some(args.version),
-        ..Default::default()
-    };
-    let old = session.client.get(request).await?;
-    anyhow::ensure!(
-        !old.deleted,
-        "the rollback would fail: version {} is a deletion",
-        args.version
-    );
-    let is_secret = match &current {
-        Some(current) => current.secret,
-        None => {
-            let (namespace, key, environment) =
-                (namespace.clone(), key.clone(), environment.clone());
-            let request =
-                v1::HistoryRequest { namespace, key, environment, limit: 2, ..Default::default() };
-            session.client.history(request).await?.items.iter().any(|entry| entry.secret)
-        }
-    };
-    anyhow::ensure!(
-        old.secret || !is_secret,
-        "the rollback would fail: the entry is a secret and version {} is plaintext",
-        args.version
-    );
-    let value = raw(&old.value)?;
-    let mut preview = diff::Preview::default();
-    preview.add((&namespace, &key, &environment), current.as_ref(), Some((&value, old.secret)));
-    preview.print(session.output)?;
-    if old.secret {
-        return Ok(());
-    }
-    let success = vec![dry_run::set((&namespace, &key, &environment), old.value, false)];
-    dry_run::validate(&session.client, v1::TxnRequest { success, ..Default::default() }).await
-}
-
-pub(crate) async fn diff(session: &Session, args: args::Diff) -> anyhow::Result<()> {
-    #[derive(Serialize)]
-    struct DiffView {
-        from: Option<EntryView>,
-        to: Option<EntryView>,
-        patch: Json,
-    }
-    let request = v1::DiffRequest {
-        namespace: args.target.namespace,
-        key: args.target.key,
-        environment: session.global.environment(),
-        from: args.from,
-        to: args.to,
-        environment_from: args.env_from.unwrap_or_default(),
-        environment_to: args.env_to.unwrap_or_default(),
-        read: args.read.options(),
-    };
-    let response = session.client.diff(request).await?;
-    let view = DiffView {
-        from: response.from.map(EntryView::new).transpose()?,
-        to: response.to.map(EntryView::new).transpose()?,
-        patch: response.patch.into(),
-    };
-    session.output.print_text(&view, |DiffView { from, to, .. }| {
-        diff::entries(from.as_ref(), to.as_ref(), session.output.paint)
     })
 }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use llm_config_client::{Client, v1};
-use serde_json::value::RawValue;
 
 use crate::args::{Consistency, Export, ExportFormat, Format};
 use crate::commands::workflow::Workflow;
@@ -18,14 +17,7 @@ use crate::session::{Session, hints, layers};
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) revision: u64,
-    pub(crate) entries: BTreeMap<String, Current>,
-}
-
-#[derive(Debug, Clone)]
-pub(crate) struct Current {
-    pub(crate) entry: v1::Entry,
-    /// The value, which is masked for secrets.
-    pub(crate) value: Box<RawValue>,
+    pub(crate) entries: BTreeMap<String, v1::Entry>,
 }
 
 pub(crate) async fn run(session: &Session, export: &Export) -> anyhow::Result<()> {
@@ -144,11 +136,6 @@ pub(crate) async fn snapshot(
         read: Some(Consistency::Linearizable.options()),
     };
     let export = client.export(request).await?;
-    let mut snapshot = Snapshot { revision: export.revision, ..Snapshot::default() };
-    for entry in export.entries {
-        let value =
-            raw(&entry.value).with_context(|| format!("invalid value for {:?}", entry.key))?;
-        snapshot.entries.insert(entry.key.clone(), Current { entry, value });
-    }
-    Ok(snapshot)
+    let entries = export.entries.into_iter().map(|entry| (entry.key.clone(), entry)).collect();
+    Ok(Snapshot { revision: export.revision, entries })
 }

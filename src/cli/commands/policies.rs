@@ -65,8 +65,10 @@ async fn show(session: &Session, namespace: String) -> anyhow::Result<()> {
     }
     session.output.print_text(&policy, |policy| {
         let mut text = format!("{} in {}\n", policy.namespace, policy.environment);
-        for (label, value) in policy.summary() {
-            text += &format!("{:<15}{}\n", format!("{label}:"), one_line(&value));
+        let rows = policy.summary();
+        let width = rows.iter().map(|(label, _)| label.len() + 2).max().unwrap_or(0);
+        for (label, value) in rows {
+            text += &format!("{:<width$}{}\n", format!("{label}:"), one_line(&value));
         }
         text + "\n" + &format_policies(&policy.policies)
     })

@@ -11,7 +11,8 @@ use llm_config_client::v1;
 use llm_config_values::json;
 
 use crate::args::{Consistency, Details, Set};
-use crate::commands::{changes, entries, rollouts, value};
+use crate::commands::plans::{self, report};
+use crate::commands::{changes, entries, value};
 use crate::error::rejection;
 use crate::output::view::{EntryView, raw};
 use crate::session::pagination::{self, PAGE_LIMIT};
@@ -41,6 +42,7 @@ struct Write<'a> {
     request: v1::SetRequest,
     details: Details,
     proposal_reason: Option<String>,
+    dry_run: bool,
 }
 
 pub(crate) async fn run(session: &Session, args: Set) -> anyhow::Result<()> {
@@ -64,7 +66,8 @@ pub(crate) async fn run(session: &Session, args: Set) -> anyhow::Result<()> {
         secret: args.secret,
         ..Default::default()
     };
-    Write { session, request, details: args.details, proposal_reason: args.propose.why }.run().await
+    let Set { details, dry_run, .. } = args;
+    Write { session, request, details, proposal_reason: args.propose.why, dry_run }.run().await
 }
 
 impl Write<'_> {
@@ -110,7 +113,7 @@ impl Write<'_> {
         }
     }
 
-    /// Writes or proposes the value, and prints the result.
+    /// Previews, proposes or writes the value, and prints the result.
     async fn send(&self, base: Option<Base>) -> anyhow::Result<()> {
         let Self { session, details, .. } = self;
         let base_version = base.as_ref().map(|base| base.version);
@@ -125,6 +128,9 @@ impl Write<'_> {
             expected_version: self.request.expected_version.or(condition),
             ..self.request.clone()
         };
+        if self.dry_run {
+            return plans::dry_run_txn(session, changes::txn_from_set(request)).await;
+        }
         if let Some(reason) = self.proposal_reason.clone() {
             return changes::propose(session, changes::txn_from_set(request), reason).await;
         }
@@ -135,13 +141,13 @@ impl Write<'_> {
                 "warning: replaced the description and tags, because keeping them requires the `read` permission"
             );
         }
+        let plan = report::revision(session, &(&entry).into()).await;
         if self.request.secret.is_none() && response.created && entry.secret {
-            value::warn_recreated_secret(&entry.key);
+            report::implicit_secret(&plan, &entry.key);
         }
         if self.request.secret == Some(true) {
             plaintext_history::warn(&session.client, &entry).await;
         }
-        rollouts::warn(session, &entry.namespace, |key| key == entry.key).await;
         entries::print_entry(EntryView::new(entry)?, session.output)
     }
 

@@ -1,25 +1,25 @@
 //! The `txn` command, which runs or previews a transaction specified by a file or by options.
 
-use std::collections::BTreeMap;
-
 use anyhow::bail;
 use futures::{StreamExt as _, TryStreamExt as _};
 use llm_config_api_types::{CompareBody, JsonObject, OpBody, OpName, TxnBody};
+use llm_config_client::v1;
 use llm_config_client::v1::txn_op::Op;
-use llm_config_client::{Client, v1};
 use prost::Message as _;
 use serde::Serialize;
 
 use crate::args::Txn;
+use crate::commands::clients::Written;
+use crate::commands::plans::{self, report};
 use crate::commands::{changes, value};
 use crate::error::Usage;
 use crate::formats::document;
 use crate::formats::size::Layout;
-use crate::output::diff::{Preview, State};
-use crate::output::view::{EntryView, raw};
-use crate::output::{self, Output, cell, name, table};
+use crate::output::plan::Preview;
+use crate::output::view::EntryView;
+use crate::output::{cell, name, table};
 use crate::session::Session;
-use crate::session::dry_run::{self, EntryAddress, address};
+use crate::session::dry_run::address;
 use crate::session::stored::{self, READS_IN_FLIGHT};
 
 /// The maximum number of operations or comparisons in each list.
@@ -66,9 +66,16 @@ pub(crate) async fn run(session: &Session, args: Txn) -> anyhow::Result<()> {
         }
     }
     if args.dry_run {
-        return dry_run(&session.client, &request, session.output).await;
+        return dry_run(session, request).await;
     }
-    let response = session.client.txn(request).await?;
+    let response = session.client.txn(request.clone()).await?;
+    let operations = if response.succeeded { &request.success } else { &request.failure };
+    let mut writes = operations.iter().filter(|op| !matches!(op.op, Some(Op::Get(_))));
+    if let Some((namespace, _, environment)) = writes.find_map(address) {
+        let written =
+            Written { namespace, environment, revision: response.revision, keys: Vec::new() };
+        report::revision(session, &written).await;
+    }
     let results = response.results.into_iter().map(|result| {
         Ok(ResultView { op: result.op, entry: result.entry.map(EntryView::new).transpose()? })
     });
@@ -81,7 +88,6 @@ pub(crate) async fn run(session: &Session, args: Txn) -> anyhow::Result<()> {
     if !view.succeeded {
         bail!("a comparison failed, so the `success` operations were not run");
     }
-    output::say_if_terminal(&format!("committed at revision {}", view.revision));
     Ok(())
 }
 
@@ -187,112 +193,26 @@ fn check_size(request: &v1::TxnRequest) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn dry_run(client: &Client, request: &v1::TxnRequest, output: Output) -> anyhow::Result<()> {
-    let (preview, failure) = preview(client, request).await?;
-    preview.print(output)?;
-    match failure {
-        None => dry_run::validate(client, request.clone()).await,
-        Some(reason) => bail!("{reason}"),
-    }
-}
-
-/// Simulates a transaction against the stored entries.
-pub(crate) async fn preview(
-    client: &Client,
-    request: &v1::TxnRequest,
-) -> anyhow::Result<(Preview, Option<String>)> {
-    let compared_addresses = request.compare.iter().map(|compare| {
-        (compare.namespace.clone(), compare.key.clone(), compare.environment.clone())
-    });
-    let operation_addresses = request.success.iter().chain(&request.failure).filter_map(address);
-    let addresses: std::collections::BTreeSet<EntryAddress> =
-        compared_addresses.chain(operation_addresses).collect();
-    let entries: BTreeMap<EntryAddress, Option<State>> = futures::stream::iter(addresses)
-        .map(|address| async move {
-            let state = stored::current(client, &address).await?;
-            Ok::<_, anyhow::Error>((address, state))
+/// Previews the operations that the comparisons select.
+async fn dry_run(session: &Session, request: v1::TxnRequest) -> anyhow::Result<()> {
+    let mut versions = futures::stream::iter(request.compare.clone())
+        .map(async |v1::Compare { namespace, key, environment, version }| {
+            let address = (namespace, key, environment);
+            let entry = stored::get(&session.client, &address, None).await?;
+            anyhow::Ok((address, entry.map_or(0, |entry| entry.version), version))
         })
-        .buffer_unordered(READS_IN_FLIGHT)
-        .try_collect()
-        .await?;
-    simulate(request, entries)
-}
-
-/// Returns the resulting changes, along with the reason if the `success` operations would not run.
-fn simulate(
-    request: &v1::TxnRequest,
-    before: BTreeMap<EntryAddress, Option<State>>,
-) -> anyhow::Result<(Preview, Option<String>)> {
-    let version = |entries: &BTreeMap<EntryAddress, Option<State>>, address: &EntryAddress| {
-        entries.get(address).and_then(Option::as_ref).map_or(0, |state| state.version)
-    };
-    let mismatch = request.compare.iter().find_map(|compare| {
-        let address = (compare.namespace.clone(), compare.key.clone(), compare.environment.clone());
-        let current_version = version(&before, &address);
-        (current_version != compare.version).then(|| {
-            format!(
-                "the comparison on {:?} {:?} would fail (found version {current_version}, expected {}), \
-                 so the `failure` operations would run",
-                compare.namespace, compare.key, compare.version
-            )
-        })
-    });
-    let operations = if mismatch.is_some() { &request.failure } else { &request.success };
-    let mut after = before.clone();
-    for op in operations {
-        let (Some(op), Some(address)) = (&op.op, address(op)) else { continue };
-        let current_version = version(&after, &address);
-        let expected = match op {
-            Op::Set(set) => set.expected_version,
-            Op::Delete(delete) => delete.expected_version,
-            Op::Get(_) => None,
-        };
-        let failure = |reason: String| {
-            let (namespace, key, _) = &address;
-            (
-                Preview::default(),
-                Some(format!("the transaction would fail: {namespace:?} {key:?} {reason}")),
-            )
-        };
-        if let Some(expected) = expected
-            && expected != current_version
-        {
-            return Ok(failure(format!("is at version {current_version}, expected {expected}")));
-        }
-        match op {
-            Op::Set(set) => {
-                let was_secret =
-                    after.get(&address).and_then(Option::as_ref).is_some_and(|state| state.secret);
-                let state = State {
-                    version: current_version + 1,
-                    value: raw(&set.value)?,
-                    secret: set.secret.unwrap_or(was_secret),
-                };
-                after.insert(address, Some(state));
-            }
-            Op::Delete(_) if current_version == 0 => {
-                return Ok(failure("does not exist".to_owned()));
-            }
-            Op::Delete(_) => {
-                after.insert(address, None);
-            }
-            Op::Get(_) => {}
+        .buffered(READS_IN_FLIGHT);
+    while let Some(((namespace, key, _), found, expected)) = versions.try_next().await? {
+        if found != expected {
+            let plan = plans::of_operations(&session.client, &request.failure).await?;
+            Preview::of(&plan).print_dry_run(session.output)?;
+            bail!(
+                "the comparison on {namespace:?} {key:?} would fail (found version {found}, expected {expected}), \
+                 so the `failure` operations would run"
+            );
         }
     }
-    let mut preview = Preview::default();
-    let addresses: std::collections::BTreeSet<EntryAddress> = operations
-        .iter()
-        .filter(|op| !matches!(op.op, Some(Op::Get(_))))
-        .filter_map(address)
-        .collect();
-    for address in addresses {
-        let (namespace, key, environment) = &address;
-        let before = before.get(&address).and_then(Option::as_ref);
-        let after = after.get(&address).and_then(Option::as_ref);
-        let after = after.map(|state| (&*state.value, state.secret));
-        preview.add((namespace.as_str(), key.as_str(), environment.as_str()), before, after);
-    }
-    Ok((preview, mismatch))
+    plans::dry_run_txn(session, request).await
 }
 
 #[cfg(test)]
@@ -367,46 +287,5 @@ mod tests {
         assert!(check_size(&request).is_ok());
         request.success.push(op);
         assert!(check_size(&request).unwrap_err().to_string().contains("4 MiB"));
-    }
-
-    fn stored(entries: &[(&str, u64, &str)]) -> BTreeMap<EntryAddress, Option<State>> {
-        let entry = |(key, version, value): &(&str, u64, &str)| {
-            let state = (*version > 0).then(|| State {
-                version: *version,
-                value: raw(value.as_bytes()).unwrap(),
-                secret: false,
-            });
-            (("n".to_owned(), (*key).to_owned(), "staging".to_owned()), state)
-        };
-        entries.iter().map(entry).collect()
-    }
-
-    #[test]
-    fn preview_matches_server_semantics() {
-        let request = parse(
-            r#"{"compare":[{"namespace":"n","key":"a","version":3}],
-                "success":[{"op":"set","namespace":"n","key":"a","value":2},
-                           {"op":"set","namespace":"n","key":"a","value":3,"expected_version":4},
-                           {"op":"delete","namespace":"n","key":"b"}],
-                "failure":[{"op":"set","namespace":"n","key":"c","value":1}]}"#,
-        )
-        .unwrap();
-        let (preview, reason) =
-            simulate(&request, stored(&[("a", 3, "1"), ("b", 1, "1"), ("c", 0, "")])).unwrap();
-        assert_eq!(
-            (preview.counts().as_str(), reason),
-            ("0 added, 1 changed, 1 deleted, 0 unchanged", None)
-        );
-        assert_eq!(preview.changes[0].after.as_ref().unwrap().get(), "3");
-
-        let (preview, reason) =
-            simulate(&request, stored(&[("a", 4, "1"), ("b", 1, "1"), ("c", 0, "")])).unwrap();
-        assert_eq!(preview.counts(), "1 added, 0 changed, 0 deleted, 0 unchanged");
-        assert!(reason.unwrap().contains("found version 4, expected 3"));
-
-        let (preview, reason) =
-            simulate(&request, stored(&[("a", 3, "1"), ("b", 0, ""), ("c", 0, "")])).unwrap();
-        assert!(preview.changes.is_empty());
-        assert!(reason.unwrap().contains("would fail"));
     }
 }

@@ -72,12 +72,6 @@ pub(crate) fn read_document(path: &Path, format: Option<FileFormat>) -> anyhow::
     })
 }
 
-pub(crate) fn warn_recreated_secret(key: &str) {
-    say!(
-        "warning: {key:?} replaces a deleted secret, so it is stored as a secret and applications read it masked; to store plaintext, use `set --secret=false`"
-    );
-}
-
 /// Warns about a blank string from stdin, which usually comes from an empty file or a failed
 /// command.
 pub(crate) fn warn_if_blank(json: &str) {
@@ -124,7 +118,7 @@ pub(crate) async fn check_secret(
         _ if !is_blank(json) => false,
         Some(secret) => secret,
         // Ignore read errors, since the token may be write-only.
-        None => stored::current(client, address)
+        None => stored::get(client, address, None)
             .await
             .is_ok_and(|current| current.is_some_and(|current| current.secret)),
     };

@@ -16,7 +16,7 @@ use crate::output::redact::is_credential;
 
 pub(crate) const MODELS: &str = "model_list";
 const NAME: &str = "model_name";
-const KEY: &str = "model/";
+pub(crate) const KEY: &str = "model/";
 
 const PLAINTEXT_CREDENTIAL: &str = "this credential is visible to anyone who can read the entry; use os.environ/NAME and set NAME in LiteLLM's environment";
 const INCLUDE: &str = "included files are not imported automatically; import them separately";

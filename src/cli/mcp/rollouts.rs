@@ -30,7 +30,8 @@ pub(super) struct Row {
 }
 
 pub(super) async fn rows(scope: &Scope<'_>, ended: bool) -> anyhow::Result<Vec<Row>> {
-    let rollouts = list::fetch(scope.client, &scope.namespace, &scope.environment, ended).await?;
+    let rollouts =
+        list::fetch(scope.client, &scope.namespace, &scope.environment, ended, None).await?;
     let row = |rollout: v1::Rollout| Row {
         key: rollout.key,
         id: rollout.id,

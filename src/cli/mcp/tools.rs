@@ -21,7 +21,8 @@ use super::scope::Scope;
 use super::{parts, prompts, rollouts};
 use crate::args::Consistency;
 use crate::args::names::quoted;
-use crate::commands::{changes, check, clients, txn};
+use crate::commands::{changes, check, clients, plans};
+use crate::output::plan::Preview;
 use crate::output::view::{EntryView, views};
 use crate::output::{self, Paint, diff};
 use crate::session::pagination::{self, PAGE_LIMIT};
@@ -269,7 +270,7 @@ async fn difference(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String
     Ok(diff::entries(view(from)?.as_ref(), view(to)?.as_ref(), PLAIN))
 }
 
-/// Compares resolved values on the client, because the server's diff ignores inherited entries.
+/// Compares resolved values on the client, because the server's diff doesn't accept layers.
 async fn between_environments(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> {
     let side = async |field: &'static str, name: &str| {
         let environment = name.parse::<Environment>().context(field)?.to_string();
@@ -335,19 +336,17 @@ async fn check_resolved(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<St
 
 async fn check_operations(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> {
     ensure!(args.change.is_none(), "specify `operations` or `change`, not both");
-    let (mut request, draft) = transaction(scope, args.operations).await?;
+    let mut request = transaction(scope, args.operations).await?;
     // Drop the conditions: the dry run also detects a stale rollout `from`, with a clearer error.
     request.compare.clear();
-    if let (_, Some(reason)) = txn::preview(scope.client, &request).await? {
-        bail!(reason);
-    }
+    let plan = plans::of_operations(scope.client, &request.success).await?;
     let findings = dry_run::findings(scope.client, request).await?;
     if !findings.is_empty() {
         bail!("schema validation failed:\n{}", lines(findings, String::new())?);
     }
-    let format_diff = changes::format_diff(scope.client, &draft, PLAIN).await?;
+    let diff = Preview::review(&plan).text(PLAIN);
     Ok(format!(
-        "Schema validation passed. Nothing was stored.\n{}{format_diff}",
+        "Schema validation passed. Nothing was stored.\n{}{diff}",
         empty_namespace_warning(scope).await
     ))
 }
@@ -370,12 +369,17 @@ async fn empty_namespace_warning(scope: &Scope<'_>) -> String {
 
 async fn propose(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> {
     ensure!(!args.operations.is_empty(), "operations: at least one operation is required");
-    let (request, draft) = transaction(scope, args.operations).await?;
-    // Do all reads first, so that a failed read can't mask a successfully stored proposal.
+    let request = transaction(scope, args.operations).await?;
     let mut warnings = empty_namespace_warning(scope).await;
-    let others = changes::warnings(scope.client, &draft).await?;
-    warnings.extend(others.iter().take(WARNINGS_MAX).map(|text| format!("Warning: {text}.\n")));
     let change = Change::from(scope.client.propose(proposal(request, args.why)?).await?);
+    // A failed read must not mask a successfully stored proposal.
+    let plan = changes::plan(scope.client, &change).await.unwrap_or_default();
+    for v1::Notice { key, message, .. } in
+        plans::notices(&plan, "warning").into_iter().take(WARNINGS_MAX)
+    {
+        let subject = if key.is_empty() { String::new() } else { output::name(key) + ": " };
+        warnings += &format!("Warning: {subject}{message}.\n");
+    }
     Ok(next_steps(&change, &warnings))
 }
 
@@ -390,11 +394,11 @@ fn next_steps(change: &Change, warnings: &str) -> String {
     )
 }
 
-/// Builds a transaction and the equivalent draft proposal from the operations.
+/// Builds a transaction that fits in a proposal.
 async fn transaction(
     scope: &Scope<'_>,
     operations: Vec<JsonObject<Operation>>,
-) -> anyhow::Result<(v1::TxnRequest, Change)> {
+) -> anyhow::Result<v1::TxnRequest> {
     ensure!(
         !scope.namespace.contains(','),
         "namespace: specify a single layer of {}",
@@ -434,7 +438,7 @@ async fn transaction(
         let (namespace, environment) = (scope.namespace.clone(), scope.environment.clone());
         v1::Compare { namespace, key: key.to_owned(), environment, version: rollout.from }
     });
-    Ok((v1::TxnRequest { compare: compare.collect(), success, ..Default::default() }, draft))
+    Ok(v1::TxnRequest { compare: compare.collect(), success, ..Default::default() })
 }
 
 /// Returns true for errors that aren't specific to one operation, such as connection or

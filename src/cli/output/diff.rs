@@ -1,136 +1,11 @@
-//! Renders line diffs and dry-run previews. Secret values are never shown.
+//! Renders line diffs. Secret values are never shown.
 
 use llm_config_api_types::Entry;
 use llm_config_values::diff::{self, Tag};
-use llm_config_values::json;
-use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::args::Format;
-use crate::output::redact::mask_credentials;
 use crate::output::view::EntryView;
-use crate::output::{Output, Paint, cell, name, sanitize};
-
-#[derive(Debug, Serialize)]
-pub(crate) struct Change {
-    pub(crate) action: &'static str,
-    pub(crate) namespace: String,
-    pub(crate) key: String,
-    pub(crate) environment: String,
-    /// The stored version, or 0 if the entry does not exist.
-    pub(crate) version: u64,
-    pub(crate) secret: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) before: Option<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) after: Option<Box<RawValue>>,
-}
-
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct Preview {
-    pub(crate) changes: Vec<Change>,
-    pub(crate) unchanged: usize,
-}
-
-/// An entry before or after a change.
-#[derive(Debug, Clone)]
-pub(crate) struct State {
-    pub(crate) version: u64,
-    pub(crate) value: Box<RawValue>,
-    pub(crate) secret: bool,
-}
-
-impl Preview {
-    /// Adds an entry to the preview. Secrets cannot be compared, so they always count as changed.
-    pub(crate) fn add(
-        &mut self,
-        (namespace, key, environment): (&str, &str, &str),
-        before: Option<&State>,
-        after: Option<(&RawValue, bool)>,
-    ) {
-        let was_secret = before.is_some_and(|state| state.secret);
-        let is_secret = after.map_or(was_secret, |(_, secret)| secret);
-        let secret = was_secret || is_secret;
-        let action = match (before, after) {
-            (None, None) => return,
-            (None, Some(_)) => "add",
-            (Some(_), None) => "delete",
-            (Some(before), Some((value, _))) if !secret && json::same(&before.value, value) => {
-                self.unchanged += 1;
-                return;
-            }
-            (Some(_), Some(_)) => "change",
-        };
-        let old = before.filter(|_| !was_secret).map(|state| &*state.value);
-        let new = after.filter(|_| !is_secret).map(|(value, _)| value);
-        let [old, new] = mask_credentials(key, [old, new]);
-        self.changes.push(Change {
-            action,
-            namespace: namespace.to_owned(),
-            key: key.to_owned(),
-            environment: environment.to_owned(),
-            version: before.map_or(0, |state| state.version),
-            secret,
-            before: old,
-            after: new,
-        });
-    }
-
-    pub(crate) fn print(&self, output: Output) -> anyhow::Result<()> {
-        output.print_text(self, |preview| preview.text(output.paint))?;
-        if output.format == Format::Table {
-            say!("dry run: nothing was written");
-        }
-        Ok(())
-    }
-
-    pub(crate) fn text(&self, paint: Paint) -> String {
-        let mut text = String::new();
-        for change in &self.changes {
-            text.push_str(&change.text(paint));
-        }
-        text.push_str(&self.counts());
-        text.push('\n');
-        text
-    }
-
-    pub(crate) fn counts(&self) -> String {
-        let count = |action| self.changes.iter().filter(|change| change.action == action).count();
-        format!(
-            "{} added, {} changed, {} deleted, {} unchanged",
-            count("add"),
-            count("change"),
-            count("delete"),
-            self.unchanged
-        )
-    }
-}
-
-impl Change {
-    pub(crate) fn text(&self, paint: Paint) -> String {
-        let label =
-            format!("{} {} ({})", name(&self.namespace), name(&self.key), cell(&self.environment));
-        let (header, summary) = match self.action {
-            "add" if self.before.is_some() => {
-                (paint.warn(&format!("+ {label}")), "override".to_owned())
-            }
-            "add" => (paint.good(&format!("+ {label}")), "new".to_owned()),
-            "delete" => {
-                (paint.bad(&format!("- {label}")), format!("deletes version {}", self.version))
-            }
-            _ => (paint.warn(&format!("~ {label}")), format!("changes version {}", self.version)),
-        };
-        let mut text = format!("{header} {summary}\n");
-        if self.secret {
-            text.push_str("    (secret)\n");
-            return text;
-        }
-        for line in values(self.before.as_deref(), self.after.as_deref(), paint).lines() {
-            text.push_str(&format!("    {line}\n"));
-        }
-        text
-    }
-}
+use crate::output::{Paint, sanitize};
 
 /// Renders a line diff of two values, with context.
 pub(crate) fn values(before: Option<&RawValue>, after: Option<&RawValue>, paint: Paint) -> String {
@@ -209,6 +84,8 @@ mod tests {
             EntryView::new(v1::Entry {
                 environment: "base".into(),
                 version,
+                revision: version,
+                updated_at: Some(Default::default()),
                 value: value.to_owned().into(),
                 secret,
                 ..Default::default()

@@ -7,6 +7,8 @@ macro_rules! say {
 }
 
 pub(crate) mod diff;
+pub(crate) mod effects;
+pub(crate) mod plan;
 pub(crate) mod redact;
 pub(crate) mod view;
 

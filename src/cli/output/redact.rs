@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use llm_config_values::json::{MASK, Tree};
+use llm_config_values::rollout::PREFIX;
 use serde_json::value::RawValue;
 
 /// Field name suffixes that indicate a credential.
@@ -68,7 +69,11 @@ fn mask(tree: &mut Tree, path: &str, seen: &mut HashMap<String, String>) -> usiz
         }
         Tree::Object(fields) => fields
             .iter_mut()
-            .map(|(name, value)| mask(value, &format!("{path}.{name}"), seen))
+            .map(|(name, value)| match path.strip_prefix(PREFIX) {
+                // A rollout's candidate is a value of the key that it targets.
+                Some(key) if name == "value" => mask(value, key, seen),
+                _ => mask(value, &format!("{path}.{name}"), seen),
+            })
             .sum(),
         Tree::String(text) if is_credential(path, text) => {
             let is_changed =

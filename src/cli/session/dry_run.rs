@@ -33,7 +33,6 @@ pub(crate) fn address(op: &v1::TxnOp) -> Option<EntryAddress> {
 
 /// Runs a dry run, and prints the violations and fails if the server would reject the transaction.
 pub(crate) async fn validate(client: &Client, request: v1::TxnRequest) -> anyhow::Result<()> {
-    let first = request.success.iter().find_map(address);
     let problems = match findings(client, request).await {
         Err(error) if is_unimplemented(&error) => {
             say!("this server version does not support dry runs; skipping validation");
@@ -46,11 +45,6 @@ pub(crate) async fn validate(client: &Client, request: v1::TxnRequest) -> anyhow
     }
     if !problems.is_empty() {
         bail!("the server would reject this write");
-    }
-    let Some((namespace, _, environment)) = first else { return Ok(()) };
-    let request = v1::GetEffectivePolicyRequest { namespace, environment, ..Default::default() };
-    if client.get_effective_policy(request).await.is_ok_and(|policy| policy.enforced) {
-        say!("note: an approval policy applies, so this write may require --propose or --bypass");
     }
     Ok(())
 }

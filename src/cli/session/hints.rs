@@ -12,6 +12,8 @@ use tokio::time::timeout;
 use crate::session::{Session, permissions};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// Limits the reads that add a note to a command that has already succeeded.
+pub(crate) const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
 const NAMESPACES_COMPARED: u32 = 1000;
 
 /// The request that failed, which determines the hint.

@@ -45,6 +45,8 @@ impl Session {
         let default = match command {
             Command::Import(_)
             | Command::Txn(_)
+            | Command::Promote(_)
+            | Command::Revert(_)
             | Command::Check(_)
             | Command::Cluster(_)
             | Command::Baseline(_)
@@ -58,6 +60,8 @@ impl Session {
                 | Command::Cluster(_)
                 | Command::Import(_)
                 | Command::Txn(_)
+                | Command::Promote(_)
+                | Command::Revert(_)
                 | Command::Mcp { .. }
         ) {
             options = options.attempt_timeout(CHANGE_TIMEOUT);

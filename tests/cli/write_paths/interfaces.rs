@@ -54,7 +54,10 @@ fn mcp(cli: &Cli, arguments: &str, method: &str, params: Value) -> Value {
 
 /// Sends a request as `role`. Returns `false` if it is denied, and panics on any other error.
 pub fn send(fixture: &Fixture<'_>, endpoint: &str, input: &str, role: &str, bypass: bool) -> bool {
-    let Fixture { cli, namespace, proposal, .. } = fixture;
+    let Fixture { cli, namespace, proposal, revision, .. } = fixture;
+    let input = &input
+        .replace("{revision}", &revision.to_string())
+        .replace("{start}", &(revision - 1).to_string());
     let fill = |text: &str| text.replace("{ns}", namespace).replace("{id}", proposal);
     let (input, token) = (fill(input), cli.read(role));
     let (interface, name) = endpoint.split_once(' ').unwrap();
@@ -121,6 +124,8 @@ async fn rpc(client: &Client, name: &str, namespace: &str, key: String) -> Resul
     let update = request!(UpdateRolloutRequest, key: &key);
     let op = Some(v1::txn_op::Op::Delete(request!(txn_op::Delete, key: &key)));
     let txn = v1::TxnRequest { success: vec![v1::TxnOp { op }], ..Default::default() };
+    let write = v1::plan_request::Write { operations: txn.success.clone(), ..Default::default() };
+    let plan = v1::PlanRequest { intent: Some(v1::plan_request::Intent::Write(write)), read: None };
     match name.split_once('/').unwrap().1 {
         "Set" => client.set(request!(SetRequest, key: key, value: "9")).await.map(drop),
         "Delete" => client.delete(request!(DeleteRequest, key: key)).await.map(drop),
@@ -129,6 +134,11 @@ async fn rpc(client: &Client, name: &str, namespace: &str, key: String) -> Resul
         }
         "Txn" => client.txn(txn).await.map(drop),
         "DryRun" => client.dry_run(txn).await.map(drop),
+        "GetPlan" => client.get_plan(plan).await.map(drop),
+        "ApplyPlan" => client
+            .apply_plan(v1::ApplyPlanRequest { plan: Some(plan), ..Default::default() })
+            .await
+            .map(drop),
         "Propose" => client.propose(proposal(txn, "why".into())?).await.map(drop),
         "Decide" => {
             client.decide(request!(DecideRequest, id: key, decision: "approve")).await.map(drop)

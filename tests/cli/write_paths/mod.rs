@@ -52,6 +52,8 @@ struct Fixture<'c> {
     cli: &'c Cli,
     namespace: String,
     proposal: String,
+    /// The revision that last changed `k` in production.
+    revision: u64,
     initial_state: Value,
 }
 
@@ -66,7 +68,9 @@ impl<'c> Fixture<'c> {
         let plan = json!({"value": 7, "from": 0, "share": 10, "steps": [10, 50], "abort_on": [{"alertname": "Errors"}]});
         let [running, paused] =
             ["rollout/running", "rollout/paused"].map(|key| set(key, "production", plan.clone()));
-        post("txn", json!({"success": [set("k", "production", json!(2)), running, paused]}));
+        let changed = post("txn", json!({"success": [set("k", "production", json!(2))]}));
+        let revision = changed["revision"].as_u64().unwrap();
+        post("txn", json!({"success": [running, paused]}));
         post(&format!("rollouts/{ns}/paused/pause?env=production"), json!({}));
         let operations = [set("k", "production", json!(3))];
         let proposal = json!({"comment": "more", "operations": operations});
@@ -76,7 +80,7 @@ impl<'c> Fixture<'c> {
         cli.write("import.json", r#"{"k": 9}"#);
 
         let proposal = proposal["id"].as_str().unwrap().to_owned();
-        let fixture = Self { cli, namespace: ns, proposal, initial_state: Value::Null };
+        let fixture = Self { cli, namespace: ns, proposal, revision, initial_state: Value::Null };
         Self { initial_state: fixture.state(), ..fixture }
     }
 

@@ -10,6 +10,7 @@ use llm_config_client::{Client, Environment, proposal, v1};
 
 use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format, ListScope, Wait};
 use crate::commands::clients::{self, Written};
+use crate::commands::plans::{self, report};
 use crate::error::{Usage, WaitFailed, rejection};
 use crate::output::view::views;
 use crate::output::{self, cell, name, table};
@@ -17,13 +18,14 @@ use crate::session::Session;
 use crate::session::pagination::{self, PAGE_LIMIT};
 use review::{format_header, missing_approvals};
 
-pub(crate) use review::{format_diff, review, rollout, state, warnings};
+pub(crate) use review::{plan, review, rollout, state};
 
 pub(crate) async fn run(session: &Session, command: Changes) -> anyhow::Result<()> {
     match command {
         Changes::List(scope) => list(session, scope).await,
         Changes::Show(target) => show(session, target).await,
-        Changes::Approve { decision, wait } => approve(session, decision, wait).await,
+        Changes::Approve { decision, dry_run: true, .. } => dry_run(session, decision.target).await,
+        Changes::Approve { decision, wait, .. } => approve(session, decision, wait).await,
         Changes::Decline(args) => decide(session, args, "decline").await.map(drop),
     }
 }
@@ -42,6 +44,7 @@ pub(crate) async fn propose(
 pub(crate) fn print_proposed(session: &Session, proposal: v1::Change) -> anyhow::Result<()> {
     let change = Change::from(proposal);
     session.output.print_text(&change, |change| format!("{}\n", cell(&change.id)))?;
+    say!("proposed a change to {} in {}", change.namespace, change.environment);
     say!("{}; see `llm-config change show {}`", state(&change), change.id);
     Ok(())
 }
@@ -168,6 +171,15 @@ async fn list(session: &Session, scope: ListScope) -> anyhow::Result<()> {
     Ok(())
 }
 
+async fn dry_run(session: &Session, target: ChangeTarget) -> anyhow::Result<()> {
+    let change = find_target(session, target).await?;
+    ensure!(change.decision.is_none() && change.outdated.is_empty(), state(&change));
+    say!("{}", state(&change));
+    // The plan's other fields are about writing directly.
+    let v1::Plan { writes, effects, notices, .. } = plan(&session.client, &change).await?;
+    plans::dry_run(session, &v1::Plan { writes, effects, notices, ..Default::default() })
+}
+
 async fn approve(session: &Session, args: Decide, wait: Wait) -> anyhow::Result<()> {
     let change = decide(session, args, "approve").await?;
     if change.state != "done" && wait.limit.is_some() {
@@ -176,6 +188,9 @@ async fn approve(session: &Session, args: Decide, wait: Wait) -> anyhow::Result<
                 .into(),
         )
         .into());
+    }
+    if change.state == "done" {
+        report::revision(session, &written(&change)).await;
     }
     clients::wait(session, written(&change), wait).await
 }

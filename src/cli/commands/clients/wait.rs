@@ -33,6 +33,13 @@ pub(crate) struct Written {
     pub(crate) keys: Vec<(String, bool)>,
 }
 
+impl From<&v1::Entry> for Written {
+    fn from(entry: &v1::Entry) -> Self {
+        let v1::Entry { namespace, key, environment, revision, deleted, .. } = entry.clone();
+        Self { namespace, environment, revision, keys: vec![(key, !deleted)] }
+    }
+}
+
 impl Written {
     /// Lists the keys that were overwritten by a later write, ignoring rollout steps.
     pub(crate) async fn replaced(&self, client: &Client) -> anyhow::Result<String> {

@@ -10,34 +10,24 @@ use anyhow::{Context as _, bail};
 use llm_config_api_types::{replace_value, set_request};
 use llm_config_client::{Error, v1};
 use llm_config_values::json;
+use llm_config_values::rollout::PREFIX;
 use serde_json::value::RawValue;
 
 use crate::args::{Consistency, Edit, names};
 use crate::commands::changes;
+use crate::commands::plans::{self, report};
 use crate::error::Usage;
-use crate::output::diff::{self, Preview, State};
 use crate::output::view::{EntryView, entries_table, raw};
-use crate::output::{self, Paint};
+use crate::output::{self, Paint, diff};
+use crate::session::Session;
 use crate::session::hints::{self, Lookup};
 use crate::session::signals::Signals;
-use crate::session::{Session, dry_run};
 use editor::Workspace;
 use text::Form;
 
 pub(crate) async fn run(session: &Session, args: Edit) -> anyhow::Result<()> {
     let (namespace, key) = names::parse(args.namespace, args.key)?;
-    let request = v1::GetRequest {
-        namespace,
-        key,
-        environment: session.global.environment(),
-        read: Some(Consistency::Linearizable.options()),
-        reveal: args.reveal,
-        ..Default::default()
-    };
-    let result = session.client.get(request.clone()).await;
-    let entry =
-        hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
-            .await?;
+    let entry = read(session, namespace, key, args.reveal).await?;
     if entry.secret && args.propose.why.is_some() {
         let reason = "proposals cannot contain secrets; remove --propose";
         return Err(Usage(reason.to_owned()).into());
@@ -54,21 +44,14 @@ pub(crate) async fn run(session: &Session, args: Edit) -> anyhow::Result<()> {
         say!("no changes; nothing was written");
         return Ok(());
     };
+    let request = write(&entry, &after, args.comment.text);
     if args.dry_run {
-        let state = State { version: entry.version, value: before, secret: entry.secret };
-        let mut preview = Preview::default();
-        let at = (entry.namespace.as_str(), entry.key.as_str(), entry.environment.as_str());
-        preview.add(at, Some(&state), Some((&after, entry.secret)));
-        preview.print(session.output)?;
-        let success = vec![dry_run::set(at, json::compact(&after).into(), entry.secret)];
-        let request = v1::TxnRequest { success, ..Default::default() };
-        return dry_run::validate(&session.client, request).await;
+        return plans::dry_run_txn(session, changes::txn_from_set(request)).await;
     }
     if !entry.secret {
         let paint = Paint::stderr(session.global.color);
         output::say_colored(diff::values(Some(&before), Some(&after), paint).trim_end());
     }
-    let request = write(&entry, &after, args.comment.text);
     let verb = if args.propose.why.is_some() { "proposed" } else { "written" };
     let result = tokio::select! {
         result = send(session, request, args.propose.why) => result,
@@ -86,6 +69,37 @@ pub(crate) async fn run(session: &Session, args: Edit) -> anyhow::Result<()> {
     })
 }
 
+/// Reads the entry. An inherited value is returned as version 0 of its override.
+async fn read(
+    session: &Session,
+    namespace: String,
+    key: String,
+    reveal: bool,
+) -> anyhow::Result<v1::Entry> {
+    let request = v1::GetRequest {
+        resolve: !namespace.contains(',') && !key.starts_with(PREFIX),
+        namespace,
+        key,
+        environment: session.global.environment(),
+        read: Some(Consistency::Linearizable.options()),
+        reveal,
+        version: None,
+    };
+    let result = session.client.get(request.clone()).await;
+    let entry =
+        hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
+            .await?;
+    let environment = session.global.environment_name();
+    if entry.environment == environment {
+        return Ok(entry);
+    }
+    say!(
+        "note: this value is inherited from {}; saving overrides it in {environment}",
+        entry.environment
+    );
+    Ok(v1::Entry { environment, version: 0, ..entry })
+}
+
 /// Writes the value, or proposes it if `why` is set, and prints the result.
 async fn send(
     session: &Session,
@@ -96,7 +110,9 @@ async fn send(
         return changes::propose(session, changes::txn_from_set(request), why).await;
     }
     let response = session.client.set(request).await?;
-    let entry = EntryView::new(response.entry.context("the response is missing the entry")?)?;
+    let entry = response.entry.context("the response is missing the entry")?;
+    report::revision(session, &(&entry).into()).await;
+    let entry = EntryView::new(entry)?;
     session.output.print(&entry, |entry| entries_table(std::slice::from_ref(entry)))
 }
 
@@ -153,7 +169,7 @@ fn conflict_hint(error: &Error, entry: &v1::Entry) -> Option<String> {
     }
     let (namespace, key) = (names::quoted(&entry.namespace), names::quoted(&entry.key));
     let args = format!("{namespace} {key} --env {}", entry.environment);
-    let command = match current_version {
+    let command = match current_version.filter(|_| version > 0) {
         Some(current_version) => {
             format!("llm-config diff {args} --from {version} --to {current_version}")
         }

@@ -2,24 +2,28 @@
 //! in a transaction that is conditional on the snapshot's versions.
 
 mod plan;
+mod submit;
 mod workflows;
 
 use std::collections::HashSet;
 
 use anyhow::{Context as _, bail, ensure};
+use llm_config_client::v1::plan_request::ImportScope;
 use llm_config_client::{Client, v1};
 use llm_config_values::json::Tree;
 use serde_json::value::RawValue;
 
 use crate::args::{DeleteEntries, FileFormat, Import};
+use crate::commands::clients::Written;
 use crate::commands::export::{self, Snapshot};
+use crate::commands::plans::report;
 use crate::commands::txn::OPERATIONS_MAX;
-use crate::commands::{changes, value};
+use crate::commands::value;
 use crate::error::{Usage, rejected_operation};
 use crate::formats::document::{self, Entries};
 use crate::formats::size::Layout;
 use crate::output;
-use crate::session::{Session, dry_run};
+use crate::session::Session;
 use plan::{Destination, Plan, Scope, plan};
 pub(crate) use plan::{Step, parts, parts_beside};
 
@@ -31,6 +35,8 @@ const CHANGES_SHOWN: usize = 10;
 #[derive(Debug, Default)]
 struct Progress {
     keys: HashSet<String>,
+    /// The keys that are secrets, or that a dry run would store as secrets.
+    secrets: HashSet<String>,
     added: usize,
     changed: usize,
     deleted: usize,
@@ -49,6 +55,7 @@ struct ApplyOptions<'a> {
     dry_run: bool,
     /// If set, a proposal is created with this reason instead of writing.
     propose: Option<&'a str>,
+    import_scope: Option<ImportScope>,
 }
 
 pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()> {
@@ -78,21 +85,9 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
             list(corrupt_keys.into_iter())
         );
     }
-    let is_credential = |(key, value): &&(String, Box<RawValue>)| {
-        // The LiteLLM reader has already warned about nested credentials.
-        (value.get().starts_with('"') || !matches!(import.format, Some(FileFormat::Litellm)))
-            && output::redact::has_credential(key, value)
-    };
-    let credential_keys: Vec<&str> = match import.secret {
-        true => Vec::new(),
-        false => entries.iter().filter(is_credential).map(|entry| entry.0.as_str()).collect(),
-    };
-    if !credential_keys.is_empty() {
-        say!("{}", plaintext_warning(&credential_keys));
-    }
     let destination = Destination {
         namespace: &import.namespace(),
-        environment: &session.global.environment(),
+        environment: &session.global.environment_name(),
         comment: &import.comment.text,
         secret: import.secret,
     };
@@ -103,7 +98,14 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         proposals: false,
         secrets: import.secret,
     };
+    let import_scope = import.propose.why.is_some().then(|| ImportScope {
+        namespace: destination.namespace.to_owned(),
+        environment: destination.environment.to_owned(),
+        keys: entries.iter().chain(&rollouts).map(|(key, _)| key.clone()).collect(),
+        replaced_prefixes: Vec::from_iter(scope.replaced_prefix().filter(|_| import.replace)),
+    });
     let options = ApplyOptions {
+        import_scope,
         deletes: import.replace.then_some(scope),
         rollouts,
         skip_confirmation: import.yes,
@@ -112,7 +114,25 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         dry_run: import.dry_run,
         propose: import.propose.why.as_deref(),
     };
-    apply(session, &entries, destination, options).await
+    let mut progress = Progress::default();
+    let result = apply(session, &entries, destination, options, &mut progress).await;
+    if !import.secret && (result.is_ok() || !progress.keys.is_empty()) {
+        warn_about_plaintext(import, &entries, &progress.secrets);
+    }
+    result
+}
+
+fn warn_about_plaintext(import: &Import, entries: &Entries, secrets: &HashSet<String>) {
+    let is_credential = |(key, value): &&(String, Box<RawValue>)| {
+        // The LiteLLM reader has already warned about nested credentials.
+        (value.get().starts_with('"') || !matches!(import.format, Some(FileFormat::Litellm)))
+            && output::redact::has_credential(key, value)
+    };
+    let keys = entries.iter().filter(is_credential).map(|(key, _)| key.as_str());
+    let keys: Vec<_> = keys.filter(|key| !secrets.contains(*key)).collect();
+    if !keys.is_empty() {
+        say!("{}", plaintext_warning(&keys));
+    }
 }
 
 /// Returns the warning for credentials that are imported without `--secret`.
@@ -130,7 +150,7 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
     ensure!(!prefix.is_empty(), Usage("an empty --prefix would match every key".to_owned()));
     let destination = Destination {
         namespace: &args.namespace,
-        environment: &session.global.environment(),
+        environment: &session.global.environment_name(),
         comment: &args.write.comment.text,
         secret: false,
     };
@@ -148,8 +168,9 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
         several_transactions: args.in_parts,
         dry_run: args.dry_run,
         propose: args.propose.why.as_deref(),
+        import_scope: None,
     };
-    apply(session, &Entries::new(), destination, options).await
+    apply(session, &Entries::new(), destination, options, &mut Progress::default()).await
 }
 
 async fn apply(
@@ -157,10 +178,13 @@ async fn apply(
     entries: &Entries,
     destination: Destination<'_>,
     options: ApplyOptions<'_>,
+    progress: &mut Progress,
 ) -> anyhow::Result<()> {
     let client = &session.client;
-    let mut progress = Progress::default();
     let mut before = snapshot(client, destination).await?;
+    progress.secrets.extend(
+        before.entries.values().filter(|entry| entry.secret).map(|entry| entry.key.clone()),
+    );
     let mut may_delete = options.skip_confirmation;
     let mut attempts = 0;
     loop {
@@ -192,31 +216,17 @@ async fn apply(
             }
         };
         if options.dry_run {
-            plan.preview.print(session.output)?;
             report_secrets();
-            let mut parts = parts(plan.steps).into_iter();
-            if let Some(part) = parts.next() {
-                let (compare, success) =
-                    part.into_iter().map(|step| (step.compare, step.op)).unzip();
-                let request = v1::TxnRequest { compare, success, ..Default::default() };
-                dry_run::validate(client, request).await?;
-            }
-            if parts.next().is_some() {
-                say!("the import needs multiple transactions; only the first was validated");
-            }
+            submit::dry_run(session, plan.steps, &mut plan.preview).await?;
+            let secrets = plan.preview.changes.into_iter().filter(|change| change.secret);
+            progress.secrets.extend(secrets.map(|change| change.key));
             return Ok(());
         }
         // Skip the confirmation prompt, since approvers review the deletes.
         if let Some(why) = options.propose {
             say!("{}", plan.preview.counts());
             report_secrets();
-            if plan.steps.is_empty() {
-                say!("no changes; nothing was proposed");
-                return Ok(());
-            }
-            let success = plan.steps.into_iter().map(Step::expecting).collect();
-            let txn = v1::TxnRequest { success, ..Default::default() };
-            return changes::propose(session, txn, why.to_owned()).await;
+            return submit::propose(session, plan.steps, options.import_scope, why).await;
         }
         if plan.deletes().next().is_some() && !may_delete {
             confirm_deletes(&plan, destination)?;
@@ -232,16 +242,12 @@ async fn apply(
                 parts.len()
             );
         }
-        if write(client, destination, parts, &mut progress).await? {
+        if write(session, destination, parts, progress).await? {
             let at = if progress.revision == 0 { before.revision } else { progress.revision };
             let Progress { added, changed, deleted, .. } = progress;
             say!(
                 "{added} added, {changed} changed, {deleted} deleted, {unchanged} unchanged, at revision {at}"
             );
-            super::rollouts::warn(session, destination.namespace, |key| {
-                progress.keys.contains(key)
-            })
-            .await;
             report_secrets();
             return Ok(());
         }
@@ -270,7 +276,7 @@ async fn snapshot(client: &Client, destination: Destination<'_>) -> anyhow::Resu
 
 /// Writes each part in order. Returns false as soon as a version comparison fails.
 async fn write(
-    client: &Client,
+    session: &Session,
     destination: Destination<'_>,
     parts: Vec<Vec<Step>>,
     progress: &mut Progress,
@@ -278,15 +284,14 @@ async fn write(
     let count = parts.len();
     for (index, part) in parts.into_iter().enumerate() {
         let keys: Vec<String> = part.iter().map(|step| step.key.clone()).collect();
-        let is_new: Vec<bool> = part.iter().map(|step| step.compare.version == 0).collect();
-        let new = is_new.iter().filter(|is_new| **is_new).count();
+        let new = part.iter().filter(|step| step.compare.version == 0).count();
         let deletes = part
             .iter()
             .filter(|step| matches!(step.op.op, Some(v1::txn_op::Op::Delete(_))))
             .count();
         let (compare, success) = part.into_iter().map(|step| (step.compare, step.op)).unzip();
         let request = v1::TxnRequest { compare, success, ..Default::default() };
-        let response = client.txn(request).await.map_err(|error| {
+        let response = session.client.txn(request).await.map_err(|error| {
             let bad_key = rejected_operation(&error).and_then(|index| keys.get(index));
             let reason = bad_key.map(|key| format!(" because of {key:?}")).unwrap_or_default();
             let state = match progress.keys.len() {
@@ -298,13 +303,17 @@ async fn write(
         if !response.succeeded {
             return Ok(false);
         }
-        for (result, is_new) in response.results.iter().zip(is_new) {
-            if let Some(entry) = &result.entry
-                && is_new
-                && entry.secret
-                && !destination.secret
-            {
-                value::warn_recreated_secret(&entry.key);
+        let entries = response.results.iter().filter_map(|result| result.entry.as_ref());
+        let written = Written {
+            namespace: destination.namespace.to_owned(),
+            environment: destination.environment.to_owned(),
+            revision: response.revision,
+            keys: entries.clone().map(|entry| (entry.key.clone(), !entry.deleted)).collect(),
+        };
+        let plan = report::revision(session, &written).await;
+        for entry in entries.filter(|entry| entry.secret && !destination.secret) {
+            if progress.secrets.insert(entry.key.clone()) {
+                report::implicit_secret(&plan, &entry.key);
             }
         }
         progress.added += new;
@@ -343,9 +352,8 @@ fn describe_changes(before: &Snapshot, after: &Snapshot) -> String {
             more += 1;
         }
     };
-    for (key, current) in &after.entries {
-        let entry = &current.entry;
-        let old_version = before.entries.get(key).map_or(0, |before| before.entry.version);
+    for (key, entry) in &after.entries {
+        let old_version = before.entries.get(key).map_or(0, |before| before.version);
         if entry.version != old_version {
             let author = if entry.updated_by.is_empty() { "-" } else { &entry.updated_by };
             let at = entry.updated_at.map(|time| format!(" at {time}")).unwrap_or_default();
@@ -386,8 +394,7 @@ mod tests {
             let entry = |(key, version): &(&str, u64)| {
                 let entry =
                     v1::Entry { version: *version, updated_by: "ann".into(), ..Default::default() };
-                let value = crate::output::view::raw(b"1").unwrap();
-                ((*key).to_owned(), export::Current { entry, value })
+                ((*key).to_owned(), entry)
             };
             Snapshot { revision: 1, entries: entries.iter().map(entry).collect() }
         };

@@ -11,14 +11,14 @@ use llm_config_values::rollout::PREFIX;
 use prost::Message as _;
 
 use crate::args::FileFormat;
-use crate::commands::export::{Current, Snapshot};
+use crate::commands::export::Snapshot;
 use crate::commands::txn::{BYTES_MAX, OPERATIONS_MAX};
 use crate::commands::value;
 use crate::commands::workflow::Workflow;
 use crate::formats::document::Entries;
 use crate::formats::size::VALUE_BYTES_MAX;
 use crate::formats::{langfuse, litellm};
-use crate::output::diff::{Preview, State};
+use crate::output::plan::Preview;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Destination<'a> {
@@ -74,12 +74,23 @@ pub(super) struct Scope<'a> {
 }
 
 impl Scope<'_> {
-    fn contains(self, key: &str, current: &Current) -> bool {
+    /// Returns the prefix of the keys that are all replaced, if there is one.
+    pub(super) fn replaced_prefix(self) -> Option<String> {
+        let format = match self.format {
+            Some(FileFormat::Litellm) => litellm::KEY,
+            Some(FileFormat::Langfuse) => langfuse::KEY,
+            _ => "",
+        };
+        let narrower = self.prefix.max(format);
+        narrower.starts_with(self.prefix.min(format)).then(|| narrower.to_owned())
+    }
+
+    fn contains(self, key: &str, current: &v1::Entry) -> bool {
         key.starts_with(self.prefix)
-            && (self.secrets || !current.entry.secret)
+            && (self.secrets || !current.secret)
             && match self.format {
                 // A LiteLLM file references its secrets instead of containing them.
-                Some(FileFormat::Litellm) => litellm::has(key) && !current.entry.secret,
+                Some(FileFormat::Litellm) => litellm::has(key) && !current.secret,
                 Some(FileFormat::Langfuse) => key.starts_with(langfuse::KEY),
                 _ => true,
             }
@@ -119,7 +130,7 @@ pub(super) fn plan(
     let mut plan = Plan::default();
     for (key, value) in entries.iter().filter(|(key, _)| !done.contains(key)) {
         let current = stored.entries.get(key);
-        let secret = current.is_some_and(|current| current.entry.secret);
+        let secret = current.is_some_and(|current| current.secret);
         if json::compact(value) == MASK {
             if secret {
                 plan.masked += 1;
@@ -131,12 +142,16 @@ pub(super) fn plan(
         if (secret || destination.secret) && value::is_blank(value.get().as_bytes()) {
             plan.blank.push(key.clone());
         }
-        let before = current.map(state);
-        let changes = plan.preview.changes.len();
-        let at = (destination.namespace, key.as_str(), destination.environment);
-        plan.preview.add(at, before.as_ref(), Some((value, secret || destination.secret)));
-        if plan.preview.changes.len() > changes {
-            let entry = current.map(|current| current.entry.clone()).unwrap_or_default();
+        let entry = current.cloned().unwrap_or_default();
+        let new = v1::Entry {
+            namespace: destination.namespace.to_owned(),
+            key: key.clone(),
+            environment: destination.environment.to_owned(),
+            value: value.get().to_owned().into(),
+            secret: secret || destination.secret,
+            ..entry.clone()
+        };
+        if plan.preview.add(current, new) {
             let set = v1::txn_op::Set {
                 namespace: destination.namespace.to_owned(),
                 key: key.clone(),
@@ -156,7 +171,7 @@ pub(super) fn plan(
         };
         let targets_rollouts = scope.rollouts && scope.prefix.starts_with(PREFIX);
         for (key, current) in &stored.entries {
-            let workflow = Workflow::of(destination.namespace, key, &current.entry.value);
+            let workflow = Workflow::of(destination.namespace, key, &current.value);
             let should_delete = match workflow {
                 Some(Workflow::Rollout) if !targets_rollouts => {
                     !keys.contains(key.as_str())
@@ -167,7 +182,7 @@ pub(super) fn plan(
             };
             let with_secrets = Scope { secrets: true, ..scope };
             if !should_delete
-                && current.entry.secret
+                && current.secret
                 && !keys.contains(key.as_str())
                 && with_secrets.contains(key, current)
             {
@@ -176,8 +191,7 @@ pub(super) fn plan(
             if !should_delete || done.contains(key) {
                 continue;
             }
-            let at = (destination.namespace, key.as_str(), destination.environment);
-            plan.preview.add(at, Some(&state(current)), None);
+            plan.preview.add(Some(current), v1::Entry { deleted: true, ..current.clone() });
             let delete = v1::txn_op::Delete {
                 namespace: destination.namespace.to_owned(),
                 key: key.clone(),
@@ -191,22 +205,14 @@ pub(super) fn plan(
     plan
 }
 
-fn state(current: &Current) -> State {
-    State {
-        version: current.entry.version,
-        value: current.value.clone(),
-        secret: current.entry.secret,
-    }
-}
-
-fn step(destination: Destination<'_>, key: &str, current: Option<&Current>, op: Op) -> Step {
+fn step(destination: Destination<'_>, key: &str, current: Option<&v1::Entry>, op: Op) -> Step {
     Step {
         key: key.to_owned(),
         compare: v1::Compare {
             namespace: destination.namespace.to_owned(),
             key: key.to_owned(),
             environment: destination.environment.to_owned(),
-            version: current.map_or(0, |current| current.entry.version),
+            version: current.map_or(0, |current| current.version),
         },
         op: v1::TxnOp { op: Some(op) },
     }
@@ -263,6 +269,7 @@ mod tests {
     fn stored(entries: &[(&str, &str, bool)]) -> Snapshot {
         let entry = |(index, (key, value, secret)): (usize, &(&str, &str, bool))| {
             let entry = v1::Entry {
+                key: (*key).to_owned(),
                 secret: *secret,
                 version: index as u64 + 1,
                 value: (*value).to_owned().into(),
@@ -270,7 +277,7 @@ mod tests {
                 tags: vec!["t".into()],
                 ..Default::default()
             };
-            ((*key).to_owned(), Current { entry, value: raw(value) })
+            ((*key).to_owned(), entry)
         };
         Snapshot { revision: 9, entries: entries.iter().enumerate().map(entry).collect() }
     }

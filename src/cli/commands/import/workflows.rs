@@ -51,7 +51,7 @@ pub(super) fn lower_percentages(
     let deleted: HashSet<&str> = plan.deletes().collect();
     for (key, value) in rollouts {
         let current = stored.entries.get(key).filter(|_| !deleted.contains(key.as_str()));
-        let running = current.and_then(|current| Rollout::read(&current.entry.value));
+        let running = current.and_then(|current| Rollout::read(&current.value));
         match running.zip(Rollout::read(value.get().as_bytes())) {
             Some((running, file))
                 if is_same(&running, &file) && percent(&running.share) != percent(&file.share) =>

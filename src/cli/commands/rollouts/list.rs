@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use comfy_table::ColumnConstraint;
 use llm_config_api_types::{RolloutView, optional_time};
-use llm_config_client::{Client, v1};
+use llm_config_client::{Client, Environment, v1};
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde::Serialize;
 use serde_json::Number;
@@ -13,6 +13,7 @@ use super::show;
 use crate::args::Format;
 use crate::output::{self, cell, name, one_line, or_dash, table};
 use crate::session::Session;
+use crate::session::hints::NOTE_TIMEOUT;
 use crate::session::pagination::{self, PAGE_LIMIT};
 
 /// A list item in JSON or YAML output. Scripts may compare the fields that are not part of the API,
@@ -64,6 +65,7 @@ pub(crate) async fn fetch(
     namespace: &str,
     environment: &str,
     ended: bool,
+    read: Option<v1::ReadOptions>,
 ) -> anyhow::Result<Vec<v1::Rollout>> {
     pagination::all(async |cursor| {
         let request = v1::ListRolloutsRequest {
@@ -72,12 +74,35 @@ pub(crate) async fn fetch(
             ended,
             limit: PAGE_LIMIT,
             cursor,
-            read: None,
+            read,
         };
         let page = client.list_rollouts(request).await?;
         Ok((page.items, page.next_cursor))
     })
     .await
+}
+
+/// Mentions the rollouts of a key, or of all keys, that reach the session's environment.
+pub(crate) async fn mention(
+    session: &Session,
+    namespace: &str,
+    key: Option<&str>,
+    read: Option<v1::ReadOptions>,
+) {
+    let environment = session.global.environment();
+    let rollouts = Box::pin(fetch(&session.client, namespace, &environment, false, read));
+    let Ok(Ok(rollouts)) = tokio::time::timeout(NOTE_TIMEOUT, rollouts).await else { return };
+    for rollout in rollouts.iter().filter(|rollout| key.is_none_or(|key| key == rollout.key)) {
+        let v1::Rollout { id, key, environment, state, percent, .. } = rollout;
+        say!(
+            "note: rollout {id} of {} in {environment} is {state}, and {percent}% of users get its value; see `llm-config rollout get`",
+            name(key)
+        );
+    }
+}
+
+fn is_inherited(rollout: &v1::Rollout, environment: &str) -> bool {
+    environment.parse().is_ok_and(|own: Environment| own.as_str() != rollout.environment)
 }
 
 pub(super) async fn print(
@@ -86,12 +111,12 @@ pub(super) async fn print(
     environment: &str,
     ended: bool,
 ) -> anyhow::Result<()> {
-    let rollouts = fetch(&session.client, namespace, environment, ended).await?;
+    let rollouts = fetch(&session.client, namespace, environment, ended, None).await?;
     if session.output.format == Format::Table {
         if rollouts.is_empty() && !environment.is_empty() {
             say!("no rollouts in {environment}; use --env to select another environment");
         }
-        return output::line(&format_table(&rollouts, namespace.is_empty()));
+        return output::line(&format_table(&rollouts, namespace, environment));
     }
     let items = match namespace.is_empty() || ended {
         true => rollouts.into_iter().map(Item::from).collect(),
@@ -120,6 +145,8 @@ async fn with_entries(
         let page = client.list(request).await?;
         Ok((page.items, page.next_cursor))
     });
+    let (inherited, rollouts): (Vec<_>, Vec<_>) =
+        rollouts.into_iter().partition(|rollout| is_inherited(rollout, environment));
     let mut rollouts: BTreeMap<_, _> =
         rollouts.into_iter().map(|rollout| (rollout.key.clone(), rollout)).collect();
     let item = |entry: v1::Entry| {
@@ -137,10 +164,15 @@ async fn with_entries(
             }),
         }
     };
-    Ok(entries.await?.into_iter().filter_map(item).collect())
+    Ok(entries
+        .await?
+        .into_iter()
+        .filter_map(item)
+        .chain(inherited.into_iter().map(Item::from))
+        .collect())
 }
 
-fn format_table(rollouts: &[v1::Rollout], shows_scope: bool) -> String {
+fn format_table(rollouts: &[v1::Rollout], namespace: &str, environment: &str) -> String {
     let header =
         ["NAMESPACE", "ENV", "KEY", "ID", "STATE", "PERCENT", "NEXT", "BY", "COMMENT", "REASON"];
     let mut table = table(header, rollouts, |rollout| {
@@ -158,7 +190,12 @@ fn format_table(rollouts: &[v1::Rollout], shows_scope: bool) -> String {
             if rollout.reason.is_empty() { "-".to_owned() } else { one_line(&rollout.reason) },
         ]
     });
-    for column in table.column_iter_mut().take(if shows_scope { 0 } else { 2 }) {
+    let hidden = match namespace {
+        "" => 0,
+        _ if rollouts.iter().any(|rollout| is_inherited(rollout, environment)) => 1,
+        _ => 2,
+    };
+    for column in table.column_iter_mut().take(hidden) {
         column.set_constraint(ColumnConstraint::Hidden);
     }
     table.trim_fmt()

@@ -5,31 +5,63 @@ mod candidate;
 pub(crate) mod list;
 mod show;
 
-use std::time::Duration;
-
 use anyhow::anyhow;
 use llm_config_api_types::RolloutView;
+use llm_config_client::v1::plan_request::{self, Intent};
 use llm_config_client::v1::txn_op::{Delete, Op};
-use llm_config_client::{Environment, Error, v1};
+use llm_config_client::{Error, v1};
 use llm_config_values::rollout::{Labels, PREFIX};
 
 use crate::args::{ProposeOrWait, Rollouts, StartRollout, Target, UpdateRollout};
 use crate::commands::changes;
 use crate::commands::clients::{self, Written};
-use crate::error::rejection;
-use crate::output::{name, one_line};
+use crate::commands::plans::{self, report};
+use crate::error::is_unimplemented;
+use crate::output::{effects, name, one_line};
 use crate::session::Session;
 
-const WARNING_TIMEOUT: Duration = Duration::from_secs(2);
-
 pub(crate) async fn run(session: &Session, command: Rollouts) -> anyhow::Result<()> {
-    execute(session, command).await.map_err(|error| match rejection(&error) {
-        Some(rejection) if rejection.code == "UNIMPLEMENTED" => anyhow!(
+    if let Some(intent) = dry_run_intent(session, &command)? {
+        return dry_run(session, intent).await;
+    }
+    execute(session, command).await.map_err(|error| match is_unimplemented(&error) {
+        true => anyhow!(
             "a node runs a release without the rollout API; finish upgrading the cluster. Until \
              then, only `llm-config rollout abort` without --id is available"
         ),
-        _ => error,
+        false => error,
     })
+}
+
+async fn dry_run(session: &Session, intent: Intent) -> anyhow::Result<()> {
+    let plan = plans::get(&session.client, intent.clone()).await?;
+    // Pausing and resuming change no value, so the diff doesn't show them.
+    if let Intent::UpdateRollout(plan_request::UpdateRollout { action, request: Some(at) }) = intent
+    {
+        let environments = effects::environments(&plan.effects);
+        say!("would {action} the rollout of {} {} in {environments}", at.namespace, name(&at.key));
+    }
+    plans::dry_run(session, &plan)
+}
+
+/// Returns what to preview if `--dry-run` is set.
+fn dry_run_intent(session: &Session, command: &Rollouts) -> anyhow::Result<Option<Intent>> {
+    let (action, update, percent, force) = match command {
+        Rollouts::Start(args) if args.dry_run => {
+            let rollout = Some(start_request(session, args)?);
+            let request = v1::StartRolloutWithDetailsRequest { rollout, ..Default::default() };
+            return Ok(Some(Intent::StartRollout(request)));
+        }
+        Rollouts::Start(_) | Rollouts::Get { .. } | Rollouts::List { .. } => return Ok(None),
+        Rollouts::Advance { update, percent, force, .. } => ("advance", update, *percent, *force),
+        Rollouts::Pause(update) => ("pause", update, None, false),
+        Rollouts::Resume { update, force, .. } => ("resume", update, None, *force),
+        Rollouts::Promote { update, force, .. } => ("promote", update, None, *force),
+        Rollouts::Abort { update, .. } => ("abort", update, None, false),
+    };
+    let request = Some(v1::UpdateRolloutRequest { percent, force, ..request(session, update) });
+    let intent = plan_request::UpdateRollout { action: action.to_owned(), request };
+    Ok(update.dry_run.then_some(Intent::UpdateRollout(intent)))
 }
 
 async fn execute(session: &Session, command: Rollouts) -> anyhow::Result<()> {
@@ -44,15 +76,21 @@ async fn execute(session: &Session, command: Rollouts) -> anyhow::Result<()> {
         Rollouts::Advance { update, percent, force, delivery } => {
             let request = proposable(session, update, &delivery);
             let request = v1::UpdateRolloutRequest { percent, force, ..request };
-            deliver(session, client.advance_rollout(request).await, delivery).await
+            deliver(
+                session,
+                client.advance_rollout(request).await.map_err(explain_not_found)?,
+                delivery,
+            )
+            .await
         }
         Rollouts::Pause(update) => {
-            let response = client.pause_rollout(request(session, update)).await;
-            print(session, response.map_err(explain_not_found)?).map(drop)
+            let response = client.pause_rollout(request(session, &update)).await;
+            print(session, response.map_err(explain_not_found)?).await.map(drop)
         }
-        Rollouts::Resume { update, .. } => {
+        Rollouts::Resume { update, force, .. } => {
             let before = fetch(session, &update.target, None).await?;
-            print(session, client.resume_rollout(request(session, update)).await?)?;
+            let request = v1::UpdateRolloutRequest { force, ..request(session, &update) };
+            print(session, client.resume_rollout(request).await?).await?;
             let reason = one_line(&before.reason);
             say!(
                 "note: it was paused ({reason}); a promotion will replace the current stable value"
@@ -62,42 +100,55 @@ async fn execute(session: &Session, command: Rollouts) -> anyhow::Result<()> {
         Rollouts::Promote { update, force, delivery } => {
             let request = proposable(session, update, &delivery);
             let request = v1::UpdateRolloutRequest { force, ..request };
-            deliver(session, client.promote_rollout(request).await, delivery).await
+            deliver(
+                session,
+                client.promote_rollout(request).await.map_err(explain_not_found)?,
+                delivery,
+            )
+            .await
         }
         Rollouts::Abort { update, delivery } => {
             let request = proposable(session, update, &delivery);
-            match client.abort_rollout(request.clone()).await {
+            match client.abort_rollout(request.clone()).await.map_err(explain_not_found) {
                 Err(error) if is_unimplemented(&error) && request.id.is_none() => {
                     abort_on_older_node(session, request, delivery).await
                 }
-                result => deliver(session, result, delivery).await,
+                result => deliver(session, result?, delivery).await,
             }
         }
     }
 }
 
-async fn start(session: &Session, args: StartRollout) -> anyhow::Result<()> {
-    let request = v1::StartRolloutRequest {
-        namespace: args.target.namespace,
-        key: args.target.key,
+fn start_request(
+    session: &Session,
+    args: &StartRollout,
+) -> anyhow::Result<v1::StartRolloutRequest> {
+    Ok(v1::StartRolloutRequest {
+        namespace: args.target.namespace.clone(),
+        key: args.target.key.clone(),
         environment: session.global.environment(),
         value: candidate::read(&args.candidate)?.into(),
-        steps: args.steps,
+        steps: args.steps.clone(),
         every_seconds: args.every.map(|time| time.as_secs()),
         bake_seconds: args.bake.map(|time| time.as_secs()),
-        abort_on: args.abort_on.into_iter().map(alert_labels).collect(),
-        comment: args.comment.text,
-        propose: args.delivery.propose.why,
+        abort_on: args.abort_on.iter().cloned().map(alert_labels).collect(),
+        comment: args.comment.text.clone(),
+        propose: args.delivery.propose.why.clone(),
         ..Default::default()
-    };
-    let response = session.client.start_rollout(request).await?;
+    })
+}
+
+async fn start(session: &Session, args: StartRollout) -> anyhow::Result<()> {
+    let response = session.client.start_rollout(start_request(session, &args)?).await?;
     if let Some(proposal) = response.proposal {
         return changes::print_proposed(session, proposal);
     }
     let rollout = response.rollout.ok_or(Error::Malformed { missing: "rollout" })?;
     say!("{}", show::summary(&rollout));
     list::print(session, &rollout.namespace, &rollout.environment, false).await?;
-    clients::wait(session, written(&rollout, response.revision), args.delivery.wait).await
+    let written = written(&rollout, response.revision);
+    report::revision(session, &written).await;
+    clients::wait(session, written, args.delivery.wait).await
 }
 
 pub(crate) fn alert_labels(labels: Labels) -> v1::AlertLabels {
@@ -120,13 +171,13 @@ async fn get(session: &Session, target: Target, id: Option<u64>) -> anyhow::Resu
     session.output.print_text(&RolloutView::from(rollout.clone()), |_| show::details(&rollout))
 }
 
-fn request(session: &Session, update: UpdateRollout) -> v1::UpdateRolloutRequest {
+fn request(session: &Session, update: &UpdateRollout) -> v1::UpdateRolloutRequest {
     v1::UpdateRolloutRequest {
-        namespace: update.target.namespace,
-        key: update.target.key,
+        namespace: update.target.namespace.clone(),
+        key: update.target.key.clone(),
         environment: session.global.environment(),
         id: update.id,
-        comment: update.comment.text,
+        comment: update.comment.text.clone(),
         ..Default::default()
     }
 }
@@ -136,28 +187,28 @@ fn proposable(
     update: UpdateRollout,
     delivery: &ProposeOrWait,
 ) -> v1::UpdateRolloutRequest {
-    v1::UpdateRolloutRequest { propose: delivery.propose.why.clone(), ..request(session, update) }
+    v1::UpdateRolloutRequest { propose: delivery.propose.why.clone(), ..request(session, &update) }
 }
 
 /// Prints the result of an update, and then waits for clients if `--wait` is set.
 async fn deliver(
     session: &Session,
-    result: Result<v1::RolloutResponse, Error>,
+    response: v1::RolloutResponse,
     delivery: ProposeOrWait,
 ) -> anyhow::Result<()> {
-    let response = result.map_err(explain_not_found)?;
     match response.proposal {
         Some(proposal) => changes::print_proposed(session, proposal),
-        None => clients::wait(session, print(session, response)?, delivery.wait).await,
+        None => clients::wait(session, print(session, response).await?, delivery.wait).await,
     }
 }
 
 /// Prints the result of an applied update, and returns what it wrote.
-fn print(session: &Session, response: v1::RolloutResponse) -> anyhow::Result<Written> {
+async fn print(session: &Session, response: v1::RolloutResponse) -> anyhow::Result<Written> {
     let rollout = response.rollout.ok_or(Error::Malformed { missing: "rollout" })?;
     let written = written(&rollout, response.revision);
     say!("{}", show::summary(&rollout));
     session.output.print_text(&RolloutView::from(rollout), |_| String::new())?;
+    report::revision(session, &written).await;
     Ok(written)
 }
 
@@ -195,46 +246,9 @@ async fn abort_on_older_node(
     clients::wait(session, written, delivery.wait).await
 }
 
-fn is_unimplemented(error: &Error) -> bool {
-    error.rejection().is_some_and(|rejection| rejection.code == "UNIMPLEMENTED")
-}
-
 fn explain_not_found(error: Error) -> anyhow::Error {
     match error.is_not_found() {
         true => anyhow!("{error}; check --env, or see `llm-config rollout list`"),
         false => error.into(),
     }
-}
-
-/// Warns that the users in a rollout will not see a write to its entry. The write has succeeded, so
-/// errors are ignored.
-pub(crate) async fn warn(session: &Session, namespace: &str, was_written: impl Fn(&str) -> bool) {
-    let warn = async {
-        // Without the `read` permission, listing the rollouts would be audited as a denied request.
-        let request = v1::ListNamespacesRequest {
-            prefix: namespace.to_owned(),
-            limit: 1,
-            ..Default::default()
-        };
-        let readable = session.client.list_namespaces(request).await?.items;
-        if !readable.iter().any(|item| item.namespace == namespace) {
-            return Ok(());
-        }
-        let written: Environment = session.global.environment().parse()?;
-        for rollout in list::fetch(&session.client, namespace, "", false).await? {
-            let v1::Rollout { id, key, environment, percent, state, .. } = &rollout;
-            if state == "paused"
-                && was_written(key)
-                && environment.parse::<Environment>()?.fallback().contains(&written)
-            {
-                say!(
-                    "warning: rollout {id} of {} in {environment} is paused, and {percent}% of users still \
-                     get its value; to end it, run `llm-config rollout abort`",
-                    name(key)
-                );
-            }
-        }
-        anyhow::Ok(())
-    };
-    drop(tokio::time::timeout(WARNING_TIMEOUT, warn).await);
 }

@@ -1,0 +1,187 @@
+//! Previews and applies plans. The server works out inheritance, rollouts and policies.
+
+pub(crate) mod fallback;
+pub(crate) mod report;
+
+use std::collections::BTreeMap;
+
+use anyhow::{bail, ensure};
+use llm_config_client::v1::plan_request::{Intent, Write};
+use llm_config_client::v1::txn_op::Op;
+use llm_config_client::{Client, v1};
+
+use crate::args::{Apply, Consistency};
+use crate::commands::changes;
+use crate::commands::clients::{self, Written};
+use crate::error::{at_path, is_too_large, is_unimplemented};
+use crate::output::plan::Preview;
+use crate::output::{self, Paint};
+use crate::session::{Session, dry_run};
+
+fn request(intent: Intent) -> v1::PlanRequest {
+    v1::PlanRequest { intent: Some(intent), read: Some(Consistency::Linearizable.options()) }
+}
+
+pub(crate) fn apply_request(intent: Intent) -> v1::ApplyPlanRequest {
+    v1::ApplyPlanRequest { plan: Some(request(intent)), ..Default::default() }
+}
+
+pub(crate) fn write(operations: Vec<v1::TxnOp>) -> Intent {
+    Intent::Write(Write { operations, ..Default::default() })
+}
+
+pub(crate) async fn get(client: &Client, intent: Intent) -> anyhow::Result<v1::Plan> {
+    Ok(client.get_plan(request(intent)).await?)
+}
+
+/// Returns `None` if the server is too old, or if the change is too large to plan.
+pub(crate) async fn try_get(client: &Client, intent: Intent) -> anyhow::Result<Option<v1::Plan>> {
+    match get(client, intent).await {
+        Err(error) if is_unimplemented(&error) || is_too_large(&error) => Ok(None),
+        plan => plan.map(Some),
+    }
+}
+
+pub(crate) async fn of_operations(
+    client: &Client,
+    operations: &[v1::TxnOp],
+) -> anyhow::Result<v1::Plan> {
+    let writes = operations.iter().filter(|op| !matches!(op.op, Some(Op::Get(_)))).count();
+    if writes == 0 {
+        return Ok(v1::Plan::default());
+    }
+    match try_get(client, write(operations.to_vec())).await? {
+        Some(plan) if plan.writes.len() >= writes => Ok(plan),
+        // A plan omits the entries that the caller can't read. Reading them reports the denial.
+        _ => fallback::plan(client, operations).await,
+    }
+}
+
+pub(crate) fn notices<'p>(plan: &'p v1::Plan, kind: &str) -> Vec<&'p v1::Notice> {
+    plan.notices.iter().filter(|notice| notice.kind == kind).collect()
+}
+
+/// Prints the plan of a transaction's `success` operations, and validates the whole transaction.
+pub(crate) async fn dry_run_txn(session: &Session, txn: v1::TxnRequest) -> anyhow::Result<()> {
+    let plan = of_operations(&session.client, &txn.success).await?;
+    Preview::of(&plan).print_dry_run(session.output)?;
+    dry_run::validate(&session.client, txn).await?;
+    mention_approval(&plan);
+    Ok(())
+}
+
+/// Prints a plan. Fails if the plan has errors.
+pub(crate) fn dry_run(session: &Session, plan: &v1::Plan) -> anyhow::Result<()> {
+    Preview::of(plan).print_dry_run(session.output)?;
+    let errors = notices(plan, "error");
+    for v1::Notice { key, path, message, .. } in &errors {
+        let subject =
+            if key.is_empty() { String::new() } else { format!("{key:?}{}: ", at_path(path)) };
+        say!("{subject}{message}");
+    }
+    ensure!(errors.is_empty(), "the server would reject this write");
+    if !plan.missing_permission.is_empty() {
+        say!("note: {}", plan.missing_permission);
+    }
+    mention_approval(plan);
+    Ok(())
+}
+
+pub(crate) fn mention_approval(plan: &v1::Plan) {
+    if plan.needs_approval {
+        let options =
+            if plan.cannot_propose.is_empty() { "--propose or --bypass" } else { "--bypass" };
+        say!("note: an approval policy applies, so this write requires {options}");
+    }
+}
+
+/// What to do if a plan has conflicts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Conflicts {
+    Accept,
+    Prompt,
+    Reject,
+}
+
+/// Shows a plan, and then applies or proposes exactly that plan.
+pub(crate) async fn run(
+    session: &Session,
+    intent: Intent,
+    conflicts: Conflicts,
+    args: Apply,
+) -> anyhow::Result<()> {
+    let plan = get(&session.client, intent.clone()).await?;
+    if args.dry_run {
+        dry_run(session, &plan)?;
+        return if conflicts == Conflicts::Reject { accept(&plan, conflicts) } else { Ok(()) };
+    }
+    let mut preview = Preview::of(&plan);
+    output::say_colored(preview.text(Paint::stderr(session.global.color)).trim_end());
+    accept(&plan, conflicts)?;
+    let is_proposal = args.delivery.propose.why.is_some();
+    let request = v1::ApplyPlanRequest {
+        // The fingerprint limits this to the conflicts that were shown.
+        force: !notices(&plan, "conflict").is_empty(),
+        fingerprint: plan.fingerprint.clone(),
+        comment: args.comment.text,
+        propose: args.delivery.propose.why,
+        ..apply_request(intent)
+    };
+    let applied = session.client.apply_plan(request).await?;
+    if is_proposal {
+        return print_proposed(session, applied);
+    }
+    preview.revision = Some(applied.revision);
+    session.output.print_text(&preview, |_| String::new())?;
+    if plan.writes.is_empty() {
+        say!("no changes; nothing was written");
+    }
+    report::print(&plan, applied.revision);
+    for written in written(plan, applied.revision) {
+        clients::wait(session, written, args.delivery.wait.clone()).await?;
+    }
+    Ok(())
+}
+
+fn accept(plan: &v1::Plan, conflicts: Conflicts) -> anyhow::Result<()> {
+    let count = notices(plan, "conflict").len();
+    let found = output::count(count, "conflict");
+    let option = match conflicts {
+        _ if count == 0 => return Ok(()),
+        Conflicts::Accept => return Ok(()),
+        Conflicts::Prompt if output::confirm(&format!("accept {found}?"))? => return Ok(()),
+        Conflicts::Prompt => "--yes",
+        Conflicts::Reject => "--force",
+    };
+    bail!("the plan has {found}; nothing was written. Use {option} to apply it anyway")
+}
+
+/// Groups the writes by namespace and environment.
+fn written(plan: v1::Plan, revision: u64) -> impl Iterator<Item = Written> {
+    let mut scopes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for entry in plan.writes.into_iter().filter_map(|write| write.after) {
+        let keys = scopes.entry((entry.namespace, entry.environment)).or_default();
+        keys.push((entry.key, !entry.deleted));
+    }
+    let scopes = scopes.into_iter();
+    scopes.map(move |((namespace, environment), keys)| Written {
+        namespace,
+        environment,
+        revision,
+        keys,
+    })
+}
+
+pub(crate) fn print_proposed(
+    session: &Session,
+    applied: v1::ApplyPlanResponse,
+) -> anyhow::Result<()> {
+    for id in applied.plan.unwrap_or_default().supersedes {
+        say!("withdrew proposal {id}, which this import supersedes");
+    }
+    let Some(proposal) = applied.proposal else {
+        say!("no changes; nothing was proposed");
+        return Ok(());
+    };
+    changes::print_proposed(session, proposal)
+}

@@ -1,0 +1,101 @@
+//! Reports on stderr what a committed write changed. The write has succeeded, so errors are ignored.
+
+use std::collections::BTreeSet;
+
+use llm_config_client::v1;
+use llm_config_client::v1::plan_request::Intent;
+use llm_config_values::rollout::PREFIX;
+use tokio::time::timeout;
+
+use super::fallback;
+use crate::commands::clients::Written;
+use crate::output::{cell, effects, name};
+use crate::session::hints::NOTE_TIMEOUT;
+use crate::session::{Session, permissions};
+
+/// Reports the write, and returns the plan of its revision. The plan is empty if it is unavailable.
+pub(crate) async fn revision(session: &Session, written: &Written) -> v1::Plan {
+    let (client, Written { namespace, environment, revision, .. }) = (&session.client, written);
+    let fetch = async {
+        permissions::can_read(client, namespace, environment).await.ok()?.then_some(())?;
+        let plan = super::try_get(client, Intent::Revision(*revision)).await.ok()?;
+        if plan.is_none() {
+            fallback::warn_about_rollouts(client, written).await.ok()?;
+        }
+        plan
+    };
+    let plan = timeout(NOTE_TIMEOUT, Box::pin(fetch)).await.ok().flatten().unwrap_or_default();
+    if plan.effects.is_empty() {
+        say!("revision {revision} wrote to {namespace} in {environment}");
+    }
+    print(&plan, *revision);
+    plan
+}
+
+pub(super) fn print(plan: &v1::Plan, revision: u64) {
+    for group in plan.effects.chunk_by(|a, b| a.namespace == b.namespace) {
+        let environments = effects::environments(group);
+        say!("revision {revision} changed {} in {environments}", group[0].namespace);
+    }
+    let lines: BTreeSet<_> = plan.effects.iter().filter_map(hidden_by_rollout).collect();
+    lines.iter().for_each(|line| say!("{line}"));
+}
+
+fn hidden_by_rollout(effect: &v1::Effect) -> Option<String> {
+    let ([old, new], [before, after]) = (effects::stable(effect), effects::rollouts(effect));
+    let rollout = after.filter(|_| old != new && before == after)?;
+    Some(rollout_warning(&label(rollout), &effects::percent(rollout)?))
+}
+
+pub(super) fn rollout_warning(label: &str, percent: &str) -> String {
+    format!(
+        "warning: {label} is paused, and {percent} of users still get its value; to end it, run `llm-config rollout abort`"
+    )
+}
+
+/// Reports the value that a deletion exposed.
+pub(crate) fn inherited_value(plan: &v1::Plan) {
+    let Some(mut effect) = plan.effects.first().cloned() else { return };
+    // Without the old value, a credential isn't marked as changed.
+    let old = effect.before.take().and_then(|served| served.entry);
+    effects::mask(&mut effect);
+    if let (Some(old), [_, Some(new)]) = (old, effects::stable(&effect))
+        && old.environment != new.environment
+    {
+        let value = cell(&String::from_utf8_lossy(&new.value));
+        say!("note: {} now inherits {value} from {}", name(&new.key), new.environment);
+    }
+}
+
+/// Reports the rollouts that a rollback ended.
+pub(crate) fn aborted_rollouts(plan: &v1::Plan) {
+    for v1::PlannedWrite { before, after } in &plan.writes {
+        if let Some((rollout, v1::Entry { deleted: true, .. })) =
+            before.as_ref().zip(after.as_ref())
+        {
+            say!("aborted {}, which would have hidden this value", label(rollout));
+        }
+    }
+}
+
+fn label(rollout: &v1::Entry) -> String {
+    let id = match rollout.rollout_id {
+        0 => "the rollout".to_owned(),
+        id => format!("rollout {id}"),
+    };
+    let key = name(rollout.key.strip_prefix(PREFIX).unwrap_or(&rollout.key));
+    format!("{id} of {key} in {}", rollout.environment)
+}
+
+/// Explains why a new entry is a secret, although it was written without `--secret`.
+pub(crate) fn implicit_secret(plan: &v1::Plan, key: &str) {
+    let effect = plan.effects.iter().find(|effect| effect.key == key);
+    let reason = match effect.map(effects::stable) {
+        Some([Some(old), _]) if old.secret => format!("overrides a secret in {}", old.environment),
+        Some(_) => "replaces a deleted secret".to_owned(),
+        None => "replaces a deleted secret or overrides an inherited one".to_owned(),
+    };
+    say!(
+        "warning: {key:?} {reason}, so it is stored as a secret and applications read it masked; to store plaintext, use `set --secret=false`"
+    );
+}

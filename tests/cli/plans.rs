@@ -1,0 +1,209 @@
+//! Tests for dry runs, `diff`, `promote`, `revert` and `history`. The service's tests cover the rules.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use llm_config_client::Client;
+use llm_config_tests::has;
+use serde_json::json;
+
+use super::harness::{Cli, column, put, run};
+use super::proxy::{self, Fault};
+
+const PROMOTE: &str = "promote n --from staging --to production";
+
+#[test]
+fn every_write_has_a_dry_run_and_reports_its_environments() {
+    let cli = Cli::start();
+    cli.ok("set n k 1");
+    cli.ok("set n other 1 -e staging");
+    cli.write("file.json", r#"{"k": 5}"#);
+    let id = cli.ok("set n new 1 -e prod --propose why").says("n in production").stdout;
+    for line in [
+        "edit n k",
+        "set n k 3",
+        "txn --set n k 4",
+        "import n file.json",
+        "rollback n k 1",
+        "rollout start n k 6",
+        "rollout advance n k",
+        "rollout pause n k",
+        "rollout resume n k",
+        "rollout promote n k",
+        "rollout start n k 7",
+        "rollout abort n k",
+        "delete n k",
+        &format!("change approve {id}"),
+        PROMOTE,
+        "revert n --to 1",
+    ] {
+        let send = |option| {
+            let mut command = cli.command(&format!("{line} -e production {option}"));
+            run(command.env("VISUAL", "sed -i s/1/2/"), "").ok()
+        };
+        let revision = cli.revision();
+        let plan = send("--dry-run -o json").json();
+        has(&plan["effects"][0], json!({"namespace": "n", "environments": ["production", "edge"]}));
+        assert_eq!(cli.revision(), revision, "{line}");
+        send("").says("changed n in production, edge");
+    }
+}
+
+#[test]
+fn promotes_inherited_values_but_no_secrets() {
+    let cli = Cli::start();
+    for line in [
+        "temp 0.2 --description why",
+        "temp 0.9 -e prod",
+        "new 1 -e staging",
+        "old 1 -e prod",
+        "key placeholder --string -e staging",
+        "key hunter2 --string --secret -e prod",
+    ] {
+        cli.ok(&format!("set n {line}"));
+    }
+    let diff = cli.ok("diff n --from staging --to prod").prints("- 0.9\n    + 0.2");
+    diff.prints("1 added, 1 changed, 1 deleted").prints("skipped: key").omits("conflict");
+    cli.ok("diff n temp --from staging --to prod").prints("- 0.2\n+ 0.9");
+    cli.fails("diff n --from 1 --to 2", 2, "a KEY and two versions");
+
+    cli.fails(PROMOTE, 1, "Use --yes").says("conflict: temp");
+    assert_eq!(cli.json(&format!("{PROMOTE} new"))["revision"], cli.revision());
+    let id = cli.ok(&format!("{PROMOTE} --propose why")).stdout;
+    cli.ok(&format!("change approve {id}"));
+    cli.ok(&format!("{PROMOTE} --prune --yes --wait")).says("1 deleted");
+    let values = json!({"key": "hunter2", "new": 1, "temp": 0.2});
+    assert_eq!(cli.json("resolve n -e prod --reveal")["values"], values);
+    cli.ok(PROMOTE).says("nothing was written");
+}
+
+#[test]
+fn applies_only_the_plan_that_was_shown() {
+    let (cli, _) = proxy::start("ApplyPlan", |_, node| {
+        put(node, "configs/n/k", r#"{"value": 2, "env": "staging"}"#);
+        Fault::None
+    });
+    cli.ok("set n k 1 -e staging");
+    cli.fails(&format!("{PROMOTE} --yes"), 1, "the plan has changed");
+}
+
+#[test]
+fn live_config_never_sees_part_of_a_reverted_import() {
+    let (cli, runtime) = (Cli::start(), tokio::runtime::Runtime::new().unwrap());
+    let file = |value: u64| BTreeMap::from_iter((0..500).map(|n| (format!("k{n}"), value)));
+    for value in [100, 0] {
+        cli.pipe("import n -", &json!(file(value)).to_string()).ok();
+    }
+    let client = Client::builder().endpoint(&cli.endpoints).build().unwrap();
+    let live = client.namespace("n").live::<BTreeMap<String, u64>>();
+    let mut live = runtime.block_on(live.into_future()).unwrap();
+    assert_eq!(*live.get(), file(0));
+    let first_update = runtime.spawn(async move {
+        let _update = tokio::time::timeout(Duration::from_secs(60), live.changed()).await.unwrap();
+        live.get()
+    });
+    cli.ok("revert --revision 2").says("500 changed");
+    assert_eq!(*runtime.block_on(first_update).unwrap(), file(100));
+    assert_eq!(cli.revision(), 3);
+}
+
+#[test]
+fn history_leads_to_a_revert() {
+    let cli = Cli::secured();
+    cli.add_token("ada", "--role viewer -e production");
+    for line in ["100", "0", "5 -e staging", "7"] {
+        cli.ok(&format!("set n limit {line}"));
+    }
+    let history = cli.ok("history n -e prod --since 1h --token-file ada");
+    history.prints("100 → 0").prints("base").omits("staging");
+    let revisions = cli.json("history n -e prod --since 1");
+    assert_eq!(column(&revisions, "revision"), json!([4, 2]));
+    for option in ["", "--dry-run", "--propose why"] {
+        cli.fails(&format!("revert --revision 2 {option}"), 1, "Use --force");
+    }
+    cli.ok("revert --revision 2 --force");
+    assert_eq!(cli.json("get n limit")["value"], 100);
+    cli.ok(&format!("revert n --to {} --comment why", revisions[1]["time"].as_str().unwrap()));
+    has(&cli.json("get n limit"), json!({"value": 0, "comment": "why"}));
+    cli.ok("audit list n -e prod").prints("n base limit").omits("staging");
+    cli.ok("schema list n -e prod").says("--env has no effect");
+}
+
+#[test]
+fn on_call_rolls_back_under_a_rollout() {
+    let cli = Cli::secured();
+    cli.ok("role put on-call --grant read,rollback@n");
+    cli.add_token("ada", "--role on-call");
+    for line in ["set n k 1", "set n k 2", "rollout start n k 3 --steps 30"] {
+        cli.ok(line);
+    }
+    for line in ["get n k -e prod --resolve", "history n k", "history n -e prod"] {
+        cli.ok(line).says("rollout 1 of k in base is running, and 30% of users");
+    }
+    cli.ok("rollout list n -e prod").prints("base");
+    assert_eq!(column(&cli.json("rollout list n -e prod"), "key"), json!(["k"]));
+    let id = cli.ok("rollback n k 1 --propose why").stdout;
+    cli.ok(&format!("change show {id}")).prints("aborts rollout 1");
+    cli.ok("rollback n k 1 --dry-run --token-file ada").prints("aborts rollout 1");
+    cli.ok("rollback n k 1 --token-file ada").says("aborted rollout 1 of k in base");
+    cli.ok("get n k").prints_only("1\n").omits("rollout");
+}
+
+#[test]
+fn commands_see_inherited_values_and_secrets() {
+    let cli = Cli::start();
+    cli.ok("txn --set n limit 999");
+    cli.ok("set n limit 1 -e prod");
+    cli.pipe("schema put n limit -", r#"{"maximum": 10}"#).ok();
+    cli.ok("check n -e prod");
+    cli.ok("delete n limit -e prod").says("limit now inherits 999 from base");
+    cli.fails("check n -e prod", 1, "invalid").prints("limit");
+
+    cli.write("keys.json", r#"{"api-key": "hunter2", "pin": "hunter2"}"#);
+    cli.ok("import n keys.json --secret");
+    for line in ["set n pin hunter3 --string -e dev", "import n keys.json -e prod"] {
+        cli.ok(&format!("{line} --dry-run -o json")).omits("hunter").omits("visible to anyone");
+        cli.ok(line).says("overrides a secret in base").omits("hunter").omits("visible to anyone");
+    }
+}
+
+#[test]
+fn proposed_imports_converge_on_the_latest_file() {
+    let cli = Cli::start();
+    cli.ok("set n app/limit 1");
+    let sync = |limit: u64| {
+        let file = json!({"app/limit": limit}).to_string();
+        cli.pipe("import n - --replace --prefix app/ --yes --propose sync", &file).ok()
+    };
+    let withdrew = |id: String| format!("withdrew proposal {}", id.trim());
+    let unrelated = cli.pipe("import n - --propose other", r#"{"color": 1}"#).ok().stdout;
+    let reverted = sync(100_000).stdout;
+    sync(1).prints_only("").says("nothing was proposed").says(&withdrew(reverted));
+    let older = sync(2).stdout;
+    let newer = sync(3).says(&withdrew(older)).stdout;
+    assert_eq!(column(&cli.json("change list"), "id"), json!([unrelated.trim(), newer.trim()]));
+    cli.ok(&format!("change approve {newer}"));
+    assert_eq!(cli.value("app/limit"), "3");
+}
+
+#[test]
+fn write_succeeds_if_its_plan_hangs() {
+    let (cli, _) = proxy::start("PlanService", |_, _| Fault::Hang);
+    cli.ok("set n k 1 --timeout 600").says("wrote to n in base");
+}
+
+#[test]
+fn released_commands_work_without_plans() {
+    let (cli, _) = proxy::start("PlanService", |_, _| Fault::Unimplemented);
+    cli.ok("set n k 1");
+    cli.ok("rollout start n k 9 -e prod");
+    cli.ok("set n k 2").says("1% of users still get its value");
+    cli.write("file.json", r#"{"k": 1}"#);
+    for line in ["rollback n k 1", "txn --set n k 1", "import n file.json"] {
+        cli.ok(&format!("{line} --dry-run")).prints("- 2\n    + 1");
+        let id = cli.ok(&format!("{line} --propose why")).stdout;
+        cli.ok(&format!("change show {id}")).prints("- 2\n    + 1");
+    }
+    cli.fails("txn --delete n absent --dry-run", 1, "does not exist");
+    cli.fails(PROMOTE, 1, "upgrade all nodes");
+}
