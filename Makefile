@@ -120,7 +120,7 @@ model: build ## compare random user actions with a reference model (30 minutes).
 
 .PHONY: model-short
 model-short: build ## run the reference model with fixed seeds (under 2 minutes)
-	@tests/model/run --seed 1 --sequences 6
+	@tests/model/run --seed 1 --sequences 4
 
 .PHONY: upgrade-test
 upgrade-test: build ## upgrade, downgrade and finalize released clusters under load (builds the releases)

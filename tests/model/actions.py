@@ -17,6 +17,7 @@ class Action:
         for field in sorted(fields(self), key=lambda field: bool(field.kw_only)):
             value = getattr(self, field.name)
             text = f"Place{tuple(value)}" if isinstance(value, Place) else repr(value)
+            text = str(value) if isinstance(value, Action) else text
             if not field.kw_only:
                 arguments.append(text)
             elif value != field.default:
@@ -29,8 +30,12 @@ class Write(Action):
     # If set, the write is proposed, and later actions refer to the proposal by this title.
     propose: str = ""
     bypass: bool = False
-    # Whether the user previews the write with `--dry-run` first.
+    # Whether the user confirms a conflict, or overrides a rollout's pause.
+    force: bool = False
+    # Whether the user previews the write first, with `--dry-run` and with a plan.
     preview: bool = False
+    # Whether the write has the fingerprint from the latest `Plan`.
+    planned: bool = False
 
 
 @dataclass
@@ -76,6 +81,30 @@ class Import(BulkWrite):
 
 
 @dataclass
+class PromoteFrom(BulkWrite):
+    """Promotes the values of the environment `source`. Without `keys`, promotes all of them."""
+
+    source: str
+    keys: tuple[str, ...] = ()
+    prune: bool = False
+
+
+@dataclass
+class Revert(EntryWrite):
+    """Undoes the whole revision that wrote this version. `None` stands for the start of the entry's rollout."""
+
+    version: int | None
+
+
+@dataclass
+class RevertTo(BulkWrite):
+    """Returns to the point right after a revision, which is identified as in `Revert`."""
+
+    place: Place
+    version: int | None
+
+
+@dataclass
 class Start(EntryWrite):
     """Starts a rollout that ends at 100% and aborts on the alert `Errors`."""
 
@@ -96,13 +125,24 @@ class Resume(EntryWrite):
     pass
 
 
-@dataclass
 class Promote(EntryWrite):
-    force: bool = False
+    pass
 
 
 class Abort(EntryWrite):
     pass
+
+
+@dataclass
+class Plan(Action):
+    """Saves a plan, so that other actions can happen before it is applied."""
+
+    write: EntryWrite | BulkWrite
+
+
+@dataclass
+class History(Action):
+    scope: tuple[str, str]
 
 
 @dataclass

@@ -12,8 +12,9 @@ from urllib.error import HTTPError
 
 import actions as a
 import observe
+import previews
 from deployment import Deployment
-from interfaces import commands
+from interfaces import commands, has_plans, plan, review
 from state import State
 from world import API_KEY, ENVIRONMENTS, PRODUCTION
 
@@ -46,7 +47,7 @@ class Checker(ExitStack):
         self.state = State()
         self.actions: list[a.Action] = []
         self.transcript: list[str] = []
-        self.output = ""
+        self.output = self.errors = ""
         # Whether each API key was a secret when it was first written. A copy of a plaintext is already public.
         self.secrecy: dict[str, bool] = {}
         self.proposal_scopes: dict[str, tuple[str, str]] = {}
@@ -58,6 +59,15 @@ class Checker(ExitStack):
 
     def is_possible(self, action: a.Action) -> bool:
         match action:
+            case a.Plan(write):
+                return self.is_possible(write)
+            case a.Write(planned=True):
+                saved = self.state.plan and self.state.plan.write
+                return bool(
+                    saved and saved == replace(action, planned=False, via=saved.via) and self.is_possible(saved)
+                )
+            case a.Revert(place, version) | a.RevertTo(_, place, version):
+                return self.state.revision_of(place, version) not in {0, *self.state.unordered}
             case a.Approve(title) | a.Decline(title):
                 return title in self.proposal_scopes
             case a.Browse(place):
@@ -76,8 +86,8 @@ class Checker(ExitStack):
         if action.via not in offered:
             action = replace(action, via=next(iter(offered)))
         self.actions.append(action)
-        self.expected, self.output = Expectation(self.state, action), ""
-        for place, value in self.expected.edits.items():
+        self.expected, self.output, self.errors = Expectation(self.state, action), "", ""
+        for place, value in self.expected.changes.edits.items():
             if value and place.key == API_KEY:
                 self.secrecy.setdefault(value.data, value.is_secret)
         violations = list(self.perform(action, offered))
@@ -87,10 +97,12 @@ class Checker(ExitStack):
         result = self.deployment.run(command)
         self.transcript.append(command + "  # fails" * bool(result.returncode))
         self.output += result.stdout + result.stderr
+        self.errors += (result.stderr + result.stdout) * bool(result.returncode)
         return result
 
     def violation(self, guarantee: int, symptom: str, details: str = "") -> Violation:
-        text = re.sub(r"<[^>]*>", " ", re.sub(r"(?s)<!DOCTYPE.*?<main[^>]*>|</main>.*?</html>", "", self.output))
+        main = re.sub(r"(?s)<!DOCTYPE.*?<main[^>]*>|</main>.*?</html>", "", self.errors or self.output)
+        text = re.sub(r"<[^>]*>", " ", main)
         return Violation(
             guarantee, symptom, details or " ".join(text.split())[:600], self.expected, self.actions[:-1], {}
         )
@@ -100,16 +112,29 @@ class Checker(ExitStack):
         lines = (f"{' '.join(map(str, fact))}: expected {pair[0]}, found {pair[1]}" for fact, pair in facts.items())
         return replace(self.violation(guarantee, symptom, "\n".join(lines)), facts=facts)
 
-    def perform(self, action: a.Action, offered: dict[str, str]) -> Iterator[Violation]:
-        expected, dry_run = self.expected, None
-        if isinstance(action, a.Write) and action.preview:
+    def preview(self, action: a.Action) -> dict[previews.Check, CompletedProcess[str]]:
+        """Runs the previews of an action, and returns each output with the function that checks it."""
+        wanted: dict[previews.Check, str] = {}
+        if isinstance(action, a.EntryWrite | a.BulkWrite) and action.preview:
             plain = commands(replace(action, propose="", bypass=False), self.state, {})["cli"]
-            dry_run = self.run(f"{plain} --dry-run --output json")
-            yield from self.check_store(self.state, "a dry run changed")
-        review = self.resolved(action.title, is_preview=True) if isinstance(action, a.Approve) else None
+            wanted[previews.check_dry_run] = f"{plain} --dry-run --output json"
+            if has_plans() and not isinstance(action, a.Import):
+                wanted[previews.check_plan] = plan(action)
+        if isinstance(action, a.Approve) and has_plans():
+            wanted[previews.check_saved_plan] = review(action, self.proposal_scopes[action.title])
+        return {check: self.run(command) for check, command in wanted.items()}
+
+    def perform(self, action: a.Action, offered: dict[str, str]) -> Iterator[Violation]:
+        expected, shown = self.expected, self.preview(action)
+        if shown and isinstance(action, a.Write):
+            yield from self.check_store(self.state, "a preview changed")
+        reviewed = self.resolved(action.title, is_preview=True) if isinstance(action, a.Approve) else None
         bypasses = self.bypass_records() if expected.needs_bypass else None
 
-        succeeded = self.run(offered.pop(action.via)).returncode == 0
+        response = self.run(offered.pop(action.via))
+        succeeded = response.returncode == 0
+        if succeeded and isinstance(action, a.Plan | a.History):
+            shown[previews.check_saved_plan if isinstance(action, a.Plan) else previews.check_history] = response
         if "OUTCOME_UNKNOWN" in self.output:
             succeeded = not self.store_differences(expected.after)
             expected.may_fail, offered = True, {}
@@ -135,18 +160,19 @@ class Checker(ExitStack):
         if self.has_diverged:
             return
 
-        if dry_run:
-            yield from self.check_dry_run(dry_run, succeeded)
+        for check, output in shown.items() if "OUTCOME_UNKNOWN" not in self.output else ():
+            document = None if output.returncode else json.loads(output.stdout)
+            yield from (self.violation(4, *fault) for fault in check(document, expected, succeeded))
         if succeeded:
             # These actions only read.
-            if not isinstance(action, a.Reveal | a.Browse | a.Backup):
+            if not isinstance(action, a.Reveal | a.Browse | a.Backup | a.Plan | a.History):
                 yield from self.check_served()
             if expected.needs_bypass and not expected.objections and self.bypass_records() == bypasses:
                 yield self.violation(2, "the bypass was not audited")
             if isinstance(action, a.Approve) and action.title not in self.state.proposals:
                 result = self.resolved(action.title)
-                if review != result:
-                    yield self.violation(4, "the review showed something else", f"showed {review}, found {result}")
+                if reviewed != result:
+                    yield self.violation(4, "the review showed something else", f"showed {reviewed}, found {result}")
 
     def store_differences(self, state: State) -> observe.Differences:
         return observe.differences(observe.expected_store(state), observe.actual_store(self.deployment))
@@ -160,7 +186,7 @@ class Checker(ExitStack):
                 guarantee = 3
             case a.Approve(title) if title in state.proposals:
                 guarantee = 2
-            case a.Rollback():
+            case a.Rollback() | a.Revert() | a.RevertTo():
                 guarantee = 5
             case a.Import((_, environment), source) if source == environment:
                 guarantee = 5
@@ -179,30 +205,6 @@ class Checker(ExitStack):
             yield self.diverge(1, symptom, found)
         elif self.deployment.await_reports():
             yield from self.check_store(self.state, "a client report left the wrong")
-
-    def check_dry_run(self, dry_run: CompletedProcess[str], succeeded: bool) -> Iterator[Violation]:
-        before, edits = self.expected.before, self.expected.edits
-        if dry_run.returncode:
-            if succeeded:
-                yield self.violation(4, "succeeded although its dry run failed")
-        elif not succeeded:
-            # A dry run is also for callers who will propose the write.
-            if "PERMISSION_DENIED" not in self.output and not getattr(self.expected.action, "propose", ""):
-                yield self.violation(4, "failed although its dry run succeeded")
-        else:
-            shown = {change["key"]: change for change in json.loads(dry_run.stdout)["changes"]}
-            for place, new in edits.items():
-                change, old = shown.pop(place.key, None), before.stored(place)
-                if change is None:
-                    is_correct = old == new
-                elif place.key == API_KEY:
-                    is_correct = (change["action"] == "delete") == (new is None)
-                else:
-                    is_correct = (change.get("before"), change.get("after")) == (old and old.data, new and new.data)
-                if not is_correct:
-                    yield self.violation(4, "the dry run showed something else")
-            if shown.keys() - {f"rollout/{place.key}" for place, new in edits.items() if new is None}:
-                yield self.violation(4, "the dry run showed too much")
 
     def check_secrets(self, action: a.Action) -> Iterator[Violation]:
         texts = {"the output": self.output, **self.deployment.records()}

@@ -123,12 +123,14 @@ class Deployment:
         stack.callback(server.shutdown)
         return f"http://127.0.0.1:{server.server_port}"
 
-    def operate(self, operation: str, title: str = "") -> str | None:
+    def operate(self, operation: str, *arguments: str) -> str | None:
         # The node closes an idle connection, for example while a user types in the shell.
         self.connection.close()
         if operation == "proposal":
             self.pending_proposals()
-            return self.proposal_ids.get(title)
+            return self.proposal_ids.get(arguments[0])
+        if operation == "revision":
+            return self.revision(*arguments)
         if operation == "wait":
             self.wait()
         elif operation in ("restart", "restore"):
@@ -139,6 +141,12 @@ class Deployment:
         else:
             return None
         return ""
+
+    def revision(self, namespace: str, environment: str, key: str, version: str) -> str:
+        entry = f"rollout%2F{key}" if version == "start" else key
+        items = self.items(f"configs/{namespace}/{entry}/history?env={environment}&limit=100")
+        field, wanted = ("rollout_id", items[0]["rollout_id"]) if version == "start" else ("version", int(version))
+        return str(min(item["revision"] for item in items if item.get(field) == wanted))
 
     def wait(self) -> None:
         """Advances the node's clock by one step, and returns after the scheduler has acted on the new time."""

@@ -1,15 +1,25 @@
 """Translates an action into a shell command for each interface that offers it. See `shell.sh`."""
 
 import json
+import re
 import shlex
+import subprocess
+from functools import cache, partial
 from typing import Any
 
 import actions as a
+import launcher
 from state import State
 from world import LIMIT, Place
 
 STEP_MINUTES = 10
 REASON = "incident"
+
+
+@cache
+def has_plans() -> bool:
+    """Returns false for the binaries of 0.3."""
+    return subprocess.run([launcher.cli(), "promote", "--help"], capture_output=True).returncode == 0
 
 
 def commands(action: a.Action, state: State, scopes: dict[str, tuple[str, str]]) -> dict[str, str]:
@@ -25,6 +35,10 @@ def commands(action: a.Action, state: State, scopes: dict[str, tuple[str, str]])
                 "http": f"api {action.by} POST changes/{path} -d {quote({'decision': verb(action)})}",
                 "console": f"form {action.by} change/{path} do={verb(action)}",
             }
+        case a.Plan(write):
+            return {"http": f"{plan(write)} | save_fingerprint"}
+        case a.EntryWrite() | a.BulkWrite() if action.planned:
+            return {"http": apply_plan(action)}
     offered = {"cli": cli(action), "http": http(action), "console": console(action, state)}
     return {interface: command for interface, command in offered.items() if command}
 
@@ -35,6 +49,15 @@ def verb(action: a.Action) -> str:
 
 def quote(value: Any) -> str:
     return shlex.quote(json.dumps(value))
+
+
+def expand(command: str) -> str:
+    """Makes the shell expand each `$(…)` in a single-quoted argument. In JSON, it replaces the whole string."""
+    return re.sub(r'"?(\$\([^)]*\))"?', r"""'"\1"'""", command)
+
+
+def revision(revert: a.Revert | a.RevertTo) -> str:
+    return f"$(operate revision/{'/'.join(revert.place)}/{revert.version or 'start'})"
 
 
 def url(prefix: str, place: Place, suffix: str = "") -> str:
@@ -48,9 +71,16 @@ def steps(start: a.Start) -> list[int]:
 def cli(action: a.Action) -> str | None:
     run = f"cli {action.by}"
     match action:
+        # In the CLI, `--propose` confirms a promotion, so an unconfirmed proposal can't be expressed.
+        case a.PromoteFrom(force=False) if action.propose:
+            return None
         case a.EntryWrite() | a.BulkWrite():
             options = f" --propose {action.propose}" * bool(action.propose) + f" --bypass {REASON}" * action.bypass
-            return f"{cli_write(action, run)} --env {action.scope[1]}{options}"
+            options += (" --yes" if isinstance(action, a.PromoteFrom) else " --force") * action.force
+            has_environment = not isinstance(action, a.PromoteFrom | a.Revert)
+            return cli_write(action, run) + f" --env {action.scope[1]}" * has_environment + options
+        case a.History((namespace, environment)):
+            return f"{run} history {namespace} --env {environment} --since 1d --output json"
         case a.Protect(namespace, approvals, bypass):
             arguments = f"set {namespace} --approvals {approvals}" if approvals else f"delete {namespace}"
             return f"{run} policy {arguments} --env production" + f" --bypass {REASON}" * bypass
@@ -89,29 +119,80 @@ def cli_write(write: a.EntryWrite | a.BulkWrite, run: str) -> str:
         case a.Import(_, source, replace):
             file = f"{run} export {namespace} --env {source}" if isinstance(source, str) else f"echo {quote(source)}"
             return f"{file} | {run} import {namespace} -" + " --replace --yes" * replace
+        case a.PromoteFrom((_, target), source, keys, prune):
+            return " ".join([f"{run} promote {namespace} --from {source} --to {target}", *keys]) + " --prune" * prune
+        case a.Revert():
+            return f'{run} revert --revision "{revision(write)}"'
+        case a.RevertTo():
+            return f'{run} revert {namespace} --to "{revision(write)}"'
         case a.Start(_, value, _, timed):
-            plan = f"--steps {','.join(map(str, steps(write)))}" + f" --every {STEP_MINUTES}m" * timed
-            return f"{run} rollout start {entry} {quote(value)} {plan} --abort-on alertname=Errors"
-    return f"{run} rollout {verb(write)} {entry}" + " --force" * (isinstance(write, a.Promote) and write.force)
+            schedule = f"--steps {','.join(map(str, steps(write)))}" + f" --every {STEP_MINUTES}m" * timed
+            return f"{run} rollout start {entry} {quote(value)} {schedule} --abort-on alertname=Errors"
+    return f"{run} rollout {verb(write)} {entry}"
+
+
+def present(**fields: Any) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+def request(action: a.Action, method: str, path: str, **fields: Any) -> str:
+    body, header = present(**fields), f" -H 'X-Config-Bypass: {REASON}'" * getattr(action, "bypass", False)
+    return f"api {action.by} {method} {shlex.quote(path)}{header}" + f" -d {expand(quote(body))}" * bool(body)
+
+
+def operations(write: a.Set | a.Delete | a.Txn, **fields: Any) -> list[dict[str, Any]]:
+    values = write.values if isinstance(write, a.Txn) else {write.place.key: getattr(write, "value", None)}
+    fields["secret"] = getattr(write, "secret", None)
+    return [present(op="set" if value else "delete", key=key, value=value, **fields) for key, value in values.items()]
+
+
+def rollout_body(write: a.Write) -> dict[str, Any]:
+    if not isinstance(write, a.Start):
+        return present(force=write.force or None)
+    every = STEP_MINUTES * 60 if write.timed else None
+    return present(value=write.value, steps=steps(write), every_seconds=every, abort_on=[{"alertname": "Errors"}])
+
+
+def intent(write: a.EntryWrite | a.BulkWrite) -> dict[str, Any]:
+    scope = {"namespace": write.scope[0], "env": write.scope[1]}
+    match write:
+        case a.Set() | a.Delete() | a.Txn():
+            return {"write": {"operations": operations(write, **scope)}}
+        case a.Rollback(place, version):
+            return {"rollback": {**scope, "key": place.key, "version": version}}
+        case a.PromoteFrom((namespace, target), source, keys, prune):
+            return {"promote": {"namespace": namespace, "from": source, "to": target, "keys": keys, "prune": prune}}
+        case a.Revert():
+            return {"revert": {"revision": revision(write)}}
+        case a.RevertTo():
+            return {"revert_to": {**scope, "revision": revision(write)}}
+        case a.Start(place):
+            return {"start_rollout": {**scope, "key": place.key, "request": rollout_body(write)}}
+    assert isinstance(write, a.EntryWrite), "only the CLI imports files"
+    return {"update_rollout": {**scope, "key": write.place.key, "action": verb(write), "request": rollout_body(write)}}
+
+
+def plan(write: a.EntryWrite | a.BulkWrite) -> str:
+    return request(write, "POST", "plan", **intent(write))
+
+
+def review(approval: a.Approve, scope: tuple[str, str]) -> str:
+    proposal = quote({"proposal": {"namespace": scope[0], "env": scope[1], "id": "ID"}})
+    return f"api {approval.by} POST plan -d " + proposal.replace("ID", expand(f"$(operate proposal/{approval.title})"))
+
+
+def apply_plan(write: a.EntryWrite | a.BulkWrite) -> str:
+    fingerprint = "$(<fingerprint)" if write.planned else None
+    options = {"fingerprint": fingerprint, "force": write.force or None, "propose": write.propose or None}
+    return request(write, "POST", "plan/apply", plan=intent(write), **options)
 
 
 def http(action: a.Action) -> str | None:
-    def call(method: str, path: str, **fields: Any) -> str:
-        body = {name: value for name, value in fields.items() if value is not None}
-        header = f" -H 'X-Config-Bypass: {REASON}'" * getattr(action, "bypass", False)
-        return f"api {action.by} {method} {shlex.quote(path)}{header}" + f" -d {quote(body)}" * bool(body)
-
-    def operations(values: dict[str, Any], **fields: Any) -> list[dict[str, Any]]:
-        return [
-            {"key": key, **fields, **({"op": "delete"} if value is None else {"op": "set", "value": value})}
-            for key, value in values.items()
-        ]
-
+    call = partial(request, action)
     match action:
         case a.Set(secret=None) | a.Delete() | a.Txn() if action.propose:
-            values = action.values if isinstance(action, a.Txn) else {action.place.key: getattr(action, "value", None)}
             path = "changes/{}?env={}".format(*action.scope)
-            return call("POST", path, comment=action.propose, operations=operations(values))
+            return call("POST", path, comment=action.propose, operations=operations(action))
         case a.Set(place, value, secret, propose=""):
             return call(
                 "PUT", f"configs/{place.namespace}/{place.key}", env=place.environment, value=value, secret=secret
@@ -120,15 +201,15 @@ def http(action: a.Action) -> str | None:
             return call("DELETE", url("configs", place))
         case a.Rollback(place, version, propose=""):
             return call("POST", url("configs", place, f"/rollback/{version}"))
-        case a.Txn((namespace, environment), values):
-            return call("POST", "txn", success=operations(values, namespace=namespace, env=environment))
-        case a.Start(place, value, _, timed):
-            plan = {"steps": steps(action), "every_seconds": STEP_MINUTES * 60 if timed else None}
-            path, alerts = url("rollouts", place, "/start"), [{"alertname": "Errors"}]
-            return call("POST", path, value=value, **plan, abort_on=alerts, propose=action.propose or None)
-        case a.Advance(place) | a.Pause(place) | a.Resume(place) | a.Promote(place) | a.Abort(place):
+        case a.Txn((namespace, environment)):
+            return call("POST", "txn", success=operations(action, namespace=namespace, env=environment))
+        case a.Set() | a.Rollback() | a.PromoteFrom() | a.Revert() | a.RevertTo():
+            return apply_plan(action) if has_plans() else None
+        case a.EntryWrite(place):
             path = url("rollouts", place, f"/{verb(action)}")
-            return call("POST", path, force=getattr(action, "force", None), propose=action.propose or None)
+            return call("POST", path, **rollout_body(action), propose=action.propose or None)
+        case a.History((namespace, environment)):
+            return call("GET", f"revisions/{namespace}?env={environment}&limit=1000")
         case a.Alert((namespace, environment), name):
             alert = {"status": "firing", "labels": {"alertname": name}}
             return call("POST", f"rollouts/{namespace}/alerts?env={environment}", alerts=[alert])
@@ -154,7 +235,8 @@ def console(action: a.Action, state: State) -> str | None:
     def submit(path: str, button: str = "", propose_button: str = "propose", **fields: Any) -> str:
         fields |= {"do": propose_button, "comment": title} if title else {"do": button or None}
         fields["bypass"] = REASON if getattr(action, "bypass", False) else None
-        pairs = [f"{name.replace('_', '-')}={value}" for name, value in fields.items() if value is not None]
+        fields["force"] = 1 if getattr(action, "force", False) else None
+        pairs = [f"{name.replace('_', '-')}={value}" for name, value in present(**fields).items()]
         return shlex.join(["form", action.by, path, *pairs])
 
     def version(place: Place) -> int:
@@ -170,6 +252,11 @@ def console(action: a.Action, state: State) -> str | None:
             return submit(url("delete", place), expected=version(place))
         case a.Rollback(place, old):
             return submit(url("difference", place), version=old, expected=version(place))
+        case a.PromoteFrom((namespace, target), source, keys, prune):
+            selection = "".join(f" key={key}" for key in keys) or " all=1"
+            return submit(f"promote/{namespace}?from={source}&to={target}", prune=1 if prune else None) + selection
+        case a.Revert():
+            return expand(submit(f"revert?revision={revision(action)}", comment=""))
         case a.Start(place, value, _, timed):
             return submit(
                 url("edit", place),
@@ -183,8 +270,8 @@ def console(action: a.Action, state: State) -> str | None:
             )
         case a.Advance(place):
             return submit(url("rollout", place), "advance", "propose-step")
-        case a.Promote(place, force):
-            return submit(url("rollout", place), "promote", "propose-promotion", force=1 if force else None)
+        case a.Promote(place):
+            return submit(url("rollout", place), "promote", "propose-promotion")
         case a.Pause(place) | a.Resume(place) | a.Abort(place):
             return submit(url("rollout", place), verb(action), "propose-abort")
         case a.Protect(namespace, approvals):

@@ -8,6 +8,7 @@ import actions as a
 from checker import Checker, Violation
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
+from interfaces import has_plans
 from state import State
 from world import API_KEY, APPLICATIONS, ENVIRONMENTS, GRANTS, KEYS, LIMIT, PEOPLE, PROMPT, UNUSABLE, Place, prompt
 
@@ -16,6 +17,7 @@ from model import Expectation
 T = TypeVar("T")
 # Alertmanager only sends alerts.
 CALLERS = [caller for caller in GRANTS if caller != "alertmanager"]
+PLANNABLE = (a.Set, a.Delete, a.Txn, a.Rollback, a.PromoteFrom, a.Revert, a.RevertTo)
 
 
 class Machine(RuleBasedStateMachine):
@@ -64,16 +66,39 @@ class Machine(RuleBasedStateMachine):
             options = [action for action in options if not Expectation(self.state, action).objections]
         if not options:
             return
-        self.run(replace(self.pick(options), via=self.pick(["cli", "http", "console"])))
+        action = replace(self.pick(options), via=self.pick(["cli", "http", "console"]))
+        if isinstance(action, PLANNABLE) and has_plans() and self.one_in(8):
+            self.plan_and_apply(replace(action, preview=False))
+        else:
+            self.run(action)
+
+    def plan_and_apply(self, write: a.EntryWrite | a.BulkWrite) -> None:
+        """Lets someone else act between a plan and its application, often on the same key."""
+        places = sorted(Expectation(self.state, write).changes.places)
+        self.run(a.Plan(write, by=write.by))
+        if places and self.one_in(2):
+            place = self.pick(places)._replace(environment=self.pick([write.scope[1], self.scope()[1]]))
+            value = self.value(place.key)
+            others = [a.Set(place, value), a.Delete(place), *[a.Start(place, value)] * (place.key != API_KEY)]
+            self.run(replace(self.pick(others), bypass=True))
+        else:
+            self.pick([self.edit, self.start_rollout, self.administer])()
+        self.run(replace(write, planned=True))
 
     def write(self, write: a.EntryWrite | a.BulkWrite) -> None:
-        if isinstance(write, a.Txn | a.Import | a.Rollback):
+        if not self.checker.is_possible(write):
+            return
+        if has_plans() or isinstance(write, a.Txn | a.Import | a.Rollback):
             write.preview = self.one_in(3)
-        if self.one_in(2 if write.scope[0] in self.state.policies else 5):
-            self.proposals += 1
-            self.perform(replace(write, propose=f"P{self.proposals}"))
+        can_propose = not isinstance(write, a.Resume)
+        if can_propose and self.one_in(2 if write.scope[0] in self.state.policies else 5):
+            self.perform(replace(write, propose=self.title()))
         else:
             self.perform(write, write, replace(write, bypass=True))
+
+    def title(self) -> str:
+        self.proposals += 1
+        return f"P{self.proposals}"
 
     @initialize(data=st.data())
     def set_up(self, data: st.DataObject) -> None:
@@ -96,6 +121,7 @@ class Machine(RuleBasedStateMachine):
         state = self.state
         options = [self.edit, self.use_secret, self.start_rollout, self.administer] * 3
         options += [self.import_file, self.import_file, self.roll_back]
+        options += [self.promote, self.promote, *[self.revert] * 4, self.read_history] * has_plans()
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
         self.pick(options)()
@@ -115,6 +141,24 @@ class Machine(RuleBasedStateMachine):
         place = self.place(likely=[*self.state.history, *self.state.rollouts])
         self.write(a.Rollback(place, self.pick(range(1, len(self.state.versions(place)) + 1) or [1])))
 
+    def promote(self) -> None:
+        scope = self.scope()
+        source = self.pick([environment for environment in ("staging", *ENVIRONMENTS) if environment != scope[1]])
+        keys = tuple(key for key in KEYS if self.one_in(4))
+        self.write(a.PromoteFrom(scope, source, keys, self.one_in(2), force=not self.one_in(3)))
+
+    def revert(self) -> None:
+        state = self.state
+        points: list[tuple[Place, int | None]] = [(place, None) for place in state.rollouts]
+        points += [(place, index + 1) for place, versions in state.history.items() for index in range(len(versions))]
+        points.sort(key=lambda point: -state.revision_of(*point))
+        place, version = self.pick(points if self.one_in(3) else points[:5])
+        reverts: list[a.EntryWrite | a.BulkWrite] = [a.Revert(place, version), a.RevertTo(self.scope(), place, version)]
+        self.write(replace(self.pick(reverts), force=self.one_in(2)))
+
+    def read_history(self) -> None:
+        self.perform(a.History(self.scope()))
+
     def use_secret(self) -> None:
         kind = self.pick([a.Set, a.Set, a.Set, a.Reveal, a.Reveal, a.Browse])
         place = self.place([API_KEY], [] if kind is a.Set else list(self.state.history))
@@ -127,9 +171,16 @@ class Machine(RuleBasedStateMachine):
 
     def import_file(self) -> None:
         scope, key = self.scope(), self.pick([LIMIT, PROMPT, *KEYS])
+        pending = [proposal.write for proposal in self.state.proposals.values() if isinstance(proposal.write, a.Import)]
+        earlier = self.pick(pending) if pending and not self.one_in(3) else None
+        scope = earlier.scope if earlier else scope
         edited = self.state.export(*scope) | {key: self.value(key)}
         sources: list[dict[str, Any] | str] = [scope[1], self.scope()[1], edited, {key: edited[key]}]
-        self.write(a.Import(scope, self.pick(sources), self.one_in(2)))
+        write = a.Import(scope, self.pick(sources), self.one_in(2))
+        if earlier:
+            self.perform(replace(write, propose=self.title()), callers=[earlier.by, earlier.by, "ci"])
+        else:
+            self.write(write)
 
     def start_rollout(self) -> None:
         place = self.place([LIMIT, PROMPT])
@@ -145,13 +196,15 @@ class Machine(RuleBasedStateMachine):
         # A user who knowingly ships an unusable value has no guarantees.
         if rollout and not rollout.is_usable:
             self.write(a.Abort(place))
+        elif rollout and rollout.is_paused and self.one_in(2):
+            self.write(a.Resume(place, force=has_plans() and self.one_in(2)))
         elif not self.one_in(3):
-            steps = [a.Advance(place), a.Advance(place), a.Promote(place), a.Promote(place, True)]
+            steps = [a.Advance(place), a.Advance(place), a.Promote(place), a.Promote(place, force=True)]
             self.write(self.pick([*steps, a.Abort(place)]))
-        elif rollout and rollout.is_paused:
-            self.perform(a.Resume(place), a.Resume(place, bypass=True))
+        elif self.one_in(2):
+            self.write(a.Set(place, self.value(place.key)))
         else:
-            self.perform(a.Pause(place))
+            self.perform(a.Pause(place, preview=has_plans() and self.one_in(3)))
 
     def alert_or_wait(self) -> None:
         if any(rollout.is_timed for rollout in self.state.rollouts.values()) and self.one_in(2):

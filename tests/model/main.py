@@ -20,6 +20,7 @@ from deployment import SHELL
 from hypothesis.errors import Flaky
 from hypothesis.internal.conjecture import engine
 from hypothesis.stateful import run_state_machine_as_test
+from interfaces import has_plans
 from known import KNOWN, KnownFailure
 from machine import Machine
 
@@ -132,13 +133,13 @@ def check_known_failures() -> list[str]:
 def print_counts(counts: Counts) -> list[str]:
     """Prints the results of each action, and returns the actions that never succeeded."""
     kinds = [kind for kind in vars(a).values() if isinstance(kind, type) and issubclass(kind, a.Action)]
-    print(f"\n{'ACTION':10} SUCCEEDED  REJECTED  SUCCEEDED BY INTERFACE")
+    print(f"\n{'ACTION':12} SUCCEEDED  REJECTED  SUCCEEDED BY INTERFACE")
     idle = []
     for name in (kind.__name__ for kind in kinds if not kind.__subclasses__()):
         interfaces = sorted({interface for action, interface, _ in counts if action == name})
         succeeded, rejected = (sum(counts[name, via, result] for via in interfaces) for result in (True, False))
         print(
-            f"{name:10} {succeeded:9} {rejected:9} ",
+            f"{name:12} {succeeded:9} {rejected:9} ",
             ", ".join(f"{via} {counts[name, via, True]}" for via in interfaces),
         )
         if not succeeded:
@@ -180,7 +181,7 @@ def main() -> int:
     counts = search.counts_before_shrinking or COUNTS
     print(f"ran {count} sequences with {counts.total()} actions; {len(search.ended_early)} ended at a violation")
     idle = print_counts(counts)
-    if idle and options.minutes and not search.failures:
+    if idle and options.minutes and has_plans() and not search.failures:
         errors.append(f"never succeeded: {', '.join(idle)}")
     for summary, count in search.known_counts.most_common():
         print(f"known failure, seen {count} times: {summary}")

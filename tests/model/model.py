@@ -6,10 +6,12 @@ The rules come from the guarantees and the manual. They never look at the interf
 from dataclasses import replace
 
 import actions as a
-from state import Edits, Proposal, Rollout, State, Value
-from world import ENVIRONMENTS, KEYS, LIMIT, PRODUCTION, UNUSABLE, Place
+from changes import changes_of, supersedes
+from state import Changes, Edits, Proposal, Rollout, State, Value, is_secret
+from world import ENVIRONMENTS, GRANTS, KEYS, LIMIT, PRODUCTION, UNUSABLE, Place
 
 ROLLOUT_ACTIONS = (a.Start, a.Advance, a.Pause, a.Resume, a.Promote, a.Abort)
+UNDOING = (a.Rollback, a.Revert, a.RevertTo)
 
 
 class Expectation:
@@ -22,7 +24,9 @@ class Expectation:
         # Maps each reason for a failure to the guarantee that a success would violate.
         self.objections: dict[str, int] = {}
         self.may_fail = False
-        self.edits: Edits = {}
+        self.changes = Changes()
+        # The state that a preview must show, unless no one could apply the write.
+        self.preview: State | None = None
         self.needs_bypass = False
         self.require(action.by not in before.blocked, "the caller is blocked")
         self.perform(action)
@@ -44,18 +48,28 @@ class Expectation:
                 self.approve(after.proposals[title])
             case a.Decline(title) if self.require(title in before.proposals, "the proposal is closed"):
                 proposal = after.proposals.pop(title)
-                if action.by != proposal.write.by:
-                    self.require_reviewer(proposal)
+                if action.by != proposal.write.by and not before.can(action.by, "approve", proposal.write.scope[1]):
+                    self.require_permission("approve", self.deciding_environment(proposal))
+            case a.Plan(write):
+                planned = Expectation(before, write)
+                self.changes, self.preview = planned.changes, planned.preview
+                self.may_fail = bool(planned.objections) or (planned.may_fail and not planned.changes.places)
+                after.plan = Proposal(write, planned.changes, before)
+            case a.History((_, environment)):
+                self.require_permission("read", environment)
             case a.Alert((namespace, environment), name):
                 self.require_permission("abort", environment)
                 for key in KEYS if name == "Errors" else ():
                     for place in before.path(Place(namespace, environment, key)):
                         after.rollouts.pop(place, None)
+                after.commit()
             case a.Wait():
                 # Base goes first, because its promotion pauses the rollouts that inherit from it.
                 for place, rollout in sorted(after.rollouts.items(), key=lambda item: len(item[0].lookup_order())):
                     if rollout.is_timed and rollout.is_usable and after.is_running(place):
-                        self.update_rollout(a.Promote(place) if rollout.percent == 100 else a.Advance(place))
+                        self.apply(a.Promote(place) if rollout.percent == 100 else a.Advance(place), Changes())
+                if len(steps := range(len(before.revisions) + 1, len(after.revisions) + 1)) > 1:
+                    after.unordered.update(steps)
                 self.may_fail = False
             case a.Protect(namespace, approvals, bypass):
                 self.require_permission("write", "production")
@@ -89,74 +103,75 @@ class Expectation:
                 self.require_permission("backup", *ENVIRONMENTS)
                 after.backup = before
             case a.Restore() if before.backup:
-                self.after = replace(before.backup.copy(), backup=before.backup)
+                self.after = replace(before.backup.copy(), backup=before.backup, plan=None)
                 for rollout in self.after.rollouts.values():
                     rollout.is_paused = True
 
     def write(self, write: a.EntryWrite | a.BulkWrite) -> None:
-        environment = write.scope[1]
-        self.edits = self.edits_of(write)
-        self.apply(write, self.edits, self.before)
-        if isinstance(write, a.Import) and not self.edits:
+        before, (namespace, environment) = self.before, write.scope
+        self.changes = changes = changes_of(before, write, self.require)
+        self.apply(write, changes)
+        self.preview = None if self.objections else self.after
+        self.require(write.force or not changes.has_conflict, "a conflict was not confirmed")
+        self.may_fail |= changes.may_have_conflict and not write.force
+        if isinstance(write, a.Import | a.PromoteFrom | a.Revert | a.RevertTo):
+            source = getattr(write, "source", None)
+            self.require_permission("read", environment, source if isinstance(source, str) else environment)
+        if write.planned and before.plan:
+            self.check_fingerprint(before.plan)
+        if not (changes.places or isinstance(write, ROLLOUT_ACTIONS)):
+            self.require(not (changes.has_skipped or changes.has_conflict), "nothing can be reverted")
+            self.may_fail |= changes.may_have_skipped or changes.may_have_conflict
             # With nothing to write, the permission may or may not be checked.
-            self.may_fail |= not self.before.can(write.by, "write", environment)
+            self.may_fail |= not before.can(write.by, "propose" if write.propose else "write", environment)
         elif write.propose:
-            self.require_permission("propose", environment)
-            has_secret = any(value and value.is_secret for value in self.edits.values())
-            self.require(not has_secret, "a secret is proposed", 3)
-            # The manual says that proposals cannot set or override secrets.
-            self.may_fail |= any(self.before.is_secret(place) for place in self.edits)
-            self.after = self.before.copy()
-            self.after.proposals[write.propose] = Proposal(write, self.edits, self.before)
+            self.propose(write)
         else:
-            for permission in permissions(write, self.edits):
+            for permission in permissions(write, changes.edits):
                 self.require_permission(permission, environment)
-            if write.scope[0] in self.before.policies:
+            self.require_permission("abort", *(place.environment for place in changes.aborts))
+            if namespace in before.policies:
                 self.guard(write)
+        for title, earlier in before.proposals.items():
+            if supersedes(before, write, earlier):
+                del self.after.proposals[title]
 
-    def edits_of(self, write: a.EntryWrite | a.BulkWrite) -> Edits:
-        state, secret = self.before, write.secret if isinstance(write, a.Set) else None
-        match write:
-            case a.Set(place, value):
-                values = {place.key: value}
-            case a.Delete(place):
-                values = {place.key: None}
-            case a.Rollback(place, version):
-                old = dict(enumerate(state.versions(place), 1)).get(version)
-                is_secret = any(value.is_secret for value in [*filter(None, state.versions(place))][-1:])
-                self.require(not is_secret or (old and old.is_secret), "a secret becomes plaintext", 3)
-                return {place: old} if self.require(old, "the version has no value") else {}
-            case a.Txn():
-                values = write.values
-            case a.Import((namespace, environment), source, replaces):
-                self.require_permission("read", environment, source if isinstance(source, str) else environment)
-                file = state.export(namespace, source) if isinstance(source, str) else source
-                current = state.export(namespace, environment)
-                values = {key: file.get(key) for key in KEYS if key in file or replaces}
-                values = {key: data for key, data in values.items() if data != current.get(key)}
-            case _:
-                values = {}
-        edits: Edits = {}
-        for key, data in values.items():
-            place = Place(*write.scope, key)
-            edits[place] = None if data is None else Value(data, state.is_secret(place) if secret is None else secret)
-        return edits
+    def propose(self, write: a.EntryWrite | a.BulkWrite) -> None:
+        changes = self.changes
+        self.require_permission("propose", write.scope[1])
+        self.require(all(place[:2] == write.scope for place in changes.places), "the proposal spans environments")
+        self.require(not any(map(is_secret, changes.edits.values())), "a secret is proposed", 3)
+        # The manual says that proposals cannot set or override secrets.
+        self.may_fail |= any(value and self.before.is_secret(place) for place, value in changes.edits.items())
+        self.after = self.before.copy()
+        self.after.proposals[write.propose] = Proposal(write, changes, self.before)
 
-    def apply(self, write: a.Write, edits: Edits, basis: State) -> None:
-        """Changes the state, regardless of who is allowed to. The author saw the state `basis`."""
+    def check_fingerprint(self, plan: Proposal) -> None:
+        """A plan must fail if it now has other effects, and must not fail because of an unrelated entry."""
+        state, basis, write = self.before, plan.basis, plan.write
+        reviewed = Expectation(basis, write).preview
+        is_same = plan.changes.edits == self.changes.edits
+        if reviewed and self.preview:
+            is_same &= basis.effects(reviewed, write.by) == state.effects(self.preview, write.by)
+        self.require(is_same, "the plan is stale")
+        is_computed = isinstance(write, a.PromoteFrom | a.Revert | a.RevertTo)
+        keys = KEYS if is_computed else [place.key for place in plan.changes.edits]
+        for place in (Place(write.scope[0], environment, key) for environment in ENVIRONMENTS for key in keys):
+            self.may_fail |= state.versions(place) != basis.versions(place) or has_rollout_moved(basis, state, place)
+        self.may_fail |= (state.policies, state.maximums) != (basis.policies, basis.maximums)
+
+    def apply(self, write: a.Write, changes: Changes) -> None:
+        """Changes the state, regardless of who is allowed to."""
         state = self.after
         if isinstance(write, ROLLOUT_ACTIONS):
             self.update_rollout(write)
-        for place, value in edits.items():
+        for place in changes.aborts:
+            state.rollouts.pop(place, None)
+        for place, value in changes.edits.items():
             self.require(value or state.stored(place), "the entry doesn't exist")
             self.require(not (value and state.violates_schema(place, value.data)), "the schema rejects the value")
-            # A rollback must reach every user, or fail.
-            for hiding in state.rollouts_over(place) if isinstance(write, a.Rollback) else ():
-                del state.rollouts[hiding]
-                self.may_fail = True
-            if isinstance(write, a.Import) and not value and place in basis.rollouts:
-                state.rollouts.pop(place, None)
             state.put(place, value)
+        state.commit()
 
     def update_rollout(self, write: a.EntryWrite) -> None:
         state, place = self.after, write.place
@@ -185,6 +200,7 @@ class Expectation:
             case a.Resume():
                 self.require(rollout.is_paused, "the rollout is running")
                 self.require(stable, "there is no stable value")
+                self.require(write.force or not rollout.is_outdated, "the promotion would overwrite a hotfix")
                 rollout.is_paused = rollout.is_outdated = False
             case a.Promote():
                 self.require(write.force or not rollout.is_paused, "the rollout is paused", 6)
@@ -197,70 +213,84 @@ class Expectation:
         before, (namespace, environment) = self.before, write.scope
         if isinstance(write, a.Abort | a.Pause):
             return
-        changes_production = before.production(namespace) != self.after.production(namespace)
+        # Aborts and explicit rotations need no approval, even as a part of another write.
+        exempt, protected = before.copy(), []
+        for place in self.changes.aborts:
+            del exempt.rollouts[place]
+        is_explicit = isinstance(write, UNDOING) or (isinstance(write, a.Set) and write.secret)
+        can_rotate = is_explicit and before.can(write.by, "write", *PRODUCTION)
+        for place, value in self.changes.edits.items():
+            if can_rotate and is_secret(before.stored(place)) and is_secret(value):
+                exempt.put(place, value)
+            elif set(before.readers(place)) & set(PRODUCTION):
+                protected.append(place)
+        changes_production = exempt.production(namespace) != self.after.production(namespace)
         if isinstance(write, a.Resume):
             if write.place not in before.rollouts or not before.rollouts[write.place].is_outdated:
                 return
             # The promotion would overwrite a value that the rollout's reviewers never saw.
             changes_production = "edge" in before.readers(write.place) or environment in PRODUCTION
-        values = [value for place, new in self.edits.items() for value in (before.stored(place), new)]
-        is_explicit = isinstance(write, a.Rollback) or (isinstance(write, a.Set) and write.secret)
-        is_rotation = is_explicit and all(value and value.is_secret for value in values)
-        if is_rotation and before.can(write.by, "write", *PRODUCTION):
-            # The manual only promises that a new value needs no approval.
-            self.may_fail |= isinstance(write, a.Rollback)
-        elif write.bypass and before.can(write.by, "bypass", *PRODUCTION):
+        if write.bypass and before.can(write.by, "bypass", *PRODUCTION):
             self.needs_bypass = changes_production
         else:
             self.require(not changes_production, "production changes without approval", 2)
             # A write can also be rejected if production would receive the same value, or receive it later.
-            self.may_fail |= any(set(before.readers(place)) & set(PRODUCTION) for place in self.edits)
+            self.may_fail |= bool(protected)
             self.may_fail |= isinstance(write, ROLLOUT_ACTIONS) and environment in ("base", *PRODUCTION)
 
-    def require_reviewer(self, proposal: Proposal) -> str:
-        """Checks that the caller can decide on a proposal. Returns the environment whose reviewers count."""
-        state, caller, (namespace, environment) = self.before, self.action.by, proposal.write.scope
-        reaches_production = any("production" in state.readers(place) for place in places_of(proposal))
-        deciding = "production" if namespace in state.policies and reaches_production else environment
-        if not state.can(caller, "approve", deciding):
-            # Whether or not this approval is accepted, it must not count.
-            self.require_permission("approve", environment)
-            self.may_fail = True
-        return deciding
+    def deciding_environment(self, proposal: Proposal) -> str:
+        """Returns the environment whose reviewers count."""
+        state, (namespace, environment) = self.before, proposal.write.scope
+        reaches_production = any("production" in state.readers(place) for place in proposal.changes.edits)
+        # A rollout in base reaches production as soon as production's override is deleted.
+        is_rollout = isinstance(proposal.write, ROLLOUT_ACTIONS) or bool(proposal.changes.aborts)
+        reaches_production |= is_rollout and environment == "base"
+        return "production" if namespace in state.policies and reaches_production else environment
 
     def approve(self, proposal: Proposal) -> None:
         state, basis, write, caller = self.before, proposal.basis, proposal.write, self.action.by
-        deciding = self.require_reviewer(proposal)
+        changes, deciding = proposal.changes, self.deciding_environment(proposal)
         self.require(caller != write.by, "the author approves their own proposal", 2)
-        for place in places_of(proposal):
-            if place in proposal.edits or isinstance(write, a.Promote):
-                self.require(state.versions(place) == basis.versions(place), "the proposal is outdated")
+        for place in [write.place] if isinstance(write, ROLLOUT_ACTIONS) else changes.places:
+            if place in changes.edits or isinstance(write, a.Promote):
+                # An entry that was created and deleted again is still as the author saw it.
+                is_absent = not (basis.stored(place) or state.stored(place) or state.was_secret(place))
+                self.require(is_absent or state.versions(place) == basis.versions(place), "the proposal is outdated")
+            if place in changes.edits and isinstance(write, UNDOING):
+                self.require(changes.aborts.issuperset(state.rollouts_over(place)), "a new rollout hides the value", 5)
             # A change to an inherited value can also outdate a proposal.
             self.may_fail |= any(state.versions(other) != basis.versions(other) for other in place.lookup_order())
-            then, now = basis.rollouts.get(place), state.rollouts.get(place)
-            if isinstance(write, ROLLOUT_ACTIONS):
+            if isinstance(write, ROLLOUT_ACTIONS) or place in changes.aborts:
+                then, now = basis.rollouts.get(place), state.rollouts.get(place)
                 self.require((then and then.number) == (now and now.number), "the rollout has ended", 6)
-            if isinstance(write, (*ROLLOUT_ACTIONS, a.Import)):
-                self.may_fail |= then != now or basis.rollout_updates.get(place) != state.rollout_updates.get(place)
-                # The cluster can record a pause a moment after its cause.
-                self.may_fail |= bool(now and (now.is_paused or not now.is_usable))
+                self.may_fail |= has_rollout_moved(basis, state, place)
         self.may_fail |= caller in proposal.approvers
-        proposal.approvers.add(caller)
         namespace, environment = write.scope
+        # The next approval removes those that have stopped counting.
+        reviewers = {name for name in GRANTS for env in (deciding, environment) if state.can(name, "approve", env)}
+        proposal.approvers = (proposal.approvers & reviewers) | {caller}
         required = state.policies.get(namespace, 1) if environment in ("base", *PRODUCTION) else 1
         if sum(state.can(approver, "approve", deciding) for approver in proposal.approvers) >= required:
             del self.after.proposals[write.propose]
-            self.apply(write, proposal.edits, basis)
+            self.apply(write, changes)
+            self.preview = None if self.objections else self.after
+        if not state.can(caller, "approve", deciding):
+            # After a policy is weakened, the proposal can already have enough approvals.
+            self.require(write.propose not in self.after.proposals, "the caller's approval doesn't count", 2)
+            self.require_permission("approve", environment)
 
 
-def places_of(proposal: Proposal) -> list[Place]:
-    return [proposal.write.place] if isinstance(proposal.write, a.EntryWrite) else list(proposal.edits)
+def has_rollout_moved(basis: State, state: State, place: Place) -> bool:
+    then, now = basis.rollouts.get(place), state.rollouts.get(place)
+    # The cluster can record a pause a moment after its cause.
+    is_pausing = bool(now and (now.is_paused or not now.is_usable))
+    return is_pausing or then != now or basis.rollout_updates.get(place) != state.rollout_updates.get(place)
 
 
 def permissions(write: a.Write, edits: Edits) -> list[str]:
     match write:
-        case a.Rollback():
-            return ["rollback"]
+        case a.Rollback() | a.Revert() | a.RevertTo():
+            return ["rollback" if value else "delete" for value in edits.values()]
         case a.Abort():
             return ["abort"]
         case a.Promote():

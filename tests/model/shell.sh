@@ -26,6 +26,12 @@ form() {
     return 1
 }
 
-# Usage: operate restart | restore | wait | proposal/TITLE
-# The last form prints the ID of a proposal.
+# Prints the plan on stdin, and saves its fingerprint as a JSON string. Keeps the previous one after an error.
+save_fingerprint() {
+    tee plan.json && grep -oP '"fingerprint":\K"[^"]*"' plan.json >fingerprint.new && mv fingerprint.new fingerprint
+}
+
+# Usage: operate restart | restore | wait | proposal/TITLE | revision/NAMESPACE/ENV/KEY/VERSION
+# The last two forms print the ID of a proposal, and the revision that wrote a version. The version `start` stands for
+# the start of the entry's rollout.
 operate() { curl -sS --noproxy '*' --fail "$OPERATOR/$1"; }

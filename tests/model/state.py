@@ -6,12 +6,16 @@ from typing import Any, NamedTuple
 
 from actions import BulkWrite, EntryWrite
 from assignment import receives_candidate
-from world import ENVIRONMENTS, GRANTS, KEYS, LAYERS, LOOKUP_ORDER, PRODUCTION, UNUSABLE, USERS, Place
+from world import ENVIRONMENTS, GRANTS, KEYS, LAYERS, LOOKUP_ORDER, MASK, PLACES, PRODUCTION, UNUSABLE, USERS, Place
 
 
 class Value(NamedTuple):
     data: Any
     is_secret: bool = False
+
+
+def is_secret(value: Value | None) -> bool:
+    return bool(value and value.is_secret)
 
 
 # New values, with `None` for a deletion.
@@ -33,10 +37,43 @@ class Rollout:
         return self.candidate not in UNUSABLE.values()
 
 
+class Served(NamedTuple):
+    """What a plan or a history shows for one key in one environment."""
+
+    # The environment, version and masked data of the stable value.
+    entry: tuple[str, int, Any] | None
+    # The candidate and its percentage.
+    rollout: tuple[Any, int] | None
+
+
+# What is served before and after a change.
+Effects = dict[Place, tuple[Served, Served]]
+
+
+@dataclass
+class Changes:
+    """What a write amounts to in one state."""
+
+    edits: Edits = field(default_factory=dict)
+    aborts: set[Place] = field(default_factory=set)
+    # Whether the user must confirm the write.
+    has_conflict: bool = False
+    may_have_conflict: bool = False
+    # Whether a revert leaves out a part of what the user asked for.
+    has_skipped: bool = False
+    may_have_skipped: bool = False
+
+    @property
+    def places(self) -> set[Place]:
+        return {*self.edits, *self.aborts}
+
+
 @dataclass
 class Proposal:
+    """A write that is proposed or planned."""
+
     write: EntryWrite | BulkWrite
-    edits: Edits
+    changes: Changes
     # The state that the author saw.
     basis: "State"
     approvers: set[str] = field(default_factory=set)
@@ -54,11 +91,33 @@ class State:
     maximums: dict[str, int] = field(default_factory=dict)
     blocked: set[str] = field(default_factory=set)
     backup: "State | None" = None
+    plan: Proposal | None = None
+    # The entries and rollouts after each transaction.
+    revisions: tuple["State", ...] = ()
+    # The revisions that the timer wrote concurrently, in an unknown order.
+    unordered: set[int] = field(default_factory=set)
 
     def copy(self) -> "State":
         # Earlier states never change, so copies can share them.
-        earlier = [self.backup, *(proposal.basis for proposal in self.proposals.values())]
+        earlier = [self.backup, self.plan, self.revisions, *(proposal.basis for proposal in self.proposals.values())]
         return deepcopy(self, {id(state): state for state in earlier})
+
+    def commit(self) -> None:
+        self.revisions += (State(deepcopy(self.history), deepcopy(self.rollouts), dict(self.rollout_updates)),)
+
+    def at(self, revision: int) -> "State":
+        return self.revisions[revision - 1] if revision else State()
+
+    def revision_of(self, place: Place, version: int | None) -> int:
+        """Returns the revision that wrote the version or, for `None`, started the rollout. Returns 0 if none did."""
+        for revision, state in enumerate(self.revisions, 1):
+            if len(state.versions(place)) == version or (version is None and self.shares_rollout(state, place)):
+                return revision
+        return 0
+
+    def shares_rollout(self, other: "State", place: Place) -> bool:
+        ours, theirs = self.rollouts.get(place), other.rollouts.get(place)
+        return bool(ours and theirs and ours.number == theirs.number)
 
     def can(self, caller: str, permission: str, *environments: str) -> bool:
         granted = {env for names, scope in GRANTS[caller].items() if permission in names.split() for env in scope}
@@ -91,6 +150,25 @@ class State:
                     return Value(rollout.candidate) if rollout and is_selected else value
         return None
 
+    def rollouts_at(self, place: Place) -> list[Place]:
+        """Returns the rollouts that `place` has or inherits. Only the first one is served."""
+        return [other for other in self.path(place) if other in self.rollouts]
+
+    def rollout_id(self, place: Place) -> tuple[Place, int] | None:
+        return next(((other, self.rollouts[other].number) for other in self.rollouts_at(place)), None)
+
+    def describe(self, place: Place) -> Served:
+        origin, value = self.path(place)[-1], self.stable(place)
+        entry = value and (origin.environment, len(self.versions(origin)), MASK if value.is_secret else value.data)
+        rollouts = (self.rollouts[other] for other in self.rollouts_at(place))
+        return Served(entry, next(((rollout.candidate, rollout.percent) for rollout in rollouts), None))
+
+    def effects(self, after: "State", caller: str) -> Effects:
+        """Returns the differences in the environments that the caller can read."""
+        readable = (place for place in PLACES if self.can(caller, "read", place.environment))
+        pairs = {place: (self.describe(place), after.describe(place)) for place in readable}
+        return {place: pair for place, pair in pairs.items() if pair[0] != pair[1]}
+
     def layered(self, namespace: str, environment: str, user: str | None) -> dict[str, Value]:
         """Returns the values that a user receives from all layers."""
         values = {key: self.served(Place(namespace, environment, key), user, LAYERS[namespace]) for key in KEYS}
@@ -106,8 +184,11 @@ class State:
 
     def is_secret(self, place: Place) -> bool:
         """Returns whether a write replaces, recreates or overrides a secret."""
-        last = [value for value in self.versions(place) if value][-1:]
-        return any(value and value.is_secret for value in (self.stable(place), *last))
+        return self.was_secret(place) or is_secret(self.stable(place))
+
+    def was_secret(self, place: Place) -> bool:
+        """Returns whether the entry's last value is a secret, even if the entry was deleted."""
+        return is_secret([None, *filter(None, self.versions(place))][-1])
 
     def export(self, namespace: str, environment: str) -> dict[str, Any]:
         values = {key: self.stored(Place(namespace, environment, key)) for key in KEYS}

@@ -45,6 +45,9 @@ class Place(NamedTuple):
     def lookup_order(self) -> list["Place"]:
         return [self._replace(environment=environment) for environment in LOOKUP_ORDER[self.environment]]
 
+    def parent(self) -> "Place | None":
+        return next(iter(self.lookup_order()[1:]), None)
+
 
 PLACES = [Place(namespace, env, key) for namespace in NAMESPACES for env in ENVIRONMENTS for key in KEYS]
 

@@ -1,0 +1,126 @@
+"""Compares what dry runs, plans and histories show with the model."""
+
+from collections.abc import Callable, Iterator
+from itertools import pairwise, repeat
+from typing import Any
+
+import actions as a
+from interfaces import has_plans
+from state import Effects, Served
+from world import API_KEY, KEYS, LIMIT, MASK, PRODUCTION, UNUSABLE, Place
+
+from model import ROLLOUT_ACTIONS, Expectation
+
+# Each fault has a symptom and details.
+Faults = Iterator[tuple[str, str]]
+# Takes the preview's JSON, which is `None` after an error, and whether the action then succeeded.
+Check = Callable[[Any, Expectation, bool], Faults]
+
+
+def parse_served(served: Any) -> Served:
+    entry, rollout = served["entry"], served["rollout"]
+    return Served(
+        entry and (entry["env"], entry["version"], MASK if entry["value"] == f"{MASK} (changed)" else entry["value"]),
+        rollout and (rollout["value"]["value"], rollout["value"]["share"]),
+    )
+
+
+def parse_effects(effects: list[Any]) -> Effects:
+    return {
+        Place(effect["namespace"], env, effect["key"]): (parse_served(effect["before"]), parse_served(effect["after"]))
+        for effect in effects
+        for env in effect["environments"]
+    }
+
+
+def matches(shown: tuple[Served, ...], expected: tuple[Served, ...], place: Place) -> bool:
+    """The CLI also masks the plaintext of a key whose name suggests a credential."""
+    masked = tuple(served._replace(entry=served.entry and (*served.entry[:2], MASK)) for served in expected)
+    return shown == expected or (place.key == API_KEY and shown == masked)
+
+
+def check_effects(name: str, plan: Any, expected: Expectation) -> Faults:
+    before, caller, shown = expected.before, expected.action.by, parse_effects(plan["effects"])
+    environments = {place.environment for place in shown} | {write["after"]["env"] for write in plan.get("writes", [])}
+    if not before.can(caller, "read", *environments):
+        yield f"the {name} showed an unreadable environment", str(environments)
+    if after := expected.preview:
+        for place in shown | before.effects(after, caller):
+            pair = before.describe(place), after.describe(place)
+            if not matches(shown.get(place, ()), pair, place):
+                yield f"the {name} showed other effects", f"{place}: expected {pair}, found {shown.get(place)}"
+    for effect in plan["effects"]:
+        protected = PRODUCTION if effect["namespace"] in before.policies else ()
+        if set(effect["protected_environments"]) != set(effect["environments"]) & set(protected):
+            yield f"the {name} showed the wrong policy", str(effect)
+
+
+def depends_on_reports(expected: Expectation) -> bool:
+    """A client's report can arrive between the preview of a rollout step and the step."""
+    is_rejected = any(rollout.candidate == UNUSABLE[LIMIT] for rollout in expected.before.rollouts.values())
+    return is_rejected and isinstance(expected.action, a.Advance | a.Resume | a.Promote)
+
+
+def check_saved_plan(plan: Any, expected: Expectation, succeeded: bool) -> Faults:
+    """Checks the plan of a proposal, or a plan that is applied later."""
+    if succeeded:
+        yield from check_effects("plan", plan, expected) if plan else [("succeeded although its plan failed", "")]
+
+
+def check_plan(plan: Any, expected: Expectation, succeeded: bool) -> Faults:
+    write, is_allowed, verdict = expected.action, False, ""
+    assert isinstance(write, a.Write)
+    if plan:
+        yield from check_effects("plan", plan, expected)
+        kinds = {notice["kind"] for notice in plan["notices"]}
+        is_denied = plan["missing_permission"] or (plan["needs_approval"] and not write.bypass)
+        is_denied = plan["cannot_propose"] if write.propose else is_denied
+        is_allowed = not (is_denied or "error" in kinds or ("conflict" in kinds and not write.force))
+        verdict = str({field: value for field, value in plan.items() if field not in ("writes", "effects")})
+    if is_allowed != succeeded and not depends_on_reports(expected):
+        yield f"{'succeeded' if succeeded else 'failed'} although its plan said otherwise", verdict
+
+
+def check_dry_run(dry_run: Any, expected: Expectation, succeeded: bool) -> Faults:
+    if dry_run is None:
+        if succeeded and not depends_on_reports(expected):
+            yield "succeeded although its dry run failed", ""
+        return
+    if has_plans():
+        yield from check_effects("dry run", dry_run, expected)
+    # A dry run is also for callers who will propose or confirm the write.
+    if not (succeeded or expected.preview):
+        yield "failed although its dry run succeeded", ""
+    if not succeeded or isinstance(expected.action, ROLLOUT_ACTIONS):
+        return
+    shown = {change["key"]: change for change in dry_run["changes"]}
+    for place, new in expected.changes.edits.items():
+        change, old = shown.pop(place.key, None), expected.before.stored(place)
+        if change is None:
+            is_correct = old == new
+        elif place.key == API_KEY:
+            is_correct = (change["action"] == "delete") == (new is None)
+        else:
+            is_correct = (change.get("before"), change.get("after")) == (old and old.data, new and new.data)
+        if not is_correct:
+            yield "the dry run showed something else", ""
+    if shown.keys() - {f"rollout/{place.key}" for place in expected.changes.aborts}:
+        yield "the dry run showed too much", ""
+
+
+def check_history(history: Any, expected: Expectation, _succeeded: bool) -> Faults:
+    """Each key must go through the same stable values as in the model, and end at what is served now."""
+    state, action = expected.before, expected.action
+    assert isinstance(action, a.History)
+    items = history if action.via == "cli" else history["items"]
+    revisions = [parse_effects(item["effects"]) for item in reversed(items)]
+    if any(place[:2] != action.scope for effects in revisions for place in effects):
+        yield "showed another environment", ""
+    for place in (Place(*action.scope, key) for key in KEYS):
+        served = [state.at(revision).describe(place) for revision in range(len(state.revisions) + 1)]
+        wanted = [pair for pair in pairwise(served) if pair[0].entry != pair[1].entry]
+        pairs = [effects[place] for effects in revisions if place in effects]
+        shown = [pair for pair in pairs if pair[0].entry != pair[1].entry]
+        is_same = len(shown) == len(wanted) and all(map(matches, shown, wanted, repeat(place)))
+        if not is_same or (pairs and pairs[-1][1].rollout != state.describe(place).rollout):
+            yield "showed other revisions", f"{place}: expected {wanted}, found {pairs}"
