@@ -174,7 +174,7 @@ def test_rollouts_finish_after_rolling_upgrade(shop: Shop) -> None:
     shop.check_users()
 
     for key in ("manual", "inherited"):
-        shop.run(f"rollout resume shop {key}", binary=cli())
+        shop.run(f"rollout resume shop {key} --force", binary=cli())
         shop.step(key, 50)
     shop.check_users()
     for key in ("manual", "inherited"):

@@ -171,7 +171,7 @@ async fn rejects_invalid_update() {
         ("advance", json!({"share": 50}), "share"),
         ("promote", json!({"percent": 50}), "percent"),
         ("pause", json!({"propose": "why"}), "propose"),
-        ("resume", json!({"force": true}), "force"),
+        ("pause", json!({"force": true}), "force"),
         ("abort", json!({"force": true}), "force"),
     ] {
         let problem = shop.post(action, body).await.problem(400, "INVALID_ARGUMENT");

@@ -63,7 +63,9 @@ fn describe(action: Action) -> (&'static str, &'static str) {
             "Delete entries. Includes `abort`. To promote a rollout, you also need \
              `read` and `write`.",
         ),
-        Action::Rollback => (SCOPED, "Restore an earlier version of an entry."),
+        Action::Rollback => {
+            (SCOPED, "Roll back or revert entries, which also aborts their rollouts.")
+        }
         Action::Reveal => (SCOPED, "Read secrets in plaintext. Also requires `read`."),
         Action::Audit => (CLUSTER_WIDE, "Read and verify the audit log."),
         Action::Auth => (

@@ -74,6 +74,14 @@ impl Model {
         [place, Place::Base].iter().any(|place| self.values.contains_key(&Site(*place, key)))
     }
 
+    /// Returns whether `reader` is `site` or inherits from it.
+    pub fn reaches(&self, site: Site, reader: Site) -> bool {
+        site == reader
+            || site.0 == Place::Base
+                && reader == Site(Place::Production, site.1)
+                && !self.values.contains_key(&reader)
+    }
+
     /// Sets or deletes an entry, and pauses the rollouts that were based on it.
     pub fn write(&mut self, site: Site, value: Option<ValueId>) {
         match value {

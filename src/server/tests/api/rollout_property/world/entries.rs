@@ -35,6 +35,7 @@ impl World {
     pub(super) async fn roll_back(&mut self, site: Site, versions: u64) {
         if let Some(result) = self.try_roll_back(self.target(site), versions).await {
             self.model.write(site, Some(value_id(&result.unwrap())));
+            self.end_hiding(site, self.model.values[&site]).await;
         }
     }
 

@@ -67,7 +67,9 @@ impl World {
 
     pub(super) async fn update(&mut self, site: Site, action: RolloutAction, force: bool) {
         let version = self.version(&self.target(site));
-        let result = self.node().update_rollout(self.target(site), action, force).await;
+        // Resuming over a new stable value needs `force`, which doesn't override a rejection.
+        let sends_force = force || action == Resume;
+        let result = self.node().update_rollout(self.target(site), action, sends_force).await;
         let Some(rollout) = self.model.rollouts.get(&site).copied() else {
             return assert!(result.is_err(), "updated a rollout that has ended: {result:?}");
         };
@@ -147,11 +149,25 @@ impl World {
         let (node, target, alerts) = (self.node(), self.target(site), vec![alert_labels(site)]);
         let (context, namespace) = (node.context(), &target.namespace);
         let keys = node.service.abort_rollouts(&context, namespace, &target.environment, alerts);
-        let expected = self.model.rollouts.contains_key(&site).then_some(site.1);
+        let mut reached = Vec::from_iter(self.model.rollouts.keys().copied());
+        reached.retain(|at| self.model.reaches(*at, site));
+        let expected = reached.first().map(|at| at.1);
         assert_eq!(keys.await.unwrap(), expected.as_slice());
-        if expected.is_some() {
+        for site in reached {
             self.end(site, RolloutState::Aborted).await;
             self.count(Situation::WebhookAborted);
+        }
+    }
+
+    /// Ends the rollouts that would hide the value that a rollback restored.
+    pub(super) async fn end_hiding(&mut self, site: Site, restored: ValueId) {
+        for (at, rollout) in self.model.rollouts.clone() {
+            if self.model.reaches(site, at) {
+                let is_promoted = at == site && rollout.candidate == restored;
+                let state =
+                    if is_promoted { RolloutState::Promoted } else { RolloutState::Aborted };
+                self.end(at, state).await;
+            }
         }
     }
 
