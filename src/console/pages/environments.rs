@@ -124,7 +124,10 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
         content: html! { p { "These keys will get their values from " (from) " in one transaction." } },
     };
     let main = form.render(&call, &plan).await;
-    Ok(Page::new("Promote").in_namespace(namespace, to).preserve_input(true).render(&call, &main))
+    Ok(Page::new("Review promotion")
+        .in_namespace(namespace, to)
+        .preserve_input(true)
+        .render(&call, &main))
 }
 
 pub(crate) async fn promote(call: ConsoleCall) -> HandlerResult {

@@ -10,7 +10,7 @@ use llm_config_replica::{View, wall_clock_ms};
 
 use super::can_read;
 use super::draft::{Draft, is_same};
-use super::requests::NoticeKind::{Conflict, Skipped};
+use super::requests::NoticeKind::{Conflict, Skipped, Warning};
 use super::warnings::describe;
 use crate::error::{Result, ServiceError};
 use crate::request::query_error;
@@ -132,7 +132,7 @@ pub(super) fn to(
         undo.serve_again(&address)?;
     }
     if was_empty && !undo.draft.txn.success.is_empty() {
-        let message = format!("deletes everything, because {environment} was empty at {name}");
+        let message = format!("{environment} was empty at {name}, so entries are deleted");
         undo.draft.notices.push(Conflict.overall(message));
     }
     undo.finish(permissions)
@@ -212,6 +212,13 @@ impl<'v> Undo<'v> {
 
     fn write(&mut self, address: &Address, old: Option<&Entry>) -> Result<()> {
         self.draft.copy(old.map_or(Action::Delete, |_| Action::Rollback), address, old);
+        if old.is_some_and(Entry::is_secret) {
+            self.draft.note(
+                Warning,
+                address,
+                "restores an earlier secret, which may have been revoked",
+            );
+        }
         let hiding = effects::rollouts_over(self.view, address)?;
         self.aborts.extend(hiding.into_iter().map(|entry| entry.address));
         Ok(())

@@ -302,7 +302,11 @@ pub(crate) fn check_proposable(view: &View, caller: &Caller, operation: &Operati
         if let Some(value) = value
             && (value.is_secret() || replaces_secret(view, address)?)
         {
-            return Err(no_secrets());
+            let reason = format!(
+                "proposals cannot contain secrets; write or roll back {} directly",
+                address.key
+            );
+            return Err(ServiceError::invalid("secret", reason));
         }
     }
     Ok(())

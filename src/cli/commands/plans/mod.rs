@@ -153,7 +153,8 @@ fn accept(plan: &v1::Plan, conflicts: Conflicts) -> anyhow::Result<()> {
         Conflicts::Prompt => "--yes",
         Conflicts::Reject => "--force",
     };
-    bail!("the plan has {found}; nothing was written. Use {option} to apply it anyway")
+    let hint = if plan.needs_approval { ". It also needs --propose or --bypass" } else { "" };
+    bail!("the plan has {found}; nothing was written. Use {option} to apply it anyway{hint}")
 }
 
 /// Groups the writes by namespace and environment.
