@@ -281,7 +281,8 @@ async fn history_diff_and_rollback() {
     assert_eq!(diff["patch"], patch);
     assert_eq!(node.get(&format!("{ENTRY}/diff?from=1")).await.expect(200)["to"]["version"], 4);
     node.get(&format!("{ENTRY}/diff?from=1&to=9")).await.problem(404, "NOT_FOUND");
-    node.get(&format!("{ENTRY}/diff?env_from=base&env_to=prod")).await.problem(404, "NOT_FOUND");
+    let inherited = node.get(&format!("{ENTRY}/diff?env_from=base&env_to=prod")).await.expect(200);
+    assert_eq!(inherited["patch"], json!([]));
     node.put(ENTRY, r#"{"value": {"a": 9}, "env": "prod"}"#).await.expect(201);
     let diff = node.get(&format!("{ENTRY}/diff?env_from=base&env_to=prod")).await.expect(200);
     assert_eq!(diff["patch"], json!([{"op": "replace", "path": "/a", "value": 9}]));

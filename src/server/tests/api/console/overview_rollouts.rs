@@ -63,7 +63,7 @@ async fn notices_pauses_that_do_not_write_to_the_rollout() {
 
     node.set_value(target("app-01", "choice", "base"), "\"fixed\"").await;
     assert_eq!(most_urgent(&node).await, ["app-01", "app-02"]);
-    node.update_rollout(entry(1), Resume, false).await.unwrap();
+    node.update_rollout(entry(1), Resume, true).await.unwrap();
     node.set_value(target("app-01", "option/fixed", "base"), "1").await;
     assert_eq!(most_urgent(&node).await, ["app-02"]);
 

@@ -90,7 +90,7 @@ async fn alerts_and_lists_include_inherited_rollouts() {
         root.start("inherited", "base").await;
         root.start("own", "base").await;
         assert_eq!(
-            column(&root.get("rollouts/team?env=production").await["items"], "key"),
+            column(&root.get("rollouts?namespace=team&env=production").await["items"], "key"),
             ["inherited"]
         );
 

@@ -43,7 +43,13 @@ impl<'a> User<'a> {
     }
 
     async fn put(&self, key: &str, env: &str, body: Value) -> TestResponse {
-        self.0.put_as(&self.1, &format!("/api/v1/configs/team/{key}?env={env}"), &body).await
+        self.0
+            .put_as(
+                &self.1,
+                &format!("/api/v1/configs/team/{key}"),
+                &merged(body, &json!({"env": env})),
+            )
+            .await
     }
 
     /// Writes the values in one transaction, and returns its revision. `null` deletes an entry.
@@ -63,10 +69,8 @@ impl<'a> User<'a> {
     }
 
     async fn protect(&self, env: &str) {
-        self.0
-            .put_as(&self.1, &format!("/api/v1/policies/team?env={env}"), &json!({}))
-            .await
-            .expect(200);
+        let path = format!("/api/v1/policies/team?env={env}");
+        assert_eq!(self.0.put_as(&self.1, &path, &json!({})).await.status, 204);
     }
 
     async fn served(&self, env: &str) -> Value {
