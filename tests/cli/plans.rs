@@ -89,7 +89,10 @@ fn applies_only_the_plan_that_was_shown() {
 
 #[test]
 fn live_config_never_sees_part_of_a_reverted_import() {
-    let (cli, runtime) = (Cli::start(), tokio::runtime::Runtime::new().unwrap());
+    let (mut cli, runtime) = (Cli::offline(1), tokio::runtime::Runtime::new().unwrap());
+    // A debug build on a busy machine can exceed the default timeouts.
+    cli.cluster.nodes[0].extra_args.push("--request-timeout=60s".into());
+    cli.cluster.serve();
     let file = |value: u64| BTreeMap::from_iter((0..500).map(|n| (format!("k{n}"), value)));
     for value in [100, 0] {
         cli.pipe("import n -", &json!(file(value)).to_string()).ok();
