@@ -65,8 +65,6 @@ ACCEPTED: dict[str, list[str]] = {
         "9a9eae1d current node: *invalid rollout arguments are rejected before sending*",
     ],
     "The rollout list of an environment omitted the rollouts that it inherits.": [
-        "9a9eae1d current python: *rollouts are listed across namespaces*",
-        "9a9eae1d current node: *rollouts are listed across namespaces*",
         "9a9eae1d released python: *rollouts are listed across namespaces*",
         "9a9eae1d released node: *rollouts are listed across namespaces*",
     ],
