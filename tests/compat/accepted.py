@@ -64,6 +64,11 @@ ACCEPTED: dict[str, list[str]] = {
         "9a9eae1d current python: *invalid rollout arguments are rejected before sending*",
         "9a9eae1d current node: *invalid rollout arguments are rejected before sending*",
     ],
+    "A rollback left a paused rollout serving its candidate, which `check` then reported.": [
+        "9e52a908 manual: */recipes.md #24 `llm-config check gateway` no longer exits with 1",
+        "9e52a908 manual: */recipes.md #24 `llm-config check gateway` now exits with 0",
+        "9e52a908 manual: */recipes.md no longer stores gateway base rollout/prompt/greet *",
+    ],
     "The rollout list of an environment omitted the rollouts that it inherits.": [
         "9a9eae1d released python: *rollouts are listed across namespaces*",
         "9a9eae1d released node: *rollouts are listed across namespaces*",
