@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     "llmconfig/v1/config.proto",
     "llmconfig/v1/change.proto",
     "llmconfig/v1/client.proto",
@@ -10,6 +10,7 @@ const FILES: [&str; 15] = [
     "llmconfig/v1/backup.proto",
     "llmconfig/v1/plan.proto",
     "llmconfig/v1/policy.proto",
+    "llmconfig/v1/report.proto",
     "llmconfig/v1/rollout.proto",
     "llmconfig/v1/security.proto",
     "llmconfig/v1/identity.proto",

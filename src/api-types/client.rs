@@ -32,6 +32,53 @@ pub struct ReportBody {
     /// describe the remaining tenants.
     #[serde(default)]
     pub rejections: Vec<TenantRejectionBody>,
+    /// Every rollout that the client rejects, for any tenant. Truncated to 64 items.
+    #[serde(default)]
+    pub rejected_rollouts: Vec<RejectedRollout>,
+    /// Truncated to 8 items.
+    #[serde(default)]
+    pub render_failures: Vec<RenderFailure>,
+}
+
+document! {
+    /// A rollout whose candidate a client can't parse or render.
+    #[derive(Deserialize)]
+    RejectedRollout of RejectedRollout {
+        /// The namespace in which the rollout was started.
+        namespace: String,
+        /// The environment in which the rollout was started.
+        environment: String,
+        /// The key without the `rollout/` prefix.
+        key: String,
+        /// The rollout's ID, or 0 if its entry has none.
+        id: u64,
+        /// The reason. Must not contain config values. Truncated to 256 bytes.
+        problem: String,
+    }
+}
+
+impl From<RejectedRollout> for v1::RejectedRollout {
+    fn from(RejectedRollout { namespace, environment, key, id, problem }: RejectedRollout) -> Self {
+        Self { namespace, environment, key, id, problem }
+    }
+}
+
+document! {
+    /// A stable prompt that recently failed to render, so that the application's request failed.
+    #[derive(Deserialize)]
+    RenderFailure of RenderFailure {
+        /// The layer that defines the prompt.
+        namespace: String,
+        key: String,
+        /// The reason. Must not contain the values of variables. Truncated to 256 bytes.
+        problem: String,
+    }
+}
+
+impl From<RenderFailure> for v1::RenderFailure {
+    fn from(RenderFailure { namespace, key, problem }: RenderFailure) -> Self {
+        Self { namespace, key, problem }
+    }
 }
 
 /// A tenant whose values a multi-tenant client rejected.
@@ -76,6 +123,14 @@ pub struct ClientView {
     pub address: String,
     /// The ID of the node that received the report.
     pub node: u64,
+    pub rejected_rollouts: Vec<RejectedRollout>,
+    /// Whether `rejected_rollouts` may be incomplete. Older clients report only one problem.
+    pub may_reject_others: bool,
+    pub render_failures: Vec<RenderFailure>,
+    /// Whether the client uses a person's sign-in or personal token.
+    pub is_personal: bool,
+    /// Whether the client serves many tenants, even if this item describes only one of them.
+    pub is_multi_tenant: bool,
 }
 
 impl From<v1::ReportedClient> for ClientView {
@@ -98,6 +153,11 @@ impl From<v1::ReportedClient> for ClientView {
             principal: client.principal,
             address: client.address,
             node: client.node,
+            rejected_rollouts: all(client.rejected_rollouts),
+            may_reject_others: client.may_reject_others,
+            render_failures: all(client.render_failures),
+            is_personal: client.is_personal,
+            is_multi_tenant: client.is_multi_tenant,
         }
     }
 }
@@ -158,6 +218,9 @@ impl ClientList {
                 .then(|| "values are from a different cluster".to_owned()),
             is_silent.then(|| format!("no report for {}s", client.silent_ms / 1_000)),
         ];
-        reasons.into_iter().flatten().collect::<Vec<_>>().join("; ")
+        let failures = client.render_failures.iter();
+        let failures =
+            failures.map(|item| format!("{} fails to render: {}", item.key, item.problem));
+        reasons.into_iter().flatten().chain(failures).collect::<Vec<_>>().join("; ")
     }
 }

@@ -310,12 +310,27 @@ pub struct Resolved {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(required = false)]
     pub namespaces: BTreeMap<String, String>,
+    /// The entries in these layers and environments that are not served. Omitted unless the request
+    /// has the header `X-Config-Overridden: true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overridden: Option<Vec<OverriddenView>>,
     pub revision: u64,
+}
+
+document! {
+    /// An entry that a nearer environment or layer overrides.
+    OverriddenView of OverriddenEntry {
+        namespace: String,
+        environment: String,
+        key: String,
+        version: u64,
+        secret: bool,
+    }
 }
 
 impl From<v1::ResolveResponse> for Resolved {
     fn from(response: v1::ResolveResponse) -> Self {
-        let v1::ResolveResponse { namespace, environment, values, revision } = response;
+        let v1::ResolveResponse { namespace, environment, values, revision, overridden } = response;
         let sources = values.iter().map(|item| (item.key.clone(), item.source.clone())).collect();
         // Older nodes don't report versions.
         let versions = values.iter().filter(|item| item.version > 0);
@@ -333,6 +348,7 @@ impl From<v1::ResolveResponse> for Resolved {
             versions,
             rollout_ids,
             namespaces,
+            overridden: overridden.map(|overridden| crate::all(overridden.items)),
             revision,
         }
     }

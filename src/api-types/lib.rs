@@ -25,10 +25,14 @@ pub use audit::{
     AuditBreakView, AuditRecordView, AuditTargetView, AuditVerdictView, RetentionView,
 };
 pub use change::{Approval, Change, ChangeCondition, ChangeOperation, DecideBody, ProposeBody};
-pub use client::{ClientList, ClientView, ReportBody, TenantRejectionBody, UnansweredView};
+pub use client::{
+    ClientList, ClientView, RejectedRollout, RenderFailure, ReportBody, TenantRejectionBody,
+    UnansweredView,
+};
 pub use cluster::{Addresses, BackupView, ClusterView, MemberView, UpgradeView};
 pub use entry::{
-    Diff, Entry, NamespaceItem, OpBody, OpName, Resolved, SetBody, replace_value, set_request,
+    Diff, Entry, NamespaceItem, OpBody, OpName, OverriddenView, Resolved, SetBody, replace_value,
+    set_request,
 };
 pub use identity::{BindingView, UserBlockView, UserView};
 pub use json::{Json, JsonObject, present};

@@ -185,13 +185,19 @@ pub fn current_version<R: Reader + ?Sized>(
 /// Returns whether the entry is a secret, or was a secret when it was deleted. Returns `false` for
 /// purged entries.
 pub fn is_secret<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryResult<bool> {
-    let Some(head) = head(reader, address)? else { return Ok(false) };
+    Ok(own_secrecy(reader, address)? == Some(true))
+}
+
+/// Like [`is_secret`], but returns `None` if the entry neither exists nor was a secret. A write then
+/// takes its secrecy from the inherited value.
+pub fn own_secrecy<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryResult<Option<bool>> {
+    let Some(head) = head(reader, address)? else { return Ok(None) };
     if head.live || !head.had_secrets {
-        return Ok(head.secret);
+        return Ok(head.live.then_some(head.secret));
     }
     // If the version before the tombstone is no longer stored, assume that it was a secret.
     let last_value = stored_version(reader, address, head.latest_version - 1)?;
-    Ok(last_value.is_none_or(|entry| entry.is_secret()))
+    Ok(last_value.is_none_or(|entry| entry.is_secret()).then_some(true))
 }
 
 /// Returns the highest purged version in the address's namespace and environment. New entries start
@@ -308,6 +314,23 @@ fn visit_entries<R: Reader + ?Sized>(
         let key = keys::head_key(namespace, storage_key)?;
         visit(Address { namespace: namespace.clone(), key, environment }, head.latest_version)
     })
+}
+
+/// Visits the entries whose keys `is_wanted` accepts, without reading the other entries' values.
+pub fn entries_where<R: Reader + ?Sized>(
+    reader: &R,
+    namespace: &Namespace,
+    environment: Environment,
+    is_wanted: impl Fn(&Key) -> bool,
+    mut visit: impl FnMut(Entry),
+) -> QueryResult<()> {
+    let range = keys::head_range(namespace, environment, "", None);
+    Ok(visit_entries(reader, range, namespace, environment, &mut |address, version| {
+        if is_wanted(&address.key) {
+            visit(referenced_version(reader, &address, version)?);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?)
 }
 
 /// Returns whether an entry's key or details contain `needle`, which must be lowercase.

@@ -167,6 +167,12 @@ pub(crate) fn diff(result: DiffAnswer) -> v1::DiffResponse {
     }
 }
 
+/// Returns whether the client resolves entries itself, and fetches an overridden value when it
+/// needs one. This is a header, because older nodes reject unknown parameters.
+pub(crate) fn tracks_overridden(headers: &http::HeaderMap) -> bool {
+    headers.get("x-config-overridden").is_some_and(|value| value == "true")
+}
+
 pub(crate) fn resolved(result: &ResolveAnswer) -> v1::ResolveResponse {
     let values = result.resolution.iter().flat_map(|resolution| &resolution.values);
     let values = values.map(|item| v1::ResolvedValue {
@@ -183,6 +189,7 @@ pub(crate) fn resolved(result: &ResolveAnswer) -> v1::ResolveResponse {
         environment: result.environment.as_str().to_owned(),
         values: values.collect(),
         revision: result.revision,
+        overridden: result.resolution.as_ref().and_then(|resolution| resolution.overridden.clone()),
     }
 }
 

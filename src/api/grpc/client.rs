@@ -1,21 +1,28 @@
-//! `llmconfig.v1.ClientService`.
+//! `llmconfig.v1.ClientService` and `llmconfig.v1.ReportService`.
 
 use llm_config_proto::v1;
 use llm_config_proto::v1::client_service_server::ClientService;
+use llm_config_proto::v1::report_service_server::ReportService;
 use llm_config_service::clients::{TenantRejection, milliseconds};
-use llm_config_service::{Context, ListClientsRequest, ReportRequest};
+use llm_config_service::{ListClientsRequest, ReportRequest};
 use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply, read};
 use super::options;
 
-impl Handlers {
-    pub(super) async fn record_report(
+#[tonic::async_trait]
+impl ReportService for Handlers {
+    async fn report_problems(
         &self,
-        context: &Context,
-        message: v1::ReportRequest,
-        rejections: Vec<TenantRejection>,
+        request: Request<v1::ReportProblemsRequest>,
     ) -> Reply<v1::ReportResponse> {
+        let (context, problems) = self.open(request)?;
+        let message = problems.report.unwrap_or_default();
+        let rejection = |v1::TenantRejection { tenant, problem, revision }| TenantRejection {
+            tenant,
+            problem,
+            revision,
+        };
         let request = ReportRequest {
             namespace: message.namespace,
             environment: message.environment,
@@ -27,9 +34,11 @@ impl Handlers {
             problem: message.problem,
             refused_revision: message.refused_revision,
             without_fallback: message.without_fallback,
-            rejections,
+            rejections: problems.rejections.into_iter().map(rejection).collect(),
+            rejected_rollouts: problems.rejected_rollouts,
+            render_failures: problems.render_failures,
         };
-        let interval = self.ok(self.0.report(context, request).await)?;
+        let interval = self.ok(self.0.report(&context, request).await)?;
         Ok(Response::new(v1::ReportResponse { interval_ms: milliseconds(interval) }))
     }
 }
@@ -37,8 +46,9 @@ impl Handlers {
 #[tonic::async_trait]
 impl ClientService for Handlers {
     async fn report(&self, request: Request<v1::ReportRequest>) -> Reply<v1::ReportResponse> {
-        let (context, message) = self.open(request)?;
-        self.record_report(&context, message, Vec::new()).await
+        let with_defaults =
+            |report| v1::ReportProblemsRequest { report: Some(report), ..Default::default() };
+        self.report_problems(request.map(with_defaults)).await
     }
 
     async fn leave(&self, request: Request<v1::LeaveRequest>) -> Reply<v1::LeaveResponse> {

@@ -169,10 +169,12 @@ impl ConfigService for Handlers {
     async fn resolve(&self, request: Request<v1::ResolveRequest>) -> Reply<v1::ResolveResponse> {
         let client_etag = request.metadata().get("if-none-match").cloned();
         let allow_gzip = accepts_gzip(request.metadata()) && !request.get_ref().reveal;
+        let overridden = convert::tracks_overridden(request.metadata().as_ref());
         let (context, message) = self.open(request)?;
         let request = self.ok(options::resolve(message))?;
         let client_has = |digest: &str| client_etag.as_ref().is_some_and(|tag| tag == digest);
-        let result = self.ok(self.0.resolve_if_changed(&context, request, client_has).await)?;
+        let result =
+            self.ok(self.0.resolve_with(&context, request, overridden, client_has).await)?;
         let revision = result.revision;
         let mut response = read(v1::ResolveResponse { revision, ..Default::default() }, revision);
         response.metadata_mut().insert("x-config-staleness-ms", result.staleness_ms.into());

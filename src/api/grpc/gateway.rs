@@ -64,6 +64,7 @@ services! {
     plan_service_server::PlanServiceServer(REQUEST_BYTES_MAX),
     policy_service_server::PolicyServiceServer(REQUEST_BYTES_MAX),
     upgrade_service_server::UpgradeServiceServer(REQUEST_BYTES_MAX),
+    report_service_server::ReportServiceServer(REPORT_BYTES_MAX),
     rollout_service_server::RolloutServiceServer(REQUEST_BYTES_MAX),
     search_service_server::SearchServiceServer(REQUEST_BYTES_MAX),
     tenant_service_server::TenantServiceServer(REPORT_BYTES_MAX),

@@ -1,14 +1,14 @@
 //! `llmconfig.v1.TenantService`.
 
 use llm_config_proto::v1;
+use llm_config_proto::v1::report_service_server::ReportService as _;
 use llm_config_proto::v1::tenant_service_server::TenantService;
-use llm_config_service::clients::TenantRejection;
 use llm_config_service::{TenantEntries, TenantEntriesRequest};
 use tonic::Request;
 
 use super::call::{Handlers, Reply};
 use super::options;
-use crate::convert::brief;
+use crate::convert::{brief, tracks_overridden};
 
 #[tonic::async_trait]
 impl TenantService for Handlers {
@@ -16,11 +16,13 @@ impl TenantService for Handlers {
         &self,
         request: Request<v1::ListTenantEntriesRequest>,
     ) -> Reply<v1::ListResponse> {
+        let masks_overridden = tracks_overridden(request.metadata().as_ref());
         let (context, message) = self.open(request)?;
         let request = TenantEntriesRequest {
             namespace: message.namespace,
             environment: message.environment,
             reveal: message.reveal,
+            masks_overridden,
             after_revision: message.after_revision,
             page: self.ok(options::page(message.limit, message.cursor, message.read))?,
         };
@@ -41,13 +43,9 @@ impl TenantService for Handlers {
         &self,
         request: Request<v1::ReportTenantsRequest>,
     ) -> Reply<v1::ReportResponse> {
-        let (context, message) = self.open(request)?;
-        let rejection = |v1::TenantRejection { tenant, problem, revision }| TenantRejection {
-            tenant,
-            problem,
-            revision,
+        let with_defaults = |v1::ReportTenantsRequest { report, rejections }| {
+            v1::ReportProblemsRequest { report, rejections, ..Default::default() }
         };
-        let rejections = message.rejections.into_iter().map(rejection).collect();
-        self.record_report(&context, message.report.unwrap_or_default(), rejections).await
+        self.report_problems(request.map(with_defaults)).await
     }
 }

@@ -55,6 +55,8 @@ pub(super) async fn report(call: Call<EnvOnly>, body: JsonBody<REPORT_BYTES_MAX>
         refused_revision: body.refused_revision.unwrap_or_default(),
         without_fallback: body.without_fallback,
         rejections: body.rejections.into_iter().map(rejection).collect(),
+        rejected_rollouts: body.rejected_rollouts.into_iter().map(Into::into).collect(),
+        render_failures: body.render_failures.into_iter().map(Into::into).collect(),
     };
     let interval = call.service.report(&call.context(), report).await?;
     let mut response =

@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 
 use super::call::Call;
 use super::compression::Revealed;
+use super::headers::Headers;
 use super::params::{
     AFTER_REVISION, DELETED, ENV, ENV_FILTER, NamespacePath, PREFIX, PrefixPage, QUERY, REVEAL,
     SEARCHED_PREFIX, parameters,
@@ -93,16 +94,21 @@ parameters! {
     get, path = "/api/v1/tenants/{pattern}", tag = "configs", operation_id = "listTenantEntries",
     params(
         ("pattern" = String, Path, description = "A tenant pattern such as `tenants/*,shop`: every namespace below `tenants`, followed by one to three shared layers. Encode `/` as `%2F`."),
+        ("X-Config-Overridden" = Option<bool>, Header, description = "If `true`, a secret that no tenant receives stays masked."),
         TenantParameters,
     ),
     responses((status = 200, description = "A page of entries", body = EntryList), ReadErrors)
 )]
-pub(super) async fn tenant_entries(call: Call<TenantParameters>) -> HandlerResult {
+pub(super) async fn tenant_entries(
+    call: Call<TenantParameters>,
+    headers: Headers,
+) -> HandlerResult {
     let reveal = call.query.flag(REVEAL)?;
     let request = TenantEntriesRequest {
         namespace: call.path.namespace()?,
         environment: call.query.text(ENV),
         reveal,
+        masks_overridden: convert::tracks_overridden(&headers.0),
         after_revision: call.query.number(AFTER_REVISION)?,
         page: call.query.page()?,
     };

@@ -13,6 +13,7 @@ use super::headers::Headers;
 use super::params::{CHANGE, ENV, REVEAL, parameters};
 use super::problem::ReadErrors;
 use super::render;
+use crate::convert::tracks_overridden;
 use crate::shared_body::{Encoder, encoding_error};
 
 parameters! {
@@ -32,6 +33,7 @@ parameters! {
     params(
         ("ns" = String, Path, description = "A namespace, or a comma-separated list of up to four layers, highest priority first. Encode `/` as `%2F`."),
         ("If-None-Match" = Option<String>, Header, description = "The `ETag` from a previous response."),
+        ("X-Config-Overridden" = Option<bool>, Header, description = "If `true`, the response also lists the entries that are overridden."),
         ResolveParameters,
     ),
     responses(
@@ -51,7 +53,8 @@ pub(super) async fn resolve(call: Call<ResolveParameters>, headers: Headers) -> 
     let reveal = request.reveal;
     let context = call.context();
     let client_has = |digest: &str| headers.matches_etag(&render::weak_etag(digest));
-    let result = call.service.resolve_if_changed(&context, request, client_has).await?;
+    let overridden = tracks_overridden(&headers.0);
+    let result = call.service.resolve_with(&context, request, overridden, client_has).await?;
     // Use a weak ETag because the body also includes the revision, which changes more often than
     // the values.
     let tag = render::weak_etag(&result.digest);

@@ -327,6 +327,7 @@ mod tests {
             environment: "production".into(),
             values: vec![password],
             revision: 42,
+            overridden: None,
         };
         Resolution { resolved: resolved.into(), cluster: "c".into(), revealed: true, etag: None }
     }

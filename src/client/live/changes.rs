@@ -37,7 +37,7 @@ pub struct Values {
 
 impl From<ResolveResponse> for Values {
     fn from(response: ResolveResponse) -> Self {
-        let ResolveResponse { namespace, environment, values, revision } = response;
+        let ResolveResponse { namespace, environment, values, revision, .. } = response;
         Self {
             namespace,
             environment,
@@ -51,7 +51,7 @@ impl From<&Values> for ResolveResponse {
     fn from(response: &Values) -> Self {
         let Values { namespace, environment, values, revision } = response.clone();
         let values = values.into_iter().map(Arc::unwrap_or_clone).collect();
-        Self { namespace, environment, values, revision }
+        Self { namespace, environment, values, revision, overridden: None }
     }
 }
 

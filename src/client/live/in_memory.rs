@@ -96,6 +96,7 @@ pub(super) fn resolution<V: Serialize + ?Sized>(
         environment: environment.to_owned(),
         values: values.into_iter().map(value).collect(),
         revision,
+        overridden: None,
     };
     Ok(Resolution {
         resolved: resolved.into(),

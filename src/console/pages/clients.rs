@@ -73,7 +73,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let environments =
         Environment::ALL.map(|environment| (environment.as_str(), environment.as_str()));
     let main = html! {
-        @for banner in attention::clients(&call, &problems.items, BANNERS).iter().take(BANNERS) { (banner) }
+        @for banner in attention::clients(&call, &problems, BANNERS).iter().take(BANNERS) { (banner) }
         form.row {
             (input("Namespace", "namespace", namespace))
             (select("Environment", "env", environment, [("", "all")].into_iter().chain(environments)))

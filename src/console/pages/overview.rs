@@ -39,7 +39,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     for problem in &mut problems {
         problem.actions = html! { a.button href=(link(&["cluster"], &[])) { "View cluster" } };
     }
-    problems.extend(attention::clients(&call, &clients.items, SHOWN));
+    problems.extend(attention::clients(&call, &clients, SHOWN));
     problems.extend(paused_rollouts(&active));
     problems.extend(attention::unknown_clients(&clients));
     problems.extend(expiring_tokens(&call).await?);

@@ -3,7 +3,9 @@
 
 use llm_config_domain::{Address, Environment, Namespace};
 use llm_config_service::Target;
-use llm_config_service::clients::{Cause, ClientProblem, ClientProblems, Fix, ProblemFilter};
+use llm_config_service::clients::{
+    Cause, ClientProblem, ClientProblems, FailingPrompt, Fix, ProblemFilter,
+};
 use llm_config_service::error::Result;
 use maud::{Markup, Render, html};
 
@@ -59,20 +61,42 @@ pub(crate) async fn for_entry(call: &ConsoleCall, address: &Address) -> Result<M
 async fn matching(call: &ConsoleCall, filter: ProblemFilter) -> Result<Markup> {
     let problems = call.service.client_problems(&call.context(), filter).await?;
     Ok(html! {
-        @for banner in clients(call, &problems.items, SHOWN) { (banner) }
+        @for banner in clients(call, &problems, SHOWN) { (banner) }
         @if !problems.gaps.is_empty() { p.hint { "Client status is incomplete. " (gap_reasons(&problems)) } }
     })
 }
 
-pub(crate) fn clients(call: &ConsoleCall, problems: &[ClientProblem], limit: usize) -> Vec<Banner> {
-    let rest = problems.get(limit).map(|next| Banner {
-        is_critical: next.is_rejecting,
-        title: text(count(problems.len() - limit, "more client problem")),
+pub(crate) fn clients(call: &ConsoleCall, problems: &ClientProblems, limit: usize) -> Vec<Banner> {
+    let ClientProblems { items, failing_prompts, .. } = problems;
+    let others = items.iter().map(|problem| client_banner(call, problem));
+    let mut banners = failing_prompts.iter().map(prompt_banner).chain(others);
+    let shown: Vec<_> = banners.by_ref().take(limit).collect();
+    let rest = banners.next().map(|next| Banner {
+        is_critical: next.is_critical,
+        title: text(count(items.len() + failing_prompts.len() - limit, "more client problem")),
         explanation: html! {},
         actions: html! { a.button href=(link(&["clients"], &[])) { "View clients" } },
         runbook: "guides/client-status#client-states".into(),
     });
-    problems.iter().take(limit).map(|problem| client_banner(call, problem)).chain(rest).collect()
+    shown.into_iter().chain(rest).collect()
+}
+
+fn prompt_banner((address, prompt): (&Address, &FailingPrompt)) -> Banner {
+    let Address { namespace, key, environment } = address;
+    let list =
+        link(&["clients"], &[("namespace", namespace.as_str()), ("env", environment.as_str())]);
+    Banner {
+        is_critical: true,
+        title: html! {
+            (text(truncate(key.as_str(), 100))) " fails to render in " (text(namespace)) " " (badge(environment.as_str(), environment))
+        },
+        explanation: html! {
+            a href=(list) { (count(prompt.clients.len(), "client")) } ": " code { (text(truncate(&prompt.problem, 120))) }
+            small { "Requests are failing. Roll back the prompt, or update the application." }
+        },
+        actions: html! { a.button.main href=(entry_link("e", &Target::of(address), &[])) { "View prompt" } },
+        runbook: "guides/prompts#when-a-prompt-fails-to-render".into(),
+    }
 }
 
 pub(crate) fn unknown_clients(problems: &ClientProblems) -> Option<Banner> {

@@ -12,7 +12,7 @@ use super::users::Claims;
 use crate::error::ServiceError;
 
 /// The actor name recorded when authentication is disabled.
-const ANONYMOUS: &str = "anonymous";
+pub(crate) const ANONYMOUS: &str = "anonymous";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Proof {

@@ -37,7 +37,7 @@ use subscribers::Subscribers;
 
 pub use bootstrap::Bootstrap;
 pub use caller::Caller;
-pub(crate) use caller::CallerKind;
+pub(crate) use caller::{ANONYMOUS, CallerKind};
 pub use token::{NewToken, TOKEN_TEXT_BYTES_MAX, bearer, fingerprint, new_token};
 pub use token_file::{presents_token, read_token_file};
 pub(crate) use users::Claims;
@@ -102,6 +102,9 @@ impl Access {
     /// `token ci` and `group Platform Team`.
     pub(crate) fn holders(&self, needs: &[Need]) -> Vec<String> {
         let Some(need) = needs.first() else { return Vec::new() };
+        if !self.is_required() {
+            return vec!["anyone (authentication is disabled)".into()];
+        }
         let now_ms = wall_clock_ms();
         let candidates = self.policy().index.possible_holders(need, now_ms);
         let name = |holder| self.policy().holder_name(holder, needs, now_ms);

@@ -2,7 +2,9 @@
 //! written to the Raft log.
 
 mod causes;
+pub(crate) mod intake;
 mod last_changes;
+mod older;
 mod problems;
 pub(crate) mod reports;
 mod snapshot;
@@ -17,12 +19,13 @@ use llm_config_domain::{Environment, Layers, Namespace};
 use llm_config_proto::v1::{ReportRequest, ReportedClient};
 use parking_lot::Mutex;
 
+use self::tenants::StoredRejection;
 use crate::error::{Result, ServiceError};
 use crate::metrics::CLIENT_STATES;
 
 pub use causes::{Cause, Fix};
 pub(crate) use last_changes::LastChanges;
-pub use problems::{ClientProblem, ClientProblems, ProblemFilter};
+pub use problems::{ClientProblem, ClientProblems, FailingPrompt, ProblemFilter};
 pub(crate) use snapshot::SnapshotCache;
 pub use tenants::{REJECTIONS_MAX, TenantRejection};
 
@@ -104,6 +107,11 @@ impl ClientScope {
         self.environments[0]
     }
 
+    /// Returns the places that the client's values come from, highest priority first.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = (&Namespace, Environment)> {
+        self.layers.iter().flat_map(|layer| self.environments.iter().map(move |at| (layer, *at)))
+    }
+
     /// Returns whether the client sees changes in this namespace and environment. `None` matches
     /// everything.
     pub(crate) fn has(
@@ -120,7 +128,7 @@ struct Client {
     /// The latest report, along with the client's principal and address.
     message: ReportedClient,
     scope: ClientScope,
-    rejections: Vec<TenantRejection>,
+    rejections: Vec<StoredRejection>,
     state: State,
     since: Instant,
     reported_at: Instant,
@@ -137,20 +145,16 @@ enum Topic {
 
 impl Client {
     fn items(&self, now: Instant, namespace: Option<&Namespace>) -> Vec<ReportedClient> {
-        let Self { message, scope, rejections, .. } = self;
-        let Some(report) = message.report.as_ref().filter(|_| now < self.expires_at) else {
+        if now >= self.expires_at {
             return Vec::new();
-        };
-        let item = |report| ReportedClient {
-            report: Some(report),
+        }
+        let item = ReportedClient {
             state: self.state.as_str().to_owned(),
             state_ms: milliseconds(now - self.since),
             silent_ms: milliseconds(now - self.reported_at),
-            principal: message.principal.clone(),
-            address: message.address.clone(),
-            ..*message
+            ..self.message.clone()
         };
-        tenants::expand(report, scope, rejections, namespace).into_iter().map(item).collect()
+        tenants::expand(item, &self.scope, &self.rejections, namespace)
     }
 
     fn topics(&self) -> impl Iterator<Item = Topic> {
@@ -244,12 +248,12 @@ pub(crate) struct Clients(Mutex<Table>);
 
 impl Clients {
     /// Stores a report and returns the maximum time until the client's next report.
-    pub(crate) fn record(
+    fn record(
         &self,
         principal: &Arc<str>,
         mut message: ReportedClient,
         scope: ClientScope,
-        rejections: Vec<TenantRejection>,
+        rejections: Vec<StoredRejection>,
         now: Instant,
     ) -> Duration {
         let mut table = self.0.lock();
@@ -355,13 +359,14 @@ impl Clients {
         clients.flat_map(|client| client.items(now, namespace)).collect()
     }
 
-    /// Lists the rejecting and stale clients, and the clients that have one of these IDs.
+    /// Lists the rejecting, failing and stale clients, and the clients that have one of these IDs.
     fn problems(&self, now: Instant, ids: &[String]) -> Vec<ReportedClient> {
         let ids: HashSet<_> = ids.iter().collect();
         let table = self.0.lock();
         let clients = table.clients.values().flatten().filter(|(id, client)| {
             client.state == State::Refused
                 || client.state.is_stale(milliseconds(now - client.since))
+                || !client.message.render_failures.is_empty()
                 || ids.contains(id)
         });
         clients.flat_map(|(_, client)| client.items(now, None)).collect()

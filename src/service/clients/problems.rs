@@ -1,4 +1,4 @@
-//! Summarizes the rejecting and stale clients that a caller can see, grouped by cause.
+//! Summarizes the rejecting, failing and stale clients that a caller can see, grouped by cause.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +27,18 @@ pub struct ClientProblems {
     /// Rejections are first, and then larger groups.
     pub items: Vec<ClientProblem>,
     pub client_count: usize,
+    /// The prompts that fail to render, by their layer and the clients' environment.
+    pub failing_prompts: BTreeMap<Address, FailingPrompt>,
     /// The nodes whose clients are partly or entirely unknown.
     pub gaps: Vec<Unanswered>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct FailingPrompt {
+    /// A number for each client.
+    pub clients: BTreeSet<usize>,
+    /// The problem that one of the clients reports.
+    pub problem: String,
 }
 
 /// Clients that have the same problem.
@@ -91,9 +101,22 @@ fn summarize(
     };
     let mut finder = CauseFinder::new(view, cluster);
     let (mut merged, mut all_clients) = (BTreeMap::new(), BTreeSet::<usize>::new());
+    let mut failing_prompts = BTreeMap::<_, FailingPrompt>::new();
     for group in snapshot.groups.iter().filter(|group| group.scope.has(namespace, environment)) {
-        let Group { report, scope, clients, duration_ms } = group;
+        let Group { report, scope, failure, clients, duration_ms } = group;
         let environment = scope.environment();
+        if let Some(failure) = failure {
+            let address = Address::parse(&failure.namespace, &failure.key, environment.as_str())?;
+            if can_read(&address)
+                && namespace.is_none_or(|namespace| *namespace == address.namespace)
+                && entry.is_none_or(|(at, _)| at.key == address.key)
+            {
+                let prompt = failing_prompts.entry(address).or_default();
+                prompt.clients.extend(clients);
+                prompt.problem.clone_from(&failure.problem);
+            }
+            continue;
+        }
         // As in client listings, one readable layer reveals that a client exists, but no details.
         let mut layers = namespace.into_iter().chain(scope.layers.iter().rev());
         let Some(layer) = layers.find(|layer| permissions.allow(Action::Read, layer, environment))
@@ -143,7 +166,12 @@ fn summarize(
     }
     let mut items: Vec<_> = merged.into_values().map(|(item, _)| item).collect();
     items.sort_by_key(|item| Reverse((item.is_rejecting, item.client_count)));
-    Ok(ClientProblems { items, client_count: all_clients.len(), gaps: snapshot.gaps.clone() })
+    Ok(ClientProblems {
+        items,
+        client_count: all_clients.len(),
+        failing_prompts,
+        gaps: snapshot.gaps.clone(),
+    })
 }
 
 /// Returns whether `source` is the entry `at`, or an entry that it inherits from.

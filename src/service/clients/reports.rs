@@ -1,4 +1,4 @@
-//! Accepts client reports and lists the clients of all nodes.
+//! Lists the clients of all nodes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,17 +9,12 @@ use llm_config_proto::v1::{self, ListClientsResponse, ReportedClient, Unanswered
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
 
-use super::{ClientScope, REJECTIONS_MAX, State, TenantRejection};
+use super::{ClientScope, State};
 use crate::entries::read;
 use crate::error::{Result, ServiceError};
 use crate::request::{ReadOptions, environment};
-use crate::util::ticks::to_tick;
 use crate::{Context, Service, Shared};
 
-const ID_BYTES_MAX: usize = 64;
-const NAME_BYTES_MAX: usize = 128;
-const SDK_BYTES_MAX: usize = 32;
-const PROBLEM_BYTES_MAX: usize = 256;
 /// Number of times per report interval that the client metrics are recomputed.
 const COUNTS_PER_INTERVAL: u32 = 6;
 /// Concurrent listings are limited because each one loads the reports of all nodes into memory.
@@ -27,25 +22,9 @@ pub(crate) const CONCURRENT_LISTS_MAX: usize = 4;
 /// How long to wait for requested reports. Clients respond within one second.
 const REPORT_WAIT: Duration = Duration::from_millis(1250);
 
-/// A client's report on the values it is serving. The fields are documented in `client.proto`.
-#[derive(Debug, Clone, Default)]
-pub struct ReportRequest {
-    pub namespace: String,
-    pub environment: String,
-    pub id: String,
-    pub name: String,
-    pub sdk: String,
-    pub cluster: String,
-    pub revision: u64,
-    pub problem: String,
-    pub refused_revision: u64,
-    pub without_fallback: bool,
-    pub rejections: Vec<TenantRejection>,
-}
-
 /// The reports that the nodes hold.
 pub(crate) struct Survey {
-    pub(crate) reports: Vec<v1::ReportRequest>,
+    pub(crate) clients: Vec<ReportedClient>,
     /// The nodes whose reports are partly or entirely missing.
     pub(crate) incomplete: Vec<u64>,
 }
@@ -60,66 +39,6 @@ pub struct ListClientsRequest {
 }
 
 impl Service {
-    /// Stores a client report and returns the time until the next one is due.
-    ///
-    /// Reports are excluded from the operation metrics, where their volume would dilute the error
-    /// rate.
-    pub async fn report(&self, context: &Context, request: ReportRequest) -> Result<Duration> {
-        // Nodes store and exchange reports as protobuf messages.
-        let mut report = v1::ReportRequest {
-            name: single_line(
-                if request.name.is_empty() { &request.id } else { &request.name },
-                NAME_BYTES_MAX,
-            ),
-            sdk: single_line(&request.sdk, SDK_BYTES_MAX),
-            cluster: single_line(&request.cluster, ID_BYTES_MAX),
-            problem: single_line(&request.problem, PROBLEM_BYTES_MAX),
-            namespace: request.namespace,
-            environment: request.environment,
-            id: request.id,
-            revision: request.revision,
-            refused_revision: request.refused_revision,
-            without_fallback: request.without_fallback,
-        };
-        let scope = ClientScope::of(&report)?;
-        if !(1..=ID_BYTES_MAX).contains(&report.id.len()) {
-            return Err(ServiceError::invalid(
-                "id",
-                format!("must be between 1 and {ID_BYTES_MAX} bytes long"),
-            ));
-        }
-        let rejections = checked_rejections(request.rejections, &scope)?;
-        self.authorize(context, &needs(&scope)).await?;
-        if scope.parent.is_some() {
-            self.check_tenant_support()?;
-        }
-        report.environment = scope.environment().as_str().to_owned();
-        let has_problem = !report.problem.is_empty() || !rejections.is_empty();
-        let message = ReportedClient {
-            report: Some(report),
-            principal: single_line(&context.caller.name, ID_BYTES_MAX),
-            address: context.caller.source_text(),
-            node: self.replica().node_id(),
-            wanted_revision: self.inner.shared.last_changes.known(&scope).unwrap_or(0),
-            ..Default::default()
-        };
-        let Context { caller, begun, .. } = context;
-        let interval =
-            self.inner.shared.clients.record(&caller.principal, message, scope, rejections, *begun);
-        // The leader can't see this report if this node is cut off, so send the client elsewhere.
-        if has_problem && !self.replica().ready() {
-            return Err(ServiceError::not_ready("it is not in contact with the leader"));
-        }
-        // Add jitter so that clients that started together don't report in lockstep.
-        Ok(to_tick(*begun, interval.mul_f64(rand::random_range(0.9..=1.0))))
-    }
-
-    /// Removes a client's report. No permission is required, since callers can only remove their
-    /// own reports.
-    pub fn leave(&self, context: &Context, id: &str) {
-        self.inner.shared.clients.remove(&context.caller.principal, id);
-    }
-
     /// Lists the clients of all nodes. States are computed on this node, because a lagging node
     /// would report its clients as current.
     ///
@@ -204,7 +123,7 @@ impl Service {
 
     /// Collects the reports of a namespace's clients from all nodes, regardless of permissions. If
     /// `all` is set, this also requests fresh reports. Otherwise, it only collects rejections.
-    pub(crate) async fn survey(&self, namespace: Option<&Namespace>, all: bool) -> Survey {
+    pub(crate) async fn survey(&self, namespace: Option<&Namespace>, all: bool) -> Result<Survey> {
         let request = v1::ListClientsRequest {
             namespace: namespace.map(Namespace::to_string).unwrap_or_default(),
             state: if all { String::new() } else { State::Refused.as_str().to_owned() },
@@ -214,11 +133,25 @@ impl Service {
             self.inner.shared.hub.ask_for_reports();
         }
         let others = self.replica().clients_of_others(request.encode_to_vec().into()).await;
-        let list = self.with_others(self.inner.shared.own_clients(namespace, None, !all), others);
-        Survey {
-            reports: list.items.into_iter().filter_map(|client| client.report).collect(),
-            incomplete: list.unanswered.iter().map(|gap| gap.node).collect(),
+        let mut list =
+            self.with_others(self.inner.shared.own_clients(namespace, None, !all), others);
+        // An older or lagging node passes on only the text of a rejection.
+        for client in &mut list.items {
+            if let Some(report) = &client.report
+                && client.rejected_rollouts.is_empty()
+                && let Some(parsed) = self.parse_rejection(report)?
+            {
+                (client.rejected_rollouts, client.may_reject_others) = (parsed, true);
+            }
         }
+        let incomplete = list.unanswered.iter().map(|gap| gap.node).collect();
+        Ok(Survey { clients: list.items, incomplete })
+    }
+
+    /// Returns the latest revision that a client has applied or rejected, unless it is from before a
+    /// restore.
+    pub(crate) fn seen_revision(&self, report: &v1::ReportRequest) -> Option<u64> {
+        (report.cluster == self.cluster_id()).then(|| report.revision.max(report.refused_revision))
     }
 
     pub(super) fn with_others(
@@ -357,26 +290,6 @@ pub(super) fn needs(scope: &ClientScope) -> Vec<Need> {
     read::needs(&layers, &[scope.environment()], false)
 }
 
-fn checked_rejections(
-    mut rejections: Vec<TenantRejection>,
-    scope: &ClientScope,
-) -> Result<Vec<TenantRejection>> {
-    let invalid = |reason: &str| ServiceError::invalid("rejections", reason);
-    if rejections.len() > REJECTIONS_MAX {
-        return Err(invalid(&format!("must have at most {REJECTIONS_MAX} items")));
-    }
-    for TenantRejection { tenant, problem, .. } in &mut rejections {
-        let parent = scope.parent.as_ref().ok_or_else(|| invalid("requires a tenant pattern"))?;
-        let namespace = Namespace::parse(&format!("{parent}/{tenant}"));
-        let is_tenant = namespace.is_ok_and(|namespace| scope.tenant(&namespace).is_some());
-        if problem.is_empty() || !(is_tenant || tenant.is_empty()) {
-            return Err(invalid("each item needs a valid tenant name and a problem"));
-        }
-        *problem = single_line(problem, PROBLEM_BYTES_MAX);
-    }
-    Ok(rejections)
-}
-
 pub(super) fn identity(client: &ReportedClient) -> (&str, Option<&str>) {
     (&client.principal, client.report.as_ref().map(|report| &*report.id))
 }
@@ -420,7 +333,9 @@ fn merged(
 /// Redacts a client for a caller who can read only some of its layers. Omitting the client instead
 /// would make a wait on those layers finish too early.
 fn redact(client: &mut ReportedClient, namespace: &str) {
-    (client.principal, client.address) = Default::default();
+    (client.principal, client.address, client.render_failures) = Default::default();
+    client.rejected_rollouts.retain(|rollout| rollout.namespace == namespace);
+    client.rejected_rollouts.iter_mut().for_each(|rollout| rollout.problem.clear());
     if let Some(report) = &mut client.report {
         report.name = "a client that uses a layer you cannot read".to_owned();
         namespace.clone_into(&mut report.namespace);
@@ -433,12 +348,6 @@ fn redact(client: &mut ReportedClient, namespace: &str) {
 fn order(client: &ReportedClient) -> Option<[&str; 4]> {
     let v1::ReportRequest { namespace, environment, name, id, .. } = client.report.as_ref()?;
     Some([namespace, environment, name, id])
-}
-
-/// Truncates a string and replaces its control characters. Oversized fields are truncated because
-/// rejecting the report would hide the client.
-fn single_line(text: &str, bytes_max: usize) -> String {
-    text[..text.floor_char_boundary(bytes_max)].replace(char::is_control, " ")
 }
 
 #[cfg(test)]
@@ -455,11 +364,5 @@ mod tests {
         let all = merged([list(1, 40_000), list(2, 5), (3, Err("no response".into()))].into_iter());
         assert_eq!(Vec::from_iter(all.items.iter().map(|client| client.node)), [2]);
         assert_eq!(all.unanswered, [Unanswered { node: 3, reason: "no response".into() }]);
-    }
-
-    #[test]
-    fn truncates_at_char_boundary() {
-        assert_eq!(single_line("a\nü", 3), "a ");
-        assert_eq!(single_line("a\nü", 9), "a ü");
     }
 }

@@ -1,14 +1,16 @@
-//! Collects the rejecting and stale clients of all nodes, regardless of permissions.
+//! Collects the rejecting, failing and stale clients of all nodes, regardless of permissions.
 //!
 //! Many console pages need this, so nodes don't send their healthy clients, unreachable nodes are
 //! skipped, and concurrent requests share one result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_proto::internal::ClientProblemsQuery;
-use llm_config_proto::v1::{ListClientsResponse, ReportRequest, ReportedClient, Unanswered};
+use llm_config_proto::v1::{
+    ListClientsResponse, RenderFailure, ReportRequest, ReportedClient, Unanswered,
+};
 use llm_config_replica::Member;
 use prost::Message as _;
 
@@ -36,6 +38,8 @@ pub(super) struct Group {
     /// The report with the highest accepted revision.
     pub(super) report: ReportRequest,
     pub(super) scope: ClientScope,
+    /// If set, this is the group's problem instead of the one in the report.
+    pub(super) failure: Option<RenderFailure>,
     /// A number for each client. A multi-tenant client can be in several groups.
     pub(super) clients: Vec<usize>,
     pub(super) duration_ms: u64,
@@ -51,7 +55,7 @@ impl Service {
         let mut failures = BTreeMap::new();
         let mut list = self.problem_reports(Vec::new(), &mut failures).await?;
         let mut ids: Vec<_> =
-            list.items.iter().filter_map(problem).map(|report| report.id.clone()).collect();
+            list.items.iter().flat_map(problems).map(|(_, report, _)| report.id.clone()).collect();
         ids.dedup();
         // A client may have moved to another node and recovered there.
         if !ids.is_empty() {
@@ -97,17 +101,22 @@ impl Shared {
 
 impl Snapshot {
     fn of(list: ListClientsResponse) -> Result<Self> {
-        let (mut groups, mut positions) = (Vec::new(), BTreeMap::new());
+        let (mut groups, mut positions) = (Vec::new(), HashMap::new());
         let clients = list.items.chunk_by(|one, other| identity(one) == identity(other));
         for (number, items) in clients.enumerate() {
-            for item in items {
-                let Some(report) = problem(item) else { continue };
+            for (item, report, failure) in items.iter().flat_map(problems) {
                 let source = (&report.cluster, &report.namespace, &report.environment);
-                let key = (source, report.without_fallback, &report.problem);
+                let key = (source, report.without_fallback, &report.problem, failure);
                 let position = *positions.entry(key).or_insert(groups.len());
                 if position == groups.len() {
                     let (scope, report) = (ClientScope::of(report)?, report.clone());
-                    groups.push(Group { report, scope, clients: Vec::new(), duration_ms: 0 });
+                    groups.push(Group {
+                        report,
+                        scope,
+                        failure: failure.cloned(),
+                        clients: Vec::new(),
+                        duration_ms: 0,
+                    });
                 }
                 let group = &mut groups[position];
                 group.clients.push(number);
@@ -123,10 +132,16 @@ impl Snapshot {
     }
 }
 
-/// Returns the client's report if the client is rejecting or stale.
-fn problem(client: &ReportedClient) -> Option<&ReportRequest> {
+/// Yields one item if the client is rejecting or stale, and one for each prompt that fails to render.
+fn problems(
+    client: &ReportedClient,
+) -> impl Iterator<Item = (&ReportedClient, &ReportRequest, Option<&RenderFailure>)> {
     let is_stale = State::parse(&client.state).is_ok_and(|state| state.is_stale(client.state_ms));
-    client.report.as_ref().filter(|report| is_stale || !report.problem.is_empty())
+    client.report.iter().flat_map(move |report| {
+        let own = (is_stale || !report.problem.is_empty()).then_some(None);
+        let all = own.into_iter().chain(client.render_failures.iter().map(Some));
+        all.map(move |failure| (client, report, failure))
+    })
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {

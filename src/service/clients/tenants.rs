@@ -2,8 +2,7 @@
 //! that a rejection only counts against the layers of the tenant that it belongs to.
 
 use llm_config_domain::Namespace;
-use llm_config_proto::v1::ReportRequest;
-use llm_config_values::rollout::PREFIX;
+use llm_config_proto::v1::{ReportRequest, ReportedClient};
 
 use super::ClientScope;
 
@@ -17,39 +16,67 @@ pub struct TenantRejection {
     pub revision: u64,
 }
 
-/// Returns a single report if `namespace` is a tenant. Otherwise, returns `report` and one report
-/// for each rejection.
+impl TenantRejection {
+    /// Returns the report that a client of only this tenant would have sent.
+    pub(super) fn report(&self, all: &ReportRequest) -> ReportRequest {
+        ReportRequest {
+            namespace: layers(all, &self.tenant),
+            problem: self.problem.clone(),
+            revision: self.revision,
+            refused_revision: all.revision.max(all.refused_revision),
+            ..all.clone()
+        }
+    }
+}
+
+/// A rejection, and whether its tenant may reject rollouts that the client doesn't list.
+pub(super) type StoredRejection = (TenantRejection, bool);
+
+/// Returns a single item if `namespace` is a tenant. Otherwise, returns `client` and one item for
+/// each rejection.
 pub(super) fn expand(
-    report: &ReportRequest,
+    client: ReportedClient,
     scope: &ClientScope,
-    rejections: &[TenantRejection],
+    rejections: &[StoredRejection],
     namespace: Option<&Namespace>,
-) -> Vec<ReportRequest> {
-    let layers = |tenant: &str| match tenant {
-        "" => report.namespace.clone(),
-        _ => report.namespace.replacen('*', tenant, 1),
-    };
-    let rejected = |rejection: &TenantRejection| ReportRequest {
-        namespace: layers(&rejection.tenant),
-        problem: rejection.problem.clone(),
-        revision: rejection.revision,
-        refused_revision: report.revision.max(report.refused_revision),
-        ..report.clone()
+) -> Vec<ReportedClient> {
+    let Some(report) = &client.report else { return Vec::new() };
+    let rejected = |(rejection, may_reject_others): &StoredRejection| ReportedClient {
+        may_reject_others: *may_reject_others,
+        ..narrow(&client, rejection.report(report))
     };
     let Some(tenant) = namespace.and_then(|namespace| scope.tenant(namespace)) else {
-        return rejections.iter().map(rejected).chain([report.clone()]).collect();
+        let mut items: Vec<_> = rejections.iter().map(rejected).collect();
+        items.push(client);
+        return items;
     };
-    if let Some(rejection) = rejections.iter().find(|rejection| rejection.tenant == tenant) {
+    if let Some(rejection) = rejections.iter().find(|(rejection, _)| rejection.tenant == tenant) {
         return vec![rejected(rejection)];
     }
-    let mut own = ReportRequest { namespace: layers(tenant), ..report.clone() };
+    let mut own = ReportRequest { namespace: layers(report, tenant), ..report.clone() };
     // The problem belongs to one of the unlisted tenants, which the caller may be unable to read.
     if rejections.len() == REJECTIONS_MAX && !own.problem.is_empty() {
-        let location = if own.problem.starts_with(PREFIX) { "rollout/.: " } else { "" };
         own.problem = format!(
-            "{location}more than {REJECTIONS_MAX} tenants have invalid values, possibly including \
-             this one"
+            "more than {REJECTIONS_MAX} tenants have invalid values, possibly including this one"
         );
     }
-    vec![own]
+    vec![narrow(&client, own)]
+}
+
+fn layers(report: &ReportRequest, tenant: &str) -> String {
+    match tenant {
+        "" => report.namespace.clone(),
+        _ => report.namespace.replacen('*', tenant, 1),
+    }
+}
+
+/// Replaces the client's report with one tenant's, and removes the details of other tenants.
+fn narrow(client: &ReportedClient, report: ReportRequest) -> ReportedClient {
+    let is_layer = |namespace: &str| report.namespace.split(',').any(|layer| layer == namespace);
+    let mut client = client.clone();
+    client.render_failures.retain(|failure| is_layer(&failure.namespace));
+    client.rejected_rollouts.retain(|rollout| is_layer(&rollout.namespace));
+    // Another tenant's values may have caused the problem of a shared rollout.
+    client.rejected_rollouts.iter_mut().for_each(|rollout| rollout.problem.clear());
+    ReportedClient { report: Some(report), ..client }
 }

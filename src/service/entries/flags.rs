@@ -193,7 +193,7 @@ impl Service {
     ) -> Result<FlagsAnswer> {
         let env_label = named(&request.environment);
         let work = async {
-            let lookup = self.look_up(context, request).await?;
+            let lookup = self.look_up(context, request, false).await?;
             let generation = self.inner.guards.schemas.generation();
             if let Some(summary) = &lookup.summary
                 && let Some(digests) = &*summary.flags.read().await

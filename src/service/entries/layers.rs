@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use llm_config_domain::query::{self, QueryResult};
-use llm_config_domain::{Entry, Environment, Key, Layers, Reader, Resolved};
+use llm_config_domain::{Entry, Environment, Key, Layers, Reader, Resolved, ResolvedValue};
+use llm_config_proto::v1::{OverriddenEntries, OverriddenEntry};
 use llm_config_values::rollout::PREFIX;
 
 pub(crate) fn resolve<R: Reader + ?Sized>(
@@ -23,6 +24,36 @@ pub(crate) fn resolve<R: Reader + ?Sized>(
         });
     }
     Ok(resolved)
+}
+
+/// Lists the entries that [`resolve`] left out of `served`.
+pub(super) fn overridden<R: Reader + ?Sized>(
+    state: &R,
+    layers: &Layers,
+    environment: Environment,
+    served: &[ResolvedValue],
+) -> QueryResult<OverriddenEntries> {
+    let mut items = Vec::new();
+    for layer in layers.iter() {
+        for &source in environment.lookup_order() {
+            let is_overridden = |key: &Key| {
+                let found = served.binary_search_by(|value| value.key.cmp(key));
+                !found.is_ok_and(|at| {
+                    (&served[at].namespace, served[at].environment) == (layer, source)
+                })
+            };
+            query::entries_where(state, layer, source, is_overridden, |entry| {
+                items.push(OverriddenEntry {
+                    namespace: layer.to_string(),
+                    environment: source.to_string(),
+                    key: entry.address.key.to_string(),
+                    version: entry.version,
+                    secret: entry.is_secret(),
+                });
+            })?;
+        }
+    }
+    Ok(OverriddenEntries { items })
 }
 
 /// Returns the entry that [`resolve`] would select for `key`.

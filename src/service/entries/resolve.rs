@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use llm_config_domain::{Address, Environment, Key, Layers, ResolvedValue, Value, key_ring};
+use llm_config_proto::v1::OverriddenEntries;
 use llm_config_values::rollout::PREFIX;
+use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::layers;
@@ -25,6 +27,8 @@ use crate::{Context, Service};
 pub struct Resolution {
     /// The resolved values, sorted by key.
     pub values: Vec<ResolvedValue>,
+    /// The entries that are not served, if they were requested.
+    pub overridden: Option<OverriddenEntries>,
     /// The approximate size of the values, both in memory and in a response.
     pub bytes: usize,
     pub(super) summary: Arc<Summary>,
@@ -82,9 +86,20 @@ impl Service {
         request: ResolveRequest,
         client_has: impl Fn(&str) -> bool,
     ) -> Result<ResolveAnswer> {
+        self.resolve_with(context, request, false, client_has).await
+    }
+
+    /// Like [`Self::resolve_if_changed`], but can also list the overridden entries.
+    pub async fn resolve_with(
+        &self,
+        context: &Context,
+        request: ResolveRequest,
+        lists_overridden: bool,
+        client_has: impl Fn(&str) -> bool,
+    ) -> Result<ResolveAnswer> {
         let env_label = named(&request.environment);
         let work = async {
-            let mut lookup = self.look_up(context, request).await?;
+            let mut lookup = self.look_up(context, request, lists_overridden).await?;
             let (summary, resolution) = match lookup.summary.take() {
                 Some(summary) if client_has(&summary.digest) => (summary, None),
                 _ => {
@@ -115,6 +130,7 @@ impl Service {
         &self,
         context: &Context,
         request: ResolveRequest,
+        lists_overridden: bool,
     ) -> Result<Lookup> {
         let layers = Layers::parse(&request.namespace)?;
         let environment = environment(&request.environment)?;
@@ -122,8 +138,8 @@ impl Service {
         self.fresh(context, &request.read, &needs).await?;
         let staleness_ms = open::staleness(self.replica())?.as_millis();
         self.await_published(context, self.replica().applied_revision()).await?;
-        let (scope, shared) =
-            (Scope { layers, environment, reveal: request.reveal }, &self.inner.shared);
+        let scope = Scope { layers, environment, reveal: request.reveal, lists_overridden };
+        let shared = &self.inner.shared;
         // Read the revision first, so that the generation covers every change up to it.
         let published_revision = shared.published_revision();
         let generation = shared.summaries.generation(&scope);
@@ -150,7 +166,7 @@ impl Service {
             let mut reservation = pool.try_reserve(resolution.bytes);
             if reservation.is_none() {
                 // The size was unknown before the read. Free the values while waiting for memory.
-                resolution.values = Vec::new();
+                (resolution.values, resolution.overridden) = (Vec::new(), None);
                 reservation = Some(pool.reserve(resolution.bytes).await);
                 resolution = self.read_resolution(context, lookup.clone()).await?;
             }
@@ -175,13 +191,22 @@ impl Service {
             if values.is_empty() {
                 service.check_absence()?;
             }
-            let summary = summarize(&lookup, &values, revision);
+            let overridden = (lookup.scope.lists_overridden && lookup.proposal.is_none())
+                .then(|| layers::overridden(view, layers, *environment, &values))
+                .transpose()?;
+            let mut summary = summarize(&lookup, &values, revision);
+            let mut bytes = values.iter().map(estimated_bytes).sum();
+            if let Some(overridden) = &overridden {
+                let encoded = overridden.encode_to_vec();
+                bytes += size_of_val(overridden.items.as_slice()) + encoded.len();
+                let hash = Sha256::new_with_prefix(&summary.digest).chain_update(encoded);
+                summary.digest = hex::encode(hash.finalize());
+            }
             let summary = match lookup.proposal {
                 Some(_) => Arc::new(summary),
                 None => service.inner.shared.summaries.insert(&lookup.scope, summary),
             };
-            let bytes = values.iter().map(estimated_bytes).sum();
-            Ok(Resolution { values, bytes, summary, reservation: None })
+            Ok(Resolution { values, overridden, bytes, summary, reservation: None })
         });
         read.await
     }
@@ -267,7 +292,8 @@ mod tests {
     #[test]
     fn digest_depends_on_key_value_environment_and_version() {
         let layers = Layers::parse("app").unwrap();
-        let scope = Scope { layers, environment: Production, reveal: false };
+        let scope =
+            Scope { layers, environment: Production, reveal: false, lists_overridden: false };
         let digest_of = |key, value: &str, environment, version| {
             let (namespace, key) = (Namespace::parse("app").unwrap(), Key::parse(key).unwrap());
             let value = JsonValue::parse(value.as_bytes()).unwrap().into();

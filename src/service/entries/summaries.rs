@@ -24,6 +24,7 @@ pub(crate) struct Scope {
     pub(super) layers: Layers,
     pub(super) environment: Environment,
     pub(super) reveal: bool,
+    pub(super) lists_overridden: bool,
 }
 
 /// Everything that is needed to respond to an unchanged poll.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use llm_config_domain::tenants::{Position, TenantPattern};
-use llm_config_domain::{Address, Entry, Feature, Permissions, query};
+use llm_config_domain::{Address, Entry, Environment, Feature, Permissions, query};
 use llm_config_replica::View;
 
 use super::read::needs;
@@ -21,6 +21,8 @@ pub struct TenantEntriesRequest {
     pub namespace: String,
     pub environment: String,
     pub reveal: bool,
+    /// Whether to mask the secrets that no tenant receives.
+    pub masks_overridden: bool,
     pub after_revision: Option<u64>,
     pub page: PageOptions,
 }
@@ -70,6 +72,11 @@ impl Service {
                     true => select_secrets(view, &permissions, entries)?,
                     false => entries.into_iter().map(|entry| (entry, false)).collect(),
                 };
+                if request.masks_overridden {
+                    for (entry, reveal) in entries.iter_mut().filter(|(_, reveal)| *reveal) {
+                        *reveal = is_served(view, &pattern, environment, &entry.address)?;
+                    }
+                }
                 if request.reveal && request.after_revision.is_some() {
                     skip_transient_masks(&mut entries);
                 }
@@ -124,6 +131,21 @@ fn select_secrets(
         }
     }
     Ok(selected)
+}
+
+/// Returns whether any tenant receives the entry at `address`.
+fn is_served(
+    view: &View,
+    pattern: &TenantPattern,
+    environment: Environment,
+    address: &Address,
+) -> Result<bool> {
+    let Address { namespace, key, .. } = address;
+    let served = match pattern.shared.contains(namespace) {
+        true => super::layers::entry(view, &pattern.shared, key, environment)?,
+        false => query::resolve_entry(view, namespace, key, environment)?,
+    };
+    Ok(served.is_some_and(|served| served.address == *address))
 }
 
 /// Removes a masked secret that a later change replaces or overrides. Clients apply one revision at a

@@ -65,7 +65,8 @@ impl Service {
             return Ok(Vec::new());
         }
         let mut reported = Vec::new();
-        for report in self.survey(Some(&scope.namespace), true).await.reports {
+        let clients = self.survey(Some(&scope.namespace), true).await?.clients;
+        for report in clients.into_iter().filter_map(|client| client.report) {
             let (_, layers) = TenantPattern::or_layers(&report.namespace)?;
             let lower = layers.iter().skip_while(|layer| **layer != scope.namespace).skip(1);
             reported.extend(lower.cloned());

@@ -3,19 +3,15 @@
 //! A client that rejects a candidate keeps serving the stable value, so no request fails and no alert
 //! fires. After a promotion, that client would be stuck, and a new process could not start.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use llm_config_domain::rollouts::subject;
-use llm_config_domain::{Address, Key, query};
-use llm_config_proto::v1::ReportRequest;
+use llm_config_domain::{Address, query};
+use llm_config_proto::v1::{RejectedRollout, ReportRequest, ReportedClient};
 use llm_config_replica::View;
-use llm_config_values::rollout::PREFIX;
 
 use super::status::RolloutStatus;
 use crate::Service;
+use crate::access::ANONYMOUS;
 use crate::clients::ClientScope;
 use crate::error::Result;
-use crate::request::paging::each_entry;
 
 /// What the clients say about a candidate, from the least to the most severe.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,9 +19,9 @@ pub(super) enum Verdict {
     Accepted,
     /// A client hasn't reported since the rollout started. It may have exited.
     Unseen,
-    /// A client rejected some rollout, but hasn't reported since its configuration last changed.
+    /// An older client rejected some rollout, but hasn't reported since its configuration changed.
     Outdated,
-    /// A client rejects another rollout. It reports only one problem, so it may reject this one too.
+    /// An older client rejects another rollout. It reports one problem, so it may reject this one too.
     Unconfirmed(String),
     Rejected(String),
 }
@@ -34,8 +30,8 @@ impl Service {
     /// Asks all nodes whether a client rejects the candidate or may reject it, and returns the reason.
     pub(super) async fn rejection(&self, status: &RolloutStatus) -> Result<Option<String>> {
         // Collect all reports, because a client may have withdrawn its rejection on another node.
-        let survey = self.survey(Some(&status.address.namespace), true).await;
-        Ok(match self.verdict(status, &survey.reports)? {
+        let survey = self.survey(Some(&status.address.namespace), true).await?;
+        Ok(match self.verdict(status, &survey.clients)? {
             Verdict::Rejected(reason) | Verdict::Unconfirmed(reason) => Some(reason),
             _ => None,
         })
@@ -44,111 +40,85 @@ impl Service {
     pub(super) fn verdict<'r>(
         &self,
         status: &RolloutStatus,
-        reports: impl IntoIterator<Item = &'r ReportRequest>,
+        clients: impl IntoIterator<Item = &'r ReportedClient>,
     ) -> Result<Verdict> {
-        let (address, cluster) = (&status.step.address, self.replica().cluster_id());
-        let (mut verdict, mut served) = (Verdict::Accepted, BTreeMap::new());
-        for report in reports {
-            // Revisions from before a restore can't be compared.
-            let is_comparable = Some(&report.cluster) == cluster.as_ref();
-            let seen = if is_comparable { report.revision.max(report.refused_revision) } else { 0 };
+        let (mut verdict, view) = (Verdict::Accepted, self.replica().view());
+        for client in clients {
+            let Some(report) = &client.report else { continue };
+            let seen = self.seen_revision(report).unwrap_or(0);
             let has_seen = seen >= status.lifecycle.started_revision;
-            let rejects_a_rollout = report.problem.starts_with(PREFIX);
+            let rejects_a_rollout =
+                client.may_reject_others || !client.rejected_rollouts.is_empty();
             if !rejects_a_rollout && (has_seen || !report.problem.is_empty()) {
                 continue;
             }
             let scope = ClientScope::of(report)?;
-            if !scope.has(Some(&address.namespace), Some(address.environment)) {
+            if !receives(&view, &scope, status)? {
                 continue;
             }
-            let name = (&report.namespace, &report.environment, report.without_fallback);
-            let served: &Vec<Address> = match served.get(&name) {
-                Some(served) => served,
-                None => served.entry(name).or_insert(served_to(&self.replica().view(), &scope)?),
-            };
-            if !served.contains(address) {
-                continue;
-            }
-            let named = served.iter().filter(|served| is_about(&report.problem, &served.key));
-            let named = named.max_by_key(|served| served.key.as_str().len());
-            let client = || describe(report, &scope);
-            let rejected = || Verdict::Rejected(client());
-            verdict = verdict.max(match named {
-                _ if !rejects_a_rollout => Verdict::Unseen,
-                Some(named) if named == address && (has_seen || !is_comparable) => rejected(),
-                _ if seen < self.last_change(&scope)? => Verdict::Outdated,
-                Some(_) => {
-                    Verdict::Unconfirmed(format!("{}; it may also reject this candidate", client()))
-                }
-                // The problem is in a value that is derived from several keys.
-                None => rejected(),
+            let rejection = client.rejected_rollouts.iter().find(|rollout| {
+                is_at(rollout, &status.address)
+                    && (rollout.id == status.id || rollout.id == 0 && has_seen)
+            });
+            let reason = |problem| describe(client, report, &scope, problem);
+            verdict = verdict.max(match rejection {
+                Some(rejection) => Verdict::Rejected(reason(&rejection.problem)),
+                None if !client.may_reject_others && has_seen => Verdict::Accepted,
+                None if !client.may_reject_others => Verdict::Unseen,
+                None if seen < self.last_change(&scope)? => Verdict::Outdated,
+                None => Verdict::Unconfirmed(
+                    reason(&report.problem) + "; it may also reject this candidate",
+                ),
             });
         }
         Ok(verdict)
     }
 }
 
-/// Returns the rollouts whose candidates a client receives. A rollout doesn't apply to a key that a
-/// nearer layer or environment overrides.
-fn served_to(view: &View, scope: &ClientScope) -> Result<Vec<Address>> {
-    let (mut served, mut nearer, mut keys) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for namespace in scope.layers.iter() {
-        for &environment in scope.environments {
-            each_entry(view, namespace, environment, PREFIX, |entry| {
-                let Some(stable) = subject(&entry.address) else { return Ok(()) };
-                let mut is_overridden = !keys.insert(entry.address.key.clone());
-                for (namespace, environment) in nearer.iter().cloned() {
-                    let address = Address { namespace, environment, key: stable.key.clone() };
-                    is_overridden |= query::current_version(view, &address)? > 0;
-                }
-                served.extend((!is_overridden).then(|| entry.address.clone()));
-                Ok(())
-            })?;
-            nearer.push((namespace.clone(), environment));
-        }
-    }
-    Ok(served)
+fn is_at(rollout: &RejectedRollout, stable: &Address) -> bool {
+    rollout.key == stable.key.as_str()
+        && rollout.namespace == stable.namespace.as_str()
+        && rollout.environment == stable.environment.as_str()
 }
 
-/// Returns whether a reported problem is located in the rollout at `key`. Released SDKs report the
-/// location only as the start of the text, which nodes truncate.
-fn is_about(problem: &str, key: &Key) -> bool {
-    match problem.strip_prefix(key.as_str()) {
-        Some(rest) => rest.is_empty() || rest.starts_with([':', '.', '[']),
-        None => key.as_str().starts_with(problem),
+/// Returns whether a client receives a candidate. A rollout doesn't apply to a key that a nearer
+/// layer or environment overrides or rolls out.
+fn receives(view: &View, scope: &ClientScope, status: &RolloutStatus) -> Result<bool> {
+    for (namespace, environment) in scope.sources() {
+        if (namespace, environment) == (&status.address.namespace, status.address.environment) {
+            return Ok(true);
+        }
+        for key in [&status.address.key, &status.step.address.key] {
+            let nearer = Address { namespace: namespace.clone(), environment, key: key.clone() };
+            if query::current_version(view, &nearer)? > 0 {
+                return Ok(false);
+            }
+        }
     }
+    Ok(false)
 }
 
 /// Describes a client and its problem to everyone who can read the rollout. Those users may not be
 /// allowed to read the client's other layers.
-fn describe(report: &ReportRequest, scope: &ClientScope) -> String {
-    if scope.layers.len() > 1 || scope.parent.is_some() {
-        return format!(
-            "client {} rejects a candidate value; it uses other layers, so see `llm-config clients` \
-            for its name and problem",
-            report.id
-        );
-    }
-    format!("client {} rejects {}", report.name, report.problem)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn matches_problem_to_key() {
-        let key = Key::parse("rollout/prompt/a").unwrap();
-        for (problem, expected) in [
-            ("rollout/prompt/a: /messages/0: city has no value", true),
-            ("rollout/prompt/a.messages[0]: invalid type", true),
-            ("rollout/prompt/a[1]: invalid type", true),
-            ("rollout/prom", true),
-            ("rollout/prompt/ab: invalid type", false),
-            ("rollout/prompt/a/b: invalid type", false),
-            ("rollout/.: invalid combination", false),
-        ] {
-            assert_eq!(is_about(problem, &key), expected, "{problem}");
-        }
+fn describe(
+    client: &ReportedClient,
+    report: &ReportRequest,
+    scope: &ClientScope,
+    problem: &str,
+) -> String {
+    let ReportRequest { name, id, .. } = report;
+    let credentials = match client.principal.as_str() {
+        ANONYMOUS => String::new(),
+        principal if client.is_personal => format!(" (personal credentials: {principal})"),
+        principal => format!(" (credentials: {principal})"),
+    };
+    let see_clients = "it uses other layers, so see `llm-config clients` for its";
+    if scope.layers.len() == 1 && scope.parent.is_none() {
+        format!("client {name} rejects {problem}{credentials}")
+    } else if client.is_personal || client.is_multi_tenant {
+        format!("client {name} rejects a candidate value{credentials}; {see_clients} problem")
+    } else {
+        // The name of one tenant's service could identify that tenant to the others.
+        format!("client {id} rejects a candidate value; {see_clients} name and problem")
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{Address, Change, Clearance, Compare, Txn, query};
-use llm_config_proto::v1::ReportRequest;
+use llm_config_proto::v1::ReportedClient;
 use llm_config_replica::{Role, View};
 use llm_config_values::rollout::PREFIX;
 use tokio_util::sync::CancellationToken;
@@ -80,8 +80,12 @@ struct Round<'r> {
     has_blind_spot: bool,
     /// The members whose client reports are known to be missing.
     missing: &'r [u64],
-    /// The reports that reject a candidate, listed under each of their layers.
-    rejections: BTreeMap<&'r str, Vec<&'r ReportRequest>>,
+    /// The clients that reject a candidate, by the namespace and key of its stable entry.
+    rejections: BTreeMap<(&'r str, &'r str), Vec<&'r ReportedClient>>,
+}
+
+fn rejection_key(rollout: &Address) -> (&str, &str) {
+    (rollout.namespace.as_str(), rollout.key.as_str().strip_prefix(PREFIX).unwrap_or_default())
 }
 
 impl RolloutScheduler {
@@ -118,26 +122,26 @@ impl RolloutScheduler {
             return Ok(());
         }
 
-        let mut survey = service.survey(None, false).await;
-        survey.reports.retain(|report| report.problem.starts_with(PREFIX));
+        let mut survey = service.survey(None, false).await?;
+        survey.clients.retain(|client| !client.rejected_rollouts.is_empty());
         let since = |node: &u64| (*node, self.missing.get(node).copied().unwrap_or(now));
         self.missing = survey.incomplete.iter().map(since).collect();
-        if self.next_at_ms > now_ms && survey.reports.is_empty() {
+        if self.next_at_ms > now_ms && survey.clients.is_empty() {
             return Ok(());
         }
         let report_time = service.inner.shared.clients.interval() + FAILOVER;
         let mut losses = self.missing.values().chain(&self.removed_at);
         let has_blind_spot = losses.any(|since| now < *since + report_time);
         let (missing, mut rejections) = (&survey.incomplete, BTreeMap::<_, Vec<_>>::new());
-        for report in &survey.reports {
-            for layer in report.namespace.split(',') {
-                rejections.entry(layer).or_default().push(report);
+        for client in &survey.clients {
+            for rollout in &client.rejected_rollouts {
+                rejections.entry((&*rollout.namespace, &*rollout.key)).or_default().push(client);
             }
         }
         let round = Round { now_ms, report_time, has_blind_spot, missing, rejections };
         for (address, check) in &mut self.checks {
             let is_rejected =
-                check.is_running && round.rejections.contains_key(address.namespace.as_str());
+                check.is_running && round.rejections.contains_key(&rejection_key(address));
             if check.at_ms > now_ms && !is_rejected {
                 continue;
             }
@@ -186,7 +190,7 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
     let txn = match step.filter(|_| !round.has_blind_spot) {
         None if status.state == RolloutState::Paused => pause(&status.reason)?,
         None => {
-            let rejections = round.rejections.get(address.namespace.as_str());
+            let rejections = round.rejections.get(&rejection_key(address));
             let verdict = service.verdict(&status, rejections.into_iter().flatten().copied())?;
             if matches!(verdict, Verdict::Rejected(_))
                 && let Some(reason) = service.rejection(&status).await?
@@ -198,10 +202,10 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
             }
         }
         Some(step) => {
-            let survey = service.survey(Some(&address.namespace), true).await;
+            let survey = service.survey(Some(&address.namespace), true).await?;
             let is_complete = survey.incomplete.iter().all(|node| round.missing.contains(node));
             let patience_ms = status.updated_at_ms + milliseconds(round.report_time);
-            match service.verdict(&status, &survey.reports)? {
+            match service.verdict(&status, &survey.clients)? {
                 Verdict::Rejected(reason) | Verdict::Unconfirmed(reason) => pause(&reason)?,
                 Verdict::Accepted if is_complete => step,
                 Verdict::Unseen if is_complete && round.now_ms >= patience_ms => step,

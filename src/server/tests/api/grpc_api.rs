@@ -8,7 +8,7 @@ use tonic::Request;
 use crate::support::grpc::*;
 use crate::support::*;
 
-const SERVICES: [&str; 14] = [
+const SERVICES: [&str; 15] = [
     "llmconfig.v1.BackupService",
     "llmconfig.v1.ChangeService",
     "llmconfig.v1.ClientService",
@@ -17,6 +17,7 @@ const SERVICES: [&str; 14] = [
     "llmconfig.v1.IdentityService",
     "llmconfig.v1.PlanService",
     "llmconfig.v1.PolicyService",
+    "llmconfig.v1.ReportService",
     "llmconfig.v1.RolloutService",
     "llmconfig.v1.SchemaService",
     "llmconfig.v1.SearchService",

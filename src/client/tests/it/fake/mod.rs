@@ -540,7 +540,14 @@ impl ConfigService for Fake {
             entries.map(value).collect()
         };
         let v1::ResolveRequest { namespace, environment, .. } = request;
-        self.play(|revision| v1::ResolveResponse { namespace, environment, values, revision }).await
+        self.play(|revision| v1::ResolveResponse {
+            namespace,
+            environment,
+            values,
+            revision,
+            overridden: None,
+        })
+        .await
     }
 }
 

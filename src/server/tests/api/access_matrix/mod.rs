@@ -235,6 +235,8 @@ fn grpc_probes() -> Vec<Probe> {
         "PolicyService/SetPolicy":
             SetPolicyRequest(namespace: format!("{ns}/protected"), environment: env);
         "ClientService/Report": ReportRequest(namespace: ns, environment: env, id: "77");
+        "ReportService/ReportProblems": ReportProblemsRequest(report:
+            message!(ReportRequest, namespace: ns, environment: env, id: "77"));
         "ClientService/Leave": LeaveRequest(id: "77");
         "ClientService/ListClients": ListClientsRequest(namespace: ns);
         "TenantService/ListTenantEntries":

@@ -76,6 +76,22 @@ async fn groups_clients_and_links_to_accepted_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn shows_prompts_that_fail_to_render() {
+    let node = single_node().await;
+    let revision = set(&node, "app/greet", "base", 1).await;
+    let failure = json!({"namespace": "app", "key": "greet", "problem": "city has no value"});
+    for client in ["app/1", "team,app/2"] {
+        report(&node, client, json!({"revision": revision, "render_failures": [failure]})).await;
+    }
+    for path in ["", "clients", "ns/app", "e/app/greet?env=production"] {
+        let page = page_with(&node, &format!("/console/{path}"), "2 clients").await;
+        contains_all(&page, &["fails to render", "city has no value"]);
+        assert_eq!(href(&page, "View prompt"), "/console/e/app/greet?env=production");
+        assert!(!page.contains(GREEN), "{page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn finds_overrides_deletions_and_unreported_keys() {
     let node = single_node().await;
     let revision = set(&node, "app/a.b", "base", 1).await;

@@ -1,0 +1,200 @@
+//! Checks and stores client reports.
+
+use std::time::Duration;
+
+use llm_config_domain::{Address, Key, Namespace};
+use llm_config_proto::v1::{self, RejectedRollout, RenderFailure, ReportedClient};
+
+use super::reports::needs;
+use super::{ClientScope, REJECTIONS_MAX, TenantRejection};
+use crate::access::CallerKind;
+use crate::error::{Result, ServiceError};
+use crate::util::ticks::to_tick;
+use crate::{Context, Service};
+
+const ID_BYTES_MAX: usize = 64;
+const NAME_BYTES_MAX: usize = 128;
+const SDK_BYTES_MAX: usize = 32;
+const PROBLEM_BYTES_MAX: usize = 256;
+const REJECTED_ROLLOUTS_MAX: usize = 64;
+const RENDER_FAILURES_MAX: usize = 8;
+
+/// A client's report on the values it is serving. The fields are documented in `client.proto` and
+/// `report.proto`.
+#[derive(Debug, Clone, Default)]
+pub struct ReportRequest {
+    pub namespace: String,
+    pub environment: String,
+    pub id: String,
+    pub name: String,
+    pub sdk: String,
+    pub cluster: String,
+    pub revision: u64,
+    pub problem: String,
+    pub refused_revision: u64,
+    pub without_fallback: bool,
+    pub rejections: Vec<TenantRejection>,
+    pub rejected_rollouts: Vec<RejectedRollout>,
+    pub render_failures: Vec<RenderFailure>,
+}
+
+impl Service {
+    /// Stores a client report and returns the time until the next one is due.
+    ///
+    /// Reports are excluded from the operation metrics, where their volume would dilute the error
+    /// rate.
+    pub async fn report(&self, context: &Context, request: ReportRequest) -> Result<Duration> {
+        // Nodes store and exchange reports as protobuf messages.
+        let mut report = v1::ReportRequest {
+            name: single_line(
+                if request.name.is_empty() { &request.id } else { &request.name },
+                NAME_BYTES_MAX,
+            ),
+            sdk: single_line(&request.sdk, SDK_BYTES_MAX),
+            cluster: single_line(&request.cluster, ID_BYTES_MAX),
+            problem: single_line(&request.problem, PROBLEM_BYTES_MAX),
+            namespace: request.namespace,
+            environment: request.environment,
+            id: request.id,
+            revision: request.revision,
+            refused_revision: request.refused_revision,
+            without_fallback: request.without_fallback,
+        };
+        let scope = ClientScope::of(&report)?;
+        if !(1..=ID_BYTES_MAX).contains(&report.id.len()) {
+            return Err(ServiceError::invalid(
+                "id",
+                format!("must be between 1 and {ID_BYTES_MAX} bytes long"),
+            ));
+        }
+        let rejections = checked_rejections(request.rejections, &scope)?;
+        let mut rejected_rollouts = checked_rollouts(request.rejected_rollouts, &scope)?;
+        self.authorize(context, &needs(&scope)).await?;
+        if scope.parent.is_some() {
+            self.check_tenant_support()?;
+        }
+        report.environment = scope.environment().as_str().to_owned();
+        if let Some(first) = rejected_rollouts.first()
+            && report.problem.is_empty()
+            && rejections.is_empty()
+        {
+            report.problem.clone_from(&first.problem);
+        }
+        let has_problem = !report.problem.is_empty() || !rejections.is_empty();
+        let (listed, applied_revision) =
+            (rejected_rollouts.len(), self.replica().applied_revision());
+        let mut has_unlisted = |report: &v1::ReportRequest| -> Result<bool> {
+            if listed > 0 {
+                return Ok(listed == REJECTED_ROLLOUTS_MAX && !report.problem.is_empty());
+            }
+            let Some(parsed) = self.parse_rejection(report)? else { return Ok(false) };
+            // A node that lags behind the client could blame the wrong rollout.
+            if self.seen_revision(report) <= Some(applied_revision) {
+                rejected_rollouts.extend(parsed);
+                rejected_rollouts.truncate(REJECTED_ROLLOUTS_MAX);
+            }
+            Ok(true)
+        };
+        let may_reject_others = has_unlisted(&report)?;
+        let rejections = rejections.into_iter().map(|rejection| {
+            has_unlisted(&rejection.report(&report)).map(|unlisted| (rejection, unlisted))
+        });
+        let rejections = rejections.collect::<Result<_>>()?;
+        let message = ReportedClient {
+            report: Some(report),
+            principal: single_line(&context.caller.name, ID_BYTES_MAX),
+            address: context.caller.source_text(),
+            node: self.replica().node_id(),
+            wanted_revision: self.inner.shared.last_changes.known(&scope).unwrap_or(0),
+            rejected_rollouts,
+            may_reject_others,
+            is_multi_tenant: scope.parent.is_some(),
+            render_failures: checked_failures(request.render_failures, &scope),
+            is_personal: context.caller.user.is_some()
+                && context.caller.kind != CallerKind::Service,
+            ..Default::default()
+        };
+        let Context { caller, begun, .. } = context;
+        let interval =
+            self.inner.shared.clients.record(&caller.principal, message, scope, rejections, *begun);
+        // The leader can't see this report if this node is cut off, so send the client elsewhere.
+        if has_problem && !self.replica().ready() {
+            return Err(ServiceError::not_ready("it is not in contact with the leader"));
+        }
+        // Add jitter so that clients that started together don't report in lockstep.
+        Ok(to_tick(*begun, interval.mul_f64(rand::random_range(0.9..=1.0))))
+    }
+
+    /// Removes a client's report. No permission is required, since callers can only remove their
+    /// own reports.
+    pub fn leave(&self, context: &Context, id: &str) {
+        self.inner.shared.clients.remove(&context.caller.principal, id);
+    }
+}
+
+fn checked_rejections(
+    mut rejections: Vec<TenantRejection>,
+    scope: &ClientScope,
+) -> Result<Vec<TenantRejection>> {
+    let invalid = |reason: &str| ServiceError::invalid("rejections", reason);
+    if rejections.len() > REJECTIONS_MAX {
+        return Err(invalid(&format!("must have at most {REJECTIONS_MAX} items")));
+    }
+    for TenantRejection { tenant, problem, .. } in &mut rejections {
+        let parent = scope.parent.as_ref().ok_or_else(|| invalid("requires a tenant pattern"))?;
+        let namespace = Namespace::parse(&format!("{parent}/{tenant}"));
+        let is_tenant = namespace.is_ok_and(|namespace| scope.tenant(&namespace).is_some());
+        if problem.is_empty() || !(is_tenant || tenant.is_empty()) {
+            return Err(invalid("each item needs a valid tenant name and a problem"));
+        }
+        *problem = single_line(problem, PROBLEM_BYTES_MAX);
+    }
+    Ok(rejections)
+}
+
+fn checked_rollouts(
+    mut rollouts: Vec<RejectedRollout>,
+    scope: &ClientScope,
+) -> Result<Vec<RejectedRollout>> {
+    rollouts.truncate(REJECTED_ROLLOUTS_MAX);
+    for RejectedRollout { namespace, environment, key, problem, .. } in &mut rollouts {
+        let address = Address::parse(namespace, key, environment)?;
+        if problem.is_empty() || !scope.has(Some(&address.namespace), Some(address.environment)) {
+            let reason = "each item needs a problem, and a rollout that the client reads";
+            return Err(ServiceError::invalid("rejected_rollouts", reason));
+        }
+        *environment = address.environment.to_string();
+        *problem = single_line(problem, PROBLEM_BYTES_MAX);
+    }
+    Ok(rollouts)
+}
+
+/// An application can ask for any key, so invalid items are dropped instead of hiding the client.
+fn checked_failures(failures: Vec<RenderFailure>, scope: &ClientScope) -> Vec<RenderFailure> {
+    let valid = failures.into_iter().filter(|failure| {
+        Key::parse(&failure.key).is_ok()
+            && Namespace::parse(&failure.namespace).is_ok_and(|name| scope.has(Some(&name), None))
+    });
+    let shorten = |failure: RenderFailure| RenderFailure {
+        problem: single_line(&failure.problem, PROBLEM_BYTES_MAX),
+        ..failure
+    };
+    valid.take(RENDER_FAILURES_MAX).map(shorten).collect()
+}
+
+/// Truncates a string and replaces its control characters. Oversized fields are truncated because
+/// rejecting the report would hide the client.
+fn single_line(text: &str, bytes_max: usize) -> String {
+    text[..text.floor_char_boundary(bytes_max)].replace(char::is_control, " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncates_at_char_boundary() {
+        assert_eq!(single_line("a\nü", 3), "a ");
+        assert_eq!(single_line("a\nü", 9), "a ü");
+    }
+}
