@@ -64,9 +64,10 @@ impl Written {
 /// Waits until clients have applied a write. Prints only to stderr, since stdout is reserved for
 /// the write's result.
 pub(crate) async fn wait(session: &Session, written: Written, wait: Wait) -> anyhow::Result<()> {
-    let has_rollout =
-        written.keys.iter().any(|(key, has_value)| *has_value && key.starts_with(PREFIX));
-    let write = if has_rollout { Write::Any } else { Write::WithoutRollout };
+    let set = written.keys.iter().filter(|(_, has_value)| *has_value);
+    let keys: Vec<_> =
+        set.filter_map(|(key, _)| key.strip_prefix(PREFIX).map(str::to_owned)).collect();
+    let write = if keys.is_empty() { Write::WithoutRollout } else { Write::Rollouts(keys) };
     let Some(mut condition) = WaitCondition::of(&wait, written.revision, write) else {
         return Ok(());
     };
@@ -90,9 +91,10 @@ pub(crate) async fn wait(session: &Session, written: Written, wait: Wait) -> any
     Ok(result.await.map_err(with_revision)?)
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Write {
     Any,
+    /// The write starts or updates the rollouts of these keys.
+    Rollouts(Vec<String>),
     /// The write sets no rollout, so a client at its revision has applied it even if the client
     /// rejects something else.
     WithoutRollout,
@@ -178,7 +180,18 @@ impl WaitCondition {
     fn rejection<'c>(&self, list: &ClientList, client: &'c ClientView) -> Option<&'c str> {
         let has_revision = client.cluster == list.cluster
             && client.revision >= self.revision.min(client.wanted_revision);
-        client.problem.as_deref().filter(|_| !has_revision || self.write == Write::Any)
+        let is_listed = !client.rejected_rollouts.is_empty() && !client.may_reject_others;
+        match &self.write {
+            Write::WithoutRollout if has_revision => None,
+            Write::Rollouts(keys) if has_revision && is_listed => {
+                let own =
+                    client.rejected_rollouts.iter().find(|rollout| keys.contains(&rollout.key))?;
+                Some(&*own.problem)
+                    .filter(|problem| !problem.is_empty())
+                    .or(client.problem.as_deref())
+            }
+            _ => client.problem.as_deref(),
+        }
     }
 
     pub(super) fn verdict(
@@ -191,7 +204,7 @@ impl WaitCondition {
         let rejecting: Vec<_> =
             responded.filter_map(|client| Some((client, self.rejection(list, client)?))).collect();
         let applied = list.items.len() - self.late.len() - rejecting.len();
-        if rejecting.iter().any(|(_, problem)| problem.starts_with(PREFIX)) {
+        if rejecting.iter().any(|(client, _)| !client.rejected_rollouts.is_empty()) {
             say!(
                 "a rollout is paused when a client rejects it; run `llm-config rollout abort` to end it"
             );
@@ -200,6 +213,11 @@ impl WaitCondition {
             && self.late.is_empty()
         {
             say!("all clients applied this write; the reported rejections are unrelated");
+        }
+        if list.items.is_empty() && self.expected == 0 {
+            say!(
+                "warning: no client confirmed the change; pass `--expect 1` to make this an error"
+            );
         }
         let missing = list.unanswered.iter().filter(|_| self.limit < FAILOVER_TIME);
         let too_few = if list.items.is_empty() && self.filter.is_active() {
@@ -293,6 +311,19 @@ mod tests {
             assert_eq!(verdict(condition(Write::WithoutRollout), &[&list]), expected, "{list:?}");
         }
         assert_eq!(verdict(condition(Write::Any), &[&list("one", 10, 10, 10)]), rejected);
+    }
+
+    #[test]
+    fn ignores_the_rejection_of_another_rollout() {
+        let mut list = list("one", 10, 10, 10);
+        let rollout = v1::RejectedRollout { key: "a".into(), ..Default::default() };
+        list.items[0].rejected_rollouts.push(rollout.into());
+        let passes = |key: &str, list: &ClientList| {
+            verdict(condition(Write::Rollouts(vec![key.into()])), &[list]).is_empty()
+        };
+        assert!(!passes("a", &list) && passes("b", &list));
+        list.items[0].may_reject_others = true;
+        assert!(!passes("b", &list));
     }
 
     #[test]
