@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use futures::TryStreamExt as _;
-use llm_config_client::{Client, Config};
+use llm_config_client::{Client, Config, Environment};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
@@ -43,7 +43,9 @@ impl Application {
             return Ok(Self::Watch(watch));
         }
         let client = Client::builder().endpoint(&node.address).follow_members(false).build()?;
-        Ok(Self::Live(Box::new(client.namespace(NAMESPACE).live().await?)))
+        Ok(Self::Live(Box::new(
+            client.namespace(NAMESPACE).environment(Environment::Production).live().await?,
+        )))
     }
 
     /// Starts a script from `applications/`, and waits until it prints the initial value.
@@ -61,7 +63,7 @@ impl Application {
         match &mut self {
             Self::Live(config) => loop {
                 config.changed().await?;
-                let number = parse(config.get().number.get())?;
+                let number = parse(config.get_for("user").number.get())?;
                 sender.send(number).await?;
             },
             Self::Watch(watch) => {
@@ -84,7 +86,7 @@ impl Application {
 /// Changes one small value in a large namespace, through the leader.
 pub struct Publisher {
     leader: Link,
-    number: u64,
+    pub number: u64,
 }
 
 impl Publisher {
@@ -104,12 +106,22 @@ impl Publisher {
         self.number += 1;
         let started_at = Instant::now();
         self.leader.put(0, numbered(&mut rand::rng(), NUMBERED_BYTES_MIN, self.number)).await?;
-        let mut missing = applications;
-        while missing > 0 {
-            let number = tokio::time::timeout(DELIVERY_TIMEOUT, received.recv()).await;
-            let number = number.context("timed out waiting for a change to be delivered")?;
-            missing -= usize::from(number.context("all applications exited")? == self.number);
-        }
+        receive(received, self.number, applications).await?;
         Ok(millis(started_at.elapsed()))
     }
+}
+
+/// Waits until `applications` have received the value with this sequence number.
+pub async fn receive(
+    received: &mut Receiver<u64>,
+    expected: u64,
+    applications: usize,
+) -> anyhow::Result<()> {
+    let mut missing = applications;
+    while missing > 0 {
+        let number = tokio::time::timeout(DELIVERY_TIMEOUT, received.recv()).await;
+        let number = number.context("timed out waiting for a change to be delivered")?;
+        missing -= usize::from(number.context("all applications exited")? == expected);
+    }
+    Ok(())
 }

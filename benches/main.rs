@@ -17,6 +17,7 @@ mod meter;
 mod pace;
 mod process;
 mod propagation;
+mod relay;
 mod report;
 mod rows;
 mod security;
