@@ -5,7 +5,7 @@
 // file (the body). The body is one line of JSON metadata followed by the response. If a key is set,
 // the body is a nonce followed by the same content encrypted with AES-256-GCM.
 
-import { createCipheriv, createDecipheriv, createHash, randomBytes, randomUUID } from "node:crypto";
+import { createCipheriv, createDecipheriv, randomBytes, randomUUID, webcrypto } from "node:crypto";
 import { open, readFile, rename, stat, unlink } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { decode, Malformed, resolved } from "./decode.js";
@@ -24,7 +24,8 @@ const TAG_BYTES = 16;
 const NEWLINE = 10;
 
 const bytesOf = (text: string) => new TextEncoder().encode(text);
-const hashOf = (body: Uint8Array) => createHash("sha256").update(body).digest("hex");
+/** Hashes in the thread pool, so that a large file doesn't block the event loop. */
+const hashOf = async (body: Uint8Array) => Buffer.from(await webcrypto.subtle.digest("SHA-256", body)).toString("hex");
 
 /** Quotes a string the way Python's `json.dumps` does, escaping non-ASCII characters. */
 function quoted(text: string): string {
@@ -66,7 +67,7 @@ export class CacheFile {
 
   /** Writes a resolved namespace. */
   async save(state: State, ageMs = 0): Promise<void> {
-    await this.write(textOf(state), state.cluster, ageMs);
+    await this.write(textOf(state, this.identity.namespace, this.identity.env), state.cluster, ageMs);
   }
 
   /** Reads a resolved namespace. */
@@ -84,7 +85,7 @@ export class CacheFile {
       const cipher = createCipheriv(CIPHER, this.#key, nonce).setAAD(this.#associatedData());
       body = Buffer.concat([nonce, cipher.update(body), cipher.final(), cipher.getAuthTag()]);
     }
-    const content = Buffer.concat([bytesOf(`${MAGIC} ${FORMAT} ${this.#cipher} ${hashOf(body)}\n`), body]);
+    const content = Buffer.concat([bytesOf(`${MAGIC} ${FORMAT} ${this.#cipher} ${await hashOf(body)}\n`), body]);
     if (content.length > FILE_BYTES_MAX) {
       throw new CacheError(`failed to write cache file ${this.path}: namespace is too large`);
     }
@@ -100,7 +101,7 @@ export class CacheFile {
       const status = await stat(this.path);
       if (!status.isFile()) throw new Malformed("not a regular file");
       if (status.size > FILE_BYTES_MAX) throw new Malformed("file is too large");
-      const { text, cluster, ageMs } = this.#decode(await readFile(this.path));
+      const { text, cluster, ageMs } = await this.#decode(await readFile(this.path));
       return { state: decodeState(text, cluster), ageMs };
     } catch (error) {
       if (Object(error).code === "ENOENT") return undefined;
@@ -109,14 +110,14 @@ export class CacheFile {
     }
   }
 
-  #decode(content: Uint8Array): { text: string; cluster: string; ageMs: number } {
+  async #decode(content: Uint8Array): Promise<{ text: string; cluster: string; ageMs: number }> {
     const [header, body] = splitLine(content, HEADER_BYTES_MAX);
     const [magic, format = "", cipher = "", hash, ...extra] = header.split(" ");
     if (magic !== MAGIC || hash === undefined || extra.length > 0) throw new Malformed("invalid header");
     if (format !== String(FORMAT)) {
       throw new Malformed(`unsupported format ${quoted(format.slice(0, 16))}, expected ${FORMAT}`);
     }
-    if (hash !== hashOf(body)) throw new Malformed("file is corrupt: checksum mismatch");
+    if (hash !== (await hashOf(body))) throw new Malformed("file is corrupt: checksum mismatch");
     if (cipher !== this.#cipher) {
       throw new Malformed(`unexpected cipher ${quoted(cipher.slice(0, 16))}, expected "${this.#cipher}"`);
     }

@@ -130,6 +130,10 @@ export const resolved = shape<Omit<models.Resolved, "etag" | "text" | "cluster">
   revision: integer,
 });
 
+export const overridden = nullable(
+  list(shape({ namespace: string, environment: string, key: string, version: integer, secret: flag })),
+);
+
 export const diff = shape<models.Diff>(
   { fromEntry: entry, toEntry: entry, patch: list(record(json)) },
   { fromEntry: "from", toEntry: "to" },

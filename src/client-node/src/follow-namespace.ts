@@ -1,40 +1,41 @@
-// Applies watch events to a resolved namespace, and reloads it if the events are insufficient.
+// Loads a namespace with `resolve`, and applies watch events to it. Fetches the values that a change
+// exposes, and reloads the namespace only if that isn't possible.
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { asResolved, readRequest } from "./api.js";
+import type { CacheFile } from "./cache.js";
 import { call } from "./call.js";
 import { numberIn } from "./core.js";
+import { abortedBy, type Change, type Entries, isSet } from "./entries.js";
 import { CacheError } from "./errors.js";
-import { type ReadLimits, Syncer } from "./follow.js";
+import { OVERRIDDEN, type ReadLimits, Syncer } from "./follow.js";
 import type { HttpResponse } from "./http.js";
-import type { WatchEvent } from "./models.js";
-import { now, TIMED_OUT } from "./scope.js";
+import { now } from "./scope.js";
+import { PREFIX } from "./share.js";
 import { RejectedUpdate } from "./snapshot.js";
-import { change, environmentsOf, State, stateOf } from "./state.js";
-import { Events, PAUSE_MAX_MS } from "./stream.js";
-import type { View } from "./view.js";
+import { changeOf, State, stateOf } from "./state.js";
+import { PAUSE_MAX_MS } from "./stream.js";
+import type { Update, View } from "./view.js";
 
 /** Before a full reload, wait a random delay of up to 1ms per this many bytes of configuration. */
 const JITTER_BYTES_PER_MS = 2000;
-/** Revisions that arrive within this gap are batched, as each update may call listeners and write the cache file. */
-const BURST_GAP_MS = 5;
-const BURST_MAX_MS = 250;
-const BURST_STATES_MAX = 100;
+const PENDING_MAX = 100;
 
 export class NamespaceSyncer<T> extends Syncer<View<T>> {
+  protected readonly saveIntervalMs = 0;
   /** Size of the last full response. */
   #size = 0;
-  /** Batched states that haven't been applied yet, and the deadline for applying them. */
-  #pending: State[] = [];
-  #flushDeadline = 0;
+  /** The updates that followed the first update of this event loop turn. They are applied together. */
+  readonly #pending: Update[] = [];
+  #isBatching = false;
 
   protected async loadInitial(startTimeoutMs: number | undefined): Promise<void> {
     const { view } = this;
-    view.tracker.settled = () => this.reporter?.changed();
     const cached = await this.#load();
-    view.lastGood = cached?.snapshots.stable;
-    await this.firstRead((limits) => this.#resolve(limits), startTimeoutMs, view.lastGood);
+    view.lastGood = cached?.snapshots;
+    await this.firstRead((limits) => this.#resolve(limits), startTimeoutMs, view.lastGood?.state);
     if (view.current) return;
-    if (cached) view.publish(cached.snapshots, cached.savedAt);
+    if (cached) view.publish(view.lastGood!, cached.savedAt);
     else if (view.fallback) view.publish(view.fallback, -Infinity);
     else throw view.errors.get("state");
   }
@@ -60,15 +61,16 @@ export class NamespaceSyncer<T> extends Syncer<View<T>> {
     // The latest state from the cluster, even if it failed to parse.
     let state: State | undefined;
     // Events buffered until the last event of their revision arrives.
-    let changes: WatchEvent[] = [];
-    for await (const { event, isLast, wantsReport } of this.#batched(this.openWatch())) {
+    let changes: Change[] = [];
+    for await (const { event, isLast, wantsReport } of this.openWatch()) {
       this.watchScope.check();
       if (!state) {
-        state = await this.#resolve({ minRevision: event.revision, known: view.content });
+        state = await this.#resolve({ minRevision: event.revision, known: view.lastGood?.state });
       } else if (event.kind === "bookmark") {
         this.#confirmUnchanged(event.revision);
       } else if (event.revision > state.revision) {
-        changes.push(event);
+        const change = changeOf(state.entries, event.entry, view.reveal && event.entry.secret);
+        if (state.entries.environments.includes(change.env)) changes.push(change);
         if (isLast === false) continue;
         state = await this.#applyRevision(state, changes, event.revision, isLast === true);
         changes = [];
@@ -78,50 +80,51 @@ export class NamespaceSyncer<T> extends Syncer<View<T>> {
     }
   }
 
-  /** Yields events from the stream, and applies pending states whenever a burst of events ends or runs too long. */
-  async *#batched(stream: Events): Events {
-    try {
-      for (;;) {
-        const next = stream.next();
-        if (this.#pending.length > 0) {
-          // Stream errors are rethrown below, after the pending states have been applied.
-          const result = await this.scope.wait(next, BURST_GAP_MS).catch(() => TIMED_OUT);
-          const isLong = now() >= this.#flushDeadline || this.#pending.length > BURST_STATES_MAX;
-          if (result === TIMED_OUT || isLong) await this.#flushPending();
-        }
-        yield (await next).value;
-      }
-    } finally {
-      this.#pending = [];
-      await stream.return(undefined as never);
-    }
-  }
-
   #confirmUnchanged(revision: number): void {
     const newest = this.#pending.pop();
-    if (newest) this.#pending.push({ ...newest, revision: Math.max(revision, newest.revision) });
-    else this.view.confirmUnchanged(revision);
+    if (!newest) return this.view.confirmUnchanged(revision);
+    this.#pending.push({ ...newest, state: { ...newest.state, revision: Math.max(revision, newest.state.revision) } });
   }
 
-  /** Applies all events of a revision atomically. */
-  async #applyRevision(state: State, changes: WatchEvent[], revision: number, isComplete: boolean): Promise<State> {
-    const { view } = this;
-    const environments = environmentsOf(view.env);
-    const relevant = changes.filter(({ entry }) => environments.includes(entry.env));
-    if (relevant.length === 0) {
-      if (isComplete) this.#confirmUnchanged(revision);
-      return state;
+  /** Applies the changes of a revision atomically. `isWhole` is false if the server doesn't mark the last change. */
+  async #applyRevision(before: State, changes: Change[], revision: number, isWhole: boolean): Promise<State> {
+    if (changes.length === 0) {
+      if (isWhole) this.#confirmUnchanged(revision);
+      return before;
     }
-    // Events don't include secret values, so those require a full reload.
-    const needsSecrets = view.reveal && relevant.some(({ entry }) => entry.secret);
-    const changed = isComplete && !needsSecrets && change(state, relevant);
-    if (changed) {
-      if (this.#pending.push(changed) === 1) this.#flushDeadline = now() + BURST_MAX_MS;
-      return changed;
+    const entries = before.entries.with(changes);
+    const affectedKeys = new Set(changes.flatMap(({ key }) => [key, PREFIX + key]));
+    const withheld = [...affectedKeys].flatMap((key) => entries.get(key) ?? []).filter((item) => item.withheld);
+    const isKnown = before.isComplete || (withheld.length === 0 && changes.every((each) => isEnough(each, entries)));
+    const fetched = isWhole && isKnown && (withheld.length > 0 ? await this.fetchWithheld(withheld, revision) : []);
+    if (!fetched) {
+      await this.watchScope.sleep(this.jitter());
+      return this.#resolve({ minRevision: revision });
     }
-    await this.#flushPending();
-    await this.watchScope.sleep(this.jitter());
-    return this.#resolve({ minRevision: revision });
+    const values = fetched.map((entry) => changeOf(entries, entry));
+    const state = { ...before, entries: entries.with(values), revision, etag: "" };
+    this.#enqueue({ state, aborted: abortedBy(changes) });
+    return state;
+  }
+
+  #enqueue(update: Update): void {
+    if (this.#pending.push(update) >= PENDING_MAX || !this.#isBatching) this.#flush();
+    if (this.#isBatching) return;
+    this.#isBatching = true;
+    void nextTurn().then(() => {
+      this.#isBatching = false;
+      this.#flush();
+    });
+  }
+
+  #flush(ageMs = 0): void {
+    if (this.#pending.length === 0 || this.scope.stopped) return;
+    if (this.view.apply(this.#pending.splice(0), ageMs)) this.saveLater();
+    this.reporter?.changed();
+  }
+
+  protected writeCache(cache: CacheFile, ageMs: number): Promise<void> {
+    return cache.save(this.view.lastGood!.state, ageMs);
   }
 
   protected override jitter(): number {
@@ -139,34 +142,27 @@ export class NamespaceSyncer<T> extends Syncer<View<T>> {
       // Staleness only matters for the initial load. Later reads follow a watch event that just
       // confirmed the revision.
       if (!view.current) ageMs = numberIn(response.headers, "x-config-staleness-ms") ?? 0;
+      this.#size = response.body.length || this.#size;
       if (!known || response.status !== 304) return stateOf(asResolved(response));
       const revision = numberIn(response.headers, "x-config-revision") ?? known.revision;
-      return { ...known, revision, cluster: response.headers["x-config-cluster"] ?? "", text: "" };
+      return { ...known, revision, cluster: response.headers["x-config-cluster"] ?? "" };
     });
-    const headers = known?.etag ? { "if-none-match": known.etag } : {};
+    const headers = { ...OVERRIDDEN, ...(known?.etag && { "if-none-match": known.etag }) };
     const state = await call(core, { ...request, headers, failFast, scope: this.watchScope });
-    this.#size = state.text.length || this.#size;
+    this.watchScope.check();
     view.clear("link");
-    return this.#apply(state, ageMs);
-  }
-
-  async #flushPending(): Promise<void> {
-    const [newest, ...skipped] = this.#pending.splice(0).reverse();
-    if (!newest) return;
-    // An invalid value must not block valid changes earlier in the batch, such as a rollback.
-    const parses = (state: State) => !(this.view.read(state, "cluster") instanceof RejectedUpdate);
-    const lastGood = skipped.length > 0 && !parses(newest) && skipped.find(parses);
-    for (const state of lastGood ? [lastGood, newest] : [newest]) if (!this.scope.stopped) await this.#apply(state);
-  }
-
-  async #apply(state: State, ageMs = 0): Promise<State> {
-    const { view, cache } = this;
-    const isApplied = view.apply(state, ageMs);
-    this.reporter?.changed();
-    if (isApplied) {
-      const saving = cache?.save(state, ageMs);
-      await saving?.then(() => view.clear("cache"), (error) => view.failed("cache", this.wrapError(error)));
-    }
+    this.#pending.push({ state });
+    this.#flush(ageMs);
     return state;
   }
+}
+
+/** Returns true if the result of a change is known without the list of overridden entries. */
+function isEnough(change: Change, result: Entries): boolean {
+  const { layers, environments } = result;
+  // The target of such a rollout may exist in a higher-priority layer, but be hidden itself.
+  if (isSet(change)) return change.layer === layers[0] || !change.key.startsWith(PREFIX + PREFIX);
+  const served = result.get(change.key);
+  if (served && result.distance(served) < result.distance(change)) return true;
+  return change.layer === layers.at(-1) && change.env === environments.at(-1);
 }

@@ -1,8 +1,14 @@
 // Keeps a live config in sync with the cluster.
 
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { bodyAs, readRequest } from "./api.js";
 import type { CacheFile } from "./cache.js";
+import { call } from "./call.js";
 import type { Core } from "./core.js";
+import { entry } from "./decode.js";
+import type { Item } from "./entries.js";
 import { Closed, InvalidArgument, LlmConfigError, NotFound, NotSent, PermissionDenied, Rejected } from "./errors.js";
+import type { Entry } from "./models.js";
 import { describe } from "./parse.js";
 import { Refresher } from "./refresh.js";
 import type { Reporter } from "./report.js";
@@ -19,6 +25,10 @@ const PERMANENT_ERRORS = [InvalidArgument, NotFound, PermissionDenied];
 const REJECTED_DELAY_MS = 1000;
 /** An outage is only reported after many retries, so its backoff starts at this failure count. */
 const OUTAGE_FAILURES = 6;
+/** A revision that needs more values than this causes a reload. */
+const FETCHES_MAX = 16;
+/** Asks the server to identify overridden entries, and to withhold the values that aren't needed yet. */
+export const OVERRIDDEN = { "x-config-overridden": "true" };
 
 /** Returns the retry delay for the given number of consecutive failures. */
 export function pauseAfter(error: unknown, failures: number): number {
@@ -41,6 +51,11 @@ export abstract class Syncer<V extends Status<any>> {
   #running: Promise<unknown> | undefined;
   /** Number of failures since the last successful response. */
   #failures = 0;
+  /** Minimum time between writes of the cache file. If this is 0, only the next change retries a failed write. */
+  protected abstract readonly saveIntervalMs: number;
+  #needsSave = false;
+  #savedAt = -Infinity;
+  #saving: Promise<void> | undefined;
 
   constructor(
     protected readonly core: Core,
@@ -50,14 +65,17 @@ export abstract class Syncer<V extends Status<any>> {
   ) {
     this.scope = this.watchScope = core.scope.and(this.#stop);
     this.#refresher = new Refresher(core);
+    view.reportChanged = () => reporter?.changed();
   }
 
   /** Loads the initial state and starts watching. Without a valid state, uses the cache file or fallback. */
   async start(timeoutMs: number | undefined): Promise<void> {
     await this.loadInitial(timeoutMs);
+    if (this.#needsSave) await this.#save();
     if (!this.view.errors.has("link")) this.#refresher.recordInitialLoad(now() - this.view.confirmedAt);
     this.scope = this.scope.inBackground();
     this.#running = Promise.all([this.run(), this.reporter?.run(this.scope)]);
+    if (this.#needsSave) this.saveLater();
   }
 
   protected abstract loadInitial(timeoutMs: number | undefined): Promise<void>;
@@ -95,10 +113,59 @@ export abstract class Syncer<V extends Status<any>> {
     this.#refresher.recordMessage();
   }
 
-  /** Stops syncing. Waits for any in-progress cache write and for the client to deregister. */
+  /** Stops syncing. Waits for the cache file to be written and for the client to deregister. */
   async stop(): Promise<void> {
     this.#stop.stop(new Closed("live config was closed"));
     await this.#running;
+    await this.#saving;
+  }
+
+  protected abstract writeCache(cache: CacheFile, ageMs: number): Promise<void>;
+
+  /** Writes the cache file in the background. Changes that arrive in the meantime share the next write. */
+  protected saveLater(): void {
+    this.#needsSave = this.cache !== undefined;
+    if (this.#needsSave && this.#running) this.#saving ??= this.#saveUntilCurrent();
+  }
+
+  async #saveUntilCurrent(): Promise<void> {
+    while (this.#needsSave) {
+      const waitMs = this.#savedAt + this.saveIntervalMs - now();
+      // Stopping ends the sleep early.
+      await (waitMs > 0 ? this.scope.sleep(waitMs).catch(() => {}) : nextTurn());
+      await this.#save();
+    }
+    this.#saving = undefined;
+  }
+
+  async #save(): Promise<void> {
+    this.#needsSave = false;
+    this.#savedAt = now();
+    try {
+      await this.writeCache(this.cache!, now() - this.view.confirmedAt);
+      this.view.clear("cache");
+    } catch (error) {
+      this.#needsSave ||= this.saveIntervalMs > 0 && !this.scope.stopped;
+      this.view.failed("cache", this.wrapError(error));
+    }
+  }
+
+  /** Fetches the withheld values that `revision` needs. Returns undefined if a reload is required instead. */
+  protected async fetchWithheld(items: readonly Item[], revision: number): Promise<Entry[] | undefined> {
+    if (items.length > FETCHES_MAX) return undefined;
+    const { core, view, watchScope: scope } = this;
+    const fetching = items.map(({ layer, env, key, version, withheld }) => {
+      // An inherited `reveal` permission only covers secrets.
+      const reveal = view.reveal && withheld !== "plain";
+      const options = { env, version, reveal, minRevision: this.minRevision(revision), timeoutMs: undefined };
+      const request = readRequest(core, ["configs", layer || view.namespace, key], options, bodyAs(entry));
+      return call(core, { ...request, scope });
+    });
+    const { cluster } = core;
+    const entries = await Promise.all(fetching).catch(() => undefined);
+    scope.check();
+    // After a restore, the same version can have a different value.
+    return core.cluster === cluster ? entries : undefined;
   }
 
   /** Runs the watch loop until stopped. Never rejects. */

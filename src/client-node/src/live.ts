@@ -7,7 +7,7 @@ import { NamespaceSyncer as Syncer } from "./follow-namespace.js";
 import type { Values } from "./json.js";
 import { fixedValuesJson, liveSettings, refreshSettings } from "./live-options.js";
 import type { Optional } from "./options.js";
-import { type Prompt, promptIn } from "./prompt.js";
+import type { Prompt } from "./prompt.js";
 import { Reporter } from "./report.js";
 import { now } from "./scope.js";
 import { targetText } from "./share.js";
@@ -39,7 +39,10 @@ export type LiveOptions<T = Values> = Optional<{
   cacheFile: string;
   /** A 32-byte key used to encrypt the cache file. */
   cacheKey: Uint8Array;
-  /** Values to start with if neither the cluster nor a cache file is available. Every start validates them. */
+  /**
+   * Values to start with if neither the cluster nor a cache file is available. Every start validates them. `prompt`
+   * also uses them while a prompt's entry doesn't exist.
+   */
   fallback: object;
   /** Timeout for the initial load. Defaults to 5 seconds with a cache file or fallback, or the client's `timeoutMs`. */
   startTimeoutMs: number;
@@ -145,7 +148,7 @@ export class LiveConfig<T = Values> {
 
   /** Returns a target's version of a prompt, such as `prompt/greet`. Throws `ParseError` if there is no such prompt. */
   prompt(key: string, target?: Target): Prompt {
-    return promptIn(this.snapshotFor(target), this.#view.namespace, key);
+    return this.#view.prompts.get("", key, this.#view.current!, this.snapshotFor(target));
   }
 
   /** After an offline start, this is `cache` or `fallback` until the cluster responds. */
@@ -204,11 +207,10 @@ export class LiveConfig<T = Values> {
   /** Replaces all values to simulate an update. Only available if the live config was started with fixed values. */
   replaceValues(values: object): void {
     const json = fixedValuesJson(values, this.#syncer !== undefined);
-    const { namespace, env } = this.#view;
-    this.#view.apply(fixedState(json, "values", namespace, env, this.revision + 1));
+    this.#view.apply([{ state: fixedState(json, "values", this.#view.env, this.revision + 1) }]);
   }
 
-  /** Stops watching and reporting, and waits for any in-progress cache write. The last values remain readable. */
+  /** Stops watching and reporting, and finishes writing the cache file. The last values remain readable. */
   async close(): Promise<void> {
     this.#view.end();
     await this.#syncer?.stop();

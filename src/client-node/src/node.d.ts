@@ -17,7 +17,10 @@ declare const URL: new (text: string) => { hostname: string };
 declare const URLSearchParams: new (params: Record<string, string>) => { toString(): string };
 declare const TextEncoder: new () => { encode(text: string): Uint8Array };
 declare const TextDecoder: new () => { decode(bytes: Uint8Array, options?: { stream: boolean }): string };
-declare const Buffer: { concat(parts: readonly Uint8Array[]): Uint8Array };
+declare const Buffer: {
+  concat(parts: readonly Uint8Array[]): Uint8Array;
+  from(bytes: ArrayBuffer): { toString(encoding: "hex"): string };
+};
 
 declare module "node:crypto" {
   interface Hash {
@@ -36,6 +39,7 @@ declare module "node:crypto" {
   function createDecipheriv(algorithm: "aes-256-gcm", key: Uint8Array, nonce: Uint8Array): Cipher;
   function randomBytes(size: number): Uint8Array & { toString(encoding: "hex"): string };
   function randomUUID(): string;
+  const webcrypto: { subtle: { digest(algorithm: "SHA-256", data: Uint8Array): Promise<ArrayBuffer> } };
   const X509Certificate: new (pem: string) => object;
 }
 
@@ -96,6 +100,10 @@ declare module "node:path" {
   function basename(path: string): string;
   function dirname(path: string): string;
   function join(...parts: string[]): string;
+}
+
+declare module "node:timers/promises" {
+  function setImmediate(): Promise<void>;
 }
 
 declare module "node:tls" {

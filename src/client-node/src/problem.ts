@@ -66,7 +66,8 @@ function contains(value: unknown, text: string): boolean {
 /** Formats issues for a client report. Issues without a path are attributed to the keys that differ from `lastGood`. */
 export function problemOf(issues: readonly Issue[], lastGood: Values, values: Values): string {
   const keys = Object.keys({ ...lastGood, ...values }).sort();
-  const changedKeys = keys.filter((key) => JSON.stringify(lastGood[key]) !== JSON.stringify(values[key]));
+  const differ = (a: unknown, b: unknown) => a !== b && JSON.stringify(a) !== JSON.stringify(b);
+  const changedKeys = keys.filter((key) => differ(lastGood[key], values[key]));
   const suspects = changedKeys.slice(0, SUSPECTS_MAX).join(", ") + (changedKeys.length > SUSPECTS_MAX ? ", …" : "");
   return issues.map(({ path, kind }) => `${path || suspects || "the namespace"}: ${kind}`).join("; ");
 }

@@ -5,7 +5,6 @@ import { ParseError } from "./errors.js";
 import { forStringify } from "./exact.js";
 import { copy, freeze, isFrozenValue, isObject, markFrozen, Values } from "./json.js";
 import { keys } from "./parse.js";
-import type { Snapshot } from "./snapshot.js";
 
 const SPACE = String.raw`\p{White_Space}*`;
 // Letters, digits, `_`, `.` and `-`. Any non-ASCII character except whitespace counts as a letter,
@@ -18,8 +17,14 @@ const BRACES = new RegExp(String.raw`(\\?)\{\{(?!\{)(?:(${SPACE}(${NAME})${SPACE
 const PIECE = /^[^\x00-\x1f\x7f-\x9f]{0,24}/u;
 // Conditionals and loops from other template languages, such as Handlebars and Go templates.
 const CONTROL_TAG = /^\{\{[ ~-]*(?:[#/^]|(?:if|else|range) )/;
-const NOT_A_PROMPT = "a prompt must be an object with a list of messages";
+/** @internal */
+export const NOT_A_PROMPT = "a prompt must be an object with a list of messages";
 const NO_PARAMS: Values = Object.freeze({});
+/** The errors that quote nothing but the name of a template's variable. */
+const argumentErrors = new WeakSet<object>();
+
+/** Called when a prompt fails to render. Returns a prompt that accepts the same variables, if there is one. */
+type Recover = (variables: object) => Prompt | undefined;
 
 /** Chat completion parameters. The types are loose so that the object can be passed to any provider's SDK. */
 export interface ChatRequest {
@@ -40,22 +45,27 @@ export class Prompt {
   readonly messages: readonly Values[];
   readonly model: string | undefined;
   readonly params: Values;
-  readonly #variables: object | undefined;
+  #variables: object | undefined;
   readonly #entry: string;
+  #recover: Recover | undefined;
 
   /** Creates a prompt from a stored value. Throws `ParseError` if the value isn't a valid prompt. */
   constructor(value: unknown) {
     const key = keys.get(Object(value));
     this.#entry = key ? `${key}: ` : "";
-    if (!isObject(value) || !Array.isArray(value.messages) || !value.messages.every(isObject)) {
-      throw new ParseError(`${this.#entry}${NOT_A_PROMPT}`);
-    }
+    if (!isPrompt(value)) throw new ParseError(`${this.#entry}${NOT_A_PROMPT}`);
     const isFrozen = isFrozenValue(value);
     this.messages = (isFrozen ? value.messages : freeze(copy(value.messages))) as Values[];
     this.model = typeof value.model === "string" ? value.model : undefined;
     const params = isObject(value.params) ? (value.params as Values) : NO_PARAMS;
     this.params = isFrozen ? params : freeze(copy(params));
     this.#variables = isObject(value.variables) ? value.variables : undefined;
+  }
+
+  /** @internal */
+  recoverWith(recover: Recover): this {
+    this.#recover = recover;
+    return this;
   }
 
   /**
@@ -65,8 +75,23 @@ export class Prompt {
    * Variables (`{{name}}`) accept strings, numbers and booleans, and placeholders accept arrays of
    * messages. Substituted strings aren't expanded recursively, and unused values are ignored.
    * Throws `ParseError` if a variable is missing or has the wrong type.
+   *
+   * If a rollout's candidate fails to render, a live config's prompt renders the stable prompt instead. Its `variant`,
+   * `attributes` and other fields then describe the stable prompt.
    */
   request(values: object = {}): ChatRequest {
+    try {
+      return this.#render(values);
+    } catch (error) {
+      const backup = error instanceof ParseError && this.#recover?.(values);
+      if (!backup) throw error;
+      Object.assign(this, backup);
+      this.#variables = backup.#variables;
+      return this.#render(values);
+    }
+  }
+
+  #render(values: object): ChatRequest {
     const args = new Map<string, unknown>(Object.entries(values).filter(([, value]) => value !== undefined));
     const messages = this.messages.flatMap((message, index): unknown[] => {
       const path = `${this.#entry}/messages/${index}`;
@@ -99,15 +124,33 @@ export class Prompt {
 
 identify({ Prompt });
 
-/** @internal Returns a snapshot's prompt with its trace labels. The stored value isn't copied. */
-export function promptIn(snapshot: Snapshot<unknown>, namespace: string, key: string): Prompt {
-  if (!Object.hasOwn(snapshot.values, key)) {
-    const hint = Object.hasOwn(snapshot.values, `prompt/${key}`) ? `; did you mean prompt/${key}?` : "";
-    throw new ParseError(`${key}: entry not found in ${namespace}${hint}`);
+/** @internal */
+export function isPrompt(value: unknown): value is Record<string, unknown> {
+  return isObject(value) && Array.isArray(value.messages) && value.messages.every(isObject);
+}
+
+/** @internal Returns why a stored value fails to render, if it does, in a form that is safe to send to the server. */
+export function renderProblem(key: string, value: unknown, variables: object, secret: boolean): string | undefined {
+  if (!isPrompt(value)) return `${key}: ${NOT_A_PROMPT}`;
+  try {
+    new Prompt(markFrozen(value)).request(variables);
+    return undefined;
+  } catch (error) {
+    if (!(error instanceof ParseError)) throw error;
+    if (!argumentErrors.has(error)) return `${key}: invalid template`;
+    return secret ? `${key}: a variable is missing or has the wrong type` : error.detail;
   }
-  const value = snapshot.values[key];
-  if (!isObject(value)) throw new ParseError(`${key}: ${NOT_A_PROMPT}`);
-  const [name, variant] = [key.replace(/^prompt\//, ""), snapshot.variant(key)];
+}
+
+/** @internal Returns a stored prompt with its trace labels. The value isn't copied. */
+export function labeledPrompt(
+  value: unknown,
+  namespace: string,
+  key: string,
+  variant: string | undefined,
+  recover: Recover,
+): Prompt {
+  const name = key.replace(/^prompt\//, "");
   const attributes = {
     "gen_ai.prompt.name": name,
     "feature_flag.key": key,
@@ -115,7 +158,7 @@ export function promptIn(snapshot: Snapshot<unknown>, namespace: string, key: st
     "feature_flag.set.id": namespace,
     "feature_flag.provider.name": "llm-config",
   };
-  return Object.assign(new Prompt(markFrozen(value)), { name, variant, attributes });
+  return Object.assign(new Prompt(markFrozen(value)), { name, variant, attributes }).recoverWith(recover);
 }
 
 type Args = ReadonlyMap<string, unknown>;
@@ -125,6 +168,7 @@ function argumentError(path: string, name: string, args: Args, expected: string)
   const reason = args.has(name) ? `${name} must be ${expected}` : `missing value for variable ${name}`;
   const error = new ParseError(`${path}: ${reason}`);
   error.message = error.detail;
+  argumentErrors.add(error);
   return error;
 }
 

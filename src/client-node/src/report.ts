@@ -70,20 +70,13 @@ export class Reporter {
     this.#stop.stop(undefined);
   }
 
-  #report(): Report & Record<string, unknown> {
-    const { problem, rejections, ...position } = this.view.report();
-    return {
-      name: this.#name,
-      sdk: `node ${version}`,
-      ...position,
-      ...(problem && { problem: truncate(problem, PROBLEM_BYTES_MAX) }),
-      ...(rejections && {
-        rejections: rejections.map((each) => ({ ...each, problem: truncate(each.problem, PROBLEM_BYTES_MAX) })),
-      }),
-    };
+  #report(): Report {
+    const json = JSON.stringify({ name: this.#name, sdk: `node ${version}`, ...this.view.report() });
+    return JSON.parse(json, (name, value) => (name === "problem" ? truncate(value, PROBLEM_BYTES_MAX) : value));
   }
 
   async #put(): Promise<void> {
+    this.view.checkCandidates();
     const report = this.#report();
     this.#schedule.sending(now(), report);
     const response = await this.#send("PUT", this.#node, JSON.stringify(report));

@@ -14,6 +14,12 @@ const PAUSE_MAX_MS = 30_000;
 /** Delay after a non-retryable error, such as from an older server that doesn't support reports. */
 const SILENCE_MS = 300_000;
 
+export interface RenderFailure {
+  readonly namespace: string;
+  readonly key: string;
+  readonly problem: string;
+}
+
 /** A client report. Other fields are only compared for equality. */
 export interface Report {
   readonly revision: number;
@@ -21,6 +27,8 @@ export interface Report {
   readonly problem?: string;
   /** The rejected tenants of a multi-tenant live config, and the revisions that they are served. */
   readonly rejections?: readonly { tenant: string; problem: string; revision: number }[];
+  readonly rejected_rollouts?: readonly (RenderFailure & { environment: string; id: number })[];
+  readonly render_failures?: readonly RenderFailure[];
 }
 
 /** Tracks changes, reports and responses to compute when the next report is due. The first is due immediately. */
@@ -81,9 +89,13 @@ export class Schedule {
   }
 }
 
-/** Returns the problem of the client itself, and of each rejected tenant followed by its name. */
-function problemsOf({ problem = "", rejections = [] }: Report): string[] {
-  return [problem, ...rejections.map((each) => `${each.problem}\0${each.tenant}`)];
+/** Returns the problem of the client itself, and of each rejected tenant or rollout followed by its identity. */
+function problemsOf({ problem = "", rejections = [], rejected_rollouts: rollouts = [] }: Report): string[] {
+  return [
+    problem,
+    ...rejections.map((each) => `${each.problem}\0${each.tenant}`),
+    ...rollouts.map((each) => [each.problem, each.namespace, each.environment, each.id].join("\0")),
+  ];
 }
 
 function between(min: number, max: number): number {

@@ -5,25 +5,16 @@
 import { createHash } from "node:crypto";
 import { InvalidOption } from "./errors.js";
 import { isObject, Json, kindOf, Values } from "./json.js";
-import type { Item } from "./state.js";
 
 export const PREFIX = "rollout/";
 const REQUIRED = ["value", "from", "share"];
 const FIELDS = [...REQUIRED, "steps", "every", "bake", "abort_on"];
 
-/** A rollout's new value and percentage. `layer` refers to the rollout entry. */
-export interface Candidate extends Pick<Item, "value" | "layer"> {
-  /** The rollout's ID. With older servers, the version of its current step, or 0 if unknown. */
-  readonly id: number;
-  readonly key: string;
-  readonly share: number;
-}
-
 /** Returns the string to hash for a target, or undefined if no target was specified. */
-export function targetText(target: unknown): string | undefined {
+export function targetText(target: unknown, name = "target"): string | undefined {
   if (target === undefined || target === null) return undefined;
   if (["string", "number", "bigint"].includes(typeof target)) return String(target);
-  throw new TypeError(`target: must be a string, a number, null or undefined, not ${kindOf(target)}`);
+  throw new TypeError(`${name}: must be a string, a number, null or undefined, not ${kindOf(target)}`);
 }
 
 /** Hashes a target into one of 10,000 buckets. */
@@ -33,7 +24,7 @@ export function bucket(key: string, target: string): number {
 }
 
 /** Returns true if the rollout includes the target. A target stays included as the percentage increases. */
-export function includesTarget({ key, share }: Candidate, target: string): boolean {
+export function includesTarget({ key, share }: { key: string; share: number }, target: string): boolean {
   return bucket(key, target) < share * 100;
 }
 
@@ -55,23 +46,4 @@ export function check(values: Values, option: string): void {
     const key = name.slice(PREFIX.length);
     if (!Object.hasOwn(values, key)) throw new InvalidOption(`${option}: ${name}: entry ${key} not found`);
   }
-}
-
-/** Splits items into stable values and rollout candidates. `environments` is in priority order. */
-export function split(items: ReadonlyMap<string, Item>, environments: readonly string[]) {
-  const stable = new Map(items);
-  const candidates: Candidate[] = [];
-  for (const [name, { value, env, version, layer, rolloutId }] of items) {
-    if (!name.startsWith(PREFIX) || !isRollout(value)) continue;
-    stable.delete(name);
-    const key = name.slice(PREFIX.length);
-    const stableItem = items.get(key);
-    if (!stableItem) continue;
-    // A rollout doesn't apply if a higher-priority environment of its own layer overrides the key.
-    // Rollouts that a higher-priority layer overrides are not in `items`.
-    if (layer !== stableItem.layer || environments.indexOf(env) <= environments.indexOf(stableItem.env)) {
-      candidates.push({ key, value: value.value, share: value.share, id: rolloutId || version, layer });
-    }
-  }
-  return { stable, candidates };
 }

@@ -1,12 +1,13 @@
 // Immutable snapshots of a live config: the stable snapshot, plus one for each combination of
 // rollouts.
 
+import { type Candidate, isSameRollout, type Item } from "./entries.js";
 import { type LlmConfigError, ParseError } from "./errors.js";
 import { copy, isEqual, type Json, markFrozen, type Values } from "./json.js";
-import { keys, named, parsed, ParseFailure } from "./parse.js";
+import { named, parsed, ParseFailure } from "./parse.js";
 import { problemOf } from "./problem.js";
-import { Candidate, includesTarget, PREFIX, split } from "./share.js";
-import { column, environmentsOf, Item, State } from "./state.js";
+import { includesTarget, PREFIX } from "./share.js";
+import type { State } from "./state.js";
 
 /** Maximum number of rollout combinations to cache. */
 const CACHE_SIZE_MAX = 256;
@@ -41,26 +42,54 @@ export interface Parser<T> {
   readonly secret: boolean;
 }
 
-/** @internal A rejected update or rollout. `error` goes to the application, and `problem` to the server. */
-export class RejectedUpdate<E extends LlmConfigError = ParseError> {
-  constructor(readonly error: E, readonly problem: string, readonly revision: number) {}
+/** @internal `error` goes to the application, and `problem` to the server. */
+export interface RejectedRollout {
+  readonly candidate: Candidate;
+  readonly error: ParseError;
+  readonly problem: string;
+  /** Set if the candidate is valid on its own. Lists the keys of the candidates that are invalid together. */
+  readonly combination?: readonly string[] | undefined;
 }
 
-/** @internal */
+/** @internal A rejected update, or the rejected rollouts of a valid update. */
+export class RejectedUpdate<E extends LlmConfigError = ParseError> {
+  constructor(
+    readonly error: E,
+    readonly problem: string,
+    readonly revision: number,
+    readonly rollouts: readonly RejectedRollout[] = [],
+  ) {}
+
+  /** Adds rollouts to a rejection. Older servers only pause a rollout if the problem starts with its key. */
+  static including<E extends LlmConfigError>(
+    update: RejectedUpdate<E> | undefined,
+    rollouts: readonly RejectedRollout[],
+    revision: number,
+  ): RejectedUpdate<E | ParseError> | undefined {
+    const last = rollouts.at(-1);
+    if (!last) return update;
+    if (!update) return new RejectedUpdate(last.error, last.problem, revision, rollouts);
+    const problem = update.rollouts.length > 0 ? update.problem : `${last.problem}; ${update.problem}`;
+    return new RejectedUpdate(update.error, problem, update.revision, [...update.rollouts, ...rollouts]);
+  }
+}
+
+/** @internal Candidates are parsed on first use, so that an update costs one parse however many rollouts run. */
 export class Snapshots<T> {
   readonly stable: Snapshot<T>;
-  /** Set if a rollout was skipped because its new value failed to parse. */
-  readonly rejection: RejectedUpdate | undefined;
-  /** The keys of the skipped rollouts. */
-  readonly rejectedKeys: readonly string[];
+  readonly candidates: readonly Candidate[];
+  /** Called when a read finds an invalid candidate or combination. */
+  onRejection: (() => void) | undefined;
   readonly #metadata: Omit<Snapshot, "value" | "values" | "variant">;
   readonly #items: ReadonlyMap<string, Item>;
   readonly #parser: Parser<T>;
-  readonly #candidates: Candidate[] = [];
+  /** Whether each candidate that has been parsed is valid on its own, by key. */
+  readonly #validity = new Map<string, boolean>();
+  readonly #rejected = new Map<string, RejectedRollout>();
   /** Cached snapshots, keyed by the rollouts they include. */
   readonly #cache = new Map<string, Snapshot<T> | ParseFailure>();
   /** The stable values. This object isn't frozen, because V8 copies frozen objects ten times slower. */
-  readonly #values: Values;
+  #values: Values | undefined;
   /** Whether combinations are too many to cache, and `parse` has never modified its input. */
   #sharesValues: boolean;
 
@@ -68,43 +97,25 @@ export class Snapshots<T> {
    * Throws a `RejectedUpdate` if the stable values fail to parse.
    *
    * @param lastGood - Returns the last valid values.
-   * @param rejectedKeys - The result of an earlier parse of this state. If set, candidates are parsed on demand.
    */
   constructor(
-    state: State,
+    readonly state: State,
     source: Snapshot["source"],
     parser: Parser<T>,
     lastGood: () => Values | undefined,
-    rejectedKeys?: readonly string[],
   ) {
-    const { items, environment, revision, cluster } = state;
-    const { stable: stableItems, candidates } = split(items, environmentsOf(environment));
-    const sources = Object.freeze(column(stableItems, (item) => item.env));
-    const namespaces = Object.freeze(column(stableItems, (item) => item.layer));
-    this.#metadata = { sources, namespaces, revision, source, cluster };
-    this.#items = stableItems;
+    const { entries, revision, cluster } = state;
+    this.candidates = entries.candidates();
+    this.#metadata = { ...entries.origins, revision, source, cluster };
+    this.#items = entries.stable;
     this.#parser = parser;
-    this.#values = named(valuesOf(stableItems));
-    for (const { key, value } of candidates) if (typeof value === "object" && value) keys.set(value, key);
-    this.#sharesValues = 2 ** candidates.length > CACHE_SIZE_MAX;
-    if (this.#sharesValues) for (const { value } of [...stableItems.values(), ...candidates]) markFrozen(value);
+    this.#sharesValues = 2 ** this.candidates.length > CACHE_SIZE_MAX;
+    if (parser.parse && this.#sharesValues) {
+      for (const { value } of [...this.#items.values(), ...this.candidates]) markFrozen(value);
+    }
     const stable = this.#with([]);
-    if (stable instanceof ParseFailure) {
-      const problem = this.#stateProblem(stable, candidates, lastGood());
-      throw new RejectedUpdate(new ParseError(stable.detail, revision), problem, revision);
-    }
+    if (stable instanceof ParseFailure) throw this.#rejectState(stable, lastGood());
     this.stable = stable;
-    for (const candidate of candidates) {
-      if (rejectedKeys?.includes(candidate.key)) continue;
-      const result = rejectedKeys ? undefined : this.#with([candidate]);
-      if (result instanceof ParseFailure) {
-        const error = new ParseError(`${PREFIX}${candidate.key}: ${result.detail}`, revision);
-        this.rejection = new RejectedUpdate(error, rolloutProblem(candidate, result), revision);
-      } else {
-        this.#candidates.push(candidate);
-      }
-    }
-    this.rejectedKeys = candidates.filter((candidate) => !this.#candidates.includes(candidate)).map(({ key }) => key);
   }
 
   /** Like the constructor, but returns the rejection instead of throwing it. */
@@ -122,30 +133,86 @@ export class Snapshots<T> {
     return this.#cache.size;
   }
 
+  /** The rollouts that are known to be invalid. See `check`. */
+  get rejection(): RejectedUpdate | undefined {
+    const rollouts = this.candidates.flatMap(({ key }) => this.#rejected.get(key) ?? []);
+    return RejectedUpdate.including<ParseError>(undefined, rollouts, this.state.revision);
+  }
+
   /**
-   * Describes a state whose stable values fail to parse, for the client report.
+   * Parses the candidates, and returns true if it rejected another one.
    *
-   * The cluster only pauses a rollout if the problem starts with its key, so a rejected candidate
-   * comes first. A candidate is rejected unless it fixes the new state or parses with the last
-   * valid values.
+   * @param rejected - The rejections of the previous state. They are always parsed again, so that reports don't flap.
+   * @param known - The candidates of the previous state. Unless they have changed, they are left for later.
    */
-  #stateProblem({ issues }: ParseFailure, candidates: readonly Candidate[], lastGood: Values | undefined): string {
-    const problem = problemOf(issues, lastGood ?? {}, this.#values);
-    if (!lastGood) return problem;
-    for (const candidate of [...candidates].reverse()) {
-      const result = this.#parse(Object.freeze({ ...lastGood, [candidate.key]: candidate.value }));
-      if (result instanceof ParseFailure && this.#with([candidate]) instanceof ParseFailure) {
-        return `${rolloutProblem(candidate, result)}; ${problem}`;
-      }
+  check(rejected: readonly RejectedRollout[] = [], known: readonly Candidate[] = []): boolean {
+    const count = this.#rejected.size;
+    for (const candidate of this.candidates) {
+      const before = known.find(({ key }) => key === candidate.key);
+      if (!isSameRollout(candidate.rollout, before?.rollout)) this.#isValid(candidate);
     }
-    return problem;
+    for (const { candidate, combination = [candidate.key] } of rejected) {
+      this.#select(({ key }) => combination.includes(key));
+    }
+    return this.#rejected.size > count;
+  }
+
+  /** Reuses the result of an earlier `check` of the same state. */
+  restoreCheck(rejected: readonly RejectedRollout[]): void {
+    for (const { key } of this.candidates) this.#validity.set(key, true);
+    for (const rollout of rejected) {
+      this.#rejected.set(rollout.candidate.key, rollout);
+      this.#validity.set(rollout.candidate.key, rollout.combination !== undefined);
+    }
   }
 
   of(target: string | undefined): Snapshot<T> {
     if (target === undefined) return this.stable;
-    const state = this.#with(this.#candidates.filter((candidate) => includesTarget(candidate, target)));
+    const count = this.#rejected.size;
+    const snapshot = this.#select((candidate) => includesTarget(candidate, target));
+    if (this.#rejected.size > count) this.onRejection?.();
+    return snapshot;
+  }
+
+  #select(includes: (candidate: Candidate) => boolean): Snapshot<T> {
+    const chosen = this.candidates.filter((candidate) => includes(candidate) && this.#isValid(candidate));
+    const result = this.#with(chosen);
+    if (!(result instanceof ParseFailure)) return result;
     // Candidates that are valid individually may be invalid in combination.
-    return state instanceof ParseFailure ? this.stable : state;
+    const combination = chosen.map(({ key }) => key);
+    for (const candidate of chosen) this.#reject(candidate, result, combination);
+    return this.stable;
+  }
+
+  #isValid(candidate: Candidate): boolean {
+    if (!this.#validity.has(candidate.key)) {
+      const result = this.#parser.parse && this.#with([candidate]);
+      if (result instanceof ParseFailure) this.#reject(candidate, result);
+      this.#validity.set(candidate.key, !(result instanceof ParseFailure));
+    }
+    return this.#validity.get(candidate.key)!;
+  }
+
+  #reject(candidate: Candidate, { detail, issues }: ParseFailure, combination?: readonly string[]): void {
+    const { key, value } = candidate;
+    if (this.#rejected.has(key)) return;
+    const subject = `${PREFIX}${key}: ${combination ? "combined with other rollouts: " : ""}`;
+    const error = new ParseError(subject + detail, this.state.revision);
+    const problem = subject + problemOf(issues, {}, { [key]: value });
+    this.#rejected.set(key, { candidate, error, problem, combination });
+  }
+
+  /** Rejects invalid stable values, and each candidate that neither fixes them nor parses with `lastGood`. */
+  #rejectState({ detail, issues }: ParseFailure, lastGood: Values | undefined) {
+    for (const candidate of lastGood ? this.candidates : []) {
+      const result = this.#parse(Object.freeze({ ...lastGood, [candidate.key]: candidate.value }));
+      const isInvalid = result instanceof ParseFailure && this.#with([candidate]) instanceof ParseFailure;
+      if (isInvalid) this.#reject(candidate, result);
+    }
+    const { revision } = this.state;
+    const problem = problemOf(issues, lastGood ?? {}, valuesOf(this.#items));
+    const update = new RejectedUpdate(new ParseError(detail, revision), problem, revision);
+    return RejectedUpdate.including(update, [...this.#rejected.values()], revision);
   }
 
   #with(chosen: readonly Candidate[]): Snapshot<T> | ParseFailure {
@@ -158,7 +225,7 @@ export class Snapshots<T> {
   #build(chosen: readonly Candidate[]): Snapshot<T> | ParseFailure {
     // Spreading is faster, but each frozen result leaves garbage that only a full collection frees.
     const isFrequent = this.#sharesValues && this.#cache.size >= CACHE_SIZE_MAX;
-    const values = isFrequent ? { ...this.#values } : valuesOf(this.#items);
+    const values = isFrequent ? { ...(this.#values ??= valuesOf(this.#items)) } : valuesOf(this.#items);
     for (const { key, value } of chosen) values[key] = value;
     const result = this.#parse(Object.freeze(values), chosen.length > 1);
     if (result instanceof ParseFailure) return result;
@@ -189,20 +256,17 @@ export class Snapshots<T> {
   }
 }
 
-/** Describes a rejected candidate. The cluster identifies the rollout by the prefix. */
-function rolloutProblem({ key, value }: Candidate, { issues }: ParseFailure): string {
-  return `${PREFIX}${key}: ${problemOf(issues, {}, { [key]: value })}`;
-}
-
 function valuesOf(items: ReadonlyMap<string, Item>): Record<string, Json> {
-  return Object.fromEntries([...items].map(([key, item]) => [key, item.value]));
+  return Object.fromEntries([...items.values()].map((item) => [item.key, item.value]));
 }
 
 function variants(items: ReadonlyMap<string, Item>, chosen: readonly Candidate[], source: string): Snapshot["variant"] {
   return (key) => {
     if (source === "fallback") return items.has(key) ? source : undefined;
-    const candidate = chosen.find((each) => each.key === key);
-    const item = candidate ? { layer: candidate.layer, env: "rollout", version: candidate.id } : items.get(key);
+    const rollout = chosen.find((each) => each.key === key)?.rollout;
+    // With older servers, the version of the current step stands in for the ID.
+    const version = rollout?.rolloutId || rollout?.version;
+    const item = rollout ? { layer: rollout.layer, env: "rollout", version } : items.get(key);
     return item?.version ? `${item.layer && `${item.layer}:`}${item.env}@${item.version}` : undefined;
   };
 }

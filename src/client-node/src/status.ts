@@ -1,17 +1,21 @@
 // The revision and errors that single-namespace and multi-tenant live configs share.
 
+import type { Entries } from "./entries.js";
 import { LlmConfigError, NotSent } from "./errors.js";
+import { LivePrompts } from "./live-prompts.js";
 import type { LiveOptions } from "./live.js";
 import { milliseconds } from "./options.js";
 import { describe } from "./parse.js";
 import type { Report } from "./schedule.js";
 import { now, Scope } from "./scope.js";
-import { type Parser, RejectedUpdate } from "./snapshot.js";
+import { type Parser, type RejectedRollout, RejectedUpdate } from "./snapshot.js";
 
 /** The placeholder the server returns for masked secrets. */
 export const MASK = "********";
+/** Maximum number of rejected rollouts to list in a client report. */
+const ROLLOUTS_MAX = 64;
 /** Error sources, in priority order for `lastError`. */
-const PARTS = ["state", "rollout", "link", "cache"] as const;
+const PARTS = ["state", "rollout", "render", "link", "cache"] as const;
 /** Log to stderr, because the application may use stdout for its own protocol. */
 const STANDARD_ERROR = { warn: toStandardError, info: toStandardError };
 
@@ -27,6 +31,9 @@ export abstract class Status<T> {
   readonly errors = new Map<Part, LlmConfigError>();
   readonly reveal: boolean;
   readonly parser: Parser<T>;
+  readonly prompts: LivePrompts = new LivePrompts(this);
+  /** Called when the client report may have changed. */
+  reportChanged = () => {};
   revision = 0;
   confirmedAt = -Infinity;
   closed = false;
@@ -47,7 +54,37 @@ export abstract class Status<T> {
   /** Returns the part of the client report that describes the current state. */
   abstract report(): Report;
 
+  /** Returns the stored entries that a tenant is being served. Single-namespace configs ignore the tenant. */
+  abstract servedEntries(tenant: string): Entries | undefined;
+
+  /** Returns a tenant's entries in the `fallback` option. */
+  abstract fallbackEntries(tenant: string): Entries | undefined;
+
+  /** Logs and reports the problems that an update or a read has found. */
+  abstract problemsChanged(): void;
+
+  /** Parses the candidates that no read has needed yet. */
+  checkCandidates(): void {}
+
+  /** Returns the lists of a client report. Empty lists are omitted. */
+  protected problemLists(rejected: Iterable<RejectedRollout>): Pick<Report, "rejected_rollouts" | "render_failures"> {
+    const rollouts = new Map<string, NonNullable<Report["rejected_rollouts"]>[number]>();
+    for (const { candidate: { key, rollout }, problem } of rejected) {
+      const { layer, env: environment, rolloutId: id } = rollout;
+      const name = `${layer}\0${environment}\0${key}\0${id}`;
+      if (rollouts.has(name)) continue;
+      rollouts.set(name, { namespace: layer || this.namespace, environment, key, id, problem });
+      if (rollouts.size === ROLLOUTS_MAX) break;
+    }
+    const failures = this.prompts.failures();
+    return {
+      ...(rollouts.size > 0 && { rejected_rollouts: [...rollouts.values()] }),
+      ...(failures.length > 0 && { render_failures: failures }),
+    };
+  }
+
   get lastError(): LlmConfigError | undefined {
+    this.checkCandidates();
     return PARTS.map((part) => this.errors.get(part)).find((error) => error);
   }
 

@@ -36,7 +36,7 @@ test("detects corrupt cache files", async (t) => {
     const identity = { namespace: "n", env: "base", reveal: false };
     const load = (other) => new CacheFile(cacheFile, { ...identity, ...other }, cacheKey).load();
     const original = readFileSync(cacheFile);
-    equal((await load()).state.items.get("k").value, 1);
+    equal((await load()).state.entries.get("k").value, 1);
     for (const other of [{ namespace: "m" }, { env: "edge" }]) {
       await failure(load(other), CacheError, /saved for a different configuration|wrong key or namespace/);
     }

@@ -22,6 +22,7 @@ const PARSERS = {
     if (typeof values.temperature === "string") throw new TypeError("temperature: must be a number");
     return settings(values);
   },
+  exclusive: (values) => (values.a === 2 && values.b === 2 ? assert.fail("a and b are exclusive") : values),
   async: async (values) => settings(values),
   empty: (values) => assert.deepEqual(values, {}),
   prompt(values) {
@@ -110,7 +111,9 @@ function commands(nodes, directory) {
   nodes.reportScript = respond;
   const cacheFile = join(directory, "cache");
   const schedule = new Schedule();
-  let watch, items;
+  const parses = [];
+  const counted = (name) => name && ((values) => parses.push(name) && PARSERS[name](values));
+  let watch, items, prompt;
   const it = {
     // SDK commands
     client: nodes.connect(),
@@ -136,18 +139,25 @@ function commands(nodes, directory) {
       options.onChange = (state) => it.changes.push(state) && failIn === "on_change" && fail(state);
       options.onError = (error) => it.errors.push(error);
       options.cacheKey &&= Buffer.from(options.cacheKey);
-      it.live = await nodes.live(namespace, { ...options, parse: PARSERS[parse] }, source);
+      it.live = await nodes.live(namespace, { ...options, parse: counted(parse) }, source);
       if (failIn === "subscriber") it.live.subscribe(async (state) => fail(state));
       return it.live;
     },
     followValues: (values, options) => it.follow("n", options, values),
     async followTenants(pattern, { parse, ...options } = {}, source = it.client) {
       Object.assign(options, { onError: (error) => it.errors.push(error), logger: { warn() {}, info() {} } });
-      const live = await LiveTenants.start(source, pattern, { ...options, parse: PARSERS[parse] });
+      const live = await LiveTenants.start(source, pattern, { ...options, parse: counted(parse) });
       nodes.t.defer(() => live.close());
       return (it.live = live);
     },
     followTenantValues: (values, options) => it.followTenants("t/*,n", options, values),
+    parses: () => parses.splice(0).length,
+    prompt: (...args) => (prompt = it.live.prompt(...args)),
+    render(variables) {
+      const [{ content }] = prompt.request(variables).messages;
+      assert.equal(prompt.attributes["feature_flag.result.variant"], prompt.variant);
+      return { text: content, variant: prompt.variant, model: prompt.model };
+    },
     rejectedTenants: () => [...it.live.errors().keys()].sort(),
     close: () => it.live.close().then(() => it.live),
     waitForRevision: (revision, seconds) => it.live.waitForRevision(revision, seconds * 1000),
@@ -273,7 +283,9 @@ async function runCase(t, steps) {
 
 const CASES = join(ROOT, "tests/sdk-cases");
 for (const file of readdirSync(CASES).filter((name) => name.endsWith(".txt"))) {
-  const source = text(CASES, file).replace(/\n +/g, " ").replace(/^(node: |python: .*|# .*)/gm, "");
+  const source = text(CASES, file)
+    .replace(/\n +/g, " ")
+    .replace(/^((?:python|node|rust|,)+): (.*)|^# .*/gm, (_, sdks, line) => (sdks?.includes("node") ? line : ""));
   describe(file, { concurrency: 4 }, () => {
     for (const [name, ...lines] of source.split("\n## ").slice(1).map((one) => one.split("\n").filter(Boolean))) {
       const rows = lines.filter((line) => line.startsWith("with ")).map((line) => line.slice(5).split(" | "));

@@ -37,6 +37,13 @@ function event(entry, more) {
 }
 
 const masked = (entry) => (entry.secret ? { ...entry, value: "********" } : entry);
+const environmentsOf = (env = "base") => [...new Set([env, ...(env === "edge" ? ["production"] : []), "base"])];
+
+/** Returns the index of an entry's layer in a list of layers or a tenant pattern, or -1. */
+function layerIn(layers, { namespace }) {
+  const matches = (layer) => layer === namespace || (layer.endsWith("*") && namespace.startsWith(layer.slice(0, -1)));
+  return layers.split(",").findIndex(matches);
+}
 
 class Node {
   port = 0;
@@ -87,6 +94,8 @@ export class Cluster {
   namesVersions = true;
   /** Set this to false to simulate a server whose entries have no rollout IDs. */
   hasRolloutIds = true;
+  /** Set this to false to simulate a server that ignores `x-config-overridden`. */
+  listsOverridden = true;
   revision = 0;
   oldestRevision = 0;
   bookmarkMs = 100;
@@ -177,8 +186,15 @@ export class Cluster {
     return entries;
   }
 
-  entry(namespace, key, env = "base") {
-    return this.log.findLast((entry) => entry.namespace === namespace && entry.key === key && entry.env === env);
+  entry(namespace, key, env = "base", version = undefined) {
+    const versions = this.log.filter((each) => each.namespace === namespace && each.key === key && each.env === env);
+    return versions.at(version ? version - 1 : -1);
+  }
+
+  /** Returns the latest version of each entry that a reader can see, including deletions. */
+  #latest(layers, env) {
+    const all = this.log.filter((entry) => layerIn(layers, entry) >= 0 && environmentsOf(env).includes(entry.env));
+    return all.filter((entry) => entry === this.entry(entry.namespace, entry.key, entry.env));
   }
 
   compact() {
@@ -219,13 +235,15 @@ export class Cluster {
       return reply(200, { cluster_id: this.id, leader_id: this.leader, members });
     }
     if (resource === "watch") return this.#watch(params);
+    const withholds = this.listsOverridden && this.namesVersions && this.namesItself && headers["x-config-overridden"];
+    if (resource === "tenants") return this.#tenants(namespace, params, withholds);
     if (resource === "resolve") {
-      const content = this.resolve(namespace, params.env, params.reveal);
+      const content = this.resolve(namespace, params.env, params.reveal, withholds);
       const etag = `"${createHash("sha256").update(JSON.stringify({ ...content, revision: 0 })).digest("hex")}"`;
       return headers["if-none-match"] === etag ? reply(304, "", { etag }) : reply(200, content, { etag });
     }
-    const entry = resource === "configs" && this.entry(namespace, key, params.env);
-    return entry && !entry.deleted ? reply(200, entry) : problem("NOT_FOUND", 404);
+    const entry = resource === "configs" && this.entry(namespace, key, params.env, params.version);
+    return entry && !entry.deleted ? reply(200, params.reveal ? entry : masked(entry)) : problem("NOT_FOUND", 404);
   }
 
   #apply({ method, params, body }, namespace, key) {
@@ -238,20 +256,37 @@ export class Cluster {
     return method === "DELETE" ? reply(204) : reply(200, entry);
   }
 
-  resolve(namespace, environment = "base", reveal = false) {
+  #tenants(pattern, { env, reveal, after_revision: after }, withholds) {
+    if (Number(after) + 1 < this.oldestRevision) return problem("REVISION_COMPACTED", 410);
+    const isServed = (entry) => {
+      const layers = pattern.replace(/^[^,]+/, layerIn(pattern, entry) === 0 ? entry.namespace : "none");
+      const { namespaces, sources } = this.resolve(layers, env);
+      return namespaces[entry.key] === entry.namespace && sources[entry.key] === entry.env;
+    };
+    const items = this.#latest(pattern, env)
+      .filter((entry) => (after ? entry.revision > after : !entry.deleted))
+      .map((entry) => (reveal && (!withholds || isServed(entry)) ? entry : masked(entry)));
+    return reply(200, { items, next_cursor: null, revision: this.revision });
+  }
+
+  resolve(namespace, environment = "base", reveal = false, listsOverridden = false) {
     const layers = namespace.split(",");
-    const environments = environment === "edge" ? ["edge", "production", "base"] : [environment, "base"];
+    const environments = environmentsOf(environment);
     const resolved = new Map();
     for (const key of [...new Set(this.log.map((entry) => entry.key))].sort()) {
       const all = layers.flatMap((layer) => environments.map((env) => this.entry(layer, key, env)));
       const nearest = all.find((entry) => entry && !entry.deleted);
-      if (nearest) resolved.set(key, reveal ? nearest : masked(nearest));
+      if (nearest) resolved.set(key, nearest);
     }
     const layerOf = (entry) => layers.indexOf(entry.namespace);
     const visible = [...resolved].filter(([key, entry]) => {
       return layerOf(resolved.get(key.replace(/^rollout\//, "")) ?? entry) >= layerOf(entry);
     });
-    const column = (name) => Object.fromEntries(visible.map(([key, entry]) => [key, entry[name]]));
+    const shown = visible.map(([, entry]) => (reveal ? entry : masked(entry)));
+    const column = (name) => Object.fromEntries(shown.map((entry) => [entry.key, entry[name]]));
+    const overridden = this.#latest(namespace, environment)
+      .filter((entry) => !entry.deleted && !visible.some(([, served]) => served === entry))
+      .map(({ namespace, env, key, version, secret }) => ({ namespace, environment: env, key, version, secret }));
     return {
       namespace,
       environment,
@@ -260,6 +295,7 @@ export class Cluster {
       ...(layers.length > 1 && { namespaces: column("namespace") }),
       ...(this.namesVersions && { versions: column("version") }),
       ...(this.namesVersions && visible.some(([, entry]) => entry.rollout_id) && { rollout_ids: column("rollout_id") }),
+      ...(listsOverridden && { overridden }),
       revision: this.revision,
     };
   }
@@ -272,7 +308,7 @@ export class Cluster {
     return (response) => {
       const send = () => {
         const entries = this.log.filter((entry) => {
-          return entry.revision > position && (!namespace || namespace.split(",").includes(entry.namespace));
+          return entry.revision > position && (!namespace || layerIn(namespace, entry) >= 0);
         });
         position = Math.max(position, this.revision);
         const events = entries.map((entry, at) => event(entry, entries[at + 1]?.revision === entry.revision));

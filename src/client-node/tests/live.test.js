@@ -1,10 +1,13 @@
 // Live config tests that can't be expressed as shared cases in tests/sdk-cases.
 
 import assert from "node:assert/strict";
+import promises from "node:fs/promises";
+import { syncBuiltinESMExports } from "node:module";
+import { join } from "node:path";
 import { pauseAfter } from "../dist/follow.js";
 import { Closed, NotSent, Rejected } from "../dist/index.js";
 import { Cluster } from "./fake.js";
-import { chooser, LIMIT_MS, reaches, rollout, test, until } from "./support.js";
+import { chooser, LIMIT_MS, reaches, rollout, tempDir, test, text, until } from "./support.js";
 
 const { deepEqual, equal, ok } = assert;
 
@@ -50,9 +53,9 @@ test("reports Closed after the client is closed", async (t) => {
 test("incremental updates match a full reload", async (t) => {
   const environments = ["base", "production", "edge", "staging"];
   const keys = ["a", "__proto__", "rollout/a", "rollout/rollout/a"];
-  for (const seed of [1, 2, 3]) {
+  for (const seed of [1, 2, 3, 4]) {
     const choose = chooser(seed);
-    const nodes = await Cluster.start(t);
+    const nodes = await Cluster.start(t, { listsOverridden: seed % 2 === 0 });
     const client = nodes.connect();
     const readers = ["n", "n,m", "o,m,n"].map((layers) => [layers, { env: choose(...environments) }]);
     const lives = await Promise.all(readers.map((reader) => nodes.live(...reader, client)));
@@ -88,4 +91,30 @@ test("waits for an async listener before delivering the latest state", async (t)
   calls[0].end();
   await until(() => calls.length > 1);
   deepEqual(calls.map(({ k }) => k), [0, 2]);
+});
+
+test("publishes the first change of a burst on its own", async (t) => {
+  const nodes = await Cluster.start(t);
+  const received = [];
+  const live = await nodes.live("n", { onChange: ({ values }) => received.push(values.k) });
+  await reaches(live, nodes.put("elsewhere", "k", 0));
+  for (const value of [1, 2, 3]) nodes.put("n", "k", value);
+  await reaches(live, nodes.revision);
+  deepEqual([received[1], received.at(-1)], [1, 3]);
+});
+
+test("a stalled cache write doesn't delay changes", async (t) => {
+  const [nodes, cacheFile] = [await Cluster.start(t), join(tempDir(t), "cache")];
+  const live = await nodes.live("n", { cacheFile });
+  let resume;
+  const [stalled, { rename }] = [new Promise((resolve) => (resume = resolve)), promises];
+  const { mock } = t.mock.method(promises, "rename", (...paths) => stalled.then(() => rename(...paths)));
+  syncBuiltinESMExports();
+  t.defer(() => (resume(), mock.restore(), syncBuiltinESMExports()));
+  nodes.put("n", "k", 0);
+  await until(() => mock.callCount() > 0);
+  for (const value of [1, 2, 3]) await reaches(live, nodes.put("n", "k", value));
+  resume();
+  await live.close();
+  deepEqual([JSON.parse(text(cacheFile).split("\n")[2]).values, mock.callCount()], [{ k: 3 }, 2]);
 });

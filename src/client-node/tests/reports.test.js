@@ -76,6 +76,25 @@ test("reported problems never contain values", async (t) => {
   }));
 });
 
+test("reports at most 8 render failures, each for 5 minutes after it last occurred", async (t) => {
+  const nodes = await eager(t);
+  const keys = [..."abcdefghi"];
+  for (const key of keys) nodes.put("n", key, { messages: [{ content: "{{q}}" }] });
+  const live = await nodes.live("n");
+  const fail = (key) => assert.throws(() => live.prompt(key).request(), ParseError);
+  const lists = (expected) => until(async () => {
+    return (await reported(nodes))?.render_failures?.map(({ key }) => key).join("") === expected;
+  });
+  keys.forEach(fail);
+  await lists("abcdefgh");
+  let skippedMs = 150_000;
+  const now = performance.now.bind(performance);
+  t.mock.method(performance, "now", () => now() + skippedMs);
+  fail("b");
+  skippedMs *= 2;
+  await lists("b");
+});
+
 test("name defaults to the environment variable, then to script and hostname", async (t) => {
   const nodes = await Cluster.start(t);
   const file = join(tempDir(t), "app.mjs");

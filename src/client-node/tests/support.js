@@ -28,7 +28,7 @@ export function test(name, body, ...needs) {
 }
 
 export async function reaches(live, revision) {
-  assert.ok(await live.waitForRevision(revision, LIMIT_MS), `revision ${revision}: ${live.lastError}`);
+  if (!(await live.waitForRevision(revision, LIMIT_MS))) assert.fail(`revision ${revision}: ${live.lastError}`);
 }
 
 /** Asserts that a promise rejects with exactly this error class, and returns the error. */

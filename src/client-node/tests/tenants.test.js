@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { LiveTenants, RolloutConflict, Txn } from "../dist/index.js";
 import { Pattern } from "../dist/tenants/layers.js";
 import { Table } from "../dist/tenants/table.js";
+import { Cluster, problem } from "./fake.js";
 import { RealCluster } from "./real.js";
 import { chooser, KEY, PYTHON, reaches, rollout, run, settings, tempDir, test, text, until } from "./support.js";
 
@@ -20,7 +21,7 @@ async function start(nodes, options = {}, pattern = "t/*,n") {
 function put(table, namespace, key, value) {
   const changes = new Map();
   table.pattern.collect(changes, { namespace, env: "base", key, text: JSON.stringify(value), version: 1 });
-  table.apply(changes, table.revision + 1, "", false);
+  table.apply(changes, table.revision + 1, "", "revision");
 }
 
 function tableOf(parse, tenants) {
@@ -42,6 +43,29 @@ test("changes only parse the affected tenants", () => {
   deepEqual([parsed, table.checkedRevision], [2, table.revision - 1]);
   Array.from(table.sweep());
   deepEqual([parsed, table.checkedRevision], [102, table.revision]);
+});
+
+test("a read leaves unused candidates to the sweep", () => {
+  let parsed = 0;
+  const table = tableOf((values) => (parsed++, settings(values)), 0);
+  put(table, "n", "rollout/model", rollout(7, 0));
+  parsed = 0;
+  table.snapshot("x", "user");
+  deepEqual([parsed, table.checkedRevision], [1, table.revision - 1]);
+  Array.from(table.sweep());
+  deepEqual([parsed, table.rejections().length], [2, 1]);
+});
+
+test("fetches an overridden secret when a deletion exposes it", async (t) => {
+  for (const [namespace, isDenied] of [["n", false], ["t/x", false], ["n", true]]) {
+    const nodes = await Cluster.start(t);
+    nodes.change({ namespace, key: "k", value: "canary", secret: true });
+    nodes.put(namespace, "k", "override", "production");
+    if (isDenied) nodes.stub("/configs/", problem("PERMISSION_DENIED", 403));
+    const live = await start(nodes, { env: "production", reveal: true });
+    await reaches(live, nodes.put(namespace, "k", undefined, "production"));
+    deepEqual([live.value("x").k, nodes.requestsTo("/configs/").length], ["canary", 1]);
+  }
 });
 
 test("an invalid value doesn't hide an unchecked change", () => {

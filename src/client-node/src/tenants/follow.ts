@@ -2,15 +2,19 @@
 // the sweep and the cache writer run concurrently, so that changes never wait.
 
 import { readRequest } from "../api.js";
+import type { CacheFile } from "../cache.js";
 import { call } from "../call.js";
 import { numberIn } from "../core.js";
 import { decode, entry, page } from "../decode.js";
-import { RevisionCompacted } from "../errors.js";
-import { type ReadLimits, Syncer } from "../follow.js";
+import { isSet, type Item } from "../entries.js";
+import { NotSent, RevisionCompacted } from "../errors.js";
+import { OVERRIDDEN, type ReadLimits, Syncer } from "../follow.js";
 import type { HttpResponse } from "../http.js";
 import { now } from "../scope.js";
-import type { Changes } from "./layers.js";
+import { MASK } from "../status.js";
+import { changed, type Changes, entriesOf, parseRows, SHARED } from "./layers.js";
 import { decodeSaved, encodeSaved } from "./saved.js";
+import type { UpdateKind } from "./table.js";
 import type { TenantView } from "./view.js";
 
 const PAGE_ENTRIES = 1000;
@@ -34,12 +38,12 @@ function asPage({ body, headers }: HttpResponse) {
 }
 
 export class TenantSyncer<T> extends Syncer<TenantView<T>> {
-  #needsSave = false;
-  #savedAt = -Infinity;
+  protected readonly saveIntervalMs = SAVE_INTERVAL_MS;
 
   protected async loadInitial(startTimeoutMs: number | undefined): Promise<void> {
     const { view, view: { table } } = this;
-    const cached = await this.cache?.read(decodeSaved).catch((error) => void view.failed("cache", error));
+    const reading = this.cache?.read((body, cluster) => decodeSaved(body, cluster, table.pattern.empty));
+    const cached = await reading?.catch((error) => void view.failed("cache", error));
     if (cached) {
       table.restore(cached.state);
       view.confirm(table.revision, now() - cached.ageMs);
@@ -50,31 +54,22 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
     view.retireFallback();
     const error = !view.fallback && table.startError();
     if (error) throw view.errors.get("link") ?? error;
-    view.announceNewErrors();
-    await this.#save();
+    view.problemsChanged();
   }
 
   protected override async run(): Promise<void> {
-    const { view } = this;
-    const sweeping = this.#whenever(() => view.table.needsSweep, async () => {
-      await this.#sweep();
-      view.announceNewErrors();
-      this.reporter?.changed();
-    });
-    const saving = this.#whenever(() => this.#needsSave, async () => {
-      await this.scope.sleep(this.#savedAt + SAVE_INTERVAL_MS - now());
-      await this.#save();
-    });
-    // The two loops reject if they are stopped while they sleep.
-    await Promise.allSettled([super.run(), sweeping, saving]);
-    await this.#save();
+    // The sweep rejects if it is stopped while it sleeps.
+    await Promise.allSettled([super.run(), this.#sweepAfterChanges()]);
   }
 
-  /** Runs `step` while `isDue` returns true, and otherwise waits for the next change. */
-  async #whenever(isDue: () => boolean, step: () => Promise<void>): Promise<void> {
+  async #sweepAfterChanges(): Promise<void> {
+    const { view } = this;
     let wake = () => {};
-    this.view.waiters.add(() => wake());
-    while (!this.view.closed) await (isDue() ? step() : new Promise<void>((resolve) => (wake = resolve)));
+    view.waiters.add(() => wake());
+    while (!view.closed) {
+      if (view.table.needsSweep) await this.#sweep().then(() => view.problemsChanged());
+      else await new Promise<void>((resolve) => (wake = resolve));
+    }
   }
 
   protected async watch(): Promise<void> {
@@ -94,9 +89,10 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
           hasSecret ||= entry.secret && !entry.deleted;
           if (!isLast) continue;
         }
+        const update = { changes, revision, cluster: table.cluster, ageMs: 0 };
         // Events don't include secret values.
         if (changes.size > 0 && hasSecret && view.reveal) await this.#catchUp(revision);
-        else this.#apply({ changes, revision, cluster: table.cluster, ageMs: 0 });
+        else if (!(await this.#apply(update, "revision"))) await this.#load(this.minRevision(revision));
         [changes, hasSecret] = [new Map(), false];
       }
       if (wantsReport) this.reporter?.requested(revision);
@@ -111,7 +107,7 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
     if (table.source === "cluster" && table.cluster === this.core.cluster) {
       try {
         const update = await this.#fetch({ minRevision, afterRevision: table.revision });
-        if (update.cluster === table.cluster) return this.#apply(update);
+        if (update.cluster === table.cluster && (await this.#apply(update, "changes"))) return;
       } catch (error) {
         if (!(error instanceof RevisionCompacted)) throw error;
       }
@@ -122,18 +118,20 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
   /** Replaces all entries, unless the cluster was replaced by an empty one. */
   async #load(minRevision: number | undefined, limits?: ReadLimits): Promise<void> {
     const { view, view: { table } } = this;
-    let update: Update | undefined;
-    for (let attempt = 1; !update; attempt++) {
+    for (let attempt = 1; attempt <= LOAD_ATTEMPTS; attempt++) {
       try {
-        update = await this.#fetch({ minRevision }, limits);
+        const update = await this.#fetch({ minRevision }, limits);
+        if (update.changes.size === 0 && update.cluster !== table.cluster && !table.isEmpty) {
+          view.lost = view.dataLoss(update.revision);
+          view.failed("state", view.lost.error);
+          return view.reportChanged();
+        }
+        if (await this.#apply(update, "all")) return;
       } catch (error) {
         if (!(error instanceof RevisionCompacted) || attempt === LOAD_ATTEMPTS) throw error;
       }
     }
-    if (update.changes.size > 0 || update.cluster === table.cluster || table.isEmpty) return this.#apply(update, true);
-    view.lost = view.dataLoss(update.revision);
-    view.failed("state", view.lost.error);
-    this.reporter?.changed();
+    throw new NotSent("failed to fetch the secrets that were exposed while the tenants were loading", "", false);
   }
 
   /** Returns the entries of all pages, which are consistent at the last page's revision. */
@@ -142,7 +140,7 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
     const changes: Changes = new Map();
     for (let position = firstPage; ; ) {
       const options = { env: view.env, reveal: view.reveal, limit: PAGE_ENTRIES, timeoutMs, ...position };
-      const request = readRequest(core, ["tenants", view.namespace], options, asPage);
+      const request = { ...readRequest(core, ["tenants", view.namespace], options, asPage), headers: OVERRIDDEN };
       const { items, nextCursor, ...metadata } = await call(core, { ...request, failFast, scope: this.watchScope });
       for (const item of items) view.table.pattern.collect(changes, item);
       if (nextCursor === null) {
@@ -153,10 +151,30 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
     }
   }
 
-  #apply({ changes, revision, cluster, ageMs }: Update, replace = false): void {
-    this.view.apply(changes, revision, cluster, replace);
-    if (this.cache && (replace || changes.size > 0)) this.#needsSave = true;
-    this.view.confirm(revision, now() - ageMs);
+  /** Returns false if a reload is required instead. */
+  async #apply({ changes, revision, cluster, ageMs }: Update, kind: UpdateKind): Promise<boolean> {
+    const { view } = this;
+    const secrets = view.reveal ? await this.fetchWithheld(this.#exposedSecrets(changes, kind), revision) : [];
+    if (!secrets) return false;
+    for (const secret of secrets) view.table.pattern.collect(changes, secret);
+    view.apply(changes, revision, cluster, kind);
+    view.confirm(revision, now() - ageMs);
+    if (kind === "all" || changes.size > 0) this.saveLater();
+    return true;
+  }
+
+  /** Returns the secrets that the server masked because of an override that `changes` delete. */
+  #exposedSecrets(changes: Changes, kind: UpdateKind): Item[] {
+    const { table } = this.view;
+    const shared = (kind === "all" ? table.pattern.empty : table.shared).with(parseRows(changes.get(SHARED)));
+    const exposed = [...changes].flatMap(([name, rows]) => {
+      const deletions = parseRows(rows).filter((change) => !isSet(change));
+      if (deletions.length === 0) return [];
+      const own = changed(table.own(name), name === SHARED ? undefined : rows, kind === "all");
+      const entries = entriesOf({ own, shared });
+      return deletions.flatMap(({ key }) => entries.get(key) ?? []);
+    });
+    return [...new Set(exposed)].filter(({ value }) => value === MASK);
   }
 
   async #sweep(): Promise<void> {
@@ -168,17 +186,7 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
     }
   }
 
-  async #save(): Promise<void> {
-    const { view, cache } = this;
-    if (!cache || !this.#needsSave) return;
-    this.#needsSave = false;
-    this.#savedAt = now();
-    try {
-      await cache.write(encodeSaved(view.table), view.table.cluster, now() - view.confirmedAt);
-      view.clear("cache");
-    } catch (error) {
-      this.#needsSave = true;
-      view.failed("cache", this.wrapError(error));
-    }
+  protected writeCache(cache: CacheFile, ageMs: number): Promise<void> {
+    return cache.write(encodeSaved(this.view.table), this.view.table.cluster, ageMs);
   }
 }

@@ -1,25 +1,20 @@
-// The raw entries of tenants and shared layers, and how they resolve to a tenant's values.
+// The raw entries of tenants and shared layers, in a compact form for tenants.
 
+import { type Change, Entries, environmentsOf, itemOf } from "../entries.js";
 import { InvalidOption } from "../errors.js";
-import { freeze, kindOf, members, read } from "../json.js";
+import { kindOf, members, read } from "../json.js";
 import type { Entry } from "../models.js";
-import { check, PREFIX } from "../share.js";
-import { environmentsOf, Item, State } from "../state.js";
+import { check } from "../share.js";
 import type { Position } from "../uptake.js";
 
 /** The name of the tenant that has only the shared layers. Unknown tenants get its values. */
 export const SHARED = "";
-const PARSED_LAYERS_MAX = 4;
-
-interface KeyedItem extends Item {
-  readonly key: string;
-}
 
 /** An entry. In `Changes`, an empty `json` marks a deletion. */
 export type Row = [namespace: string, env: string, key: string, json: string, version: number, rolloutId: number];
 /**
- * The rows of one tenant, or of all shared layers, as a sorted JSON array. A string needs much less memory than
- * the parsed entries, and V8 reserves up to four times the memory in use.
+ * The rows of one tenant, as a sorted JSON array. A string needs much less memory than the parsed entries,
+ * and V8 reserves up to four times the memory in use.
  */
 export type Layer = string;
 /** The JSON of each changed row, in order, by tenant. */
@@ -31,15 +26,19 @@ export const EMPTY: Layer = "[]";
 /** A tenant's entries at one revision. */
 export interface TenantState extends Position {
   readonly own: Layer;
-  readonly shared: Layer;
+  readonly shared: Entries;
 }
 
 /** Returns a layer with the changes applied. If `replace` is set, all other entries are deleted. */
 export function changed(layer: Layer, changes: readonly string[] | undefined, replace: boolean): Layer {
   if (!changes) return replace ? EMPTY : layer;
-  const rows: Row[] = [...JSON.parse(replace ? EMPTY : layer), ...JSON.parse(`[${changes}]`)];
+  return layerOf(sortedRows([...JSON.parse(replace ? EMPTY : layer), ...JSON.parse(`[${changes}]`)]));
+}
+
+/** Returns the last row of each entry, unless it is a deletion. */
+function sortedRows(rows: readonly Row[]): Row[] {
   const latest = new Map(rows.map((row) => [`${row[2]}\0${row[0]}\0${row[1]}`, row]));
-  return layerOf([...latest.keys()].sort().map((address) => latest.get(address)!).filter((row) => row[3]));
+  return [...latest.keys()].sort().map((address) => latest.get(address)!).filter((row) => row[3]);
 }
 
 export function layerOf(rows: readonly Row[]): Layer {
@@ -47,19 +46,29 @@ export function layerOf(rows: readonly Row[]): Layer {
   return ["[", rows.map((row) => JSON.stringify(row)), "]"].join("");
 }
 
-export function itemsOf(rows: Layer): KeyedItem[] {
-  return (JSON.parse(rows) as Row[]).map(([layer, env, key, text, version, rolloutId]) => {
-    return { layer, env, key, value: freeze(read(text)), text, version, rolloutId };
+/** Converts entries to their compact form. */
+export function compact(entries: Entries): Layer {
+  const rows = entries.all().map((it): Row => [it.layer, it.env, it.key, it.text, it.version, it.rolloutId]);
+  return layerOf(sortedRows(rows));
+}
+
+/** Parses a layer, or a tenant's changed rows. */
+export function parseRows(rows: Layer | readonly string[] = []): Change[] {
+  const parsed: Row[] = JSON.parse(typeof rows === "string" ? rows : `[${rows}]`);
+  return parsed.map(([layer, env, key, text, version, rolloutId]) => {
+    return text ? itemOf({ layer, env, key }, text, version, rolloutId) : { layer, env, key };
   });
+}
+
+export function entriesOf({ own, shared }: Pick<TenantState, "own" | "shared">): Entries {
+  return shared.with(parseRows(own));
 }
 
 /** A parsed pattern (a parent namespace and shared layers), for one fallback chain of environments. */
 export class Pattern {
   readonly #prefix: string;
-  readonly #shared: readonly string[];
-  readonly #environments: readonly string[];
-  /** The most recently used versions of the shared layers, so that tenants share the parsed values. */
-  #parsed: { layer: Layer; items: KeyedItem[] }[] = [];
+  /** No entries, with the pattern's shared layers and environments. */
+  readonly empty: Entries;
 
   constructor(private readonly text: string, private readonly env: string) {
     if (typeof text !== "string") throw new TypeError(`namespace: must be a string, not ${kindOf(text)}`);
@@ -69,13 +78,12 @@ export class Pattern {
       throw new InvalidOption(`namespace: must be PARENT/* followed by the shared layers, such as ${example}`);
     }
     this.#prefix = prefix;
-    this.#shared = shared.split(",");
-    this.#environments = environmentsOf(env);
+    this.empty = new Entries(shared.split(","), environmentsOf(env));
   }
 
   /** Returns the tenant that a namespace belongs to, or undefined if the pattern excludes it. */
   tenantOf(namespace: string): string | undefined {
-    if (this.#shared.includes(namespace)) return SHARED;
+    if (this.empty.layers.includes(namespace)) return SHARED;
     if (!namespace.startsWith(this.#prefix) || namespace.endsWith("/.changes")) return undefined;
     return namespace.slice(this.#prefix.length) || undefined;
   }
@@ -83,7 +91,7 @@ export class Pattern {
   /** Adds an entry to `changes` if it can affect a tenant. */
   collect(changes: Changes, { namespace, env, key, text, version, rolloutId, deleted }: RawEntry): void {
     const tenant = this.tenantOf(namespace);
-    if (tenant === undefined || !this.#environments.includes(env)) return;
+    if (tenant === undefined || !this.empty.environments.includes(env)) return;
     const row: Row = [namespace, env, key, deleted ? "" : text, version, rolloutId ?? 0];
     if (!changes.has(tenant)) changes.set(tenant, []);
     changes.get(tenant)!.push(JSON.stringify(row));
@@ -104,30 +112,5 @@ export class Pattern {
       }
     }
     return changes;
-  }
-
-  #sharedItems(layer: Layer): KeyedItem[] {
-    const parsed = this.#parsed.find((each) => each.layer === layer) ?? { layer, items: itemsOf(layer) };
-    this.#parsed = [parsed, ...this.#parsed.filter((each) => each !== parsed)].slice(0, PARSED_LAYERS_MAX);
-    return parsed.items;
-  }
-
-  /** Returns the state that the server would resolve for a tenant's layers. */
-  resolve({ own, shared, revision, cluster }: TenantState): State {
-    // A tenant's own namespace has rank -1.
-    const rank = (item: Item) => this.#shared.indexOf(item.layer);
-    const distance = (item: Item) => rank(item) * this.#environments.length + this.#environments.indexOf(item.env);
-    const items = new Map<string, KeyedItem>();
-    for (const item of this.#sharedItems(shared).concat(itemsOf(own)).sort((a, b) => (a.key < b.key ? -1 : 1))) {
-      const winner = items.get(item.key);
-      if (!winner || distance(item) < distance(winner)) items.set(item.key, item);
-    }
-    // A rollout doesn't apply to a key that is overridden in a higher-priority layer.
-    const hidden = [...items.values()].filter((item) => {
-      const stable = item.key.startsWith(PREFIX) && items.get(item.key.slice(PREFIX.length));
-      return stable && rank(stable) < rank(item);
-    });
-    for (const { key } of hidden) items.delete(key);
-    return { namespace: this.text, environment: this.env, items, revision, cluster, etag: "", text: "" };
   }
 }

@@ -7,10 +7,10 @@
 
 import { Client } from "../client.js";
 import type { LlmConfigError, ParseError } from "../errors.js";
-import { kindOf, Values } from "../json.js";
+import type { Values } from "../json.js";
 import { fixedValuesJson, liveSettings, refreshSettings } from "../live-options.js";
 import type { LiveOptions, RefreshOptions, Target } from "../live.js";
-import { type Prompt, promptIn } from "../prompt.js";
+import type { Prompt } from "../prompt.js";
 import { Reporter } from "../report.js";
 import { now } from "../scope.js";
 import { targetText } from "../share.js";
@@ -24,7 +24,13 @@ export type TenantOptions<T = Values> = Omit<LiveOptions<T>, "onChange">;
 /** Stops syncing when a live config is garbage-collected. */
 const finalizers = new FinalizationRegistry<TenantSyncer<any>>((syncer) => void syncer.stop());
 
-/** A live config for many tenants. Reads are synchronous and never make a network request. */
+const nameOf = (tenant: Target) => targetText(tenant, "tenant") ?? SHARED;
+
+/**
+ * A live config for many tenants. Reads are synchronous and never make a network request.
+ *
+ * Tenant IDs have the same types as user IDs. Pass null or undefined to get the shared layers.
+ */
 export class LiveTenants<T = Values> {
   readonly #view: TenantView<T>;
   readonly #syncer: TenantSyncer<T> | undefined;
@@ -71,29 +77,34 @@ export class LiveTenants<T = Values> {
    *
    * Throws `ParseError` if the tenant has never had valid values.
    */
-  value(tenant: string): T {
+  value(tenant: Target): T {
     return this.snapshot(tenant).value;
   }
 
   /** Returns a tenant's value for a target, such as a user, with its rollouts applied. */
-  valueFor(tenant: string, target: Target): T {
+  valueFor(tenant: Target, target: Target): T {
     return this.snapshotFor(tenant, target).value;
   }
 
+  /** Returns a tenant's raw values for a target, with its rollouts applied. */
+  valuesFor(tenant: Target, target: Target): Values {
+    return this.snapshotFor(tenant, target).values;
+  }
+
   /** Returns a tenant's current snapshot, or its last valid snapshot. */
-  snapshot(tenant: string): Snapshot<T> {
+  snapshot(tenant: Target): Snapshot<T> {
     return this.snapshotFor(tenant, undefined);
   }
 
   /** Returns a tenant's snapshot for a target, with its rollouts applied. */
-  snapshotFor(tenant: string, target: Target): Snapshot<T> {
-    if (typeof tenant !== "string") throw new TypeError(`tenant: must be a string, not ${kindOf(tenant)}`);
-    return this.#view.served.snapshot(tenant, targetText(target));
+  snapshotFor(tenant: Target, target: Target): Snapshot<T> {
+    return this.#view.served.snapshot(nameOf(tenant), targetText(target));
   }
 
   /** Returns a tenant's version of a prompt for a target. Throws `ParseError` if there is no such prompt. */
-  prompt(tenant: string, key: string, target?: Target): Prompt {
-    return promptIn(this.snapshotFor(tenant, target), this.#view.namespace, key);
+  prompt(tenant: Target, key: string, target?: Target): Prompt {
+    const name = nameOf(tenant);
+    return this.#view.prompts.get(name, key, this.#view.served.snapshots(name), this.snapshotFor(name, target));
   }
 
   /** Returns the sorted names of the tenants that have entries for this environment. */
@@ -102,16 +113,16 @@ export class LiveTenants<T = Values> {
   }
 
   /** Returns true if the tenant has entries for this environment. */
-  has(tenant: string): boolean {
-    return tenant !== SHARED && this.#view.served.tenants.has(tenant);
+  has(tenant: Target): boolean {
+    return nameOf(tenant) !== SHARED && this.#view.served.tenants.has(nameOf(tenant));
   }
 
   /**
-   * Returns the error of each tenant whose latest values or rollout failed to parse. The name `""`
+   * Returns the error of each tenant whose latest values or rollout were rejected. The name `""`
    * stands for the shared layers. Tenants are parsed in the background, so this can lag behind `revision`.
    */
   errors(): Map<string, ParseError> {
-    return new Map(this.#view.table.rejections().map(({ tenant, error }) => [tenant, error]));
+    return new Map(this.#view.rejections().map(({ tenant, error }) => [tenant, error]));
   }
 
   /** After an offline start, this is `cache` or `fallback` until the cluster responds. */
@@ -154,10 +165,10 @@ export class LiveTenants<T = Values> {
   replaceValues(values: object): void {
     const json = fixedValuesJson(values, this.#syncer !== undefined);
     const [view, version] = [this.#view, this.revision + 1];
-    view.apply(view.table.pattern.fixedChanges(json, "values", version), version, "", true);
+    view.apply(view.table.pattern.fixedChanges(json, "values", version), version, "", "all");
     Array.from(view.table.sweep());
     view.confirm(version, now());
-    view.announceNewErrors();
+    view.problemsChanged();
   }
 
   /** Stops watching and reporting, and writes the cache file. The last values remain readable. */

@@ -2,12 +2,13 @@
 // stored once, and is referenced by its index.
 
 import { Malformed } from "../decode.js";
+import type { Entries } from "../entries.js";
 import type { Position } from "../uptake.js";
-import { EMPTY, itemsOf, Layer, layerOf, Row, SHARED, TenantState } from "./layers.js";
+import { compact, EMPTY, Layer, layerOf, parseRows, Row, SHARED, TenantState } from "./layers.js";
 
 /** The current entries, and each tenant's last valid state. */
 export interface Saved extends Position {
-  readonly shared: Layer;
+  readonly shared: Entries;
   readonly tenants: ReadonlyMap<string, { own: Layer; valid: TenantState | undefined }>;
 }
 
@@ -21,8 +22,8 @@ interface Document {
 }
 
 export function encodeSaved({ revision, shared, tenants }: Saved): string {
-  const indexes = new Map<Layer, number>();
-  const index = (layer: Layer) => indexes.get(layer) ?? indexes.set(layer, indexes.size).size - 1;
+  const indexes = new Map<Layer | Entries, number>();
+  const index = (layer: Layer | Entries) => indexes.get(layer) ?? indexes.set(layer, indexes.size).size - 1;
   const document: Omit<Document, "layers"> = { revision, shared: index(shared), tenants: [] };
   for (const [name, { own, valid }] of tenants) {
     document.tenants.push([
@@ -31,25 +32,28 @@ export function encodeSaved({ revision, shared, tenants }: Saved): string {
       valid ? [index(valid.own), index(valid.shared), valid.revision, valid.cluster] : null,
     ]);
   }
-  return `{"layers":[${[...indexes.keys()]}],${JSON.stringify(document).slice(1)}`;
+  const layers = [...indexes.keys()].map((layer) => (typeof layer === "string" ? layer : compact(layer)));
+  return `{"layers":[${layers}],${JSON.stringify(document).slice(1)}`;
 }
 
-export function decodeSaved(body: string, cluster: string): Saved {
+export function decodeSaved(body: string, cluster: string, empty: Entries): Saved {
   try {
     const document: Document = JSON.parse(body);
     const layers = document.layers.map(layerOf);
     // Fail now instead of on a later read.
-    layers.forEach(itemsOf);
+    layers.forEach(parseRows);
     const at = (index: number): Layer => {
       if (!layers[index]) throw new RangeError();
       return layers[index]!;
     };
+    const parsed: Entries[] = [];
+    const sharedAt = (index: number) => (parsed[index] ??= empty.with(parseRows(at(index))));
     const tenants = new Map([[SHARED, { own: EMPTY, valid: undefined as TenantState | undefined }]]);
     for (const [name, own, valid] of document.tenants) {
-      const state = valid && { own: at(valid[0]), shared: at(valid[1]), revision: valid[2], cluster: valid[3] };
+      const state = valid && { own: at(valid[0]), shared: sharedAt(valid[1]), revision: valid[2], cluster: valid[3] };
       tenants.set(name, { own: at(own), valid: state ?? undefined });
     }
-    return { shared: at(document.shared), tenants, revision: document.revision, cluster };
+    return { shared: sharedAt(document.shared), tenants, revision: document.revision, cluster };
   } catch {
     // Discard the error, because its message may quote the file.
     throw new Malformed("file is corrupt: invalid tenant list");

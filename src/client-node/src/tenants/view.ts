@@ -1,12 +1,14 @@
 // The errors and the client report of a multi-tenant live config.
 
+import type { Entries } from "../entries.js";
 import { type LlmConfigError, ParseError } from "../errors.js";
+import type { LiveOptions } from "../live.js";
 import type { Report } from "../schedule.js";
 import { PREFIX } from "../share.js";
 import type { RejectedUpdate } from "../snapshot.js";
 import { MASK, Status } from "../status.js";
-import { Changes, Pattern, Row, SHARED } from "./layers.js";
-import { Table } from "./table.js";
+import { Changes, entriesOf, Pattern, Row, SHARED } from "./layers.js";
+import { Table, UpdateKind } from "./table.js";
 
 /** Maximum number of tenants to list in a client report. */
 const REJECTIONS_MAX = 32;
@@ -17,6 +19,13 @@ export class TenantView<T> extends Status<T> {
   lost: RejectedUpdate<LlmConfigError> | undefined;
   /** A separate table keeps fallback values out of the cache file and client reports. */
   fallback: Table<T> | undefined;
+  /** Unlike `fallback`, this is kept after startup, for prompts that have no entry. */
+  #defaults: Table<T> | undefined;
+
+  constructor(namespace: string, env: string, options: LiveOptions<T>) {
+    super(namespace, env, options);
+    this.table.onRejection = () => this.problemsChanged();
+  }
 
   /** The table that the application reads. */
   get served(): Table<T> {
@@ -25,12 +34,25 @@ export class TenantView<T> extends Status<T> {
 
   setFallback(json: string): void {
     const table = new Table(this.table.pattern, this.parser);
-    table.apply(table.pattern.fixedChanges(json, "fallback", 0), 0, "", true);
+    table.apply(table.pattern.fixedChanges(json, "fallback", 0), 0, "", "all");
     table.source = "fallback";
     Array.from(table.sweep());
     const [{ tenant = SHARED, error = table.startError() } = {}] = table.rejections();
     if (error) throw new ParseError(`fallback: ${tenant && `tenant ${tenant}: `}${error.detail}`);
-    this.fallback = table;
+    this.fallback = this.#defaults = table;
+  }
+
+  servedEntries(tenant: string): Entries | undefined {
+    return this.fallback ? undefined : this.table.validEntries(tenant);
+  }
+
+  fallbackEntries(tenant: string): Entries | undefined {
+    return this.#defaults && entriesOf({ own: this.#defaults.own(tenant), shared: this.#defaults.shared });
+  }
+
+  /** Returns the tenants whose values failed to parse, or whose rollouts failed to parse or render. */
+  rejections() {
+    return this.table.rejections(this.prompts.rejected());
   }
 
   /** Drops the fallback once a start without it would succeed. */
@@ -41,17 +63,19 @@ export class TenantView<T> extends Status<T> {
     else this.fallback = undefined;
   }
 
-  apply(changes: Changes, revision: number, cluster: string, replace: boolean): void {
+  apply(changes: Changes, revision: number, cluster: string, kind: UpdateKind): void {
     const rows = [...changes.values()].flat().filter((row) => row.includes(MASK)).map((row): Row => JSON.parse(row));
     this.warnAboutMasked(rows.flatMap(([, , key, json]) => (json === `"${MASK}"` ? key : [])));
-    this.table.apply(changes, revision, cluster, replace);
+    this.table.apply(changes, revision, cluster, kind);
     this.lost = undefined;
     this.retireFallback();
     if (!this.fallback) this.clear("state");
   }
 
   /** Reports all new rejections as one error, because a shared value can affect every tenant. */
-  announceNewErrors(): void {
+  problemsChanged(): void {
+    this.prompts.forgetEnded();
+    this.reportChanged();
     const [first, ...rest] = this.table.takeNewErrors();
     if (!first) return;
     const [name, { detail, revision }] = first;
@@ -64,10 +88,11 @@ export class TenantView<T> extends Status<T> {
     const { cluster, checkedRevision } = this.table;
     // Rejected candidates come first, because the cluster must pause their rollouts.
     const rank = ({ problem }: { problem: string }) => (problem.startsWith(PREFIX) ? 0 : 1);
-    const all = this.table.rejections().sort((a, b) => rank(a) - rank(b) || (a.tenant < b.tenant ? -1 : 1));
+    const all = this.rejections().sort((a, b) => rank(a) - rank(b) || (a.tenant < b.tenant ? -1 : 1));
+    const lists = this.problemLists(all.flatMap(({ rollouts }) => rollouts));
     const omitted = all.splice(REJECTIONS_MAX);
-    const rejections = all.map(({ error: _error, ...listed }) => listed);
-    const report = { cluster, revision: checkedRevision, rejections };
+    const rejections = all.map(({ tenant, problem, revision }) => ({ tenant, problem, revision }));
+    const report = { cluster, revision: checkedRevision, rejections, ...lists };
     if (this.lost) return { ...report, problem: this.lost.problem, refused_revision: this.lost.revision };
     if (!omitted[0]) return report;
     // The node applies the overall problem to every tenant that isn't listed.

@@ -1,0 +1,136 @@
+// Selects the prompts of a live config, and tracks those that fail to render.
+//
+// A user in a rollout has two prompts, the candidate and the stable prompt, and each is the other's
+// backup. The candidate comes first until it fails with arguments that the stable prompt accepts.
+
+import { type Candidate, isSameRollout, type Item } from "./entries.js";
+import { ParseError } from "./errors.js";
+import { isPrompt, labeledPrompt, NOT_A_PROMPT, type Prompt, renderProblem } from "./prompt.js";
+import type { RenderFailure } from "./schedule.js";
+import { now } from "./scope.js";
+import { PREFIX } from "./share.js";
+import type { RejectedRollout, Snapshot, Snapshots } from "./snapshot.js";
+import type { Status } from "./status.js";
+
+const FAILURES_MAX = 8;
+/** How long a prompt is reported after its last failure. */
+const FAILURE_LIFETIME_MS = 300_000;
+
+/** A request for a prompt. `stable` is undefined if the prompt comes from the `fallback` option. */
+interface Lookup {
+  readonly tenant: string;
+  readonly key: string;
+  readonly stable: Item | undefined;
+}
+
+const idOf = ({ layer, env, key }: Item) => `${layer}\0${env}\0${key}`;
+const versionOf = (item: Item | undefined) => item && `${idOf(item)}\0${item.version}`;
+
+export class LivePrompts {
+  readonly #rejected = new Map<string, RejectedRollout & { tenant: string }>();
+  readonly #failures = new Map<string, Lookup & RenderFailure & { failedAt: number }>();
+
+  constructor(private readonly view: Status<any>) {}
+
+  /** Returns the prompt in `snapshot`, which is one of a tenant's `snapshots`. */
+  get<T>(tenant: string, key: string, snapshots: Snapshots<T>, snapshot: Snapshot<T>): Prompt {
+    const { view } = this;
+    const served = snapshots.state.entries.stable.get(key);
+    const lookup = { tenant, key, stable: snapshot.source === "fallback" ? undefined : served };
+    const item = served ?? view.fallbackEntries(tenant)?.stable.get(key);
+    if (!item) {
+      const hint = Object.hasOwn(snapshot.values, `prompt/${key}`) ? `; did you mean prompt/${key}?` : "";
+      throw new ParseError(`${key}: entry not found in ${view.namespace}${hint}`);
+    }
+    const candidate = snapshots.candidates.find((each) => each.key === key && each.value === snapshot.values[key]);
+    const problemWith = (value: unknown, variables: object) => renderProblem(key, value, variables, view.reveal);
+    const recover = (variables: object): Prompt | undefined => {
+      const stableProblem = problemWith(item.value, variables);
+      if (candidate) {
+        const problem = problemWith(candidate.value, variables);
+        if (!problem) return newPrompt(candidate);
+        if (!stableProblem || !isPrompt(item.value)) {
+          this.#reject(tenant, candidate, problem);
+          return stableProblem ? undefined : stablePrompt();
+        }
+      }
+      if (stableProblem) this.#fail(lookup, stableProblem);
+      return undefined;
+    };
+    const newPrompt = ({ value }: Candidate) => {
+      return labeledPrompt(value, view.namespace, key, snapshot.variant(key), recover);
+    };
+    const stablePrompt = () => {
+      const variant = lookup.stable ? snapshots.stable.variant(key) : "fallback";
+      return labeledPrompt(item.value, view.namespace, key, variant, recover);
+    };
+
+    const hasStable = isPrompt(item.value);
+    if (candidate && isPrompt(candidate.value)) {
+      return hasStable && this.#isRejected(candidate) ? stablePrompt() : newPrompt(candidate);
+    }
+    const problem = `${key}: ${NOT_A_PROMPT}`;
+    if (!hasStable) {
+      this.#fail(lookup, problem);
+      throw new ParseError(problem);
+    }
+    if (candidate) this.#reject(tenant, candidate, problem);
+    return stablePrompt();
+  }
+
+  /** Forgets the rejections of rollouts that have ended or have a new candidate. */
+  forgetEnded(): void {
+    this.#rejected.forEach(({ tenant, candidate }, id) => {
+      if (!this.#isRunning(tenant, candidate)) this.#rejected.delete(id);
+    });
+  }
+
+  /** Returns the rollouts whose candidates failed to render, each with the first tenant that noticed. */
+  rejected(): (RejectedRollout & { tenant: string })[] {
+    this.forgetEnded();
+    return [...this.#rejected.values()];
+  }
+
+  /** Returns the served prompts that recently failed to render without a backup. */
+  failures(): RenderFailure[] {
+    this.#failures.forEach((failure, id) => {
+      if (now() - failure.failedAt >= FAILURE_LIFETIME_MS || !this.#isServed(failure)) this.#failures.delete(id);
+    });
+    return [...this.#failures.values()].map(({ namespace, key, problem }) => ({ namespace, key, problem }));
+  }
+
+  #isRunning(tenant: string, { rollout }: Candidate): boolean {
+    return isSameRollout(rollout, this.view.servedEntries(tenant)?.at(rollout));
+  }
+
+  #isServed({ tenant, key, stable }: Lookup): boolean {
+    return versionOf(this.view.servedEntries(tenant)?.stable.get(key)) === versionOf(stable);
+  }
+
+  #isRejected({ rollout }: Candidate): boolean {
+    return isSameRollout(rollout, this.#rejected.get(idOf(rollout))?.candidate.rollout);
+  }
+
+  #reject(tenant: string, candidate: Candidate, reason: string): void {
+    // The application may have kept the prompt beyond the end of its rollout.
+    if (this.#isRejected(candidate) || !this.#isRunning(tenant, candidate)) return;
+    const problem = `${PREFIX}${candidate.key}: ${reason}`;
+    const error = new ParseError(problem, this.view.revision);
+    this.#rejected.set(idOf(candidate.rollout), { tenant, candidate, problem, error });
+    this.view.problemsChanged();
+    this.view.announce(error);
+  }
+
+  #fail(lookup: Lookup, problem: string): void {
+    const namespace = lookup.stable?.layer || this.view.namespace.split(",").at(-1)!;
+    const id = `${namespace}\0${lookup.key}`;
+    const known = this.#failures.get(id);
+    if (known && versionOf(known.stable) === versionOf(lookup.stable)) {
+      // Keep the first problem, so that requests that fail in different ways don't cause more reports.
+      known.failedAt = now();
+    } else if ((known || this.#failures.size < FAILURES_MAX) && this.#isServed(lookup)) {
+      this.#failures.set(id, { ...lookup, namespace, problem, failedAt: now() });
+      this.view.problemsChanged();
+    }
+  }
+}
