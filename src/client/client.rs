@@ -49,6 +49,7 @@ pub struct Client {
     once: bool,
     fail_fast: bool,
     force: bool,
+    overridden: bool,
     bypass: Option<Arc<str>>,
     cache_fallback: Option<Arc<CacheFallback>>,
 }
@@ -201,6 +202,7 @@ impl Client {
             once: false,
             fail_fast: false,
             force: false,
+            overridden: false,
             bypass: None,
             cache_fallback: None,
         })
@@ -214,6 +216,14 @@ impl Client {
     /// Returns a clone of this client that stops retrying if it can't connect to any node.
     pub(crate) fn fail_fast(&self) -> Self {
         Self { fail_fast: true, ..self.clone() }
+    }
+
+    /// Returns a clone of this client that asks nodes to list overridden entries, without revealing
+    /// the secrets among them.
+    #[doc(hidden)] // for `export --follow`
+    #[must_use]
+    pub fn with_overridden(&self) -> Self {
+        Self { overridden: true, ..self.clone() }
     }
 
     /// Returns a clone of this client that forces writes that would otherwise be rejected with
@@ -577,10 +587,12 @@ impl Client {
             let reason = BinaryMetadataValue::from_bytes(reason.as_bytes());
             request.metadata_mut().insert_bin("x-config-bypass-bin", reason);
         }
-        if self.force {
-            request
-                .metadata_mut()
-                .insert("x-config-force", AsciiMetadataValue::from_static("true"));
+        for (name, is_set) in
+            [("x-config-force", self.force), ("x-config-overridden", self.overridden)]
+        {
+            if is_set {
+                request.metadata_mut().insert(name, AsciiMetadataValue::from_static("true"));
+            }
         }
         tracing::trace!(node = %node.address, "sending request");
         let link = Link::new(node.channel);

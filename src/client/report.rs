@@ -7,7 +7,6 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use llm_config_values::rollout::PREFIX;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -16,7 +15,7 @@ use crate::client::{Client, Effect};
 use crate::error::Error;
 use crate::link::Link;
 use crate::retry::Failure;
-use crate::services::clients;
+use crate::services::{clients, reports};
 use crate::v1;
 use crate::v1::tenant_service_client::TenantServiceClient;
 
@@ -51,12 +50,23 @@ async fn send(
     link: Link,
     request: tonic::Request<ReportState>,
 ) -> Result<tonic::Response<v1::ReportResponse>, tonic::Status> {
-    if request.get_ref().rejections.is_empty() {
+    let ReportState { report, lists, .. } = request.get_ref();
+    if !lists.rejected_rollouts.is_empty() || !lists.render_failures.is_empty() {
+        let message = v1::ReportProblemsRequest { report: Some(report.clone()), ..lists.clone() };
+        let mut detailed = tonic::Request::new(message);
+        *detailed.metadata_mut() = request.metadata().clone();
+        match reports(link.clone()).report_problems(detailed).await {
+            // An older node finds the rejected rollout in the problem's text.
+            Err(status) if status.code() == tonic::Code::Unimplemented => {}
+            result => return result,
+        }
+    }
+    if lists.rejections.is_empty() {
         return clients(link).report(request.map(|state| state.report)).await;
     }
     let request = request.map(|state| v1::ReportTenantsRequest {
         report: Some(state.report),
-        rejections: state.rejections,
+        rejections: state.lists.rejections,
     });
     TenantServiceClient::new(link).report_tenants(request).await
 }
@@ -64,7 +74,8 @@ async fn send(
 #[derive(Debug, Default, Clone)]
 struct ReportState {
     report: v1::ReportRequest,
-    rejections: Vec<v1::TenantRejection>,
+    /// The rejected tenants and rollouts, and the render failures.
+    lists: v1::ReportProblemsRequest,
     /// The revision for which a node requested a report.
     requested_revision: u64,
 }
@@ -73,18 +84,12 @@ impl ReportState {
     /// Returns whether the report should be sent ahead of schedule. A new revision is only urgent
     /// if a node requested a report.
     fn is_urgent(&self, sent: &Self) -> bool {
-        let Self { report, rejections, requested_revision } = self;
-        let Self { report: sent, rejections: sent_rejections, .. } = sent;
+        let Self { report, lists, requested_revision } = self;
+        let Self { report: sent, lists: sent_lists, .. } = sent;
         (&report.cluster, &report.problem, report.refused_revision)
             != (&sent.cluster, &sent.problem, sent.refused_revision)
-            || rejections != sent_rejections
+            || lists != sent_lists
             || sent.revision < *requested_revision && sent.revision != report.revision
-    }
-
-    /// Returns the tenant and the text of each problem that concerns a rollout.
-    fn rejected_rollouts(&self) -> impl Iterator<Item = (&str, &str)> {
-        let tenants = self.rejections.iter().map(|item| (&*item.tenant, &*item.problem));
-        tenants.chain([("", &*self.report.problem)]).filter(|(_, text)| text.starts_with(PREFIX))
     }
 }
 
@@ -116,20 +121,20 @@ impl Reporter {
     /// Updates the report with the current cluster ID and revision, and optionally a problem and
     /// the revision that caused it.
     pub fn tell(&self, cluster: &str, revision: u64, problem: Option<(String, u64)>) {
-        self.tell_tenants(cluster, revision, problem, Vec::new());
+        self.tell_all(cluster, revision, problem, v1::ReportProblemsRequest::default());
     }
 
-    /// Like [`Reporter::tell`], but also lists the tenants whose values were rejected.
-    pub(crate) fn tell_tenants(
+    /// Like [`Reporter::tell`], but also lists the tenants, rollouts and prompts that fail.
+    pub(crate) fn tell_all(
         &self,
         cluster: &str,
         revision: u64,
         problem: Option<(String, u64)>,
-        rejected: Vec<v1::TenantRejection>,
+        problems: v1::ReportProblemsRequest,
     ) {
         let (problem, refused_revision) = problem.unwrap_or_default();
-        self.state.send_modify(|ReportState { report, rejections, .. }| {
-            *rejections = rejected;
+        self.state.send_modify(|ReportState { report, lists, .. }| {
+            *lists = problems;
             if report.id.is_empty() {
                 report.id = format!("{:016x}", rand::random::<u64>());
             }
@@ -196,7 +201,11 @@ impl Reporter {
     async fn sleep_until(&self, due: Instant, sent: &ReportState) {
         let mut state = self.state.subscribe();
         let has_new = |state: &ReportState| {
-            state.rejected_rollouts().any(|new| sent.rejected_rollouts().all(|old| old != new))
+            state
+                .lists
+                .rejected_rollouts
+                .iter()
+                .any(|new| !sent.lists.rejected_rollouts.contains(new))
         };
         let rejected = async { drop(state.wait_for(has_new).await) };
         if tokio::time::timeout_at(due, rejected).await.is_ok() {

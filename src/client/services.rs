@@ -19,6 +19,7 @@ services! {
     identity: identity_service_client::IdentityServiceClient,
     plans: plan_service_client::PlanServiceClient,
     policies: policy_service_client::PolicyServiceClient,
+    reports: report_service_client::ReportServiceClient,
     rollouts: rollout_service_client::RolloutServiceClient,
     schemas: schema_service_client::SchemaServiceClient,
     search: search_service_client::SearchServiceClient,

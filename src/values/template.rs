@@ -85,8 +85,12 @@ impl Prompt {
         &self,
         values: impl IntoIterator<Item = (N, Value)>,
     ) -> Result<Value, Problem> {
-        let values: BTreeMap<String, Value> =
-            values.into_iter().map(|(name, value)| (name.into(), value)).collect();
+        self.request_with(&values.into_iter().map(|(name, value)| (name.into(), value)).collect())
+    }
+
+    /// Like [`Prompt::request`], but borrows the values.
+    #[doc(hidden)] // for the SDK, which may have to render a second prompt
+    pub fn request_with(&self, values: &BTreeMap<String, Value>) -> Result<Value, Problem> {
         let value = |name: &str| {
             values.get(name).ok_or_else(|| format!("missing value for variable {name}"))
         };

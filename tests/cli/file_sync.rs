@@ -36,6 +36,19 @@ fn applies_events_without_reexporting() {
 }
 
 #[test]
+fn fetches_only_the_value_that_a_deletion_exposes() {
+    let (cli, resolves) = proxy::start("/Resolve", |_, _| Fault::None);
+    cli.ok("set n a 1");
+    cli.ok("set n a 7 --env production");
+    let _running =
+        cli.spawn(&mut cli.command("export n --env production --resolve --follow f.json"));
+    cli.wait_for_text("f.json", "7");
+    cli.ok("txn --delete n a --env production");
+    wait_for_file(&cli, "f.json", ONE);
+    assert_eq!(resolves.load(Ordering::SeqCst), 1);
+}
+
+#[test]
 fn omits_rollouts() {
     let cli = Cli::start();
     cli.ok("set n a 1");

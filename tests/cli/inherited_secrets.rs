@@ -89,6 +89,37 @@ fn tenants_receive_a_masked_secret_when_its_override_is_deleted() {
 }
 
 #[test]
+fn live_configs_fetch_only_the_secret_that_a_deletion_exposes() {
+    let (cli, runtime) = (start(), tokio::runtime::Runtime::new().unwrap());
+    let metric = |series| cli.cluster.nodes[0].metric(series).unwrap();
+    let resolves = || metric(r#"config_operations_total{operation="resolve"}"#);
+    let reveals = || metric(r#"secret_access_total{operation="reveal"}"#);
+    cli.add_token("all", "--role app");
+    let configs = ["kiosk", "all"].map(|token| {
+        let client =
+            Client::builder().endpoint(&cli.endpoints).token(cli.read(token)).build().unwrap();
+        let live =
+            |name| client.namespace(name).environment(Environment::Edge).live::<Value>().reveal();
+        let config = runtime.block_on(live("shop").into_future()).unwrap();
+        (config, runtime.block_on(live("t/*,shop").tenants()).unwrap())
+    });
+    // Each of the four clients has received `shared` and the `key` of edge.
+    assert_eq!(reveals(), 8.0);
+    let resolves_before = resolves();
+
+    cli.ok("set shop key sk-rotated --string --secret");
+    for (deleted, expected) in [("edge", "sk-production"), ("production", "sk-rotated")] {
+        cli.ok(&format!("delete shop key --env {deleted}"));
+        for (config, tenants) in &configs {
+            wait_until("the deletion arrives", || {
+                config.get()["key"] == expected && tenants.get("a").unwrap()["key"] == expected
+            });
+        }
+    }
+    assert_eq!((resolves(), reveals()), (resolves_before, 16.0));
+}
+
+#[test]
 fn provisioner_without_base_creates_a_token_without_base() {
     let cli = start();
     cli.ok("role put provisioner --grant auth --grant read@shop:production");

@@ -163,7 +163,10 @@ fn variant_is_the_same_at_every_step() {
     wait_until("the last step is applied", || watching.snapshot().revision >= last.revision);
     let loaded = load(app.live());
     cluster.nodes[0].kill();
-    let cached = load(app.live().cache_file(&cache).start_timeout(Duration::from_millis(100)));
+    let cached = wait_for("the last step is saved", || {
+        let cached = load(app.live().cache_file(&cache).start_timeout(Duration::from_millis(100)));
+        (cached.snapshot().revision >= last.revision).then_some(cached)
+    });
     assert_eq!(cached.snapshot().source, Source::File);
     for config in [watching, loaded, cached] {
         assert_eq!(config.snapshot_for("u").variant("a").unwrap(), "rollout@3");

@@ -129,6 +129,81 @@ fn candidate_that_every_client_rejects_is_not_promoted() {
 }
 
 #[test]
+fn canary_with_renamed_variable_fails_no_request_and_pauses() {
+    const KEY: &str = "prompt/support";
+    let (runtime, cluster) = (Runtime::new().unwrap(), Cluster::started(1));
+    let template = |content: &str| json!({"messages": [{"role": "user", "content": content}]});
+    write_file(&cluster, "candidate.json", template("{{query}}"));
+    let client = Client::builder().endpoint(cluster.grpc_addresses()).build().unwrap();
+    for name in ["app", "shop"] {
+        runtime
+            .block_on(client.namespace(name).set(KEY, &template("{{question}}")).into_future())
+            .unwrap();
+    }
+    let live = |name| client.namespace(name).environment(Environment::Production).live::<Value>();
+    let config = runtime.block_on(live("app").into_future()).unwrap();
+    let tenants = runtime.block_on(live("t/*,shop").tenants()).unwrap();
+    let serve_requests = || {
+        for user in (0..20).map(|user| user.to_string()) {
+            for prompt in
+                [config.prompt(KEY, Some(&user)), tenants.prompt("acme", KEY, Some(&user))]
+            {
+                let prompt = prompt.unwrap();
+                let (request, used) = prompt.render([("question", json!("Hi"))]).unwrap();
+                assert_eq!(request, template("Hi"));
+                assert_contains(used.variant.as_ref().unwrap(), "base@1");
+            }
+        }
+    };
+
+    for name in ["app", "shop"] {
+        let schedule = "--env production --every 3s --steps 50,100";
+        run(&cluster, &format!("rollout start {name} {KEY} candidate.json {schedule}"));
+        wait_until("the rollout is paused", || {
+            serve_requests();
+            let list =
+                run(&cluster, &format!("rollout list {name} --env production --output json"));
+            list.contains(" rejects ")
+        });
+    }
+    wait_for_control_rollout(&cluster);
+
+    serve_requests();
+    for name in ["app", "shop"] {
+        let values = &read(&cluster, &format!("resolve/{name}?env=production"))["values"];
+        assert_eq!(values["rollout/prompt/support"]["share"], 50, "{name} took a step");
+    }
+}
+
+#[test]
+fn invalid_value_does_not_block_abort() {
+    let (runtime, mut cluster) = (Runtime::new().unwrap(), cluster_with_rollout("--steps 100"));
+    let client = Client::builder().endpoint(cluster.grpc_addresses()).build().unwrap();
+    let directory = cluster.dir.path().to_owned();
+    let live = |name, file| {
+        let namespace = client.namespace(name).environment(Environment::Production);
+        namespace.live::<Settings>().cache_file(directory.join(file))
+    };
+    for is_online in [true, false] {
+        let config = runtime.block_on(live("app", "single").into_future()).unwrap();
+        let tenants = runtime.block_on(live("t/*,app", "tenants").tenants()).unwrap();
+        let limits =
+            || [config.get_for("ada").limit, tenants.get_for("acme", "ada").unwrap().limit];
+        if is_online {
+            run(&cluster, "set app limit true --env production");
+            wait_until("both clients reject the value", || {
+                config.status().problem.is_some() && !tenants.problems().is_empty()
+            });
+            assert_eq!(limits(), [CANDIDATE; 2]);
+            run(&cluster, "rollout abort app limit --env production");
+            wait_until("both clients apply the abort", || limits() == [STABLE; 2]);
+            cluster.nodes[0].kill();
+        }
+        assert_eq!(limits(), [STABLE; 2]);
+    }
+}
+
+#[test]
 fn import_does_not_restart_aborted_rollout() {
     let cluster = cluster_with_rollout(SLOW);
     assert!(users_with_candidate(&cluster) > 0);

@@ -21,7 +21,7 @@ pub(crate) struct Snapshot {
 }
 
 pub(crate) async fn run(session: &Session, export: &Export) -> anyhow::Result<()> {
-    let response = read(session, export).await?;
+    let response = read(session, &session.client, export).await?;
     let document = document(session, export, &response)?;
     output::write(&document.text)?;
     say!("{}", document.summary);
@@ -48,6 +48,7 @@ impl Document {
 /// Reads the values to export, including inherited values if `--resolve` is set.
 pub(crate) async fn read(
     session: &Session,
+    client: &Client,
     export: &Export,
 ) -> anyhow::Result<v1::ResolveResponse> {
     let (namespace, environment) =
@@ -55,11 +56,10 @@ pub(crate) async fn read(
     let read = Some(Consistency::Linearizable.options());
     if export.resolve {
         let request = v1::ResolveRequest { namespace, environment, read, reveal: false };
-        return layers::resolve(&session.client, request, None).await;
+        return layers::resolve(client, request, None).await;
     }
     let request = v1::ExportRequest { namespace, environment, read };
-    let llm_config_client::Export { revision, entries, .. } =
-        session.client.export(request).await?;
+    let llm_config_client::Export { revision, entries, .. } = client.export(request).await?;
     let values = entries.into_iter().map(|entry| v1::ResolvedValue {
         key: entry.key,
         value: entry.value,

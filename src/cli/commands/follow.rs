@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use llm_config_client::{Environment, Reporter, Values, Watch, v1};
+use llm_config_client::{Client, Environment, Reporter, Values, Watch, v1};
 use tokio::process::Command;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{sleep, timeout};
@@ -57,6 +57,10 @@ struct Entries {
     environments: Vec<Environment>,
     /// The watch for subsequent changes. It resumes after outages.
     watch: Watch,
+    client: Client,
+    /// The revision being applied. It is kept here because [`Entries::change`] can be canceled while
+    /// it fetches a value.
+    pending: Option<v1::WatchResponse>,
 }
 
 impl Entries {
@@ -64,16 +68,19 @@ impl Entries {
     async fn change(&mut self, error_context: &str, reporter: &Reporter) -> anyhow::Result<bool> {
         let (mut changes, mut outage_logged) = (0, false);
         while changes < BATCH_MAX {
+            if let Some(response) = &self.pending {
+                let next = self.values.after(&self.client, response, &self.environments, false);
+                let Some(values) = next.await else { return Ok(false) };
+                changes += usize::from(!response.events.is_empty());
+                (self.values, self.pending) = (values, None);
+                continue;
+            }
             let pause = if changes > 0 { Duration::ZERO } else { OUTAGE_LOG_DELAY };
             match timeout(pause, self.watch.next()).await {
                 Ok(response) => {
                     let response = response.context("the watch was closed")??;
                     reporter.hear(&response);
-                    outage_logged = false;
-                    changes += usize::from(!response.events.is_empty());
-                    if !self.values.apply(&response, &self.environments) {
-                        return Ok(false);
-                    }
+                    (self.pending, outage_logged) = (Some(response), false);
                 }
                 Err(_) if changes > 0 => break,
                 Err(_) if outage_logged => {}
@@ -209,7 +216,8 @@ impl FileSync<'_> {
         // Read the cluster ID first, so that the entries are never attributed to an earlier
         // cluster.
         let cluster = self.session.client.status().await?.cluster_id;
-        let values = Values::from(export::read(self.session, self.export).await?);
+        let client = self.session.client.with_overridden();
+        let values = Values::from(export::read(self.session, &client, self.export).await?);
         let environment: Environment = self.session.global.environment().parse()?;
         let without_fallback = !self.export.resolve;
         let watch = self.session.client.watch(v1::WatchRequest {
@@ -220,7 +228,7 @@ impl FileSync<'_> {
         });
         let environments =
             if without_fallback { vec![environment] } else { environment.fallback().into() };
-        Ok(Entries { values, cluster, environments, watch })
+        Ok(Entries { values, cluster, environments, watch, client, pending: None })
     }
 
     /// Writes the file if its content differs.

@@ -1,27 +1,18 @@
-//! Applies watch events to a resolved namespace, so that only changed entries need to be
-//! transferred.
+//! The entries of a single live config or file sync, which are loaded with `resolve`.
+//!
+//! A node lists overridden entries without their values, and watch events mask secrets. Such an entry
+//! is stored with an empty value, and is only fetched if it has to be served.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use llm_config_values::rollout::PREFIX;
 
-use super::state::Resolution;
+use super::entries::{Entries, FETCHES_MAX, Priority, address, changed, fetch, put, with_key};
+use crate::client::Client;
 use crate::environment::Environment;
 use crate::retry::LONG_BACKOFF_MAX;
-use crate::v1::watch_event::Kind;
-use crate::v1::{ResolveResponse, ResolvedValue, WatchEvent, WatchResponse};
-
-/// Returns the events that fall within the environment's fallback chain.
-pub(super) fn relevant(
-    response: &WatchResponse,
-    environment: Environment,
-) -> impl Iterator<Item = &WatchEvent> {
-    response.events.iter().filter(move |event| {
-        let entry = event.entry.as_ref();
-        entry.is_some_and(|entry| environment.distance(&entry.environment).is_some())
-    })
-}
+use crate::v1::{Entry, ResolveResponse, ResolvedValue, WatchResponse};
 
 /// A resolved namespace. Clones share their values, so applying a change only allocates memory for
 /// the changed entries.
@@ -29,119 +20,94 @@ pub(super) fn relevant(
 pub struct Values {
     pub(super) namespace: String,
     pub(super) environment: String,
-    /// Sorted by key.
+    /// The served entries, sorted by key.
     pub(super) values: Vec<Arc<ResolvedValue>>,
+    pub(super) entries: Entries,
+    /// Whether `entries` includes every overridden entry. Older nodes don't list them.
+    pub(super) is_complete: bool,
     /// The revision these values were read at.
     pub revision: u64,
 }
 
 impl From<ResolveResponse> for Values {
     fn from(response: ResolveResponse) -> Self {
-        let ResolveResponse { namespace, environment, values, revision, .. } = response;
-        Self {
-            namespace,
-            environment,
-            values: values.into_iter().map(Arc::new).collect(),
-            revision,
-        }
+        let ResolveResponse { namespace, environment, values, revision, overridden } = response;
+        let is_complete = overridden.is_some();
+        let values: Vec<_> = values.into_iter().map(Arc::new).collect();
+        let overridden =
+            overridden.unwrap_or_default().items.into_iter().map(|item| ResolvedValue {
+                namespace: if namespace.contains(',') { item.namespace } else { String::new() },
+                source: item.environment,
+                key: item.key,
+                version: item.version,
+                secret: item.secret,
+                ..Default::default()
+            });
+        let mut entries: Vec<_> = overridden.map(Arc::new).chain(values.clone()).collect();
+        entries.sort_by(|a, b| address(a).cmp(&address(b)));
+        Self { namespace, environment, values, entries: Arc::new(entries), is_complete, revision }
     }
 }
 
 impl From<&Values> for ResolveResponse {
     fn from(response: &Values) -> Self {
-        let Values { namespace, environment, values, revision } = response.clone();
+        let Values { namespace, environment, values, revision, .. } = response.clone();
         let values = values.into_iter().map(Arc::unwrap_or_clone).collect();
         Self { namespace, environment, values, revision, overridden: None }
     }
 }
 
-impl Resolution {
-    /// Returns the namespace with the next revision applied, or `None` if a full reload is
-    /// required.
-    pub(super) fn after(&self, response: &WatchResponse, environment: Environment) -> Option<Self> {
-        // Watch events never include unmasked secrets.
-        let is_masked = |event: &WatchEvent| event.entry.as_ref().is_some_and(|entry| entry.secret);
-        if self.revealed && relevant(response, environment).any(is_masked) {
-            return None;
-        }
-        let mut updated = Self { etag: None, ..self.clone() };
-        updated.resolved.apply(response, environment.fallback()).then_some(updated)
-    }
-}
-
 impl Values {
-    /// Applies the next revision's events. `fallback` lists the environments that the values were
-    /// resolved from, highest priority first.
-    ///
-    /// Returns `false` if a full reload is required, for example because a deletion exposes an
-    /// inherited value that the events don't include.
-    pub fn apply(&mut self, response: &WatchResponse, fallback: &[Environment]) -> bool {
-        let layers: Vec<&str> = self.namespace.split(',').collect();
-        // With a single layer, values have an empty namespace, which maps to index 0.
-        let layer = |name: &str| layers.iter().position(|layer| *layer == name).unwrap_or(0);
-        let distance = |namespace: &str, environment: &str| {
-            let steps = fallback.iter().position(|source| source.as_str() == environment)?;
-            Some((layer(namespace), steps))
-        };
-        let find = |values: &[Arc<ResolvedValue>], key: &str| {
-            values.binary_search_by(|value| value.key.as_str().cmp(key))
-        };
-        let values = &mut self.values;
-        for event in &response.events {
-            let Some(entry) = &event.entry else { continue };
-            let Some(steps) = distance(&entry.namespace, &entry.environment) else { continue };
-            let position = find(values, &entry.key);
-            let current_distance = position
-                .ok()
-                .and_then(|index| distance(&values[index].namespace, &values[index].source));
-            if current_distance.is_some_and(|current_distance| current_distance < steps) {
-                continue;
-            }
-            if event.kind() != Kind::Set {
-                match position {
-                    Ok(index)
-                        if current_distance == Some((layers.len() - 1, fallback.len() - 1)) =>
-                    {
-                        values.remove(index)
-                    }
-                    _ => return false,
-                };
-                continue;
-            }
-            // A rollout doesn't apply to a key that a higher-priority layer overrides.
-            if let Ok(index) = find(values, &format!("{PREFIX}{}", entry.key))
-                && layer(&values[index].namespace) > steps.0
-            {
-                values.remove(index);
-            }
-            if let Some(target_key) = entry.key.strip_prefix(PREFIX).filter(|_| steps.0 > 0) {
-                // The target is itself a rollout key, which may exist in a higher-priority layer
-                // but be hidden.
-                if target_key.starts_with(PREFIX) {
-                    return false;
-                }
-                if find(values, target_key)
-                    .is_ok_and(|index| layer(&values[index].namespace) < steps.0)
-                {
-                    continue;
-                }
-            }
-            let value = Arc::new(ResolvedValue {
-                key: entry.key.clone(),
-                value: entry.value.clone(),
-                source: entry.environment.clone(),
-                secret: entry.secret,
-                version: entry.version,
-                namespace: if layers.len() > 1 { entry.namespace.clone() } else { String::new() },
-                rollout_id: entry.rollout_id,
-            });
-            match find(values, &entry.key) {
-                Ok(index) => values[index] = value,
-                Err(index) => values.insert(index, value),
-            }
+    /// Returns the values at the next revision, or `None` if a full reload is required.
+    /// `environments` lists the environments that the values were resolved from, highest priority
+    /// first.
+    pub async fn after(
+        &self,
+        client: &Client,
+        response: &WatchResponse,
+        environments: &[Environment],
+        reveal: bool,
+    ) -> Option<Self> {
+        let mut next = self.with_events(response, environments, reveal)?;
+        for value in next.values.iter_mut().filter(|value| value.value.is_empty()) {
+            // A reload has its own retries.
+            let entry = fetch(&client.once(), &self.namespace, value, next.revision, reveal).await;
+            *value = put(&mut next.entries, &entry.ok()?)?;
         }
-        self.revision = response.revision;
-        true
+        Some(next)
+    }
+
+    /// Like [`Values::after`], but leaves the unknown values empty.
+    fn with_events(
+        &self,
+        response: &WatchResponse,
+        environments: &[Environment],
+        reveal: bool,
+    ) -> Option<Self> {
+        let priority = Priority { layers: &self.namespace, environments };
+        let mut entries = Arc::clone(&self.entries);
+        for mut entry in changed(response, environments) {
+            if !self.namespace.contains(',') {
+                entry.namespace.clear();
+            }
+            if reveal && entry.secret {
+                entry.value.clear();
+            }
+            if !self.is_complete && depends_on_overridden(&priority, &entries, &entry) {
+                return None;
+            }
+            put(&mut entries, &entry);
+        }
+        let values = priority.resolve(entries.iter());
+        let unknown = values.iter().filter(|value| value.value.is_empty()).count();
+        (unknown == 0 || self.is_complete && unknown <= FETCHES_MAX).then(|| Self {
+            namespace: self.namespace.clone(),
+            environment: self.environment.clone(),
+            values,
+            entries,
+            is_complete: self.is_complete,
+            revision: response.revision,
+        })
     }
 
     /// Returns a random delay to wait before a full reload, up to one second per 2 MB of values.
@@ -154,6 +120,23 @@ impl Values {
     }
 }
 
+/// Returns whether the effect of `change` depends on entries that an older node didn't list.
+fn depends_on_overridden(priority: &Priority<'_>, known: &Entries, change: &Entry) -> bool {
+    let Entry { namespace, environment, key, .. } = change;
+    if !change.deleted {
+        // The target is itself a rollout, which may be hidden in a higher-priority layer.
+        let is_nested = key.strip_prefix(PREFIX).is_some_and(|target| target.starts_with(PREFIX));
+        return is_nested && priority.layer(namespace) > Some(0);
+    }
+    let is_lowest = priority.layers.rsplit_once(',').is_none_or(|(_, last)| last == namespace)
+        && priority.environments.last().is_some_and(|last| last.as_str() == environment);
+    let rank = priority.rank(namespace, environment);
+    !is_lowest
+        && with_key(known, key)
+            .iter()
+            .all(|other| priority.rank(&other.namespace, &other.source) >= rank)
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -161,7 +144,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::v1::Entry;
+    use crate::live::state::Resolution;
+    use crate::v1::watch_event::Kind;
+    use crate::v1::{OverriddenEntries, OverriddenEntry, WatchEvent};
 
     const ENVIRONMENTS: [Environment; 4] =
         [Environment::Base, Environment::Staging, Environment::Production, Environment::Edge];
@@ -202,6 +187,31 @@ mod tests {
         let (namespace, values) = (LAYERS[..count].join(","), values.collect());
         let resolved = ResolveResponse { namespace, values, revision, ..Default::default() }.into();
         Resolution { resolved, cluster: String::new(), revealed: false, etag: None }
+    }
+
+    /// Adds the list that newer nodes return.
+    fn with_overridden(values: &Values, store: &Store, environment: Environment) -> Values {
+        let overridden = store.values().filter(|entry| {
+            environment.distance(&entry.environment).is_some()
+                && with_key(&values.values, &entry.key).iter().all(|value| !is_at(value, entry))
+        });
+        let items = overridden.cloned().map(
+            |Entry { namespace, environment, key, version, secret, .. }| OverriddenEntry {
+                namespace,
+                environment,
+                key,
+                version,
+                secret,
+            },
+        );
+        let overridden = Some(OverriddenEntries { items: items.collect() });
+        ResolveResponse { overridden, ..values.into() }.into()
+    }
+
+    fn is_at(value: &ResolvedValue, entry: &Entry) -> bool {
+        (&value.key, &value.source, value.version)
+            == (&entry.key, &entry.environment, entry.version)
+            && (value.namespace.is_empty() || value.namespace == entry.namespace)
     }
 
     fn change(store: &mut Store, at: At, value: Option<u8>, revision: u64) -> WatchEvent {
@@ -254,8 +264,9 @@ mod tests {
             environment in prop::sample::select(&ENVIRONMENTS[..]),
         ) {
             let (mut store, mut revision) = (Store::new(), 0);
-            let mut state = resolve(&store, count, environment, revision);
+            let mut state = resolve(&store, count, environment, revision).resolved;
             for batch in batches {
+                let complete = with_overridden(&state, &store, environment);
                 let mut responses = Vec::new();
                 let mut may_uncover = false;
                 for changes in batch {
@@ -274,10 +285,17 @@ mod tests {
                     }
                     responses.push(WatchResponse { revision, events, report: false });
                 }
-                let expected = resolve(&store, count, environment, revision);
-                match responses.iter().try_fold(state, |state, next| state.after(next, environment)) {
-                    Some(updated) => prop_assert_eq!(&updated.resolved, &expected.resolved),
+                let expected = resolve(&store, count, environment, revision).resolved;
+                let apply = |state: Values, next| state.with_events(next, environment.fallback(), false);
+                match responses.iter().try_fold(state, apply) {
+                    Some(updated) => prop_assert_eq!(&updated.values, &expected.values),
                     None => prop_assert!(may_uncover, "unexpected full reload"),
+                }
+                let updated = responses.iter().try_fold(complete, apply).unwrap();
+                prop_assert_eq!(updated.values.len(), expected.values.len());
+                for (value, expected) in updated.values.iter().zip(&expected.values) {
+                    prop_assert_eq!((address(value), value.version), (address(expected), expected.version));
+                    prop_assert!(value.value.is_empty() || value == expected);
                 }
                 state = expected;
             }
@@ -293,21 +311,19 @@ mod tests {
         let before = resolve(&store, 1, Environment::Base, 1);
         let events = vec![change(&mut store, (0, "a", 0), Some(2), 2)];
         let response = WatchResponse { revision: 2, events, report: false };
-        let after = before.after(&response, Environment::Base).unwrap();
-        let is_shared =
-            |at: usize| Arc::ptr_eq(&before.resolved.values[at], &after.resolved.values[at]);
+        let after = before.resolved.with_events(&response, &[Environment::Base], false).unwrap();
+        let is_shared = |at: usize| Arc::ptr_eq(&before.resolved.values[at], &after.values[at]);
         assert_eq!([0, 1].map(is_shared), [false, true]);
     }
 
     #[test]
-    fn revealed_secret_requires_reload() {
-        let revealed =
-            Resolution { revealed: true, ..resolve(&Store::new(), 1, Environment::Base, 0) };
+    fn revealed_secret_requires_reload_from_older_node() {
+        let values = resolve(&Store::new(), 1, Environment::Base, 0).resolved;
         let mut store = Store::new();
         for (value, is_incremental) in [(5, false), (6, true)] {
             let events = vec![change(&mut store, (0, "a", 0), Some(value), 1)];
-            let updated = revealed
-                .after(&WatchResponse { revision: 1, events, report: false }, Environment::Base);
+            let response = WatchResponse { revision: 1, events, report: false };
+            let updated = values.with_events(&response, &[Environment::Base], true);
             assert_eq!(updated.is_some(), is_incremental);
         }
     }

@@ -7,9 +7,21 @@ use serde::Serialize;
 
 use super::state::Resolution;
 use super::{Live, in_memory};
+use crate::Prompt;
 use crate::error::Error;
+use crate::v1::ResolvedValue;
 
 pub(super) struct Fallback(pub(super) Arc<Resolution>);
+
+impl Fallback {
+    pub(super) fn prompts(&self) -> Vec<Arc<ResolvedValue>> {
+        let values = self.0.resolved.values.iter();
+        values
+            .filter(|value| serde_json::from_slice::<Prompt>(&value.value).is_ok())
+            .cloned()
+            .collect()
+    }
+}
 
 /// Omits the values, which may contain secrets.
 impl fmt::Debug for Fallback {
@@ -21,6 +33,9 @@ impl fmt::Debug for Fallback {
 impl<T> Live<T> {
     /// Sets a map of keys to values to start with if neither the cluster nor a cache file is
     /// available. The config switches to the cluster's values as soon as it can.
+    ///
+    /// [`Config::prompt`](crate::Config::prompt) also uses a fallback prompt while its entry doesn't
+    /// exist.
     ///
     /// Every start validates these values. They are never written to the cache file. With
     /// [`Live::tenants`], all tenants share them.

@@ -4,17 +4,22 @@
 //! Watch events are applied incrementally. The full namespace is only fetched at startup, after a
 //! gap in the watch, or when the events alone can't determine the new values.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use futures_core::Stream as _;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::changes::relevant;
+use super::entries::changed;
 use super::reader::Reader;
 use super::refresh::Moment;
+use super::saver::Saver;
 use super::state::{Resolution, State, report};
-use super::{Problem, Source};
+use super::{Context, Problem};
 use crate::error::{Error, Rejection};
 use crate::namespace::Freshness;
 use crate::report::Reporter;
@@ -26,6 +31,9 @@ use crate::watch::Watch;
 /// failures in a minute.
 const TOKEN_BACKOFF: Duration = Duration::from_secs(60);
 
+/// How long to wait before retrying a failed write of the cache file.
+const SAVE_BACKOFF: Duration = Duration::from_secs(30);
+
 /// Maximum number of revisions to coalesce into a single update.
 const BATCH_MAX: usize = 100;
 
@@ -33,6 +41,8 @@ pub(super) struct Updater<T> {
     pub(super) reader: Reader,
     pub(super) state: watch::Sender<State<T>>,
     pub(super) reporter: Option<Reporter>,
+    pub(super) saver: Arc<Saver>,
+    pub(super) context: Arc<Context>,
 }
 
 /// The task's next step.
@@ -49,6 +59,8 @@ pub(super) enum Next {
 /// The values that an [`Updater`] keeps up to date: one namespace, or many tenants.
 pub(super) trait Subscriber: Send + Sync + 'static {
     type Value: DeserializeOwned + Send + Sync + 'static;
+    /// The minimum time between two writes of the cache file.
+    const SAVE_INTERVAL: Duration;
 
     fn updater(&self) -> &Updater<Self::Value>;
 
@@ -65,71 +77,47 @@ pub(super) trait Subscriber: Send + Sync + 'static {
         values: Option<Arc<Resolution>>,
     ) -> impl Future<Output = Next> + Send;
 
-    /// Called at startup and after each step.
-    fn update_report(&self);
-
-    /// Runs alongside the watch and never returns.
-    fn background(&self) -> impl Future<Output = ()> + Send {
-        std::future::pending()
-    }
-}
-
-impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Updater<T> {
-    type Value = T;
-
-    fn updater(&self) -> &Self {
-        self
-    }
-
-    async fn reload(&self, freshness: Freshness, once: bool) -> Result<Next, Error> {
-        let current = Arc::clone(&self.state.borrow().resolution);
-        if !self.reader.clock.refresh.has_waiters() {
-            tokio::time::sleep(current.resolved.spread()).await;
-        }
-        let latest = self.reader.resolve(freshness, once, Some(&current)).await?;
-        let revision = latest.resolved.revision;
-        if let Some(at_least) = freshness.min_revision.filter(|at_least| revision < *at_least) {
-            return Err(Error::NotSent {
-                reason: format!("node returned revision {revision}, expected at least {at_least}"),
-            });
-        }
-        Ok(self.update(latest, Vec::new()).await)
-    }
-
-    async fn apply(&self, changes: &[WatchResponse], values: Option<Arc<Resolution>>) -> Next {
-        let environment = self.reader.namespace.environment;
-        let mut states: Vec<Resolution> = Vec::new();
-        for change in changes {
-            let before = states.last().or(values.as_deref());
-            let Some(after) = before.and_then(|state| state.after(change, environment)) else {
-                break;
-            };
-            states.push(after);
-        }
-        let is_complete = states.len() == changes.len();
-        if let Some(newest) = states.pop_if(|_| is_complete) {
-            return self.update(newest, states).await;
-        }
-        self.publish_last_valid(states).await;
-        let revision = changes.last().map_or(0, |change| change.revision);
-        Next::Resolve { at_least: revision, newest: false }
-    }
-
-    fn update_report(&self) {
-        if let Some(reporter) = &self.reporter {
-            self.state.borrow().update_report(reporter);
-        }
-    }
+    /// Validates what updates have left unchecked, and updates the report. Runs alongside the watch.
+    fn check(&self) -> impl Future<Output = ()> + Send;
 }
 
 impl<T: DeserializeOwned> Updater<T> {
-    pub(super) async fn run(&self, subscriber: &impl Subscriber, next: Next) {
+    pub(super) async fn run<S: Subscriber>(&self, subscriber: &S, next: Next) {
         let report = async {
             if let Some(reporter) = &self.reporter {
                 reporter.run().await;
             }
         };
-        tokio::join!(self.follow(subscriber, next), report, subscriber.background());
+        // These loops yield first, so that the application's tasks run right after an update.
+        let check = async {
+            let failures = &self.context.failures;
+            loop {
+                failures.check_is_due().await;
+                tokio::task::yield_now().await;
+                self.state.send_if_modified(|_| failures.has_news.swap(false, Ordering::AcqRel));
+                subscriber.check().await;
+            }
+        };
+        let save = async {
+            loop {
+                tokio::time::timeout(SAVE_BACKOFF, self.saver.scheduled.notified()).await.ok();
+                tokio::task::yield_now().await;
+                if self.save().await {
+                    tokio::time::sleep(S::SAVE_INTERVAL).await;
+                }
+            }
+        };
+        tokio::join!(self.follow(subscriber, next), report, check, save);
+    }
+
+    /// Performs the pending write of the cache file. Returns `false` if there is none.
+    pub(super) async fn save(&self) -> bool {
+        let Some(result) = self.saver.save().await else { return false };
+        self.state.send_if_modified(|state| {
+            state.cache_problem = result.err();
+            false
+        });
+        true
     }
 
     async fn follow(&self, subscriber: &impl Subscriber, mut next: Next) {
@@ -139,7 +127,7 @@ impl<T: DeserializeOwned> Updater<T> {
         let mut failures: u32 = 0;
         let mut failed_at = Instant::now();
         loop {
-            subscriber.update_report();
+            self.context.failures.request_check();
             // Reset the backoff based on time rather than on success, because some requests may
             // keep failing while others succeed.
             if failed_at.elapsed() > LONG_BACKOFF_MAX * 2 {
@@ -218,86 +206,6 @@ impl<T: DeserializeOwned> Updater<T> {
         Ok(next)
     }
 
-    /// Publishes new values, unless they fail to deserialize or come from a different, empty
-    /// cluster. `skipped` contains the earlier states from the same batch.
-    async fn update(&self, latest: Resolution, skipped: Vec<Resolution>) -> Next {
-        let revision = latest.resolved.revision;
-        let (current, source) = {
-            let state = self.state.borrow();
-            (Arc::clone(&state.resolution), state.source)
-        };
-        if current.is_lost_in(&latest) {
-            self.report_values(Problem { error: latest.lost(), revision: 0 }, &latest);
-            return Next::Watch { after: revision, values: None };
-        }
-        let latest = Arc::new(latest);
-        let next = Next::Watch { after: revision, values: Some(Arc::clone(&latest)) };
-        if source == Source::Node && current.is_identical(&latest) {
-            let cache_problem = if current.cluster == latest.cluster {
-                self.state.borrow().cache_problem.clone()
-            } else {
-                self.save(&latest).await
-            };
-            // Only notify waiters if a problem was cleared.
-            self.state.send_if_modified(|state| {
-                state.resolution = latest;
-                state.cache_problem = cache_problem;
-                state.problem.take().is_some() | state.link_problem.take().is_some()
-            });
-            return next;
-        }
-        match self.read(Arc::clone(&latest)) {
-            Ok(fresh) => self.publish(fresh).await,
-            Err(error) => {
-                self.publish_last_valid(skipped).await;
-                self.report_values(Problem { error, revision }, &latest);
-            }
-        }
-        next
-    }
-
-    /// Publishes the latest state that deserializes, so that an invalid value doesn't block earlier
-    /// changes such as a rollback.
-    async fn publish_last_valid(&self, states: Vec<Resolution>) {
-        let valid = states.into_iter().rev().find_map(|state| self.read(Arc::new(state)).ok());
-        if let Some(valid) = valid {
-            self.publish(valid).await;
-        }
-    }
-
-    fn read(&self, values: Arc<Resolution>) -> Result<State<T>, Error> {
-        let before = Arc::clone(&self.state.borrow().rollouts);
-        State::after(Some(&before), values, Source::Node)
-    }
-
-    async fn publish(&self, fresh: State<T>) {
-        let cache_problem = self.save(&fresh.resolution).await;
-        let mut other = State { cache_problem, ..fresh };
-        let is_new = {
-            let state = self.state.borrow();
-            state.source != Source::Node || !state.resolution.has_same_values(&other.resolution)
-        };
-        if is_new {
-            let revision = other.resolution.resolved.revision;
-            tracing::info!(revision, "live config updated");
-        }
-        // Don't notify waiters if only the versions changed.
-        self.state.send_if_modified(|state| {
-            // Swap so that the old state is dropped after the lock is released.
-            std::mem::swap(state, &mut other);
-            is_new || other.problem.is_some() || other.link_problem.is_some()
-        });
-    }
-
-    /// Writes the cache file and returns any error. A foreign file is never written, so its
-    /// original error is preserved.
-    async fn save(&self, values: &Arc<Resolution>) -> Option<Error> {
-        match &self.reader.file {
-            Some(_) => self.reader.save(values).await,
-            None => self.state.borrow().cache_problem.clone(),
-        }
-    }
-
     /// Waits for the next relevant revision, then drains any others already received so that a
     /// burst is published as one update.
     async fn next_changes(
@@ -310,17 +218,18 @@ impl<T: DeserializeOwned> Updater<T> {
             let item = if changes.is_empty() {
                 watch.next().await
             } else {
-                match tokio::time::timeout(Duration::ZERO, watch.next()).await {
-                    Ok(item) => item,
-                    Err(_) => break,
-                }
+                // Even a zero timeout would wait for the timer's next tick.
+                let poll =
+                    std::future::poll_fn(|cx| Poll::Ready(Pin::new(&mut *watch).poll_next(cx)));
+                let Poll::Ready(item) = poll.await else { break };
+                item
             };
             match item {
                 Some(Ok(response)) => {
                     self.on_response(&response);
                     let environment = self.reader.namespace.environment;
                     if response.revision > after
-                        && relevant(&response, environment).next().is_some()
+                        && changed(&response, environment.fallback()).next().is_some()
                     {
                         changes.push(response);
                     }
@@ -346,16 +255,6 @@ impl<T: DeserializeOwned> Updater<T> {
 
     fn report_link(&self, error: Error) {
         report(&self.state, |state| &mut state.link_problem, Problem { error, revision: 0 });
-    }
-
-    fn report_values(&self, problem: Problem, rejected: &Resolution) {
-        let last_valid = Arc::clone(&self.state.borrow().rollouts);
-        let candidate_error = last_valid.rejected_in(&rejected.resolved);
-        self.state.send_if_modified(|state| {
-            state.candidate_error = candidate_error;
-            false
-        });
-        report(&self.state, |state| &mut state.problem, problem);
     }
 }
 

@@ -43,7 +43,7 @@ impl<T: DeserializeOwned> Config<T> {
     /// Returns [`Error::Deserialize`] if the values can't be deserialized into `T`, or
     /// [`Error::InvalidArgument`] if they are not an object.
     pub fn of<V: Serialize + ?Sized>(values: &V) -> Result<Self, Error> {
-        let state = State::of(Arc::new(resolution(values, 1)?), Source::Node)?;
+        let state = State::of(Arc::new(resolution(values, 1)?), Source::Node, &Arc::default())?;
         let (sender, state) = watch::channel(state);
         let origin = Arc::new(Origin::InMemory(sender));
         Ok(Self { state, clock: Arc::new(Clock::new()), origin })
@@ -64,9 +64,12 @@ impl<T: DeserializeOwned> Config<T> {
             let rejected = state.problem.as_ref().map_or(0, |problem| problem.revision);
             state.resolution.resolved.revision.max(rejected) + 1
         };
-        match State::of(Arc::new(resolution(values, revision)?), Source::Node) {
+        let context = Arc::clone(&state.borrow().rollouts.context);
+        match State::of(Arc::new(resolution(values, revision)?), Source::Node, &context) {
             Ok(fresh) => {
+                let rollouts = Arc::clone(&fresh.rollouts);
                 state.send_replace(fresh);
+                context.failures.prune(|_| Some(Arc::clone(&rollouts)));
             }
             Err(error) => {
                 report(state, |state| &mut state.problem, Problem { error, revision });

@@ -1,8 +1,12 @@
 //! Live configs: a namespace deserialized into an application type and kept in sync with the
 //! cluster.
 
+mod aborts;
 mod cache_file;
+mod candidate;
 mod changes;
+mod entries;
+mod failures;
 mod fallback;
 mod follow;
 mod in_memory;
@@ -10,10 +14,14 @@ mod prompt;
 mod reader;
 mod refresh;
 mod rollouts;
+mod saver;
 mod start;
 mod state;
 mod task;
 mod tenants;
+#[cfg(test)]
+mod tests;
+mod update;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,6 +37,7 @@ use tokio::sync::watch;
 
 use self::cache_file::CacheKey;
 pub use self::changes::Values;
+use self::failures::Failures;
 use self::fallback::Fallback;
 pub use self::prompt::LivePrompt;
 use self::refresh::Refresh;
@@ -39,6 +48,7 @@ pub use self::tenants::Tenants;
 use crate::error::Error;
 use crate::namespace::Namespace;
 use crate::reads::CallFuture;
+use crate::v1::ResolvedValue;
 
 /// The source and the variant of a fallback value.
 const FALLBACK: &str = "fallback";
@@ -129,11 +139,19 @@ pub struct LiveStatus {
 #[non_exhaustive]
 pub struct Problem {
     /// The underlying error. [`Error::Deserialize`] means that a stored value is invalid and the
-    /// last valid values remain in effect. If its key refers to a rollout, all users get the stable
-    /// value.
+    /// last valid values remain in effect. If its key refers to a rollout, the candidate failed to
+    /// deserialize or render, and the stable value is served instead.
     pub error: Error,
     /// The revision of the invalid value, or 0 for other errors.
     pub revision: u64,
+}
+
+/// The state that all revisions and tenants of a live config share.
+#[derive(Default)]
+struct Context {
+    failures: Failures,
+    /// The prompts in [`Live::fallback`], sorted by key.
+    fallback_prompts: Vec<Arc<ResolvedValue>>,
 }
 
 /// Tracks when the cluster last confirmed the values, in milliseconds since `epoch`.
@@ -204,6 +222,9 @@ impl<T> Live<T> {
     /// Caches the last valid values in a file (mode 0600), so that the application can start while
     /// the cluster is unreachable. Use a separate file for each namespace and environment. With
     /// [`Live::reveal`], a [`Live::cache_key`] is also required.
+    ///
+    /// Updates are written in the background. Dropping the last clone of the config waits for a
+    /// pending write.
     pub fn cache_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.cache_file = Some(path.into());
         self
@@ -282,16 +303,16 @@ impl<T> Config<T> {
     /// Returns the config's status, including how stale the values may be and why.
     #[must_use]
     pub fn status(&self) -> LiveStatus {
-        let state = self.state();
+        let state = self.state().clone();
         let error = Error::Stopped { what: "the live config's runtime" };
         let stop = state.stopped.then_some(Problem { error, revision: 0 });
-        let problems = [&state.problem, &state.rollouts.problem, &state.link_problem, &stop];
+        let rollout = || Some(state.rollouts.rejected(None).into_iter().next()?.problem);
         LiveStatus {
             revision: state.resolution.resolved.revision,
             source: state.source,
             last_contact_age: self.clock.age(),
-            problem: problems.into_iter().flatten().next().cloned(),
-            cache_problem: state.cache_problem.clone(),
+            problem: state.problem.or_else(rollout).or(state.link_problem).or(stop),
+            cache_problem: state.cache_problem,
         }
     }
 

@@ -1,8 +1,24 @@
-//! A prompt from a live config, with the labels that identify it in traces.
+//! A prompt from a live config, with the labels that identify it in traces. If a rollout's candidate
+//! fails to render, the stable prompt takes its place.
 
+use std::collections::HashMap;
+use std::fmt;
 use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use llm_config_values::template::Prompt;
+use llm_config_values::template::{Problem, Prompt};
+use serde_json::Value;
+
+use super::Context;
+use super::candidate::{Candidate, Rejected, variant};
+use super::entries::with_key;
+use super::rollouts::Rollouts;
+use crate::error::{Error, Rejection};
+use crate::v1::ResolvedValue;
+use crate::value::decode;
+
+const NOT_A_PROMPT: &str = "the value is not a prompt";
 
 /// The version of a prompt that one user gets. Dereferences to [`Prompt`].
 #[derive(Debug, Clone)]
@@ -15,19 +31,80 @@ pub struct LivePrompt {
     /// OpenTelemetry span attributes that identify the prompt and its variant.
     pub attributes: Vec<(&'static str, String)>,
     prompt: Prompt,
+    /// The prompt to try if this one fails to render.
+    backup: Option<Arc<Self>>,
+    recorder: Arc<Recorder>,
+}
+
+/// The prompts that a user gets, in the order in which they are tried.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Order {
+    StableOnly,
+    CandidateFirst,
+    /// The rollout is rejected, but some callers may pass only the candidate's variables.
+    StableFirst,
+}
+
+/// Records the failures of one stable prompt or candidate.
+struct Recorder {
+    context: Arc<Context>,
+    /// For a candidate, this is the rollout's entry.
+    entry: Arc<ResolvedValue>,
+    layers: String,
+    revision: u64,
+    is_candidate: bool,
+    /// Stops a prompt that outlives its rollout from rejecting it repeatedly.
+    has_rejected: AtomicBool,
 }
 
 impl LivePrompt {
-    pub(super) fn new(prompt: Prompt, namespace: &str, key: &str, variant: Option<String>) -> Self {
-        let name = key.strip_prefix("prompt/").unwrap_or(key).to_owned();
-        let mut attributes = vec![
-            ("gen_ai.prompt.name", name.clone()),
-            ("feature_flag.key", key.to_owned()),
-            ("feature_flag.set.id", namespace.to_owned()),
-            ("feature_flag.provider.name", "llm-config".to_owned()),
-        ];
-        attributes.extend(variant.clone().map(|variant| ("feature_flag.result.variant", variant)));
-        Self { name, variant, attributes, prompt }
+    /// Renders the prompt as a chat completion request body, like [`Prompt::request`].
+    ///
+    /// If a rollout's candidate fails to render but the stable prompt succeeds, this returns the
+    /// stable prompt's request and rejects the rollout, which pauses it.
+    ///
+    /// # Errors
+    /// Fails if neither prompt renders. The failure is reported to the cluster, without the values.
+    pub fn request<N>(&self, values: impl IntoIterator<Item = (N, Value)>) -> Result<Value, Problem>
+    where
+        N: Into<String>,
+    {
+        Ok(self.render(values)?.0)
+    }
+
+    /// Like [`LivePrompt::request`], but also returns the prompt that was rendered. Label the request
+    /// with that prompt's `variant` and `attributes`.
+    ///
+    /// # Errors
+    /// See [`LivePrompt::request`].
+    pub fn render<N: Into<String>>(
+        &self,
+        values: impl IntoIterator<Item = (N, Value)>,
+    ) -> Result<(Value, &Self), Problem> {
+        let values = values.into_iter().map(|(name, value)| (name.into(), value)).collect();
+        let problem = match self.prompt.request_with(&values) {
+            Ok(request) => return Ok((request, self)),
+            Err(problem) => problem,
+        };
+        let is_candidate = self.recorder.is_candidate;
+        match self.backup.as_deref().map(|backup| (backup, backup.prompt.request_with(&values))) {
+            Some((backup, Ok(request))) => {
+                if is_candidate {
+                    self.recorder.record(describe(&problem));
+                }
+                return Ok((request, backup));
+            }
+            // The stable prompt fails too, so the rollout isn't the cause.
+            Some((stable, Err(problem))) if is_candidate => {
+                stable.recorder.record(describe(&problem))
+            }
+            _ => self.recorder.record(describe(&problem)),
+        }
+        Err(problem)
+    }
+
+    fn with_backup(self, backup: Option<Self>) -> Self {
+        Self { backup: backup.map(Arc::new), ..self }
     }
 }
 
@@ -36,5 +113,114 @@ impl Deref for LivePrompt {
 
     fn deref(&self) -> &Prompt {
         &self.prompt
+    }
+}
+
+/// Describes a problem for a report, without the quoted excerpt of an invalid template.
+fn describe(problem: &Problem) -> String {
+    problem.to_string().split(" \"").next().unwrap_or_default().to_owned()
+}
+
+impl Recorder {
+    fn record(&self, reason: String) {
+        let Self { context, entry, layers, revision, .. } = self;
+        if !self.is_candidate {
+            let reason = if entry.secret { "failed to render a secret".to_owned() } else { reason };
+            context.failures.fail(entry, layers, reason);
+        } else if !self.has_rejected.swap(true, Ordering::AcqRel) {
+            let (key, text) = (entry.key.clone(), format!("{}: {reason}", entry.key));
+            let error =
+                Error::Deserialize { namespace: layers.clone(), key, path: ".".into(), reason };
+            let problem = super::Problem { error, revision: *revision };
+            let (entry, layers) = (Arc::clone(entry), layers.clone());
+            context.failures.reject(vec![Rejected { entry, layers, problem, text }]);
+        }
+    }
+}
+
+impl fmt::Debug for Recorder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Recorder").finish_non_exhaustive()
+    }
+}
+
+impl<T> Rollouts<T> {
+    pub(super) fn prompt(&self, key: &str, user: Option<&str>) -> Result<Arc<LivePrompt>, Error> {
+        let stable = self.stable_prompt(key).ok_or_else(|| Rejection {
+            code: "NOT_FOUND".to_owned(),
+            message: format!(
+                "{key} not found in {}; pass the full key, such as prompt/support",
+                self.resolution.resolved.namespace
+            ),
+            details: HashMap::new(),
+            violations: Vec::new(),
+        })?;
+        let candidate = user.and_then(|user| self.candidate_for(user, key));
+        let order = match candidate {
+            None => Order::StableOnly,
+            Some(new) if self.context.failures.has_failed_to_render(&new.entry) => {
+                Order::StableFirst
+            }
+            Some(_) => Order::CandidateFirst,
+        };
+        let cache_key = (key.to_owned(), order);
+        if let Some(prompt) = self.cache().prompts.get(&cache_key) {
+            return Ok(Arc::clone(prompt));
+        }
+        let new = candidate.and_then(|_| self.parse_prompt(stable, candidate).ok());
+        let prompt = Arc::new(match (self.parse_prompt(stable, None), new) {
+            (Ok(old), Some(new)) if order == Order::StableFirst => old.with_backup(Some(new)),
+            (old, Some(new)) => new.with_backup(old.ok()),
+            (Ok(old), None) => {
+                if candidate.is_some() {
+                    self.recorder(stable, candidate).record(NOT_A_PROMPT.to_owned());
+                }
+                old
+            }
+            (Err(error), None) => {
+                self.recorder(stable, None).record(NOT_A_PROMPT.to_owned());
+                return Err(error);
+            }
+        });
+        self.cache().prompts.insert(cache_key, Arc::clone(&prompt));
+        Ok(prompt)
+    }
+
+    /// Returns the entry at `key`, or the application's fallback prompt if there is no such entry.
+    pub(super) fn stable_prompt(&self, key: &str) -> Option<&Arc<ResolvedValue>> {
+        let lists = [&self.values, &self.context.fallback_prompts];
+        lists.into_iter().find_map(|values| with_key(values, key).first())
+    }
+
+    fn parse_prompt(
+        &self,
+        stable: &Arc<ResolvedValue>,
+        candidate: Option<&Candidate<T>>,
+    ) -> Result<LivePrompt, Error> {
+        let (key, namespace) = (&stable.key, &self.resolution.resolved.namespace);
+        let json = candidate.map_or(&stable.value, |candidate| &candidate.value);
+        let prompt = decode(json, namespace, key, stable.secret)?;
+        let name = key.strip_prefix("prompt/").unwrap_or(key).to_owned();
+        let variant = variant(stable, candidate);
+        let mut attributes = vec![
+            ("gen_ai.prompt.name", name.clone()),
+            ("feature_flag.key", key.clone()),
+            ("feature_flag.set.id", namespace.clone()),
+            ("feature_flag.provider.name", "llm-config".to_owned()),
+        ];
+        attributes.extend(variant.clone().map(|variant| ("feature_flag.result.variant", variant)));
+        let recorder = Arc::new(self.recorder(stable, candidate));
+        Ok(LivePrompt { name, variant, attributes, prompt, backup: None, recorder })
+    }
+
+    fn recorder(&self, stable: &Arc<ResolvedValue>, candidate: Option<&Candidate<T>>) -> Recorder {
+        Recorder {
+            context: Arc::clone(&self.context),
+            entry: Arc::clone(candidate.map_or(stable, |candidate| &candidate.entry)),
+            layers: self.resolution.resolved.namespace.clone(),
+            revision: self.resolution.resolved.revision,
+            is_candidate: candidate.is_some(),
+            has_rejected: AtomicBool::new(false),
+        }
     }
 }

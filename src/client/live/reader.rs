@@ -1,11 +1,9 @@
-//! Fetches a live config's namespace and manages its cache file.
+//! Loads and watches a live config's namespace.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use tonic::metadata::MetadataMap;
 
-use super::cache_file::{Body, CacheFile, Saved, Unusable};
 use super::state::Resolution;
 use super::{Clock, Values};
 use crate::client::cluster;
@@ -18,7 +16,6 @@ use crate::watch::Watch;
 pub(super) struct Reader {
     pub(super) namespace: Namespace,
     pub(super) reveal: bool,
-    pub(super) file: Option<Arc<CacheFile>>,
     pub(super) clock: Arc<Clock>,
 }
 
@@ -51,7 +48,7 @@ impl Reader {
         let etag = response.metadata().get("etag").cloned();
         let mut resolved = Values::from(response.into_inner());
         if let Some(known) = known.filter(|known| etag.is_some() && known.etag == etag) {
-            resolved.values.clone_from(&known.resolved.values);
+            resolved = Values { revision: resolved.revision, ..known.resolved.clone() };
         }
         let masked = resolved.values.iter().filter(|value| value.secret && !self.reveal);
         let masked: Vec<&str> = masked.map(|value| value.key.as_str()).collect();
@@ -77,50 +74,4 @@ impl Reader {
             ..Default::default()
         })
     }
-
-    /// Loads the cache file. If it is a foreign file, caching is disabled so that it is never
-    /// overwritten.
-    pub(super) async fn load<B: Body>(&mut self) -> Result<Option<Saved<B>>, Error> {
-        let Some(file) = self.file.clone() else { return Ok(None) };
-        let path = file.path.clone();
-        let unusable = match run_blocking(move || file.load()).await? {
-            Ok(saved) => return Ok(Some(saved)),
-            Err(unusable) => unusable,
-        };
-        let reason = match unusable {
-            Unusable::Missing => return Ok(None),
-            Unusable::Corrupt(reason) => reason,
-            Unusable::Foreign(reason) => {
-                self.file = None;
-                reason
-            }
-        };
-        tracing::warn!(file = %path.display(), %reason, "ignoring cache file");
-        Err(Error::CacheFile { path, reason })
-    }
-
-    pub(super) fn confirmed_at(&self) -> SystemTime {
-        SystemTime::now().checked_sub(self.clock.age()).unwrap_or(UNIX_EPOCH)
-    }
-
-    pub(super) async fn save(&self, values: &Arc<impl Body>) -> Option<Error> {
-        let (file, values) = (self.file.clone()?, Arc::clone(values));
-        let path = file.path.clone();
-        let confirmed_at = self.confirmed_at();
-        let result = run_blocking(move || file.save(&*values, confirmed_at)).await;
-        let reason = match result {
-            Ok(Ok(())) => return None,
-            Ok(Err(reason)) => reason,
-            Err(error) => error.to_string(),
-        };
-        tracing::warn!(file = %path.display(), %reason, "failed to write cache file");
-        Some(Error::CacheFile { path, reason })
-    }
-}
-
-async fn run_blocking<R: Send + 'static>(
-    work: impl FnOnce() -> R + Send + 'static,
-) -> Result<R, Error> {
-    let error = |_| Error::Stopped { what: "the runtime" };
-    tokio::task::spawn_blocking(work).await.map_err(error)
 }

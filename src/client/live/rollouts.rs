@@ -1,23 +1,23 @@
-//! Rollout support for live configs. Separates rollouts from regular entries and builds the config
-//! that each target receives.
+//! Builds the config that each target receives. A candidate is deserialized when a request or a
+//! report first needs it, so that running rollouts don't delay an update.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt;
-use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use bytes::Bytes;
-use llm_config_values::rollout::{PREFIX, Rollout, in_share, is_rollout};
+use llm_config_values::rollout::in_share;
 use serde::de::DeserializeOwned;
-use serde_json::Number;
 
+use super::candidate::{Candidate, Rejected, is_same_rollout, position, split, variant};
+use super::entries::with_key;
+use super::prompt::Order;
 use super::state::{Resolution, all_match, has_same_origin};
-use super::{Config, FALLBACK, LivePrompt, Problem, Snapshot, Source, Values};
-use crate::environment::Environment;
-use crate::error::{Error, Rejection};
+use super::{Config, Context, LivePrompt, Snapshot, Source, Values};
+use crate::error::Error;
 use crate::v1::ResolvedValue;
-use crate::value::{decode, decode_namespace, layers, sources};
+use crate::value::{decode_namespace, layers, sources};
 
 /// Combinations of candidates are cached until they exceed both this number and this estimated size.
 const COMBINATIONS_MAX: usize = 256;
@@ -25,88 +25,68 @@ const COMBINATION_BYTES_MAX: usize = 64 << 20;
 /// The estimated memory overhead of a deserialized value.
 const VALUE_OVERHEAD_BYTES: usize = 64;
 
-/// A namespace's stable values and its valid rollout candidates.
+type Decode<T> = fn(&str, &[Arc<ResolvedValue>], bool) -> Result<T, Error>;
+
+/// A namespace's stable values and its rollout candidates.
 pub(super) struct Rollouts<T> {
-    namespace: String,
-    /// Whether the values contain unmasked secrets.
-    revealed: bool,
+    pub(super) resolution: Arc<Resolution>,
+    pub(super) context: Arc<Context>,
     /// The stable values, excluding rollout entries.
-    values: Vec<Arc<ResolvedValue>>,
+    pub(super) values: Vec<Arc<ResolvedValue>>,
     /// The environment and the layer of each key. Only snapshots need them.
     origins: OnceLock<[Arc<BTreeMap<String, String>>; 2]>,
     /// The estimated size of one deserialized config.
     pub(super) config_bytes: usize,
     /// Sorted by key.
-    candidates: Vec<Candidate>,
+    pub(super) candidates: Vec<Candidate<T>>,
+    /// Whether all candidates have been validated before, with the same values.
+    pub(super) is_known_valid: bool,
+    has_logged: AtomicBool,
     cache: Mutex<Cache<T>>,
-    /// Set if a candidate failed to deserialize.
-    pub(super) problem: Option<Problem>,
+    /// [`Config::status`] validates candidates, but has no bound on `T`.
+    decode: Decode<T>,
 }
 
-struct Cache<T> {
-    /// Deserialized configs, keyed by candidate indices. `None` marks a combination that failed to
-    /// deserialize.
+pub(super) struct Cache<T> {
+    /// Configs with several candidates, keyed by their indices. `None` marks an invalid combination.
     configs: HashMap<Vec<usize>, Option<Arc<T>>>,
-    /// The keys that have several candidates, oldest first. Single candidates are never evicted.
+    /// The keys of `configs`, oldest first.
     combinations: VecDeque<Vec<usize>>,
-    /// Parsed prompts, keyed by the value's index and by whether the user gets its candidate.
-    prompts: HashMap<(usize, bool), Arc<LivePrompt>>,
-}
-
-struct Candidate {
-    /// The index in `values` of the entry being rolled out.
-    index: usize,
-    value: Bytes,
-    share: Number,
-    /// The rollout's ID, or the version of its entry if the node is too old to report IDs.
-    id: u64,
-    /// The rollout's layer. Empty if layers aren't used.
-    layer: String,
-}
-
-impl Candidate {
-    /// Returns the candidate of the rollout `entry`, if it applies to one of the stable `values`.
-    fn of(entry: &ResolvedValue, values: &[Arc<ResolvedValue>], resolved: &Values) -> Option<Self> {
-        let key = entry.key.strip_prefix(PREFIX)?;
-        let index = position(values, key)?;
-        let rollout = Rollout::read(&entry.value)?;
-        let environment: Environment = resolved.environment.parse().unwrap_or_default();
-        // A rollout doesn't apply if a more specific environment of its own layer overrides its
-        // entry. Rollouts that a higher-priority layer overrides are not in `resolved`.
-        let is_overridden = values[index].namespace == entry.namespace
-            && environment.distance(&values[index].source) < environment.distance(&entry.source);
-        (!values[index].secret && !is_overridden).then(|| Self {
-            index,
-            value: entry.value.slice_ref(rollout.value.get().as_bytes()),
-            share: rollout.share,
-            id: if entry.rollout_id > 0 { entry.rollout_id } else { entry.version },
-            layer: entry.namespace.clone(),
-        })
-    }
-}
-
-fn position(values: &[Arc<ResolvedValue>], key: &str) -> Option<usize> {
-    values.binary_search_by(|value| value.key.as_str().cmp(key)).ok()
-}
-
-/// Returns a namespace's rollouts and its stable values.
-fn split(resolved: &Values) -> (Vec<Arc<ResolvedValue>>, Vec<Arc<ResolvedValue>>) {
-    let values = resolved.values.iter().cloned();
-    values.partition(|value| is_rollout(&value.key, &value.value))
-}
-
-/// Attributes a deserialization error to the rollout whose candidate caused it.
-fn attribute(mut error: Error, rollout: &ResolvedValue) -> Error {
-    if let Error::Deserialize { key, .. } = &mut error {
-        key.clone_from(&rollout.key);
-    }
-    error
+    pub(super) prompts: HashMap<(String, Order), Arc<LivePrompt>>,
 }
 
 /// Omits the values.
 impl<T> fmt::Debug for Rollouts<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Rollouts").finish_non_exhaustive()
+    }
+}
+
+impl<T: DeserializeOwned> Rollouts<T> {
+    pub(super) fn new(resolution: Arc<Resolution>, context: &Arc<Context>) -> Self {
+        let (values, candidates) = split(&resolution.resolved);
+        let (configs, combinations, prompts) = Default::default();
+        Self {
+            resolution,
+            context: Arc::clone(context),
+            config_bytes: values.iter().map(|value| value.value.len() + VALUE_OVERHEAD_BYTES).sum(),
+            values,
+            origins: OnceLock::new(),
+            candidates,
+            is_known_valid: false,
+            has_logged: AtomicBool::new(false),
+            cache: Mutex::new(Cache { configs, combinations, prompts }),
+            decode: decode_namespace,
+        }
+    }
+
+    /// Like [`Rollouts::new`], but reuses unchanged data.
+    pub(super) fn with_values(&self, resolution: &Arc<Resolution>) -> Arc<Self> {
+        let mut next = Self::new(Arc::clone(resolution), &self.context);
+        if all_match(&self.values, &next.values, has_same_origin) {
+            next.origins = self.origins.clone();
+        }
+        Arc::new(next)
     }
 }
 
@@ -123,126 +103,113 @@ impl<T> Rollouts<T> {
         Snapshot { value, revision, source, sources, namespaces, rollouts, selected }
     }
 
-    pub(super) fn prompt(&self, key: &str, user: Option<&str>) -> Result<Arc<LivePrompt>, Error> {
-        let index = position(&self.values, key).ok_or_else(|| Rejection {
-            code: "NOT_FOUND".to_owned(),
-            message: format!(
-                "{key} not found in {}; pass the full key, such as prompt/support",
-                self.namespace
-            ),
-            details: HashMap::new(),
-            violations: Vec::new(),
-        })?;
-        let candidate = self.candidates.iter().find(|candidate| {
-            candidate.index == index
-                && user.is_some_and(|user| in_share(&candidate.share, key, user))
-        });
-        let cache_key = (index, candidate.is_some());
-        if let Some(prompt) = self.cache().prompts.get(&cache_key) {
-            return Ok(Arc::clone(prompt));
-        }
-        let stable = &self.values[index];
-        let json = candidate.map_or(&stable.value, |candidate| &candidate.value);
-        let prompt = match decode(json, &self.namespace, key, stable.secret) {
-            Err(error) if candidate.is_some() => {
-                tracing::warn!(reason = %error, "ignoring rollout whose candidate is not a prompt");
-                self.prompt(key, None)?
-            }
-            prompt => {
-                Arc::new(LivePrompt::new(prompt?, &self.namespace, key, variant(stable, candidate)))
-            }
-        };
-        self.cache().prompts.insert(cache_key, Arc::clone(&prompt));
-        Ok(prompt)
-    }
-
     /// Returns the number of cached configs, not counting the stable one.
     pub(super) fn cached(&self) -> usize {
-        self.cache().configs.len()
+        let parsed = self.candidates.iter().filter(|candidate| candidate.config.get().is_some());
+        parsed.count() + self.cache().configs.len()
     }
 
-    fn cache(&self) -> MutexGuard<'_, Cache<T>> {
+    pub(super) fn cache(&self) -> MutexGuard<'_, Cache<T>> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
 
-impl<T: DeserializeOwned> Rollouts<T> {
-    /// Returns the stable config and the rollouts that apply to it.
-    pub(super) fn read(
-        resolution: &Resolution,
-        before: Option<&Self>,
-    ) -> Result<(Arc<T>, Self), Error> {
-        Self::read_with(resolution, before, true)
+    pub(super) fn stable(&self) -> Result<Arc<T>, Error> {
+        self.parse(&self.values)
     }
 
-    /// Like [`Rollouts::read`], but can skip validating candidates that are known to be valid.
-    pub(super) fn read_with(
-        resolution: &Resolution,
-        before: Option<&Self>,
-        validate: bool,
-    ) -> Result<(Arc<T>, Self), Error> {
-        let resolved = &resolution.resolved;
-        let (rollouts, values) = split(resolved);
-        let before = before.filter(|before| all_match(&before.values, &values, has_same_origin));
-        let sizes = values.iter().map(|value| value.value.len() + VALUE_OVERHEAD_BYTES);
-        let mut read = Self {
-            namespace: resolved.namespace.clone(),
-            revealed: resolution.revealed,
-            config_bytes: sizes.sum(),
-            values,
-            origins: before.map(|before| before.origins.clone()).unwrap_or_default(),
-            candidates: Vec::new(),
-            cache: Mutex::new(Cache {
-                configs: HashMap::new(),
-                combinations: VecDeque::new(),
-                prompts: HashMap::new(),
-            }),
-            problem: None,
-        };
-        let stable = read.parse(&read.values)?;
-        for entry in &rollouts {
-            let Some(candidate) = Candidate::of(entry, &read.values, resolved) else { continue };
-            let candidate_index = read.candidates.len();
-            read.candidates.push(candidate);
-            if !validate {
-                continue;
-            }
-            match read.with(&[candidate_index]) {
-                Ok(value) => read.remember(vec![candidate_index], Some(value)),
-                Err(error) => {
-                    let error = attribute(error, entry);
-                    read.problem = Some(Problem { error, revision: resolved.revision });
-                    read.candidates.pop();
-                }
+    /// Returns the invalid candidates, followed by the rollouts that requests have rejected.
+    pub(super) fn rejected(&self, blocked: Option<&Values>) -> Vec<Rejected> {
+        let mut rejected = self.invalid(blocked);
+        for group in self.context.failures.rollouts() {
+            if self.still_rejects(&group) {
+                rejected.extend_from_slice(&group);
             }
         }
-        Ok((stable, read))
+        rejected
     }
 
-    /// Finds a rejected candidate in `latest`, whose stable values failed to deserialize. A
-    /// candidate is rejected if it is valid neither with those values nor with the last valid ones.
-    pub(super) fn rejected_in(&self, latest: &Values) -> Option<Error> {
-        let (rollouts, values) = split(latest);
-        rollouts.iter().find_map(|entry| {
-            let Candidate { index, value, .. } = Candidate::of(entry, &values, latest)?;
-            let candidate = Arc::new(ResolvedValue { value, ..(*values[index]).clone() });
+    /// Validates all candidates. If newer values are `blocked`, validates their candidates instead,
+    /// and accepts a candidate that is valid with either the newer or the served stable values.
+    pub(super) fn invalid(&self, blocked: Option<&Values>) -> Vec<Rejected> {
+        let Some(latest) = blocked else {
+            let invalid = self.candidates.iter().rev().filter_map(|candidate| {
+                let error = self.with_candidate(candidate).err()?;
+                Some(candidate.reject(error, &self.resolution.resolved))
+            });
+            return invalid.collect();
+        };
+        let (values, candidates) = split::<T>(latest);
+        let invalid = candidates.iter().filter_map(|candidate| {
+            let stable = ResolvedValue::clone(&values[candidate.index]);
+            let new = Arc::new(ResolvedValue { value: candidate.value.clone(), ..stable });
             let error_with = |values: &[Arc<ResolvedValue>]| {
                 let mut values = values.to_vec();
-                match values.binary_search_by(|value| value.key.cmp(&candidate.key)) {
-                    Ok(index) => values[index] = Arc::clone(&candidate),
-                    Err(index) => values.insert(index, Arc::clone(&candidate)),
+                match values.binary_search_by(|value| value.key.cmp(&new.key)) {
+                    Ok(index) => values[index] = Arc::clone(&new),
+                    Err(index) => values.insert(index, Arc::clone(&new)),
                 }
                 self.parse(&values).err()
             };
-            error_with(&values)?;
-            error_with(&self.values).map(|error| attribute(error, entry))
-        })
+            let error = error_with(&self.values)?;
+            error_with(&values).map(|_| candidate.reject(&error, latest))
+        });
+        invalid.collect()
+    }
+
+    pub(super) fn log_invalid(&self) {
+        if !self.has_logged.swap(true, Ordering::AcqRel)
+            && let Some(Rejected { problem, .. }) = self.invalid(None).first()
+        {
+            tracing::warn!(reason = %problem.error, "ignoring rollout with invalid candidate value");
+        }
+    }
+
+    /// Returns whether a rollout that failed to render is still running, or whether a combination is
+    /// still invalid.
+    pub(super) fn still_rejects(&self, group: &[Rejected]) -> bool {
+        if let [Rejected { entry, .. }] = group {
+            // A rollout that this tenant overrides still applies to other tenants.
+            let Values { values, entries, .. } = &self.resolution.resolved;
+            let mut running =
+                with_key(values, &entry.key).iter().chain(with_key(entries, &entry.key));
+            return running.any(|other| is_same_rollout(other, entry));
+        }
+        let find = |item: &Rejected| {
+            self.candidates.iter().position(|other| is_same_rollout(&other.entry, &item.entry))
+        };
+        let selected: Option<Vec<_>> = group.iter().map(find).collect();
+        selected.is_some_and(|selected| self.combine(&selected).is_none())
+    }
+
+    pub(super) fn with_candidate<'c>(
+        &self,
+        candidate: &'c Candidate<T>,
+    ) -> Result<&'c Arc<T>, &'c Error> {
+        candidate.config.get_or_init(|| self.with([candidate])).as_ref()
+    }
+
+    /// Returns the config with several candidates. Valid candidates may be invalid in combination.
+    fn combine(&self, selected: &[usize]) -> Option<Arc<T>> {
+        if let Some(cached) = self.cache().configs.get(selected) {
+            return cached.clone();
+        }
+        let candidates = selected.iter().map(|index| &self.candidates[*index]);
+        let result = self.with(candidates.clone()).inspect_err(|error| {
+            let group = candidates.map(|item| item.reject(error, &self.resolution.resolved));
+            self.context.failures.reject(group.collect());
+        });
+        let value = result.ok();
+        self.remember(selected.to_vec(), value.clone());
+        value
     }
 
     /// Builds the config with the specified candidates applied.
-    fn with(&self, selected: &[usize]) -> Result<Arc<T>, Error> {
+    fn with<'c>(
+        &'c self,
+        candidates: impl IntoIterator<Item = &'c Candidate<T>>,
+    ) -> Result<Arc<T>, Error> {
         let mut values = self.values.clone();
-        for candidate in selected.iter().filter_map(|index| self.candidates.get(*index)) {
+        for candidate in candidates {
             Arc::make_mut(&mut values[candidate.index]).value = candidate.value.clone();
         }
         self.parse(&values)
@@ -251,7 +218,7 @@ impl<T: DeserializeOwned> Rollouts<T> {
     /// Caches the config for a combination of candidates, or `None` if the combination is invalid.
     fn remember(&self, selected: Vec<usize>, value: Option<Arc<T>>) {
         let mut cache = self.cache();
-        if cache.configs.insert(selected.clone(), value).is_none() && selected.len() > 1 {
+        if cache.configs.insert(selected.clone(), value).is_none() {
             cache.combinations.push_back(selected);
         }
         let count = cache.combinations.len();
@@ -268,10 +235,11 @@ impl<T: DeserializeOwned> Rollouts<T> {
     /// Deserializes the values. Panics in the application's `Deserialize` implementation are
     /// converted to errors, so that a stored value can't crash the application.
     fn parse(&self, values: &[Arc<ResolvedValue>]) -> Result<Arc<T>, Error> {
-        let decode = || decode_namespace(&self.namespace, values, self.revealed);
+        let Resolution { resolved, revealed, .. } = &*self.resolution;
+        let decode = || (self.decode)(&resolved.namespace, values, *revealed);
         let value = catch_unwind(AssertUnwindSafe(decode)).unwrap_or_else(|_| {
             Err(Error::Deserialize {
-                namespace: self.namespace.clone(),
+                namespace: resolved.namespace.clone(),
                 key: String::new(),
                 path: ".".to_owned(),
                 reason: "`Deserialize` implementation panicked".to_owned(),
@@ -283,33 +251,27 @@ impl<T: DeserializeOwned> Rollouts<T> {
     /// Returns the candidates selected for `target` and the resulting config, or `None` if the
     /// target gets the stable config.
     pub(super) fn choose(&self, target: &str) -> Option<(Vec<usize>, Arc<T>)> {
-        self.choose_among(0..self.candidates.len(), target)
+        let all = 0..self.candidates.len();
+        let selected: Vec<_> =
+            all.filter(|at| self.serves(&self.candidates[*at], target)).collect();
+        let value = match selected[..] {
+            [] => return None,
+            [at] => Arc::clone(self.with_candidate(&self.candidates[at]).ok()?),
+            _ => self.combine(&selected)?,
+        };
+        Some((selected, value))
     }
 
-    /// Like [`Rollouts::choose`], but considers only the rollout of `key`.
-    fn choose_for_key(&self, target: &str, key: &str) -> Option<Arc<T>> {
+    /// Returns the candidate that `target` gets for `key`.
+    pub(super) fn candidate_for(&self, target: &str, key: &str) -> Option<&Candidate<T>> {
         let index = position(&self.values, key)?;
         let at = self.candidates.binary_search_by_key(&index, |candidate| candidate.index).ok()?;
-        Some(self.choose_among(at..at + 1, target)?.1)
+        Some(&self.candidates[at]).filter(|candidate| self.serves(candidate, target))
     }
 
-    fn choose_among(&self, candidates: Range<usize>, target: &str) -> Option<(Vec<usize>, Arc<T>)> {
-        let is_selected = |at: &usize| {
-            let Candidate { share, index, .. } = &self.candidates[*at];
-            in_share(share, &self.values[*index].key, target)
-        };
-        let selected: Vec<_> = candidates.filter(is_selected).collect();
-        if selected.is_empty() {
-            return None;
-        }
-        let cached = self.cache().configs.get(&selected).cloned();
-        let value = cached.unwrap_or_else(|| {
-            // Candidates that are valid individually may be invalid in combination.
-            let value = self.with(&selected).ok();
-            self.remember(selected.clone(), value.clone());
-            value
-        });
-        value.map(|value| (selected, value))
+    fn serves(&self, candidate: &Candidate<T>, target: &str) -> bool {
+        in_share(&candidate.share, &self.values[candidate.index].key, target)
+            && (self.is_known_valid || self.with_candidate(candidate).is_ok())
     }
 }
 
@@ -326,15 +288,20 @@ impl<T: DeserializeOwned> Config<T> {
     /// values.
     ///
     /// `get_for` deserializes `T` for each combination of candidates, and caches about 64 MiB of
-    /// them. This method never deserializes, so use it if a large config has many rollouts.
+    /// them. This method deserializes each candidate at most once per update, so use it if a large
+    /// config has many rollouts.
     #[must_use]
     pub fn get_for_key(&self, target: &str, key: &str) -> Arc<T> {
         let state = self.state();
-        state.rollouts.choose_for_key(target, key).unwrap_or_else(|| Arc::clone(&state.value))
+        let (stable, rollouts) = (Arc::clone(&state.value), Arc::clone(&state.rollouts));
+        drop(state);
+        let candidate = rollouts.candidate_for(target, key);
+        candidate.and_then(|new| rollouts.with_candidate(new).ok().cloned()).unwrap_or(stable)
     }
 
     /// Returns the prompt stored at `key`, such as `prompt/support`, with its rollout applied for
-    /// `user`. Each prompt is parsed once per update.
+    /// `user`. Each prompt is parsed once per update. While the entry doesn't exist, this returns the
+    /// prompt in [`Live::fallback`](crate::Live::fallback).
     ///
     /// # Errors
     /// Fails if the key doesn't exist (see [`Error::is_not_found`]) or isn't a prompt. To reject such
@@ -369,39 +336,5 @@ impl<T> Snapshot<T> {
         let index = position(values, key)?;
         let mut choice = self.selected.iter().filter_map(|index| candidates.get(*index));
         variant(&values[index], choice.find(|candidate| candidate.index == index))
-    }
-}
-
-fn variant(stable: &ResolvedValue, candidate: Option<&Candidate>) -> Option<String> {
-    let (layer, source, version) = match candidate {
-        _ if stable.source == FALLBACK => return Some(FALLBACK.to_owned()),
-        Some(candidate) => (&candidate.layer, "rollout", candidate.id),
-        None => (&stable.namespace, &*stable.source, stable.version),
-    };
-    let colon = if layer.is_empty() { "" } else { ":" };
-    (version > 0).then(|| format!("{layer}{colon}{source}@{version}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::v1::ResolveResponse;
-
-    #[test]
-    fn environment_overrides_a_rollout_only_within_its_layer() {
-        let value = |layer: &str, source: &str, key: &str, json: &'static str| ResolvedValue {
-            namespace: layer.into(),
-            source: source.into(),
-            key: key.into(),
-            value: json.into(),
-            ..Default::default()
-        };
-        let resolved = ResolveResponse { environment: "production".into(), ..Default::default() };
-        let resolved = Values::from(resolved);
-        let rollout = value("acme", "base", "rollout/k", r#"{"value":2,"from":1,"share":100}"#);
-        for (layer, applies) in [("acme", false), ("shop", true)] {
-            let stable = [Arc::new(value(layer, "production", "k", "1"))];
-            assert_eq!(Candidate::of(&rollout, &stable, &resolved).is_some(), applies, "{layer}");
-        }
     }
 }

@@ -11,9 +11,10 @@ use super::fallback::{self, Fallback};
 use super::follow::{Next, Updater};
 use super::reader::Reader;
 use super::refresh::Moment;
+use super::saver::Saver;
 use super::state::{Resolution, State};
 use super::task::Task;
-use super::{Clock, Config, Live, Origin, Problem, Source, Values};
+use super::{Clock, Config, Context, Live, Origin, Problem, Source, Values};
 use crate::error::Error;
 use crate::report::Reporter;
 use crate::v1::ReportRequest;
@@ -28,6 +29,8 @@ const FATAL_CODES: [&str; 3] = ["INVALID_ARGUMENT", "NOT_FOUND", "PERMISSION_DEN
 pub(super) struct Setup<T, B> {
     pub(super) reader: Reader,
     pub(super) reporter: Option<Reporter>,
+    pub(super) saver: Arc<Saver>,
+    pub(super) context: Arc<Context>,
     pub(super) cache: Result<Option<Saved<B>>, Error>,
     pub(super) fallback: Option<State<T>>,
     /// How long to wait for a node.
@@ -38,8 +41,12 @@ pub(super) async fn set_up<T: DeserializeOwned, B: Body>(
     mut live: Live<T>,
 ) -> Result<Setup<T, B>, Error> {
     live.check()?;
-    let validate = |values: Result<Fallback, Error>| State::of(values?.0, Source::Fallback);
-    let fallback = live.fallback.take().map(validate).transpose().map_err(fallback::invalid)?;
+    let fallback = live.fallback.take().transpose().map_err(fallback::invalid)?;
+    let fallback_prompts = fallback.as_ref().map(Fallback::prompts).unwrap_or_default();
+    let context = Arc::new(Context { fallback_prompts, ..Context::default() });
+    let validate = |values: Fallback| State::of(values.0, Source::Fallback, &context);
+    let fallback = fallback.map(validate).transpose().map_err(fallback::invalid)?;
+    live.namespace.client = live.namespace.client.with_overridden();
     let Live { namespace, reveal, start_timeout, cache_file, cache_key, name, report, .. } = live;
     let reporter = report.then(|| {
         let report = ReportRequest {
@@ -51,22 +58,21 @@ pub(super) async fn set_up<T: DeserializeOwned, B: Body>(
         };
         Reporter::new(namespace.client.clone(), report)
     });
-    let file = cache_file.map(|path| {
-        Arc::new(CacheFile {
-            path,
-            namespace: namespace.name().to_owned(),
-            environment: namespace.environment.as_str(),
-            revealed: reveal,
-            key: cache_key,
-        })
+    let file = cache_file.map(|path| CacheFile {
+        path,
+        namespace: namespace.name().to_owned(),
+        environment: namespace.environment.as_str(),
+        revealed: reveal,
+        key: cache_key,
     });
     let clock = Arc::new(Clock::unconfirmed());
-    let mut reader = Reader { namespace, reveal, file, clock };
-    let cache = reader.load().await;
+    let mut saver = Saver::new(file, Arc::clone(&clock));
+    let cache = saver.load().await;
+    let reader = Reader { namespace, reveal, clock };
     let has_values = matches!(cache, Ok(Some(_))) || fallback.is_some();
     // Without other values to start from, rely on the client's own timeout.
     let timeout = start_timeout.or(has_values.then_some(START_TIMEOUT)).unwrap_or(Duration::MAX);
-    Ok(Setup { reader, reporter, cache, fallback, timeout })
+    Ok(Setup { reader, reporter, saver: Arc::new(saver), context, cache, fallback, timeout })
 }
 
 pub(super) async fn within<R>(
@@ -83,11 +89,11 @@ pub(super) async fn start<T>(live: Live<T>) -> Result<Config<T>, Error>
 where
     T: DeserializeOwned + Send + Sync + 'static,
 {
-    let Setup { reader, reporter, cache, fallback, timeout } =
+    let Setup { reader, reporter, saver, context, cache, fallback, timeout } =
         set_up::<T, Resolution>(live).await?;
     let clock = Arc::clone(&reader.clock);
     let last_values = cache.as_ref().ok().and_then(Option::as_ref);
-    let open = |values| State::<T>::of(Arc::new(values), Source::File);
+    let open = |values| State::<T>::of(Arc::new(values), Source::File, &context);
     let (first, freshness) =
         (reader.for_start(last_values.is_some() || fallback.is_some()), reader.namespace.freshness);
     let load = async {
@@ -98,54 +104,50 @@ where
             && last_values.is_some_and(|saved| open(saved.values.clone()).is_err());
         if needs_node { reader.resolve(freshness, false, None).await } else { result }
     };
-    let result = within(timeout, load).await;
-    let cluster_values = result.as_ref().ok().map(|latest| latest.resolved.clone());
-    let cluster_revision = cluster_values.as_ref().map(|values| values.revision);
-    let (state, next) = match result.and_then(|latest| from_cluster(latest, last_values)) {
-        Ok(mut state) => {
-            clock.refresh.record_load(Moment::ago(clock.age()));
-            // Overwrite a corrupt cache file, but never a foreign one.
-            state.cache_problem = match reader.file {
-                Some(_) => reader.save(&state.resolution).await,
-                None => cache.err(),
-            };
-            let values = Arc::clone(&state.resolution);
-            (state, Next::Watch { after: values.resolved.revision, values: Some(values) })
-        }
-        Err(error) => {
-            let cache_problem = cache.as_ref().err().cloned();
-            let mut state = match from_file(&error, cache, open) {
-                Ok((state, saved_at)) => {
-                    let revision = state.resolution.resolved.revision;
-                    tracing::warn!(revision, reason = %error, "starting from cache file");
-                    clock.begin_at(saved_at);
-                    state
-                }
-                Err(error) => State { cache_problem, ..from_fallback(error, fallback)? },
-            };
-            let revision = state.resolution.resolved.revision;
-            let invalid_revision =
-                cluster_revision.filter(|_| matches!(error, Error::Deserialize { .. }));
-            let problem = Some(Problem { error, revision: invalid_revision.unwrap_or(0) });
-            state.candidate_error =
-                cluster_values.and_then(|values| state.rollouts.rejected_in(&values));
-            match cluster_revision {
-                Some(_) => state.problem = problem,
-                None => state.link_problem = problem,
+    let result = within(timeout, load).await.map(Arc::new);
+    let (latest, cache_problem) = (result.clone().ok(), cache.as_ref().err().cloned());
+    let (state, error) = match result.and_then(|latest| from_cluster(latest, last_values, &context))
+    {
+        Ok(state) => (state, None),
+        Err(error) => match from_file(&error, cache, open) {
+            Ok((state, saved_at)) => {
+                let revision = state.resolution.resolved.revision;
+                tracing::warn!(revision, reason = %error, "starting from cache file");
+                clock.begin_at(saved_at);
+                (state, Some(error))
             }
-            (state, Next::Resolve { at_least: revision, newest: true })
-        }
+            Err(reason) => (from_fallback(reason, fallback)?, Some(error)),
+        },
     };
-    let (state, receiver) = watch::channel(state);
-    let task = Task::new(Arc::new(Updater { reader, state, reporter }), next);
+    let revision = state.resolution.resolved.revision;
+    let link_error = error.clone().filter(|_| latest.is_none());
+    let link_problem = link_error.map(|error| Problem { error, revision: 0 });
+    let (state, mut receiver) = watch::channel(State { cache_problem, link_problem, ..state });
+    let updater = Updater { reader, state, reporter, saver, context };
+    let mut next = Next::Resolve { at_least: revision, newest: true };
+    match (latest, error) {
+        (Some(latest), None) => {
+            clock.refresh.record_load(Moment::ago(clock.age()));
+            updater.schedule_save(&latest);
+            updater.save().await;
+            next = Next::Watch { after: revision, values: Some(latest) };
+        }
+        (Some(latest), Some(error)) => {
+            updater.reject(error, &latest, |served| served.aborted_before(&latest.resolved));
+            receiver.mark_unchanged();
+        }
+        (None, _) => {}
+    }
+    let task = Task::new(Arc::new(updater), next);
     Ok(Config { state: receiver, clock, origin: Arc::new(Origin::Task(task)) })
 }
 
 /// Builds the initial state from the cluster's response. Fails if the cluster has lost the cached
 /// values.
 fn from_cluster<T: DeserializeOwned>(
-    latest: Resolution,
+    latest: Arc<Resolution>,
     last_values: Option<&Saved>,
+    context: &Arc<Context>,
 ) -> Result<State<T>, Error> {
     let is_empty = latest.resolved.values.is_empty();
     if is_empty {
@@ -155,7 +157,7 @@ fn from_cluster<T: DeserializeOwned>(
         let Values { namespace, environment, .. } = &latest.resolved;
         tracing::warn!(%namespace, %environment, "namespace has no entries; is the name correct?");
     }
-    State::of(Arc::new(latest), Source::Node).map_err(|error| match error {
+    State::of(latest, Source::Node, context).map_err(|error| match error {
         Error::Deserialize { namespace, key, path, reason } if is_empty => {
             let reason = format!("{reason}; the namespace has no entries, is the name correct?");
             Error::Deserialize { namespace, key, path, reason }

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use llm_config_values::rollout::PREFIX;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tonic::metadata::AsciiMetadataValue;
 
+use super::candidate::Rejected;
+use super::entries::address;
 use super::rollouts::Rollouts;
-use super::{Problem, Source, Values};
+use super::{Context, Problem, Source, Values};
 use crate::error::{Error, Rejection};
-use crate::report::Reporter;
 use crate::v1::ResolvedValue;
 use crate::value::public_reason;
 
@@ -33,8 +33,8 @@ pub(super) struct State<T> {
     pub(super) source: Source,
     /// Set if newer values were rejected.
     pub(super) problem: Option<Problem>,
-    /// Set if the newer values that `problem` refers to also contain an invalid candidate.
-    pub(super) candidate_error: Option<Error>,
+    /// The newer values that `problem` refers to.
+    pub(super) blocked: Option<Arc<Resolution>>,
     /// Set if the client is not receiving updates from the cluster.
     pub(super) link_problem: Option<Problem>,
     pub(super) cache_problem: Option<Error>,
@@ -96,60 +96,56 @@ pub(super) fn all_match(
 
 /// Returns whether two values come from the same entry.
 pub(super) fn has_same_origin(a: &ResolvedValue, b: &ResolvedValue) -> bool {
-    (&a.key, &a.source, &a.namespace) == (&b.key, &b.source, &b.namespace)
+    address(a) == address(b)
 }
 
 impl<T: DeserializeOwned> State<T> {
-    pub(super) fn of(resolution: Arc<Resolution>, source: Source) -> Result<Self, Error> {
-        Self::after(None, resolution, source)
-    }
-
-    /// Builds a new state, reusing unchanged data from `before`.
-    pub(super) fn after(
-        before: Option<&Rollouts<T>>,
+    pub(super) fn of(
         resolution: Arc<Resolution>,
         source: Source,
+        context: &Arc<Context>,
     ) -> Result<Self, Error> {
-        let (value, rollouts) = Rollouts::read(&resolution, before)?;
-        if let Some(Problem { error, .. }) = &rollouts.problem {
-            tracing::warn!(reason = %error, "ignoring rollout with invalid candidate value");
-        }
+        let rollouts = Rollouts::new(Arc::clone(&resolution), context);
+        let value = rollouts.stable()?;
+        rollouts.log_invalid();
         Ok(Self {
             value,
             rollouts: Arc::new(rollouts),
             resolution,
             source,
             problem: None,
-            candidate_error: None,
+            blocked: None,
             link_problem: None,
             cache_problem: None,
             stopped: false,
         })
     }
+}
 
-    /// Updates the client report. Connection problems are omitted, since the node can already see
-    /// that the client is behind.
-    pub(super) fn update_report(&self, reporter: &Reporter) {
-        let Resolution { resolved, cluster, .. } = &*self.resolution;
-        let problem = match (&self.problem, &self.rollouts.problem) {
-            (Some(Problem { error, revision }), _) => {
-                Some((describe_rejection(error, self.candidate_error.as_ref()), *revision))
-            }
-            (None, Some(Problem { error, revision })) => {
-                Some((describe_candidate(error), *revision))
-            }
-            (None, None) => None,
-        };
-        let problem = problem.map(|(text, revision)| (text, revision.max(resolved.revision)));
-        reporter.tell(cluster, resolved.revision, problem);
+impl<T> Clone for State<T> {
+    fn clone(&self) -> Self {
+        Self {
+            value: Arc::clone(&self.value),
+            rollouts: Arc::clone(&self.rollouts),
+            resolution: Arc::clone(&self.resolution),
+            problem: self.problem.clone(),
+            blocked: self.blocked.clone(),
+            link_problem: self.link_problem.clone(),
+            cache_problem: self.cache_problem.clone(),
+            ..*self
+        }
     }
 }
 
-/// Describes rejected stable values, and a rejected candidate among them.
-pub(super) fn describe_rejection(error: &Error, candidate_error: Option<&Error>) -> String {
-    // Nodes look for a rejected rollout at the start of the text.
-    let candidate = candidate_error.into_iter().map(describe_candidate);
-    candidate.chain([describe(error)]).collect::<Vec<_>>().join("; ")
+/// Describes the first rejected rollout and the rejected stable values, if there are any.
+pub(super) fn describe_rejection(
+    stable: Option<&Problem>,
+    rollouts: &[Rejected],
+) -> Option<String> {
+    // Older nodes look for a rejected rollout at the start of the text.
+    let rollout = rollouts.first().map(|rollout| rollout.text.clone());
+    let stable = stable.map(|problem| describe(&problem.error));
+    rollout.into_iter().chain(stable).reduce(|first, second| format!("{first}; {second}"))
 }
 
 /// Describes the reason that stable values were rejected, without including any value.
@@ -158,23 +154,6 @@ fn describe(error: &Error) -> String {
         Error::Deserialize { path, reason, .. } if path == "." => public_reason(reason).to_owned(),
         Error::Deserialize { path, reason, .. } => format!("{path}: {}", public_reason(reason)),
         _ => "connected to a different cluster with no entries for this namespace".to_owned(),
-    }
-}
-
-pub(super) fn describe_candidate(error: &Error) -> String {
-    let Error::Deserialize { key, path, reason, .. } = error else { return describe(error) };
-    format!("{}: {}", candidate_location(key, path), public_reason(reason))
-}
-
-/// Returns the location of an error at `path` that the candidate of `rollout_key` causes. It always
-/// starts with `rollout_key`, which is how nodes decide which rollout to pause.
-fn candidate_location(rollout_key: &str, path: &str) -> String {
-    match rollout_key.strip_prefix(PREFIX).and_then(|key| path.strip_prefix(key)) {
-        Some(inner) if inner.is_empty() || inner.starts_with(['.', '[']) => {
-            format!("{rollout_key}{inner}")
-        }
-        _ if path == "." => rollout_key.to_owned(),
-        _ => format!("{rollout_key}: {path}"),
     }
 }
 
@@ -199,22 +178,4 @@ pub(super) fn report<T>(
         *slot = Some(problem);
         is_new
     });
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn candidate_location_starts_with_rollout_key() {
-        for (path, expected) in [
-            ("model", "rollout/model"),
-            ("model.name", "rollout/model.name"),
-            (".", "rollout/model"),
-            ("models[0]", "rollout/model: models[0]"),
-            ("limit", "rollout/model: limit"),
-        ] {
-            assert_eq!(candidate_location("rollout/model", path), expected);
-        }
-    }
 }

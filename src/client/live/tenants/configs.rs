@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 
-use super::store::{DEFAULT, Scope, Store, Version};
+use super::store::{DEFAULT, Deletion, Scope, Store, Version};
 use crate::error::Error;
+use crate::live::aborts::deletes_rollout;
+use crate::live::candidate::Rejected;
 use crate::live::rollouts::Rollouts;
-use crate::live::state::{describe_candidate, describe_rejection};
-use crate::live::{Problem, Snapshot, Source};
+use crate::live::state::describe_rejection;
+use crate::live::{Context, LivePrompt, Problem, Snapshot, Source};
 use crate::v1::Entry;
 
 /// Configs are cached until they exceed both this number and this estimated size.
@@ -23,6 +25,7 @@ const TIME_SLICE: Duration = Duration::from_millis(2);
 
 pub(super) struct Configs<T> {
     pub(super) scope: Scope,
+    context: Arc<Context>,
     /// The application's `Deserialize` implementation never runs under this lock.
     state: RwLock<State<T>>,
 }
@@ -39,12 +42,27 @@ pub(super) struct State<T> {
     cached_bytes: usize,
 }
 
+#[derive(Clone, Default)]
 pub(super) struct Rejection {
-    pub(super) problem: Problem,
-    /// The problem as it is reported to the cluster.
-    pub(super) text: String,
-    /// The revision of the values being served, or `None` if only a candidate is invalid.
-    pub(super) stuck_at: Option<u64>,
+    /// Set if the stable values are invalid, with the revision of the values being served.
+    pub(super) blocked: Option<(Problem, u64)>,
+    pub(super) rollouts: Vec<Rejected>,
+}
+
+impl Rejection {
+    pub(super) fn problem(&self) -> Option<&Problem> {
+        let blocked = self.blocked.as_ref().map(|(problem, _)| problem);
+        blocked.or_else(|| Some(&self.rollouts.first()?.problem))
+    }
+
+    /// Returns the problem as it is reported to the cluster.
+    pub(super) fn text(&self) -> Option<String> {
+        describe_rejection(self.blocked.as_ref().map(|(problem, _)| problem), &self.rollouts)
+    }
+
+    pub(super) fn stuck_at(&self) -> Option<u64> {
+        self.blocked.as_ref().map(|(_, revision)| *revision)
+    }
 }
 
 pub(super) struct Parsed<T> {
@@ -85,16 +103,19 @@ impl<T> State<T> {
         }
     }
 
-    fn set_rejection(&mut self, name: &str, rejection: Option<Rejection>) {
-        let before = self.rejections.remove(name);
-        self.has_news |=
-            before.as_ref().map(|old| &old.text) != rejection.as_ref().map(|new| &new.text);
-        self.rejections.extend(rejection.map(|rejection| (name.to_owned(), rejection)));
+    fn edit_rejection(&mut self, name: &str, edit: impl FnOnce(&mut Rejection)) {
+        let mut rejection = self.rejections.remove(name).unwrap_or_default();
+        let before = rejection.text();
+        edit(&mut rejection);
+        self.has_news |= rejection.text() != before;
+        if rejection.problem().is_some() {
+            self.rejections.insert(name.to_owned(), rejection);
+        }
     }
 }
 
 impl<T> Configs<T> {
-    pub(super) fn new(scope: Scope) -> Self {
+    pub(super) fn new(scope: Scope, context: Arc<Context>) -> Self {
         let state = State {
             store: Store::new(String::new()),
             rejections: BTreeMap::new(),
@@ -103,7 +124,7 @@ impl<T> Configs<T> {
             additions: VecDeque::new(),
             cached_bytes: 0,
         };
-        Self { scope, state: RwLock::new(state) }
+        Self { scope, context, state: RwLock::new(state) }
     }
 
     pub(super) fn read(&self) -> RwLockReadGuard<'_, State<T>> {
@@ -112,6 +133,16 @@ impl<T> Configs<T> {
 
     pub(super) fn write(&self) -> RwLockWriteGuard<'_, State<T>> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns each tenant's problems, including the rollouts that its requests have rejected.
+    pub(super) fn rejections(&self) -> BTreeMap<String, Rejection> {
+        let mut all = self.read().rejections.clone();
+        for group in self.context.failures.rollouts() {
+            let tenant = self.read().store.name(self.scope.tenant_of(&group[0].layers));
+            all.entry(tenant.to_owned()).or_default().rollouts.extend_from_slice(&group);
+        }
+        all
     }
 
     /// Switches to a freshly loaded store.
@@ -126,20 +157,44 @@ impl<T> Configs<T> {
 
 impl<T: DeserializeOwned> Configs<T> {
     pub(super) fn get(&self, tenant: &str, target: Option<&str>) -> Result<Parsed<T>, Error> {
+        let choose = |rollouts: &Rollouts<T>| rollouts.choose(target?);
+        let (mut parsed, choice) = self.inspect(tenant, true, choose)?;
+        if let Some(choice) = choice {
+            (parsed.selected, parsed.value) = choice;
+        }
+        Ok(parsed)
+    }
+
+    pub(super) fn prompt(
+        &self,
+        tenant: &str,
+        key: &str,
+        user: Option<&str>,
+    ) -> Result<Arc<LivePrompt>, Error> {
+        self.inspect(tenant, true, |rollouts| rollouts.prompt(key, user))?.1
+    }
+
+    /// Calls `read` with the tenant's config, and accounts for the candidates that it deserializes.
+    fn inspect<R>(
+        &self,
+        tenant: &str,
+        should_cache: bool,
+        read: impl FnOnce(&Rollouts<T>) -> R,
+    ) -> Result<(Parsed<T>, R), Error> {
         let cached = {
             let state = self.read();
             let name = state.store.name(tenant);
             state.cache.get(name).filter(|_| state.store.is_checked(name)).cloned()
         };
-        let mut parsed = cached.map_or_else(|| self.check(tenant, true), Ok)?;
+        let is_cached = should_cache || cached.is_some();
+        let parsed = cached.map_or_else(|| self.check(tenant, should_cache), Ok)?;
         let cached_before = parsed.rollouts.cached();
-        if let Some(choice) = target.and_then(|target| parsed.rollouts.choose(target)) {
-            (parsed.selected, parsed.value) = choice;
+        let result = read(&parsed.rollouts);
+        let added = parsed.rollouts.cached().saturating_sub(cached_before);
+        if is_cached && added > 0 {
+            self.write().charge(tenant, &parsed, added);
         }
-        if parsed.rollouts.cached() > cached_before {
-            self.write().charge(tenant, &parsed, 1);
-        }
-        Ok(parsed)
+        Ok((parsed, result))
     }
 
     /// Applies the entries and tombstones of one revision.
@@ -149,9 +204,13 @@ impl<T: DeserializeOwned> Configs<T> {
         self.check_all(&tenants).await;
         let mut state = self.write();
         state.store.apply(&self.scope, entries, revision);
+        if entries.iter().any(deletes_rollout) {
+            let (entries, applied_at) = (entries.to_vec(), state.store.clock);
+            state.store.deletions.push(Arc::new(Deletion { entries, revision, applied_at }));
+        }
         for tenant in tenants {
             if !state.store.tenants.contains_key(tenant) {
-                state.set_rejection(tenant, None);
+                state.edit_rejection(tenant, |rejection| *rejection = Rejection::default());
             }
         }
     }
@@ -159,59 +218,76 @@ impl<T: DeserializeOwned> Configs<T> {
     /// Checks the tenants that changes have affected. Returns the cluster and the revision up to
     /// which all tenants are now checked.
     pub(super) async fn sweep(&self) -> (String, u64) {
-        let (tenants, cluster, revision) = {
+        let (tenants, cluster, revision, clock) = {
             let store = &mut self.write().store;
-            (store.take_pending(), store.cluster.clone(), store.revision)
+            (store.take_pending(), store.cluster.clone(), store.revision, store.clock)
         };
-        self.check_all(&tenants).await;
+        in_time_slices(&tenants, |tenant| self.check_candidates(tenant)).await;
+        let served =
+            |layers: &str| Some(self.get(self.scope.tenant_of(layers), None).ok()?.rollouts);
+        self.context.failures.prune(served);
+        let store = &mut self.write().store;
+        store.deletions.retain(|deletion| deletion.applied_at > clock);
+        store.is_sweeping = false;
         (cluster, revision)
     }
 
+    /// Validates the tenants' stable values.
     pub(super) async fn check_all(&self, tenants: &[impl AsRef<str>]) {
-        let mut resumed_at = Instant::now();
-        for tenant in tenants {
-            if !self.read().store.is_checked(tenant.as_ref()) {
-                drop(self.check(tenant.as_ref(), false));
+        let check = |tenant: &str| {
+            if !self.read().store.is_checked(tenant) {
+                drop(self.check(tenant, false));
             }
-            if resumed_at.elapsed() > TIME_SLICE {
-                tokio::task::yield_now().await;
-                resumed_at = Instant::now();
-            }
+        };
+        in_time_slices(tenants, check).await;
+    }
+
+    /// Only the task that applies updates calls this, so the entries can't change meanwhile.
+    fn check_candidates(&self, tenant: &str) {
+        let name = self.read().store.name(tenant);
+        if self.read().store.is_swept(name) {
+            return;
+        }
+        let result = self.inspect(name, false, |rollouts| {
+            let blocked = {
+                let State { store, rejections, .. } = &*self.read();
+                let stuck_at = rejections.get(name).and_then(Rejection::stuck_at);
+                stuck_at.map(|_| self.scope.resolve(name, &store.current(&store.tenants[name])))
+            };
+            rollouts.invalid(blocked.as_ref().map(|latest| &latest.resolved))
+        });
+        let invalid = result.map(|(_, invalid)| invalid).unwrap_or_default();
+        let state = &mut *self.write();
+        state.edit_rejection(name, |rejection| rejection.rollouts = invalid);
+        if let Some(tenant) = state.store.tenants.get_mut(name) {
+            tenant.swept_at = Some(state.store.clock);
         }
     }
 
     /// Deserializes the tenant's newest valid version and records the outcome.
     fn check(&self, tenant: &str, should_cache: bool) -> Result<Parsed<T>, Error> {
-        let (name, current, fallbacks, clock, is_known_valid) = {
-            let State { store, rejections, .. } = &*self.read();
-            let name = store.name(tenant);
-            let tenant = &store.tenants[name];
-            let is_known_valid = store.is_checked(name) && !rejections.contains_key(name);
-            (name, store.current(tenant), store.fallbacks(tenant), store.clock, is_known_valid)
-        };
-        let (served, rejection) = match self.parse(name, current.clone(), !is_known_valid) {
-            Ok((version, parsed)) => {
-                let rejection = parsed.rollouts.problem.clone().map(|problem| Rejection {
-                    text: describe_candidate(&problem.error),
-                    problem,
-                    stuck_at: None,
-                });
-                (Ok((version, parsed)), rejection)
+        let state = self.read();
+        let State { store, rejections, .. } = &*state;
+        let (name, clock, deletions) = (store.name(tenant), store.clock, store.deletions.clone());
+        let tenant = &store.tenants[name];
+        let (current, fallbacks) = (store.current(tenant), store.fallbacks(tenant));
+        let is_known_valid = store.is_swept(name) && !rejections.contains_key(name);
+        let reloaded = (tenant.checked_at < Some(store.loaded_at)).then_some(&current);
+        drop(state);
+
+        let mut blocked = None;
+        let served = self.parse(name, current.clone(), is_known_valid).or_else(|error| {
+            let served = fallbacks.into_iter().find_map(|mut old| {
+                old.aborted.extend(self.aborted(name, &old, &deletions, reloaded));
+                self.parse(name, old, false).ok()
+            });
+            // The shared layers can be incomplete by design, if every tenant sets some key.
+            if name != DEFAULT || served.is_some() {
+                let problem = Problem { error: error.clone(), revision: current.revision };
+                blocked = Some((problem, served.as_ref().map_or(0, |(old, _)| old.revision)));
             }
-            Err(error) => {
-                let served = fallbacks.into_iter().find_map(|old| self.parse(name, old, true).ok());
-                let last_valid = served.as_ref().map(|(_, parsed)| parsed);
-                let latest = self.scope.resolve(name, &current).resolved;
-                let candidate_error = last_valid.and_then(|old| old.rollouts.rejected_in(&latest));
-                // The shared layers can be incomplete by design, if every tenant sets some key.
-                let rejection = (name != DEFAULT || served.is_some()).then(|| Rejection {
-                    text: describe_rejection(&error, candidate_error.as_ref()),
-                    problem: Problem { error: error.clone(), revision: current.revision },
-                    stuck_at: Some(last_valid.map_or(0, |old| old.revision)),
-                });
-                (served.ok_or(error), rejection)
-            }
-        };
+            served.ok_or(error)
+        });
 
         let mut state = self.write();
         // Another thread may have checked a newer version in the meantime.
@@ -220,25 +296,58 @@ impl<T: DeserializeOwned> Configs<T> {
         {
             tenant.checked_at = Some(clock);
             tenant.last_valid = served.as_ref().ok().map(|(version, _)| version.clone());
-            state.set_rejection(name, rejection);
+            state.edit_rejection(name, |rejection| rejection.blocked = blocked);
             state.cache.remove(name);
             if should_cache && let Ok((_, parsed)) = &served {
                 state.cache.insert(name.to_owned(), parsed.clone());
-                state.charge(name, parsed, 1 + parsed.rollouts.cached());
+                state.charge(name, parsed, 1);
             }
         }
         served.map(|(_, parsed)| parsed)
+    }
+
+    /// Returns the keys of the rollouts in `old` that have since been aborted.
+    fn aborted(
+        &self,
+        name: &str,
+        old: &Version,
+        deletions: &[Arc<Deletion>],
+        reloaded: Option<&Version>,
+    ) -> Vec<String> {
+        let resolve = |version| self.scope.resolve(name, version).resolved;
+        let served = resolve(old);
+        let mut keys = reloaded.map_or_else(Vec::new, |new| served.aborted_before(&resolve(new)));
+        for deletion in deletions.iter().filter(|deletion| deletion.revision > old.revision) {
+            let is_relevant =
+                |entry: &&Entry| self.scope.tenant(entry).is_none_or(|own| own == name);
+            let entries: Vec<_> = deletion.entries.iter().filter(is_relevant).cloned().collect();
+            keys.extend(served.aborted_by(&entries));
+        }
+        keys
     }
 
     fn parse(
         &self,
         name: &str,
         version: Version,
-        validate: bool,
+        is_known_valid: bool,
     ) -> Result<(Version, Parsed<T>), Error> {
-        let (value, rollouts) =
-            Rollouts::read_with(&self.scope.resolve(name, &version), None, validate)?;
+        let mut rollouts =
+            Rollouts::new(Arc::new(self.scope.resolve(name, &version)), &self.context);
+        rollouts.is_known_valid = is_known_valid;
+        let value = rollouts.stable()?;
         let (rollouts, revision) = (Arc::new(rollouts), version.revision);
         Ok((version, Parsed { value, rollouts, revision, selected: Vec::new() }))
+    }
+}
+
+async fn in_time_slices(tenants: &[impl AsRef<str>], visit: impl Fn(&str)) {
+    let mut resumed_at = Instant::now();
+    for tenant in tenants {
+        visit(tenant.as_ref());
+        if resumed_at.elapsed() > TIME_SLICE {
+            tokio::task::yield_now().await;
+            resumed_at = Instant::now();
+        }
     }
 }

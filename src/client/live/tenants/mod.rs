@@ -83,7 +83,7 @@ impl<T: DeserializeOwned> Tenants<T> {
         key: &str,
         user: Option<&str>,
     ) -> Result<Arc<LivePrompt>, Error> {
-        self.configs().get(tenant, None)?.rollouts.prompt(key, user)
+        self.configs().prompt(tenant, key, user)
     }
 
     /// Like [`Tenants::get`], but also returns the revision and the sources.
@@ -123,8 +123,8 @@ impl<T> Tenants<T> {
     /// stands for the tenants without entries.
     #[must_use]
     pub fn problems(&self) -> BTreeMap<String, Problem> {
-        let state = self.configs().read();
-        state.rejections.iter().map(|(name, item)| (name.clone(), item.problem.clone())).collect()
+        let rejections = self.configs().rejections().into_iter();
+        rejections.filter_map(|(name, item)| Some((name, item.problem()?.clone()))).collect()
     }
 
     /// Returns the status of the connection and the cache file. For invalid values, see

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use prost::Message;
 
-use super::store::{Entries, Store, Version, is_fallback};
+use super::store::{Store, Version, is_fallback};
 use crate::live::cache_file::{Body, CacheFile};
+use crate::live::entries::Entries;
 use crate::v1::ResolvedValue;
 
 #[derive(Message)]
@@ -48,6 +49,9 @@ struct SavedVersion {
     shared: u64,
     #[prost(uint64, tag = "3")]
     revision: u64,
+    /// Older releases ignore this field.
+    #[prost(string, repeated, tag = "4")]
+    aborted: Vec<String>,
 }
 
 impl Body for Store {
@@ -76,6 +80,7 @@ impl Body for Store {
                     own: index(&version.own),
                     shared: index(&version.shared),
                     revision: version.revision,
+                    aborted: version.aborted.clone(),
                 }),
         });
         let (tenants, cluster) = (tenants.collect(), self.cluster.clone());
@@ -92,9 +97,9 @@ impl Body for Store {
         for saved in tenants {
             let tenant = store.tenants.entry(saved.name).or_default();
             tenant.own = list(saved.own)?;
-            if let Some(SavedVersion { own, shared, revision }) = saved.last_valid {
+            if let Some(SavedVersion { own, shared, revision, aborted }) = saved.last_valid {
                 tenant.last_valid =
-                    Some(Version { own: list(own)?, shared: list(shared)?, revision });
+                    Some(Version { own: list(own)?, shared: list(shared)?, revision, aborted });
             }
         }
         Some(store)

@@ -1,26 +1,21 @@
-//! Stores the entries of all layers, including the overridden ones, so that a deletion never needs
-//! a reload.
+//! Stores the entries of the shared layers and of each tenant, with the last valid versions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
-use llm_config_values::rollout::PREFIX;
-
 use crate::environment::Environment;
 use crate::error::Error;
+use crate::live::entries::{Entries, Priority, put, with_key};
 use crate::live::state::Resolution;
 use crate::live::{FALLBACK, Values};
 use crate::v1::{Entry, ResolvedValue};
 
 /// The name that stands for all tenants without entries.
 pub(super) const DEFAULT: &str = "";
+const MASK: &[u8] = br#""********""#;
 const PROPOSALS_SUFFIX: &str = "/.changes";
 /// The number of replaced versions of the shared layers that a tenant can fall back to.
 const REPLACED_MAX: usize = 16;
-
-/// Entries sorted by key, namespace and environment. Copied on write.
-pub(super) type Entries = Arc<Vec<Arc<ResolvedValue>>>;
 
 /// The namespaces and environments that a multi-tenant config reads.
 pub(super) struct Scope {
@@ -37,6 +32,15 @@ pub(super) struct Version {
     pub(super) own: Entries,
     pub(super) shared: Entries,
     pub(super) revision: u64,
+    /// The keys of the rollouts that have been aborted while newer entries were invalid.
+    pub(super) aborted: Vec<String>,
+}
+
+/// A revision that deleted a rollout.
+pub(super) struct Deletion {
+    pub(super) entries: Vec<Entry>,
+    pub(super) revision: u64,
+    pub(super) applied_at: u64,
 }
 
 /// Times are values of [`Store::clock`].
@@ -45,7 +49,10 @@ pub(super) struct Tenant {
     pub(super) own: Entries,
     pub(super) last_valid: Option<Version>,
     changed_at: u64,
+    /// When the stable values were validated.
     pub(super) checked_at: Option<u64>,
+    /// When the candidates were validated.
+    pub(super) swept_at: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -58,10 +65,14 @@ pub(super) struct Store {
     /// Counts updates. Unlike the revision, it never decreases.
     pub(super) clock: u64,
     shared_changed_at: u64,
+    pub(super) loaded_at: u64,
+    /// Kept until a sweep has applied them to the tenants whose entries are invalid.
+    pub(super) deletions: Vec<Arc<Deletion>>,
     /// Earlier shared entries, newest first, with their last revision and when they were replaced.
     replaced: VecDeque<(Entries, u64, u64)>,
     /// The tenants that the next sweep has to check, or `None` for all of them.
     pending: Option<BTreeSet<String>>,
+    pub(super) is_sweeping: bool,
 }
 
 impl Scope {
@@ -77,10 +88,18 @@ impl Scope {
         Ok(Self { prefix: format!("{parent}/"), shared: shared.to_owned(), environment, revealed })
     }
 
-    pub(super) fn has(&self, entry: &Entry) -> bool {
-        let is_proposal =
-            self.tenant(entry).is_some() && entry.namespace.ends_with(PROPOSALS_SUFFIX);
-        self.environment.distance(&entry.environment).is_some() && !is_proposal
+    pub(super) fn is_proposal(&self, entry: &Entry) -> bool {
+        self.tenant(entry).is_some() && entry.namespace.ends_with(PROPOSALS_SUFFIX)
+    }
+
+    /// Returns the tenant of the layers that [`Scope::resolve`] has returned.
+    pub(super) fn tenant_of<'l>(&self, layers: &'l str) -> &'l str {
+        let name = layers.split(',').next().and_then(|own| own.strip_prefix(&self.prefix));
+        name.filter(|name| *name != "*").unwrap_or(DEFAULT)
+    }
+
+    fn priority(&self) -> Priority<'_> {
+        Priority { layers: &self.shared, environments: self.environment.fallback() }
     }
 
     /// Returns the entry's tenant, or `None` if the entry is in a shared layer.
@@ -90,26 +109,16 @@ impl Scope {
 
     /// Returns what a node would return for the tenant's layers.
     pub(super) fn resolve(&self, tenant: &str, version: &Version) -> Resolution {
-        // The tenant's own layer is `None`, which sorts first.
-        let layer =
-            |value: &ResolvedValue| self.shared.split(',').position(|name| name == value.namespace);
-        let rank = |value: &ResolvedValue| (layer(value), self.environment.distance(&value.source));
-        let mut nearest: Vec<_> = version.shared.iter().chain(version.own.iter()).collect();
-        nearest.sort_by(|a, b| a.key.cmp(&b.key).then_with(|| rank(a).cmp(&rank(b))));
-        nearest.dedup_by(|a, b| a.key == b.key);
-        // A rollout doesn't apply to a key that a higher-priority layer overrides.
-        let is_visible = |value: &ResolvedValue| {
-            let find = |key| nearest.binary_search_by(|other| other.key.as_str().cmp(key)).ok();
-            let stable = value.key.strip_prefix(PREFIX).and_then(find);
-            stable.is_none_or(|index| layer(nearest[index]) >= layer(value))
-        };
         let tenant = if tenant == DEFAULT { "*" } else { tenant };
         let resolved = Values {
             namespace: format!("{}{tenant},{}", self.prefix, self.shared),
             environment: self.environment.as_str().to_owned(),
-            values: nearest.iter().copied().filter(|value| is_visible(value)).cloned().collect(),
+            values: self.priority().resolve(version.shared.iter().chain(version.own.iter())),
+            entries: Arc::clone(&version.shared),
+            is_complete: false,
             revision: version.revision,
         };
+        let resolved = resolved.without(&version.aborted);
         Resolution { resolved, cluster: String::new(), revealed: self.revealed, etag: None }
     }
 }
@@ -123,8 +132,11 @@ impl Store {
             tenants: [(DEFAULT.to_owned(), Tenant::default())].into(),
             clock: 0,
             shared_changed_at: 0,
+            loaded_at: 0,
+            deletions: Vec::new(),
             replaced: VecDeque::new(),
             pending: None,
+            is_sweeping: false,
         }
     }
 
@@ -138,9 +150,37 @@ impl Store {
         tenant.checked_at >= Some(tenant.changed_at.max(self.shared_changed_at))
     }
 
+    pub(super) fn is_swept(&self, name: &str) -> bool {
+        let tenant = &self.tenants[self.name(name)];
+        tenant.swept_at >= Some(tenant.changed_at.max(self.shared_changed_at))
+    }
+
+    /// Returns the masked secrets that would be served after `update`, among the keys of `changed`.
+    /// Watch events mask all secrets, and listings mask the overridden ones.
+    pub(super) fn masked<'e>(
+        &self,
+        scope: &Scope,
+        update: &'e [Entry],
+        changed: impl Iterator<Item = &'e Entry>,
+    ) -> Vec<Arc<ResolvedValue>> {
+        let mut keys = BTreeMap::new();
+        for entry in changed.filter(|_| scope.revealed) {
+            let tenant = scope.tenant(entry);
+            let stored = tenant.map_or(&self.shared, |name| &self.tenants[self.name(name)].own);
+            keys.insert((tenant, &entry.key), Arc::new(with_key(stored, &entry.key).to_vec()));
+        }
+        for entry in update {
+            if let Some(entries) = keys.get_mut(&(scope.tenant(entry), &entry.key)) {
+                put(entries, entry);
+            }
+        }
+        let served = keys.values().flat_map(|entries| scope.priority().resolve(entries.iter()));
+        served.filter(|value| value.secret && value.value == MASK).collect()
+    }
+
     pub(super) fn current(&self, tenant: &Tenant) -> Version {
         let (own, shared) = (Arc::clone(&tenant.own), Arc::clone(&self.shared));
-        Version { own, shared, revision: self.revision }
+        Version { own, shared, revision: self.revision, aborted: Vec::new() }
     }
 
     /// Returns the versions to try if the current one is invalid, newest first. They include the
@@ -152,6 +192,7 @@ impl Store {
             own: Arc::clone(&tenant.own),
             shared: Arc::clone(shared),
             revision: *revision,
+            aborted: Vec::new(),
         });
         skipped.chain(tenant.last_valid.clone()).collect()
     }
@@ -199,7 +240,10 @@ impl Store {
     /// Prepares a freshly loaded store to replace `before`, keeping each tenant's last valid values.
     pub(super) fn succeed(&mut self, before: &Self) {
         self.clock = self.clock.max(before.clock) + 1;
-        self.shared_changed_at = self.clock;
+        (self.shared_changed_at, self.loaded_at) = (self.clock, self.clock);
+        if self.cluster == before.cluster {
+            self.deletions.clone_from(&before.deletions);
+        }
         // The empty state before the load is not a version to fall back to.
         self.replaced.clear();
         for (name, tenant) in &mut self.tenants {
@@ -215,7 +259,9 @@ impl Store {
 
     /// Returns the tenants that have been affected by a change since the previous call.
     pub(super) fn take_pending(&mut self) -> Vec<String> {
-        match self.pending.replace(BTreeSet::new()) {
+        // The previous sweep's runtime may have shut down.
+        let was_interrupted = std::mem::replace(&mut self.is_sweeping, true);
+        match self.pending.replace(BTreeSet::new()).filter(|_| !was_interrupted) {
             Some(names) => names.into_iter().collect(),
             None => self.tenants.keys().cloned().collect(),
         }
@@ -230,33 +276,9 @@ impl Store {
         };
         self.tenants.iter().filter(|(_, tenant)| !is_valid(tenant)).map(|(name, _)| name).collect()
     }
-
-    /// Makes the next sweep visit all tenants.
-    pub(super) fn mark_all_pending(&mut self) {
-        self.pending = None;
-    }
 }
 
 /// Returns whether shared entries are the application's fallback values.
 pub(super) fn is_fallback(shared: &Entries) -> bool {
     shared.first().is_some_and(|value| value.source == FALLBACK)
-}
-
-fn put(entries: &mut Entries, entry: &Entry) {
-    let entries = Arc::make_mut(entries);
-    let address = (&entry.key, &entry.namespace, &entry.environment);
-    let found = entries.binary_search_by(|at| (&at.key, &at.namespace, &at.source).cmp(&address));
-    let value = (!entry.deleted).then(|| {
-        Arc::new(ResolvedValue {
-            key: entry.key.clone(),
-            // A slice would keep the whole response in memory.
-            value: Bytes::copy_from_slice(&entry.value),
-            source: entry.environment.clone(),
-            secret: entry.secret,
-            version: entry.version,
-            namespace: entry.namespace.clone(),
-            rollout_id: entry.rollout_id,
-        })
-    });
-    entries.splice(found.map_or_else(|index| index..index, |index| index..index + 1), value);
 }

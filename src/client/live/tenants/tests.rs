@@ -26,7 +26,7 @@ fn counted<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> 
 }
 
 fn configs() -> Configs<Settings> {
-    Configs::new(Scope::new("t/*,shop", Environment::Base, false).unwrap())
+    Configs::new(Scope::new("t/*,shop", Environment::Base, false).unwrap(), Arc::default())
 }
 
 /// Applies a change without sweeping. Null deletes the entry.
@@ -72,9 +72,9 @@ async fn work_and_memory_do_not_grow_with_tenants() {
     set(&configs, "t/7", "limit", json!(7)).await;
     configs.sweep().await;
     assert_eq!((limit(&configs, "499"), PARSES.take()), (Some(1), 1));
-    // A shared change is visible before any other tenant is deserialized.
+    // A shared change is visible before any other tenant or any candidate is deserialized.
     set(&configs, "shop", "limit", json!(2)).await;
-    assert_eq!((limit(&configs, "499"), PARSES.take()), (Some(2), 2));
+    assert_eq!((limit(&configs, "499"), PARSES.take()), (Some(2), 1));
 }
 
 #[tokio::test]

@@ -1,18 +1,18 @@
 //! Loads a multi-tenant config, and keeps its entries, report and cache file up to date.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use llm_config_values::rollout::PREFIX;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use super::Tenants;
-use super::configs::Configs;
+use super::configs::{Configs, Rejection};
 use super::store::{DEFAULT, Scope, Store, Version};
 use crate::client::{Effect, RESPONSE_BYTES_MAX};
 use crate::error::Error;
+use crate::live::entries::{FETCHES_MAX, changed, fetch};
+use crate::live::failures::truncate;
 use crate::live::follow::{Next, Subscriber, Updater, is_gap};
 use crate::live::reader::Reader;
 use crate::live::refresh::Moment;
@@ -28,25 +28,18 @@ use crate::v1::{Entry, ListTenantEntriesRequest, TenantRejection, WatchResponse}
 const PAGE_SIZE: u32 = 1_000;
 /// How often a load starts again because of a compaction or a restore between two pages.
 const RESTARTS_MAX: usize = 3;
-/// The limits that nodes apply to a report.
+/// The limit that nodes apply to a report.
 const REJECTIONS_MAX: usize = 32;
-const PROBLEM_CHARS_MAX: usize = 256;
-/// The minimum time between two writes of the cache file, which contains all tenants.
-const SAVE_INTERVAL: Duration = Duration::from_secs(30);
 
 struct Subscription<T> {
     updater: Updater<IgnoredAny>,
     configs: Arc<Configs<T>>,
-    needs_sweep: Notify,
-    needs_save: Notify,
-    has_unsaved_changes: AtomicBool,
 }
 
 /// A paginated read of the tenants' entries.
 #[derive(Default)]
 struct Load {
     freshness: Freshness,
-    after_revision: Option<u64>,
     /// Disables retries.
     once: bool,
     page_timeout: Option<Duration>,
@@ -66,7 +59,7 @@ impl Load {
                 reveal: *reveal,
                 limit: PAGE_SIZE,
                 cursor: std::mem::take(&mut cursor),
-                after_revision: self.after_revision,
+                after_revision: None,
             };
             let attempt = |link, request| async move {
                 let mut service =
@@ -98,11 +91,16 @@ impl Load {
         reader: &Reader,
         configs: &Configs<T>,
     ) -> Result<(u64, Option<Problem>), Error> {
-        let (entries, cluster, revision) = self.entries(reader).await?;
+        let (mut entries, cluster, revision) = self.entries(reader).await?;
         if !reader.reveal && entries.iter().any(|entry| entry.secret) {
             tracing::warn!("secrets are masked; use `reveal` to read their values");
         }
         let mut store = Store::new(cluster);
+        // A deletion on a later page can expose a secret that an earlier page has masked.
+        let deletions = entries.iter().filter(|entry| entry.deleted);
+        for secret in store.masked(&configs.scope, &entries, deletions) {
+            entries.push(fetch(&reader.namespace.client, "", &secret, revision, true).await?);
+        }
         store.apply(&configs.scope, &entries, revision);
         if configs.read().store.is_lost_in(&store) {
             return Ok((revision, Some(Problem { error: position(configs).lost(), revision: 0 })));
@@ -132,8 +130,9 @@ where
     T: DeserializeOwned + Send + Sync + 'static,
 {
     let scope = Scope::new(live.namespace.name(), live.namespace.environment, live.reveal)?;
-    let configs = Arc::new(Configs::<T>::new(scope));
-    let Setup { reader, reporter, cache, fallback, timeout } = set_up::<T, Store>(live).await?;
+    let Setup { reader, reporter, saver, context, cache, fallback, timeout } =
+        set_up::<T, Store>(live).await?;
+    let configs = Arc::new(Configs::<T>::new(scope, Arc::clone(&context)));
     if let Ok(Some(saved)) = &cache {
         configs.write().store = saved.values.clone();
         // The file may have been written before a sweep had found its newest values to be valid.
@@ -144,7 +143,7 @@ where
     let load = Load { freshness, page_timeout: Some(timeout), ..Load::default() };
     let first = reader.for_start(matches!(cache, Ok(Some(_))) || fallback.is_some());
     let result = load.replace(&first, &configs).await;
-    let mut state = State::of(position(&configs), Source::Node)?;
+    let mut state = State::of(position(&configs), Source::Node, &Arc::default())?;
     let revision = state.resolution.resolved.revision;
     match result {
         Ok((_, problem)) => state.problem = problem,
@@ -185,15 +184,11 @@ where
     require_valid_tenant(&configs)?;
     let (clock, source) = (Arc::clone(&reader.clock), state.source);
     let (state, receiver) = watch::channel(state);
-    let subscription = Subscription {
-        updater: Updater { reader, state, reporter },
-        configs: Arc::clone(&configs),
-        needs_sweep: Notify::new(),
-        needs_save: Notify::new(),
-        has_unsaved_changes: AtomicBool::new(false),
-    };
+    let updater = Updater { reader, state, reporter, saver, context };
+    let subscription = Subscription { updater, configs: Arc::clone(&configs) };
     if source == Source::Node {
-        subscription.save().await;
+        subscription.schedule_save();
+        subscription.updater.save().await;
     }
     let origin = Arc::new(Origin::Task(Task::new(Arc::new(subscription), next)));
     Ok(Tenants { configs, connection: Config { state: receiver, clock, origin } })
@@ -201,6 +196,8 @@ where
 
 impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Subscription<T> {
     type Value = IgnoredAny;
+    /// The file contains all tenants, so it can be large.
+    const SAVE_INTERVAL: Duration = Duration::from_secs(30);
 
     fn updater(&self) -> &Updater<IgnoredAny> {
         &self.updater
@@ -218,106 +215,62 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Subscription<T>
 
     async fn apply(&self, changes: &[WatchResponse], _: Option<Arc<Resolution>>) -> Next {
         let Updater { reader, state, .. } = &self.updater;
-        let mut revision = changes.last().map_or(0, |change| change.revision);
+        let revision = changes.last().map_or(0, |change| change.revision);
         let reload = Next::Resolve { at_least: revision, newest: false };
         // The stored entries are from a different cluster.
         if state.borrow().problem.is_some() {
             return reload;
         }
-        let events = changes.iter().flat_map(|change| &change.events);
-        let mut entries: Vec<_> = events.filter_map(|event| event.entry.clone()).collect();
-        entries.retain(|entry| self.configs.scope.has(entry));
-        let Some(first) = entries.first() else {
-            return Next::Watch { after: revision, values: None };
-        };
-        // Watch events never include unmasked secrets, so read the same changes again.
-        if reader.reveal && entries.iter().any(|entry| entry.secret) {
-            let load = Load {
-                freshness: Freshness { min_revision: Some(revision), ..Freshness::default() },
-                after_revision: Some(first.revision.saturating_sub(1)),
-                ..Load::default()
-            };
-            match load.entries(reader).await {
-                Ok((revealed, cluster, latest)) if cluster == self.configs.read().store.cluster => {
-                    (entries, revision) = (revealed, latest);
-                }
-                _ => return reload,
+        for change in changes {
+            let entries = changed(change, reader.namespace.environment.fallback());
+            let entries = entries.filter(|entry| !self.configs.scope.is_proposal(entry)).collect();
+            let Some(entries) = self.reveal(entries, change.revision).await else { return reload };
+            if !entries.is_empty() {
+                self.configs.apply(&entries, change.revision).await;
+                self.publish();
             }
         }
-        let updates: Vec<_> = entries.chunk_by(|a, b| a.revision == b.revision).collect();
-        for update in updates {
-            self.configs.apply(update, update[0].revision).await;
-        }
-        self.publish();
         Next::Watch { after: revision, values: None }
     }
 
-    fn update_report(&self) {
-        self.needs_sweep.notify_one();
-    }
-
-    async fn background(&self) {
-        // The previous runtime may have shut down in the middle of a sweep.
-        self.configs.write().store.mark_all_pending();
-        let sweep = async {
-            loop {
-                self.needs_sweep.notified().await;
-                let (cluster, revision) = self.configs.sweep().await;
-                self.announce_problems();
-                self.report(&cluster, revision);
-            }
-        };
-        let save = async {
-            loop {
-                self.needs_save.notified().await;
-                self.save().await;
-                tokio::time::sleep(SAVE_INTERVAL).await;
-            }
-        };
-        tokio::join!(sweep, save);
-    }
-}
-
-/// Saves the changes that are waiting for [`SAVE_INTERVAL`]. The write blocks, because the runtime
-/// may be shutting down.
-impl<T> Drop for Subscription<T> {
-    fn drop(&mut self) {
-        let reader = &self.updater.reader;
-        if *self.has_unsaved_changes.get_mut()
-            && let Some(file) = &reader.file
-            && let Err(reason) = file.save(&self.configs.read().store, reader.confirmed_at())
-        {
-            tracing::warn!(file = %file.path.display(), %reason, "failed to write cache file");
+    async fn check(&self) {
+        let has_deletions = !self.configs.read().store.deletions.is_empty();
+        let (cluster, revision) = self.configs.sweep().await;
+        if has_deletions && !self.configs.read().rejections.is_empty() {
+            // The sweep may have removed aborted rollouts from the last valid versions.
+            self.schedule_save();
         }
+        self.announce_problems();
+        self.report(&cluster, revision);
     }
 }
 
-impl<T> Subscription<T> {
+impl<T: Send + Sync + 'static> Subscription<T> {
+    /// Adds the secrets that an update writes or exposes. Returns `None` if a reload is required.
+    async fn reveal(&self, mut update: Vec<Entry>, revision: u64) -> Option<Vec<Entry>> {
+        let masked = self.configs.read().store.masked(&self.configs.scope, &update, update.iter());
+        if masked.len() > FETCHES_MAX {
+            return None;
+        }
+        for secret in masked {
+            let client = &self.updater.reader.namespace.client;
+            update.push(fetch(client, "", &secret, revision, true).await.ok()?);
+        }
+        Some(update)
+    }
+
     fn publish(&self) {
-        self.has_unsaved_changes.store(true, Ordering::Release);
+        self.schedule_save();
         let resolution = position(&self.configs);
         self.updater.state.send_modify(|state| {
             (state.resolution, state.source) = (resolution, Source::Node);
             (state.problem, state.link_problem) = (None, None);
         });
-        self.needs_save.notify_one();
     }
 
-    async fn save(&self) {
-        if self.updater.reader.file.is_none() {
-            return;
-        }
-        let store = Arc::new(self.configs.read().store.clone());
-        let problem = self.updater.reader.save(&store).await;
-        let is_outdated = self.configs.read().store.clock != store.clock;
-        self.has_unsaved_changes.store(is_outdated || problem.is_some(), Ordering::Release);
-        if problem.is_some() {
-            self.needs_save.notify_one();
-        }
-        self.updater.state.send_if_modified(|state| {
-            state.cache_problem = problem;
-            false
-        });
+    fn schedule_save(&self) {
+        let configs = Arc::clone(&self.configs);
+        self.updater.saver.schedule(move || configs.read().store.clone());
     }
 
     fn announce_problems(&self) {
@@ -326,8 +279,9 @@ impl<T> Subscription<T> {
         }
         self.updater.state.send_modify(|_| ());
         let state = self.configs.read();
-        if let Some(newest) = state.rejections.values().max_by_key(|item| item.problem.revision) {
-            let (tenants, reason) = (state.rejections.len(), &newest.problem.error);
+        let problems = state.rejections.values().filter_map(Rejection::problem);
+        if let Some(newest) = problems.max_by_key(|problem| problem.revision) {
+            let (tenants, reason) = (state.rejections.len(), &newest.error);
             tracing::warn!(tenants, %reason, "some tenants have invalid values; keeping their last valid values");
         }
     }
@@ -335,25 +289,22 @@ impl<T> Subscription<T> {
     /// Reports the result of a sweep that checked all tenants up to `revision`.
     fn report(&self, cluster: &str, revision: u64) {
         let Some(reporter) = &self.updater.reporter else { return };
-        let lost = self.updater.state.borrow().problem.clone();
-        let lost = lost.map(|problem| describe_rejection(&problem.error, None));
-        let state = self.configs.read();
-        let mut all: Vec<_> = state.rejections.iter().collect();
-        all.sort_by_key(|(_, rejection)| !rejection.text.starts_with(PREFIX));
+        let lost = describe_rejection(self.updater.state.borrow().problem.as_ref(), &[]);
+        let mut all = Vec::from_iter(self.configs.rejections());
+        all.sort_by_key(|(_, rejection)| rejection.rollouts.is_empty());
         let (listed, omitted) = all.split_at(all.len().min(REJECTIONS_MAX));
         let listed = listed.iter().map(|(tenant, rejection)| TenantRejection {
-            tenant: (*tenant).clone(),
-            problem: rejection.text.chars().take(PROBLEM_CHARS_MAX).collect(),
-            revision: rejection.stuck_at.unwrap_or(revision),
+            tenant: tenant.clone(),
+            problem: truncate(&rejection.text().unwrap_or_default()),
+            revision: rejection.stuck_at().unwrap_or(revision),
         });
         // Nodes assume the worst of the omitted rejections for every tenant that isn't listed.
-        let oldest = omitted.iter().filter_map(|(_, item)| item.stuck_at).fold(revision, u64::min);
-        let problem = lost.or_else(|| Some(omitted.first()?.1.text.clone()));
-        reporter.tell_tenants(
-            cluster,
-            oldest,
-            problem.map(|text| (text, revision)),
-            listed.collect(),
-        );
+        let oldest =
+            omitted.iter().filter_map(|(_, item)| item.stuck_at()).fold(revision, u64::min);
+        let problem = lost.or_else(|| omitted.first()?.1.text());
+        let rollouts = all.iter().flat_map(|(_, rejection)| &rejection.rollouts);
+        let mut lists = self.updater.context.failures.report(rollouts);
+        lists.rejections = listed.collect();
+        reporter.tell_all(cluster, oldest, problem.zip(Some(revision)), lists);
     }
 }

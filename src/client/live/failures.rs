@@ -1,0 +1,164 @@
+//! Remembers the failures that only the application's requests can find: prompts that don't render,
+//! and candidates that are invalid in combination. They outlive unrelated updates.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use llm_config_values::rollout::PREFIX;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::FALLBACK;
+use super::candidate::{Rejected, is_same_rollout};
+use super::entries::layer_of;
+use super::rollouts::Rollouts;
+use crate::v1::{self, ResolvedValue};
+
+/// The limits that nodes apply to a report.
+const ROLLOUTS_MAX: usize = 64;
+const RENDER_FAILURES_MAX: usize = 8;
+const PROBLEM_BYTES_MAX: usize = 256;
+/// How long a render failure is reported after it last occurred.
+const RENDER_FAILURE_LIFETIME: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+pub(super) struct Failures {
+    lists: RwLock<Lists>,
+    /// Set when a rollout is rejected, until the application has been notified.
+    pub(super) has_news: AtomicBool,
+    needs_check: Notify,
+}
+
+#[derive(Default, Clone)]
+struct Lists {
+    /// Each item is either one rollout that failed to render, or an invalid combination.
+    rollouts: Vec<Arc<[Rejected]>>,
+    renders: Vec<RenderFailure>,
+}
+
+#[derive(Clone)]
+struct RenderFailure {
+    entry: Arc<ResolvedValue>,
+    layers: String,
+    text: String,
+    expires_at: Instant,
+}
+
+impl Failures {
+    /// Records a rollout that failed to render, or the rollouts of an invalid combination.
+    pub(super) fn reject(&self, group: Vec<Rejected>) {
+        let mut lists = self.write();
+        let is_new = |item: &&Rejected| !lists.contains(&item.entry, group.len() > 1);
+        let Some(reason) = group.iter().find(is_new).map(|item| item.problem.error.clone()) else {
+            return;
+        };
+        lists.rollouts.push(group.into());
+        drop(lists);
+        tracing::warn!(%reason, "rejecting rollout");
+        self.has_news.store(true, Ordering::Release);
+        self.request_check();
+    }
+
+    /// Records that a stable prompt failed. Repeated failures keep the first text, so that they don't
+    /// cause more reports.
+    pub(super) fn fail(&self, entry: &Arc<ResolvedValue>, layers: &str, text: String) {
+        let expires_at = Instant::now() + RENDER_FAILURE_LIFETIME;
+        let renders = &mut self.write().renders;
+        if let Some(known) = renders.iter_mut().find(|known| known.entry == *entry) {
+            known.expires_at = expires_at;
+        } else if renders.len() < RENDER_FAILURES_MAX {
+            let (entry, layers) = (Arc::clone(entry), layers.to_owned());
+            renders.push(RenderFailure { entry, layers, text, expires_at });
+            self.request_check();
+        }
+    }
+
+    pub(super) fn has_failed_to_render(&self, rollout: &ResolvedValue) -> bool {
+        self.read().contains(rollout, false)
+    }
+
+    pub(super) fn rollouts(&self) -> Vec<Arc<[Rejected]>> {
+        self.read().rollouts.clone()
+    }
+
+    /// Forgets the failures that no longer apply. `served` returns the current config of some layers.
+    pub(super) fn prune<T>(&self, served: impl Fn(&str) -> Option<Arc<Rollouts<T>>>) {
+        // The application's `Deserialize` implementation must not run under the lock.
+        let Lists { mut rollouts, mut renders } = self.read().clone();
+        rollouts
+            .retain(|group| served(&group[0].layers).is_none_or(|now| !now.still_rejects(group)));
+        renders.retain(|old| {
+            served(&old.layers)
+                .is_none_or(|now| now.stable_prompt(&old.entry.key) != Some(&old.entry))
+        });
+        let mut lists = self.write();
+        lists.rollouts.retain(|group| !rollouts.iter().any(|ended| Arc::ptr_eq(ended, group)));
+        lists.renders.retain(|item| {
+            item.expires_at > Instant::now()
+                && renders.iter().all(|ended| ended.entry != item.entry)
+        });
+    }
+
+    /// Returns the lists for a report.
+    pub(super) fn report<'r>(
+        &self,
+        rejected: impl Iterator<Item = &'r Rejected>,
+    ) -> v1::ReportProblemsRequest {
+        let mut seen = std::collections::HashSet::new();
+        let rejected = rejected.filter(|item| {
+            let ResolvedValue { namespace, source, key, rollout_id, .. } = &*item.entry;
+            source != FALLBACK && seen.insert((namespace, source, key, rollout_id))
+        });
+        let rollouts = rejected.take(ROLLOUTS_MAX).map(|item| v1::RejectedRollout {
+            namespace: layer_of(&item.entry, &item.layers).to_owned(),
+            environment: item.entry.source.clone(),
+            key: item.entry.key[PREFIX.len()..].to_owned(),
+            id: item.entry.rollout_id,
+            problem: truncate(&item.text),
+        });
+        let render_failure = |item: &RenderFailure| v1::RenderFailure {
+            namespace: layer_of(&item.entry, &item.layers).to_owned(),
+            key: item.entry.key.clone(),
+            problem: truncate(&item.text),
+        };
+        v1::ReportProblemsRequest {
+            rejected_rollouts: rollouts.collect(),
+            render_failures: self.read().renders.iter().map(render_failure).collect(),
+            ..Default::default()
+        }
+    }
+
+    pub(super) fn request_check(&self) {
+        self.needs_check.notify_one();
+    }
+
+    /// Waits until a check is requested or a render failure expires.
+    pub(super) async fn check_is_due(&self) {
+        let expires_at = self.read().renders.iter().map(|item| item.expires_at).min();
+        let requested = self.needs_check.notified();
+        match expires_at {
+            Some(time) => tokio::time::timeout_at(time, requested).await.unwrap_or_default(),
+            None => requested.await,
+        }
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Lists> {
+        self.lists.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Lists> {
+        self.lists.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Lists {
+    fn contains(&self, rollout: &ResolvedValue, in_combination: bool) -> bool {
+        let groups = self.rollouts.iter().filter(|group| (group.len() > 1) == in_combination);
+        groups.flat_map(|group| group.iter()).any(|item| is_same_rollout(&item.entry, rollout))
+    }
+}
+
+pub(super) fn truncate(problem: &str) -> String {
+    problem[..problem.floor_char_boundary(PROBLEM_BYTES_MAX)].to_owned()
+}
