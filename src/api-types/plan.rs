@@ -72,6 +72,8 @@ document! {
         /// For a schema violation, a JSON Pointer into the value.
         path: String,
         message: String,
+        /// For a warning that a prompt requires new variables, their names (at most 20).
+        new_variables: Vec<String>,
     }
 }
 

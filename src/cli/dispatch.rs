@@ -14,7 +14,7 @@ use crate::commands::{
 use crate::error::{Usage, WaitFailed, at_path, is_write_denied, needs_upgrade, violations};
 use crate::mcp;
 use crate::ops::{self, baseline};
-use crate::output::Output;
+use crate::output::{Output, with_option_names};
 use crate::session::{Session, context_file, credentials, global_options};
 
 /// Runs a command and returns its exit code. The future is boxed so that it is compiled in this
@@ -122,7 +122,7 @@ fn report(error: &anyhow::Error) -> u8 {
         return 0;
     }
     // The server refers to the request field, which is an option here.
-    say!("error: {}", format!("{error:#}").replace("use `force`", "use `--force`"));
+    say!("error: {}", with_option_names(&format!("{error:#}")));
     // The first violation is already part of the message.
     for violation in violations(error).iter().skip(1) {
         say!("       also{}: {}", at_path(&violation.path), violation.message);

@@ -8,6 +8,7 @@ pub mod schemas;
 pub mod signs;
 pub mod template;
 mod typos;
+pub mod variables;
 pub mod yaml;
 
 pub use typos::{closest_name, likely_cause};

@@ -67,7 +67,8 @@ fn promotes_inherited_values_but_no_secrets() {
     cli.ok("diff n temp --from staging --to prod").prints("- 0.2\n+ 0.9");
     cli.fails("diff n --from 1 --to 2", 2, "a KEY and two versions");
 
-    cli.fails(PROMOTE, 1, "Use --yes").says("conflict: temp");
+    cli.fails(PROMOTE, 1, "Use --yes").says("conflict: temp").says("use `--prune`");
+    cli.fails(&format!("{PROMOTE} new key"), 1, "secrets are never promoted");
     assert_eq!(cli.json(&format!("{PROMOTE} new"))["revision"], cli.revision());
     let id = cli.ok(&format!("{PROMOTE} --propose why")).stdout;
     cli.ok(&format!("change approve {id}"));
@@ -105,7 +106,10 @@ fn live_config_never_sees_part_of_a_reverted_import() {
         let _update = tokio::time::timeout(Duration::from_secs(60), live.changed()).await.unwrap();
         live.get()
     });
-    cli.ok("revert --revision 2").says("500 changed");
+    cli.ok("history n --since 1 --timeout 60")
+        .says("revision 2 changed 480 more keys")
+        .omits("k499");
+    cli.ok("revert --revision 2").says("500 changed").says("and 480 more").omits("k499");
     assert_eq!(*runtime.block_on(first_update).unwrap(), file(100));
     assert_eq!(cli.revision(), 3);
 }
@@ -183,7 +187,8 @@ fn proposed_imports_converge_on_the_latest_file() {
     let reverted = sync(100_000).stdout;
     sync(1).prints_only("").says("nothing was proposed").says(&withdrew(reverted));
     let older = sync(2).stdout;
-    let newer = sync(3).says(&withdrew(older)).stdout;
+    let newer = sync(3).says(&withdrew(older)).says("proposed a change").stdout;
+    sync(3).prints_only(&newer).says("already exists").omits("proposed a change");
     assert_eq!(column(&cli.json("change list"), "id"), json!([unrelated.trim(), newer.trim()]));
     cli.ok(&format!("change approve {newer}"));
     assert_eq!(cli.value("app/limit"), "3");
@@ -209,4 +214,58 @@ fn released_commands_work_without_plans() {
     }
     cli.fails("txn --delete n absent --dry-run", 1, "does not exist");
     cli.fails(PROMOTE, 1, "upgrade all nodes");
+}
+
+#[test]
+fn proposes_a_revert_without_its_secret() {
+    let cli = Cli::secured();
+    cli.add_token("ada", "--role viewer");
+    cli.add_token("ben", "--role editor");
+    cli.ok("set n pin first --string --secret");
+    cli.pipe("import n -", r#"{"pin": "second", "limit": 0}"#).ok();
+    cli.fails("revert n", 2, "--revision");
+    cli.fails("revert other --revision 2", 1, "no values in this namespace");
+    cli.fails("revert n --revision 2 --propose why", 1, "cannot contain secrets");
+    let id = cli.ok("revert n --revision 2 --exclude pin --propose why").stdout;
+    let approve = format!("change approve {} --dry-run", id.trim());
+    cli.fails(&approve, 1, "their own proposal");
+    cli.fails(&format!("{approve} --token-file ada"), 1, "approve");
+    cli.ok(&format!("{approve} --token-file ben")).prints("0 changed, 1 deleted");
+    cli.ok("revert n pin --revision 2").says("1 changed, 0 deleted");
+}
+
+#[test]
+fn writes_warn_about_a_new_variable() {
+    const WARNING: &str = "requires the new variable user";
+    let cli = Cli::start();
+    let prompt = |text: &str| json!({"messages": [{"role": "user", "content": text}]});
+    cli.pipe("import n -", &json!({"p": prompt("{{name}}")}).to_string()).ok().omits("variable");
+    let send = |line: &str| cli.pipe(line, &prompt("{{user}}").to_string()).ok();
+    cli.write("all.json", json!({"p": prompt("{{user}}")}).to_string());
+    for line in
+        ["set n p - -e staging", "import n all.json -e dev", "rollout start n p - -e edge", PROMOTE]
+    {
+        send(&format!("{line} --dry-run")).prints(WARNING);
+        let id = send(&format!("{line} --propose why")).says(WARNING).stdout;
+        cli.ok(&format!("change show {id}")).prints(WARNING);
+        send(line).says(WARNING);
+    }
+}
+
+#[test]
+fn check_includes_the_inherited_candidates_that_apply() {
+    let cli = Cli::start();
+    for line in ["set n k 1", "set n k 2 -e prod", "rollout start n k 99"] {
+        cli.ok(line);
+    }
+    cli.pipe("schema put n k -", r#"{"maximum": 10}"#).ok();
+    cli.fails("check n -e staging", 1, "invalid").prints("rollout/k").prints("/value");
+    cli.ok("check n -e edge");
+}
+
+#[test]
+fn anyone_can_change_an_environment_without_authentication() {
+    let policy = Cli::start().json("policy show n");
+    let anyone = ["anyone (authentication is disabled)"];
+    has(&policy, json!({"can_approve": anyone, "can_write": anyone}));
 }

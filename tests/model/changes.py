@@ -26,6 +26,10 @@ def changes_of(state: State, write: a.EntryWrite | a.BulkWrite, require: Callabl
             for key in keys or KEYS:
                 source, target = state.stable(Place(scope[0], environment, key)), Place(*scope, key)
                 require(source or state.stable(target) or not keys, "the entry doesn't exist")
+                origin = state.path(Place(scope[0], environment, key))[-1]
+                is_same = identity(state, origin) == identity(state, state.path(target)[-1])
+                has_secret = is_secret(source) or state.is_secret(target)
+                require(is_same or not (keys and has_secret), "a listed key is a secret")
                 promote(state, changes, source, target, prune)
         case a.Rollback(place, version):
             if require(old := dict(enumerate(state.versions(place), 1)).get(version), "the version has no value"):
@@ -124,6 +128,8 @@ def serve_again(state: State, changes: Changes, then: State, place: Place) -> No
     else:
         # An override can't remove an inherited key, and must not copy or replace an inherited secret.
         changes.has_conflict = True
+        if state.stored(place):
+            restore(state, changes, place, None)
     if place in state.rollouts and not state.shares_rollout(then, place):
         changes.aborts.add(place)
     changes.has_skipped |= then.describe(place).rollout not in (None, state.describe(place).rollout)

@@ -8,7 +8,7 @@ from dataclasses import replace
 import actions as a
 from changes import changes_of, supersedes
 from state import Changes, Edits, Proposal, Rollout, State, Value, is_secret
-from world import ENVIRONMENTS, GRANTS, KEYS, LIMIT, PRODUCTION, UNUSABLE, Place
+from world import ENVIRONMENTS, GRANTS, KEYS, PRODUCTION, Place
 
 ROLLOUT_ACTIONS = (a.Start, a.Advance, a.Pause, a.Resume, a.Promote, a.Abort)
 UNDOING = (a.Rollback, a.Revert, a.RevertTo)
@@ -61,7 +61,9 @@ class Expectation:
                 self.require_permission("abort", environment)
                 for key in KEYS if name == "Errors" else ():
                     for place in before.path(Place(namespace, environment, key)):
-                        after.rollouts.pop(place, None)
+                        can_abort = any(before.can(action.by, "abort", at) for at in (place.environment, "production"))
+                        if can_abort or "production" not in before.readers(place):
+                            after.rollouts.pop(place, None)
                 after.commit()
             case a.Wait():
                 # Base goes first, because its promotion pauses the rollouts that inherit from it.
@@ -188,8 +190,7 @@ class Expectation:
         if not isinstance(write, a.Pause | a.Abort):
             self.require(not state.violates_schema(place, rollout.candidate), "the schema rejects the value")
         if isinstance(write, a.Advance | a.Resume | a.Promote):
-            # The manual says that one rejected candidate can hold back the others.
-            self.may_fail |= any(other.candidate == UNUSABLE[LIMIT] for other in state.rollouts.values())
+            self.may_fail |= not rollout.is_usable
         match write:
             case a.Advance():
                 self.require(not rollout.is_paused, "the rollout is paused", 6)

@@ -6,7 +6,7 @@ use llm_config_proto::v1::plan_request::{self, Intent as Message};
 use llm_config_proto::v1::plan_service_server::PlanService;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{
-    ApplyOptions, ImportScope, Intent, Promotion, RevisionsRequest, RolloutAction,
+    ApplyOptions, ImportScope, Intent, KeyFilter, Promotion, RevisionsRequest, RolloutAction,
 };
 use tonic::{Request, Response};
 
@@ -73,20 +73,28 @@ fn intent(request: v1::PlanRequest) -> Result<Intent> {
         },
         Message::Rollback(rollback) => Intent::Rollback {
             target: target(rollback.namespace, rollback.key, rollback.environment),
-            version: rollback.version,
+            version: Some(rollback.version),
             expected_version: rollback.expected_version,
         },
         Message::Promote(plan_request::Promote { namespace, from, to, keys, prefix, prune }) => {
             Intent::Promote(Promotion { namespace, from, to, keys, prefix, prune })
         }
-        Message::Revert(revert) => Intent::Revert(revert.revision),
+        Message::Revert(plan_request::Revert { revision, namespace, keys, exclude }) => {
+            Intent::Revert { revision, namespace, filter: KeyFilter { keys, exclude } }
+        }
         Message::RevertTo(revert) => Intent::RevertTo {
             namespace: revert.namespace,
             environment: revert.environment,
             point: point("point", revert.point.unwrap_or_default())?,
+            filter: KeyFilter { keys: revert.keys, exclude: revert.exclude },
         },
         Message::Proposal(proposal) => {
-            Intent::Proposal(target(proposal.namespace, proposal.id, proposal.environment))
+            let target = target(proposal.namespace, proposal.id, proposal.environment);
+            if proposal.check_approver {
+                Intent::Approval(target)
+            } else {
+                Intent::Proposal(target)
+            }
         }
         Message::Revision(revision) => Intent::Revision(revision),
         Message::StartRollout(start) => Intent::StartRollout(detailed_start_request(start)),

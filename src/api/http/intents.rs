@@ -3,7 +3,7 @@
 use llm_config_api_types::{CompareBody, JsonObject, OpBody};
 use llm_config_domain::effects::Point;
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{ImportScope, Intent, Promotion, RolloutAction};
+use llm_config_service::{ImportScope, Intent, KeyFilter, Promotion, RolloutAction};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -56,7 +56,8 @@ struct WriteIntent<'a> {
     import_scope: Option<JsonObject<ImportScopeBody>>,
 }
 
-/// A proposed import withdraws its author's earlier proposed imports whose scopes overlap its own.
+/// A proposed import withdraws its author's pending imports in the same namespace and environment
+/// if `keys` or `replaced_prefixes` covers a key that they change, or one of their first 100 `keys`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct ImportScopeBody {
@@ -93,7 +94,7 @@ struct PromoteIntent {
     namespace: String,
     from: String,
     to: String,
-    /// Defaults to all keys that start with `prefix`.
+    /// Defaults to all keys that start with `prefix`. Listing a secret that differs is an error.
     #[serde(default)]
     keys: Vec<String>,
     #[serde(default)]
@@ -108,6 +109,15 @@ struct PromoteIntent {
 #[serde(deny_unknown_fields)]
 struct RevertIntent {
     revision: u64,
+    /// Defaults to every namespace that the revision wrote to.
+    #[serde(default)]
+    namespace: String,
+    /// Reverts only these keys. Defaults to all keys.
+    #[serde(default)]
+    keys: Vec<String>,
+    /// Leaves these keys as they are.
+    #[serde(default)]
+    exclude: Vec<String>,
 }
 
 /// Makes an environment serve what it served right after `revision`, or at `time`. Writes only to
@@ -122,6 +132,12 @@ struct RevertToIntent {
     revision: Option<u64>,
     /// An RFC 3339 timestamp.
     time: Option<String>,
+    /// Reverts only these keys. Defaults to all keys.
+    #[serde(default)]
+    keys: Vec<String>,
+    /// Leaves these keys as they are.
+    #[serde(default)]
+    exclude: Vec<String>,
 }
 
 /// Shows what a proposal does, or did.
@@ -134,6 +150,9 @@ struct ProposalIntent {
     #[serde(default)]
     env: String,
     id: String,
+    /// Fails if the caller's approval would be rejected.
+    #[serde(default)]
+    check_approver: bool,
 }
 
 /// Shows what starting a rollout would do.
@@ -172,17 +191,26 @@ impl PlanBody<'_> {
             self.rollback.map(|JsonObject(rollback)| {
                 let RollbackIntent { namespace, key, env, version, expected_version } = rollback;
                 let target = target(namespace, key, env);
-                Ok(Intent::Rollback { target, version, expected_version })
+                Ok(Intent::Rollback { target, version: Some(version), expected_version })
             }),
             self.promote.map(|JsonObject(promote)| {
                 let PromoteIntent { namespace, from, to, keys, prefix, prune } = promote;
                 Ok(Intent::Promote(Promotion { namespace, from, to, keys, prefix, prune }))
             }),
-            self.revert.map(|JsonObject(revert)| Ok(Intent::Revert(revert.revision))),
-            self.revert_to.map(|JsonObject(revert)| revert.intent()),
-            self.proposal.map(|JsonObject(ProposalIntent { namespace, env, id })| {
-                Ok(Intent::Proposal(target(namespace, id, env)))
+            self.revert.map(|JsonObject(RevertIntent { revision, namespace, keys, exclude })| {
+                Ok(Intent::Revert { revision, namespace, filter: KeyFilter { keys, exclude } })
             }),
+            self.revert_to.map(|JsonObject(revert)| revert.intent()),
+            self.proposal.map(
+                |JsonObject(ProposalIntent { namespace, env, id, check_approver })| {
+                    let target = target(namespace, id, env);
+                    Ok(if check_approver {
+                        Intent::Approval(target)
+                    } else {
+                        Intent::Proposal(target)
+                    })
+                },
+            ),
             self.revision.map(|revision| Ok(Intent::Revision(revision))),
             self.start_rollout.map(|JsonObject(start)| {
                 let target = target(start.namespace, start.key, start.env);
@@ -231,6 +259,7 @@ impl RevertToIntent {
                 ));
             }
         };
-        Ok(Intent::RevertTo { namespace: self.namespace, environment: self.env, point })
+        let filter = KeyFilter { keys: self.keys, exclude: self.exclude };
+        Ok(Intent::RevertTo { namespace: self.namespace, environment: self.env, point, filter })
     }
 }

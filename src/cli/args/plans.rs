@@ -30,6 +30,7 @@ Examples:
 pub(super) const REVERT_EXAMPLES: &str = "\
 Examples:
   llm-config revert --revision 42 --dry-run
+  llm-config revert shop/assistant --revision 42 --exclude api-key --propose 'bad import'
   llm-config revert shop/assistant --env production --to 1h --wait";
 
 #[derive(Debug, Args)]
@@ -127,16 +128,24 @@ pub(crate) struct Promote {
 }
 
 #[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("what").required(true))]
 pub(crate) struct Revert {
-    /// Namespace to return to an earlier point.
-    #[arg(value_name = "NS", requires = "to", required_unless_present = "revision")]
+    /// Namespace to revert [default: with --revision, all namespaces].
+    #[arg(value_name = "NS")]
     pub(crate) namespace: Option<String>,
+    /// Keys to revert [default: all keys].
+    #[arg(value_name = "KEY")]
+    pub(crate) keys: Vec<Box<str>>,
     /// Point to return to: a revision, an RFC 3339 timestamp or a duration ago, such as 1h.
     #[arg(long, value_name = "REVISION|TIME", value_parser = point)]
+    #[arg(group = "what", requires = "namespace")]
     pub(crate) to: Option<v1::Point>,
-    /// Undo this revision, in every namespace and environment that it wrote to.
-    #[arg(long, value_name = "N", conflicts_with_all = ["namespace", "to"])]
+    /// Undo this revision, in every environment that it wrote to.
+    #[arg(long, value_name = "N", group = "what")]
     pub(crate) revision: Option<u64>,
+    /// Leave this key as it is. Can be repeated.
+    #[arg(long, value_name = "KEY")]
+    pub(crate) exclude: Vec<String>,
     /// Accept conflicts, such as overwriting later edits.
     #[arg(long)]
     pub(crate) force: bool,

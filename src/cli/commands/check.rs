@@ -1,7 +1,7 @@
 //! The `check` command, which validates stored values against the current schemas using a
 //! server-side dry run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
@@ -84,51 +84,64 @@ pub(crate) fn explain_permission_error(error: anyhow::Error, layers: &str) -> an
 /// Checks the entries that one environment stores or inherits.
 async fn served(client: &Client, namespace: &str, environment: &str) -> anyhow::Result<Verdict> {
     let stored = export::snapshot(client, namespace, environment).await?.entries.into_iter();
-    let stored = stored.map(|(key, entry)| (key, entry.value, entry.secret));
-    let inherited = inherited(client, namespace, environment).await?.into_iter();
-    let inherited = inherited.map(|value| (value.key, value.value, value.secret));
-    let (secrets, entries): (Vec<_>, Vec<_>) =
-        stored.chain(inherited).partition(|(.., is_secret)| *is_secret);
-    let checked = entries.len();
-    let steps = entries.into_iter().map(|(key, value, _)| Step {
+    let step = |key: &str, (target, value): (&str, Bytes)| Step {
+        key: key.to_owned(),
         compare: v1::Compare::default(),
-        op: set((namespace, &key, environment), value, false),
-        key,
+        op: set((namespace, target, environment), value, false),
+    };
+    let stored =
+        stored.map(|(key, entry)| (!entry.secret).then(|| step(&key, (&key, entry.value))));
+    let inherited = inherited(client, namespace, environment).await?.into_iter().map(|value| {
+        // A rollout's starting version is meaningless in another environment.
+        let written = candidate(&value).unwrap_or((&value.key, value.value.clone()));
+        (!value.secret).then(|| step(&value.key, written))
     });
+    let steps: Vec<_> = stored.chain(inherited).collect();
+    let checked = steps.iter().flatten().count();
+    let secrets = steps.len() - checked;
     let mut problems = Vec::new();
-    for part in parts(steps.collect()) {
-        let violations = validate(client, &part).await?.into_iter();
-        problems.extend(violations.map(|Finding { key, path, message, .. }| Problem {
-            key,
-            path,
-            message,
-            namespace: None,
-        }));
+    for part in parts(steps.into_iter().flatten().collect()) {
+        for Finding { mut key, mut path, message, index } in validate(client, &part).await? {
+            if let Some(rollout) = index.and_then(|at| part.get(at)).filter(|step| step.key != key)
+            {
+                (key, path) = (rollout.key.clone(), format!("/value{path}"));
+            }
+            problems.push(Problem { key, path, message, namespace: None });
+        }
     }
-    Ok(Verdict { problems, checked, secrets: secrets.len() })
+    Ok(Verdict { problems, checked, secrets })
 }
 
-/// Returns the stable values that an environment inherits.
+/// Returns the values that an environment inherits, and the inherited rollouts that apply to it.
 async fn inherited(
     client: &Client,
     namespace: &str,
     environment: &str,
 ) -> anyhow::Result<Vec<v1::ResolvedValue>> {
-    if environment == Environment::Base.as_str() {
+    let order = environment.parse().map_or(&[][..], Environment::fallback);
+    if order.len() <= 1 {
         return Ok(Vec::new());
     }
     let (namespace, environment) = (namespace.to_owned(), environment.to_owned());
     let request = v1::ResolveRequest { namespace, environment, ..Default::default() };
-    let v1::ResolveResponse { mut values, environment, .. } =
-        match layers::resolve(client, request, None).await {
-            Err(error) if is_too_large(&error) => {
-                say!("warning: inherited values were not checked: {error}");
-                return Ok(Vec::new());
-            }
-            resolved => resolved?,
-        };
-    values.retain(|value| value.source != environment && candidate(value).is_none());
-    Ok(values)
+    let v1::ResolveResponse { values, .. } = match layers::resolve(client, request, None).await {
+        Err(error) if is_too_large(&error) => {
+            say!("warning: inherited values were not checked: {error}");
+            return Ok(Vec::new());
+        }
+        resolved => resolved?,
+    };
+    let distance =
+        |value: &v1::ResolvedValue| order.iter().position(|at| at.as_str() == value.source);
+    let stable: HashMap<_, _> = values.iter().map(|value| (value.key.as_str(), value)).collect();
+    let applies = |value: &&v1::ResolvedValue| {
+        candidate(value).is_none_or(|(key, _)| {
+            stable
+                .get(key)
+                .is_some_and(|stable| !stable.secret && distance(value) <= distance(stable))
+        })
+    };
+    Ok(values.iter().filter(|value| distance(value) > Some(0)).filter(applies).cloned().collect())
 }
 
 /// Checks the resolved values as if they were written to the last layer.

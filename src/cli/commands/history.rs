@@ -5,16 +5,18 @@ use llm_config_api_types::{Revision, time};
 use llm_config_client::v1;
 use llm_config_values::rollout::Rollout;
 
-use crate::args::History;
+use crate::args::{Format, History};
 use crate::commands::rollouts;
 use crate::output::view::{EntryView, history_table, views};
-use crate::output::{cell, effects, name, or_dash, table};
+use crate::output::{cell, count, effects, name, or_dash, table};
 use crate::session::Session;
 use crate::session::hints::{self, Lookup};
 use crate::session::pagination::{self, PAGE_LIMIT};
 
 /// The number of revisions that are listed without `--since`.
 const REVISIONS_DEFAULT: usize = 100;
+/// The number of keys that the table shows for each revision.
+const KEYS_SHOWN: usize = 20;
 
 pub(crate) async fn run(session: &Session, args: History) -> anyhow::Result<()> {
     match &args.key {
@@ -64,6 +66,12 @@ async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
     }
     items.iter_mut().flat_map(|item| &mut item.effects).for_each(effects::mask);
     session.output.print(&views::<_, Revision>(items.clone()), |_| revisions_table(&items))?;
+    for item in items.iter().filter(|_| session.output.format == Format::Table) {
+        if let more @ 1.. = item.effects.len().saturating_sub(KEYS_SHOWN) {
+            let more = count(more, "more key");
+            say!("revision {} changed {more}; use --output json to list all", item.revision);
+        }
+    }
     if items.is_empty() {
         say!("no changes to {} in {}", request.namespace, request.environment);
     }
@@ -81,8 +89,9 @@ async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
 }
 
 fn revisions_table(revisions: &[v1::Revision]) -> Table {
-    let rows =
-        revisions.iter().flat_map(|item| item.effects.iter().map(move |effect| (item, effect)));
+    let rows = revisions
+        .iter()
+        .flat_map(|item| item.effects.iter().take(KEYS_SHOWN).map(move |effect| (item, effect)));
     let header = ["REVISION", "KEY", "CHANGE", "SOURCE", "UPDATED", "BY", "COMMENT"];
     table(header, rows, |(item, effect)| {
         let [before, after] = [&effect.before, &effect.after]

@@ -235,6 +235,11 @@ pub(crate) fn list(items: impl Iterator<Item = String>) -> String {
     list.join(", ")
 }
 
+/// Rewrites the request fields that a server message recommends as command-line options.
+pub(crate) fn with_option_names(message: &str) -> String {
+    message.replace("use `force`", "use `--force`").replace("use `prune`", "use `--prune`")
+}
+
 pub(crate) fn entries(count: usize) -> String {
     if count == 1 { "1 entry".to_owned() } else { format!("{count} entries") }
 }

@@ -13,7 +13,7 @@ use crate::args::Format;
 use crate::error::at_path;
 use crate::output::redact::mask_credentials;
 use crate::output::view::raw;
-use crate::output::{Output, Paint, cell, diff, effects, name, one_line};
+use crate::output::{Output, Paint, cell, diff, effects, name, one_line, with_option_names};
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Preview {
@@ -126,7 +126,8 @@ impl Preview {
             self.effects.push(effects::view(effect));
         }
         for notice in &plan.notices {
-            let v1::Notice { kind, namespace, key, path, message } = notice;
+            let v1::Notice { kind, namespace, key, path, message, .. } = notice;
+            let message = with_option_names(message);
             match by_key.get_mut(&subject(namespace, key)).map(Vec::as_mut_slice) {
                 Some([change, ..]) if kind == "warning" => {
                     change.notes.push(format!("({message})"))
@@ -147,7 +148,15 @@ impl Preview {
     }
 
     pub(crate) fn text(&self, paint: Paint) -> String {
-        let changes = self.changes.iter().map(|change| change.text(paint, self.is_review));
+        self.excerpt(paint, usize::MAX)
+    }
+
+    /// Renders the first `limit` changes, and all conflicts, errors and skipped keys.
+    pub(crate) fn excerpt(&self, paint: Paint, limit: usize) -> String {
+        let more = self.changes.len().saturating_sub(limit);
+        let more = (more > 0).then(|| format!("… and {more} more; --dry-run lists all changes\n"));
+        let changes = self.changes.iter().take(limit);
+        let changes = changes.map(|change| change.text(paint, self.is_review)).chain(more);
         let notes = self.notes.iter().map(|note| paint.warn(&one_line(note)) + "\n");
         changes.chain(notes).chain((!self.is_review).then(|| self.counts() + "\n")).collect()
     }

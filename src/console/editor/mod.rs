@@ -13,7 +13,7 @@ pub(crate) mod review;
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::Action;
 use llm_config_service::error::{Result, ServiceError, Violation};
-use llm_config_service::{NoticeKind, Target};
+use llm_config_service::{NoticeKind, Plan, Target};
 use llm_config_values::json::Tree;
 use maud::{Markup, html};
 
@@ -183,13 +183,13 @@ async fn form(
                     p.notice.warn { label { input type="checkbox" required; " " strong { "Apply immediately. " } @if !plan.effects.is_empty() { (plan::reach(&plan)) "." } } }
                 }
             }
-        } @else { (workspace(call, draft, errors, can_write).await) }
+        } @else { (workspace(call, draft, &plan, errors, can_write).await) }
         @if can_write && access != Access::Denied { div.row.bar.narrow[draft.secret] { (comment_input(&draft.comment)) button.main name="do" value=(submit_action) { (submit_label) } } }
     };
     let main = html! {
         @if !errors.is_empty() { div.notice.bad #errors role="alert" { strong { "Fix the following errors" } (preview::list(errors)) } }
         @if draft.secret && plan.needs_approval { p.notice.warn { "Secrets can't be proposed, so this change to a protected environment requires the bypass permission." } }
-        @for found in &plan.notices { @if can_write && warns && found.kind == NoticeKind::Warning { (plan::notice(found)) } }
+        @for found in &plan.notices { @if can_write && warns && found.kind == NoticeKind::Warning && found.new_variables.is_empty() { (plan::notice(found)) } }
         @if draft.is_behind {
             p.notice.warn { "This entry has been updated since the proposal was created. Saving this draft will overwrite the newer changes." }
         }
@@ -221,6 +221,7 @@ async fn form(
 async fn workspace(
     call: &ConsoleCall,
     draft: &Draft,
+    plan: &Plan,
     errors: &[Violation],
     can_write: bool,
 ) -> Markup {
@@ -252,7 +253,7 @@ async fn workspace(
                 (value)
                 @if settings.is_none() { (details::inputs(&draft.details)) }
             }
-            (preview::panel(call, inferred.as_ref().unwrap_or(draft), errors, can_write).await)
+            (preview::panel(call, inferred.as_ref().unwrap_or(draft), plan, errors, can_write).await)
             @if let Some(settings) = settings {
                 section.pane #settings aria-label="Settings" { div.heading { h2 { "Settings" } } (settings) (details::inputs(&draft.details)) }
             }

@@ -1,17 +1,20 @@
 //! The editor's preview panel. Shows validation results and the rendered model request, without
 //! calling a model.
 
+use llm_config_service::Plan;
 use llm_config_service::error::{ServiceError, Violation};
 use llm_config_values::json::Tree;
 use llm_config_values::template::Prompt;
+use llm_config_values::variables::occurrences;
 use maud::{Markup, html};
 use serde_json::json;
 
 use super::draft::{Draft, into_violations};
 use super::inputs;
+use crate::parts::plan;
 use crate::request::ConsoleCall;
 use crate::ui::advice::{label, schema_warnings};
-use crate::ui::prompt::{self, new_variable_warning, occurrences, variables};
+use crate::ui::prompt::{self, variables};
 use crate::ui::value;
 use crate::ui::widgets::{copyable, text};
 
@@ -23,6 +26,7 @@ const SHOWN_BYTES_MAX: usize = 256 << 10;
 pub(crate) async fn panel(
     call: &ConsoleCall,
     draft: &Draft,
+    plan: &Plan,
     errors: &[Violation],
     can_write: bool,
 ) -> Markup {
@@ -41,9 +45,7 @@ pub(crate) async fn panel(
                     @if can_write { (validation_result(call, draft).await) }
                     (schema_warnings(call, &draft.target, &draft.value).await)
                     (prompt::likely_mistakes(&draft.value))
-                    @let before = draft.before(call).await.ok().flatten().as_deref().and_then(value::tree);
-                    @let advice = "Update them first, or start a gradual rollout on the review page.";
-                    (new_variable_warning(before.as_ref(), &draft.value, advice).unwrap_or_default())
+                    @for warning in plan.variable_warnings() { (plan::notice(warning)) }
                 }
             }
             div #samples {

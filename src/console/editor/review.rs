@@ -15,10 +15,10 @@ use crate::assets::Script;
 use crate::parts::plan::{self, Access, PlanView};
 use crate::parts::{history, policy, proposals, rollouts};
 use crate::request::ConsoleCall;
+use crate::ui::details;
 use crate::ui::page::Page;
-use crate::ui::prompt::{likely_mistakes, new_variable_warning};
+use crate::ui::prompt::likely_mistakes;
 use crate::ui::widgets::{comment_input, hidden, input, text};
-use crate::ui::{details, value};
 
 /// Name prefix of the rollout form fields.
 pub(crate) const FIELDS: &str = "rollout-";
@@ -128,9 +128,7 @@ async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> Handler
     let (value, at) = (draft.value.compact().into(), target.parse()?);
     let start = StartRolloutRequest { target: target.clone(), value, ..Default::default() };
     let rollout = plan::preview(call, Intent::StartRollout(start)).await.ok();
-    let before = plan.effects.first().and_then(|effect| value::tree(effect.before.entry.as_ref()?));
-    let prefer_rollout =
-        rollout.is_some() && new_variable_warning(before.as_ref(), &draft.value, "").is_some();
+    let prefer_rollout = rollout.is_some() && plan.variable_warnings().next().is_some();
     let content = html! {
         // Disable implicit submission, so that pressing Enter in a rollout field doesn't save the
         // value for all users.

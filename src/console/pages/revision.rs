@@ -1,8 +1,8 @@
 //! Pages that show what a revision did, and revert it.
 
 use llm_config_api::http::HandlerResult;
-use llm_config_service::Intent;
 use llm_config_service::error::{Result, ServiceError};
+use llm_config_service::{Intent, KeyFilter};
 use maud::html;
 
 use crate::links::{link, revert_link, revision_link};
@@ -41,9 +41,13 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     Ok(page.actions(actions).render(&call, &main))
 }
 
+fn intent(revision: u64) -> Intent {
+    Intent::Revert { revision, namespace: String::new(), filter: KeyFilter::default() }
+}
+
 pub(crate) async fn confirm_revert(call: ConsoleCall) -> HandlerResult {
     let revision = number(&call)?;
-    let plan = plan::preview(&call, Intent::Revert(revision)).await?;
+    let plan = plan::preview(&call, intent(revision)).await?;
     let label = format!("Revert revision {revision}");
     let form = PlanForm {
         action_url: revert_link(revision),
@@ -60,5 +64,5 @@ pub(crate) async fn confirm_revert(call: ConsoleCall) -> HandlerResult {
 
 pub(crate) async fn revert(call: ConsoleCall) -> HandlerResult {
     let revision = number(&call)?;
-    plan::submit(&call, Intent::Revert(revision), &revert_link(revision)).await
+    plan::submit(&call, intent(revision), &revert_link(revision)).await
 }

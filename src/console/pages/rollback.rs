@@ -27,8 +27,11 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
         true => ("Restore", "Restore", 0),
         false => ("Roll back", "Roll back to", latest.version),
     };
-    let intent =
-        Intent::Rollback { target: target.clone(), version, expected_version: Some(expected) };
+    let intent = Intent::Rollback {
+        target: target.clone(),
+        version: Some(version),
+        expected_version: Some(expected),
+    };
     let label = format!("{verb} version {version}");
     let form = PlanForm {
         action_url: entry_link("difference", &target, &[]),
@@ -51,14 +54,18 @@ pub(crate) async fn apply(call: ConsoleCall) -> HandlerResult {
     let (target, expected_version) = (call.target()?, call.form.number("expected")?);
     let version = call.form.number("version")?;
     let version = version.ok_or_else(|| ServiceError::invalid("version", "is required"))?;
-    plan::submit_entry(&call, Intent::Rollback { target, version, expected_version }).await
+    plan::submit_entry(&call, Intent::Rollback { target, version: Some(version), expected_version })
+        .await
 }
 
 pub(crate) async fn confirm_delete(call: ConsoleCall) -> HandlerResult {
     deletion_page(&call, false).await
 }
 
-fn deletion(target: Target, expected_version: Option<u64>) -> Intent {
+fn deletion(target: Target, expected_version: Option<u64>, is_rollback: bool) -> Intent {
+    if is_rollback {
+        return Intent::Rollback { target, version: None, expected_version };
+    }
     let request = DeleteRequest { target, expected_version, ..DeleteRequest::default() };
     plan::write(vec![TxnOpRequest::Delete(request)])
 }
@@ -66,7 +73,7 @@ fn deletion(target: Target, expected_version: Option<u64>) -> Intent {
 async fn deletion_page(call: &ConsoleCall, is_rollback: bool) -> HandlerResult {
     let target = call.target()?;
     let version = call.entry(&target, None).await?.map(|entry| entry.version);
-    let plan = plan::preview(call, deletion(target.clone(), version)).await?;
+    let plan = plan::preview(call, deletion(target.clone(), version, is_rollback)).await?;
     let version = version.unwrap_or(0).to_string();
     let form = PlanForm {
         action_url: entry_link("delete", &target, &[]),
@@ -79,6 +86,7 @@ async fn deletion_page(call: &ConsoleCall, is_rollback: bool) -> HandlerResult {
                 "This will delete version " (version) " in " (target.environment) ". You can restore it from “Deleted entries”."
             }
             (hidden([("expected", &*version)]))
+            @if is_rollback { (hidden([("rollback", "1")])) }
         },
     };
     let main = html! { (search::referrers(call, &target).await?) (form.render(call, &plan).await) };
@@ -87,5 +95,6 @@ async fn deletion_page(call: &ConsoleCall, is_rollback: bool) -> HandlerResult {
 }
 
 pub(crate) async fn delete(call: ConsoleCall) -> HandlerResult {
-    plan::submit_entry(&call, deletion(call.target()?, call.form.number("expected")?)).await
+    let intent = deletion(call.target()?, call.form.number("expected")?, call.form.has("rollback"));
+    plan::submit_entry(&call, intent).await
 }

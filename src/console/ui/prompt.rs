@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use llm_config_values::json::Tree;
+use llm_config_values::variables::{names, occurrences};
 use llm_config_values::{template, yaml};
 use maud::{Markup, html};
 
@@ -72,13 +73,6 @@ fn conversation(messages: &[Tree], prompt: Option<&Tree>) -> Markup {
     }
 }
 
-/// Finds the `{{name}}` variables in a prompt string, with their byte ranges.
-fn names(lines: &str, prompt: &Tree) -> Vec<(std::ops::Range<usize>, String)> {
-    template::names(lines, |name| {
-        prompt.get("variables").is_some_and(|all| all.get(name).is_some())
-    })
-}
-
 fn highlight_variables(lines: &str, prompt: Option<&Tree>) -> Markup {
     let mut end = 0;
     html! {
@@ -87,24 +81,6 @@ fn highlight_variables(lines: &str, prompt: Option<&Tree>) -> Markup {
         }
         (visible(&lines[end..]))
     }
-}
-
-/// Returns every variable occurrence in a prompt, with a flag that is true for message
-/// placeholders.
-pub(crate) fn occurrences(prompt: &Tree) -> Vec<(String, bool)> {
-    let mut occurrences = Vec::new();
-    for message in messages(prompt).unwrap_or_default() {
-        occurrences.extend(placeholder(message).map(|name| (name.to_owned(), true)));
-        let mut parts: Vec<&Tree> = message.get("content").into_iter().collect();
-        while let Some(part) = parts.pop() {
-            parts.extend(
-                part.items().iter().chain(part.members().iter().map(|(_, part)| part)).rev(),
-            );
-            let names = names(part.as_str().unwrap_or_default(), prompt);
-            occurrences.extend(names.into_iter().map(|(_, name)| (name, false)));
-        }
-    }
-    occurrences
 }
 
 /// Returns the distinct variables in a prompt, in order of first use.
@@ -120,24 +96,6 @@ pub(crate) fn variables(prompt: &Tree) -> Vec<(String, bool)> {
 /// Returns the names of all variables and placeholders that a prompt uses.
 pub(crate) fn used_names(prompt: &Tree) -> HashSet<String> {
     occurrences(prompt).into_iter().map(|(name, _)| name).collect()
-}
-
-/// Renders a warning if `after` uses variables that `before` doesn't.
-pub(crate) fn new_variable_warning(
-    before: Option<&Tree>,
-    after: &Tree,
-    advice: &str,
-) -> Option<Markup> {
-    let (known, mut added) = (used_names(before?), variables(after));
-    added.retain(|(name, _)| !known.contains(name));
-    let (title, pronoun) =
-        if added.len() == 1 { ("New variable", "it") } else { ("New variables", "them") };
-    (!added.is_empty()).then(|| html! {
-        p.notice.warn {
-            strong { (title) ": " } @for (name, _) in &added { var { (text(name)) } " " } br;
-            "Running applications may not supply " (pronoun) ", and would then fail to render this prompt. " (advice)
-        }
-    })
 }
 
 /// Renders warnings about parts of a prompt that are valid, but probably not what the author meant.

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use llm_config_domain::{Entry, Value};
 use llm_config_values::json::Tree;
+pub(crate) use llm_config_values::variables::{messages, placeholder};
 use llm_config_values::yaml;
 use maud::{Markup, html};
 
@@ -29,18 +30,6 @@ pub(crate) fn tree(entry: &Entry) -> Option<Tree> {
 /// Returns a string property, or an empty string if it is missing or not a string.
 pub(crate) fn member<'t>(value: &'t Tree, name: &str) -> &'t str {
     value.get(name).and_then(Tree::as_str).unwrap_or_default()
-}
-
-/// Returns the messages of a prompt, or `None` if the value is not a prompt.
-pub(crate) fn messages(value: &Tree) -> Option<&[Tree]> {
-    let Tree::Array(messages) = value.get("messages")? else { return None };
-    let is_message =
-        |message: &Tree| message.get("role").is_some() || placeholder(message).is_some();
-    (messages.is_empty() || messages.iter().any(is_message)).then_some(messages)
-}
-
-pub(crate) fn placeholder(message: &Tree) -> Option<&str> {
-    (member(message, "type") == "placeholder").then(|| member(message, "name"))
 }
 
 /// Returns a copy of an object with the specified keys removed.

@@ -4,7 +4,7 @@ use llm_config_values::rollout::Rollout;
 
 use super::{ApprovalPolicy, Approvals, Approved, Clearance, PolicyScope, above};
 use crate::access::{Action, Need};
-use crate::command::{Command, Operation, Txn, TxnOp};
+use crate::command::{Command, Operation, Txn};
 use crate::effects;
 use crate::feature::Feature;
 use crate::meta::Meta;
@@ -43,16 +43,13 @@ pub fn affected<R: Reader + ?Sized>(
     Ok(is_reached.then_some(scope.environment))
 }
 
-/// Checks a command before it is submitted, with the latest rules even if their format isn't active.
-/// Returns whether only those rules would audit the command as a bypass.
-pub fn check_ahead<R: Reader + ?Sized>(reader: &R, command: &Command) -> QueryResult<bool> {
-    let mut writes = command.operation.writes();
-    if let Operation::Txn(txn) = &command.operation {
-        // Either branch can run, and the active rules miss only secrets.
-        writes = txn.failure.iter().filter_map(TxnOp::write).collect();
-        writes.retain(|(_, value)| value.is_some_and(Value::is_secret));
-        writes.extend(txn.success.iter().filter_map(TxnOp::write));
-    }
+/// Checks some of a command's writes before it is submitted, with the latest rules even if their
+/// format isn't active. Returns whether only those rules would audit the writes as a bypass.
+pub fn check_ahead<R: Reader + ?Sized>(
+    reader: &R,
+    command: &Command,
+    writes: &[(&Address, Option<&Value>)],
+) -> QueryResult<bool> {
     let is_bypass = |meta: &Meta| {
         let mut guard = Guard::new(command);
         let checked =

@@ -275,9 +275,10 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
             }
             let is_secret = before.entry.iter().chain(&after.entry).any(|entry| entry.is_secret())
                 || self.point != Point::NOW
-                    && (query::is_secret(self.reader, &address)?
-                        || query::current_version(self.reader, &address)? == 0
-                            && inherits_secret(self.reader, &address, &BTreeMap::new())?);
+                    && match query::own_secrecy(self.reader, &address)? {
+                        Some(is_secret) => is_secret,
+                        None => inherits_secret(self.reader, &address, &BTreeMap::new())?,
+                    };
             let Address { namespace, key, environment } = address;
             if effects.last().is_none_or(|last| last.namespace != namespace) {
                 policies = approvals::above(self.reader, &namespace)?;

@@ -27,18 +27,18 @@ pub fn violations(address: &Address, value: &JsonValue) -> Vec<Violation> {
     message.map(|message| Violation { path: String::new(), message }).into_iter().collect()
 }
 
-/// Returns the permissions required for a write. Deleting or rolling back an advisory policy also
-/// requires `write`; otherwise an owner could relax the policy without review.
+/// Returns the permissions required for a write.
 pub fn needs(operation: &Operation) -> Vec<Need> {
     let mut needs = operation.needs();
-    let policy_needs = needs.iter().filter_map(|need| match need {
-        Need::Entry(Action::Delete | Action::Rollback, address) => {
-            address.namespace.proposal_target().map(|_| Need::at(Action::Write, address))
-        }
-        _ => None,
-    });
-    needs.extend(policy_needs.collect::<Vec<_>>());
+    needs.extend(Vec::from_iter(needs.iter().filter_map(extra_need)));
     needs
+}
+
+/// Deleting or rolling back an advisory policy also requires `write`; otherwise an owner could relax
+/// the policy without review.
+pub(crate) fn extra_need(need: &Need) -> Option<Need> {
+    let Need::Entry(Action::Delete | Action::Rollback, address) = need else { return None };
+    address.namespace.proposal_target().map(|_| Need::at(Action::Write, address))
 }
 
 fn parse(value: &JsonValue) -> Result<Approvals, String> {

@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use llm_config_domain::effects::rollouts_over;
 use llm_config_domain::rollouts::{lifecycle, rollout};
 use llm_config_domain::{
-    Action, Address, Approvals, CheckedSchema, Command, Compare, Delete, Details, Entry,
-    Environment, JsonValue, Key, Namespace, Operation, Overlay, Reader, Schema, Set, Step, Txn,
-    TxnOp, Value, apply, query, schemas,
+    Action, Address, Approvals, Compare, Delete, Details, Entry, Environment, JsonValue, Key,
+    Namespace, Overlay, Reader, Set, Step, Txn, TxnOp, Value, query,
 };
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde::{Deserialize, Serialize};
@@ -20,6 +19,7 @@ use serde_json::value::RawValue;
 use super::people::{Approval, Person};
 use super::requirements::Requirements;
 use crate::access::Caller;
+use crate::core::simulate;
 use crate::error::{Result, ServiceError};
 use crate::history::wrote;
 
@@ -442,37 +442,6 @@ pub fn preview<'s, R: Reader + ?Sized>(
         }
     }
     Err(not_found(id, &layers[0], environment))
-}
-
-/// Applies a transaction to a copy of the state, without checking schemas, permissions or approval
-/// policies. Fails if a comparison does.
-pub(crate) fn simulate<'s, R: Reader + ?Sized>(state: &'s R, txn: &Txn) -> Result<Overlay<'s, R>> {
-    for Compare { address, version } in &txn.compare {
-        let current_version = query::current_version(state, address)?;
-        if current_version != *version {
-            return Err(ServiceError::conflict(current_version).expecting(Some(*version)));
-        }
-    }
-    let (mut txn, mut checked) = (txn.clone(), Vec::new());
-    for op in &mut txn.success {
-        let TxnOp::Set(set) = op else { continue };
-        // Nothing is stored, so nothing needs to be encrypted.
-        set.declassify = true;
-        if set.value.is_secret() {
-            set.value = JsonValue::parse(b"null")?.into();
-        }
-        let schema = schemas::governing(state, &set.address.namespace, &set.address.key)?;
-        checked.extend(schema.map(|Schema { namespace, key, version, .. }| CheckedSchema {
-            namespace,
-            key,
-            version,
-        }));
-    }
-    let command = Command::new("preview", Operation::Txn(txn)).checked_by(checked);
-    let mut copy = Overlay::new(state);
-    let missing = || "the transaction deletes an entry that does not exist".into();
-    let result = apply(&mut copy, 0, &command)?.0.result;
-    result.map(|_| copy).map_err(|rejection| ServiceError::from_rejection(rejection, missing))
 }
 
 pub(crate) fn parse_id(id: &str) -> Result<Key> {

@@ -5,6 +5,7 @@
 mod authorize;
 mod freshness;
 pub(crate) mod recorder;
+mod simulation;
 mod submit;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 
 pub(crate) use freshness::read_error;
+pub(crate) use simulation::{failed_comparison, simulate, simulate_either_branch};
 pub(crate) use submit::{ATTEMPTS_MAX, Commit};
 
 /// The actor of commands that no user requested.

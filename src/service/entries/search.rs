@@ -1,11 +1,10 @@
 //! Queries that span namespaces and environments: search, recent changes and entry counts.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use llm_config_domain::search::{self, Search, SearchResults};
 use llm_config_domain::{
-    Action, Address, Entry, Environment, Namespace, Need, Permissions, Value, limits, query,
+    Action, Address, Entry, Environment, Namespace, Permissions, Value, limits, query,
 };
 use llm_config_replica::View;
 use llm_config_values::json::Tree;
@@ -37,8 +36,8 @@ impl Service {
         text: &str,
     ) -> Result<SearchResults> {
         let matches = contains(text);
-        self.readable(context, move |view, permissions| {
-            search::entries(view, permissions, &search, matches)
+        self.readable(context, &ReadOptions::default(), move |view, permissions| {
+            Ok(search::entries(view, permissions, &search, matches)?)
         })
         .await
     }
@@ -50,7 +49,8 @@ impl Service {
         request: SearchRequest,
     ) -> Result<Listed<Entry>> {
         let SearchRequest { query, namespace_prefix, environment, deleted, page } = request;
-        let work = async {
+        let service = self.clone();
+        let read = move |view: &View, permissions: &Permissions| {
             check_prefix("query", &query, QUERY_BYTES_MAX)?;
             check_prefix("namespace_prefix", &namespace_prefix, limits::NAMESPACE_BYTES_MAX)?;
             let kind = if deleted { "search deleted" } else { "search" };
@@ -62,48 +62,30 @@ impl Service {
             let environment = (!environment.is_empty()).then(|| Environment::parse(&environment));
             let (environment, limit) = (environment.transpose()?, page_limit(page.limit)?);
             let search = Search { namespace_prefix, environment, deleted, after, limit };
-            self.fresh(context, &page.read, &[]).await?;
-            let permissions = self.rights(context)?;
-            let read = self.on_view(context, move |view, revision| {
-                let results = search::entries(view, &permissions, &search, contains(&query))?;
-                let position =
-                    |at: Address| format!("{}\0{}\0{}", at.namespace, at.key, at.environment);
-                let next_cursor =
-                    results.next.filter(|_| results.more).map(|at| listing.cursor(&position(at)));
-                if results.more && next_cursor.is_none() {
-                    let reason = "matches too many namespaces; specify a longer prefix";
-                    return Err(ServiceError::invalid("namespace_prefix", reason));
-                }
-                Ok(Listed { items: results.entries, next_cursor, revision })
-            });
-            let listed = read.await?;
-            if listed.items.is_empty() {
-                self.check_absence()?;
+            let results = search::entries(view, permissions, &search, contains(&query))?;
+            let position =
+                |at: Address| format!("{}\0{}\0{}", at.namespace, at.key, at.environment);
+            let next_cursor =
+                results.next.filter(|_| results.more).map(|at| listing.cursor(&position(at)));
+            if results.more && next_cursor.is_none() {
+                let reason = "matches too many namespaces; specify a longer prefix";
+                return Err(ServiceError::invalid("namespace_prefix", reason));
             }
-            Ok(listed)
+            if results.entries.is_empty() {
+                service.check_absence()?;
+            }
+            Ok(Listed { items: results.entries, next_cursor, revision: view.revision()? })
         };
-        self.counted(context, "list", work).await
+        self.readable(context, &page.read, read).await
     }
 
     /// Returns the latest revisions, each as one changed entry plus the number of other changes in
     /// that revision.
     pub async fn recent(&self, context: &Context, limit: usize) -> Result<Vec<(Entry, usize)>> {
-        self.readable(context, move |view, permissions| search::recent(view, permissions, limit))
-            .await
-    }
-
-    /// Returns the entry versions written at `revision`.
-    pub async fn revision(&self, context: &Context, revision: u64) -> Result<Vec<Arc<Entry>>> {
-        let read = move |view: &View, permissions: &Permissions| {
-            let changes = query::changes(view, revision, 1)?
-                .into_iter()
-                .filter(|batch| batch.revision == revision);
-            let entries = changes.flat_map(|batch| batch.changes).map(|change| change.entry);
-            Ok(entries
-                .filter(|entry| permissions.satisfies(&Need::at(Action::Read, &entry.address)))
-                .collect())
-        };
-        self.readable(context, read).await
+        self.readable(context, &ReadOptions::default(), move |view, permissions| {
+            Ok(search::recent(view, permissions, limit)?)
+        })
+        .await
     }
 
     /// Counts the entries in each namespace, for each environment that the caller can read.
@@ -123,18 +105,19 @@ impl Service {
             };
             namespaces.iter().map(counts).collect()
         };
-        self.readable(context, read).await
+        self.readable(context, &ReadOptions::default(), read).await
     }
 
     async fn readable<T: Send + 'static>(
         &self,
         context: &Context,
-        read: impl FnOnce(&View, &Permissions) -> query::QueryResult<T> + Send + 'static,
+        options: &ReadOptions,
+        read: impl FnOnce(&View, &Permissions) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let work = async {
-            self.fresh(context, &ReadOptions::default(), &[]).await?;
+            self.fresh(context, options, &[]).await?;
             let permissions = self.rights(context)?;
-            self.on_view(context, move |view, _| Ok(read(view, &permissions)?)).await
+            self.on_view(context, move |view, _| read(view, &permissions)).await
         };
         self.counted(context, "list", work).await
     }

@@ -87,10 +87,10 @@ impl Service {
             // A small request can read megabytes, which every node that relays the response must
             // buffer.
             let _response_permit = self.admission().expect(self.bytes_read(&txn)?)?;
-            let operation = Operation::Txn(txn);
             if request.dry_run {
-                return self.dry_run(context, operation, &choices).await;
+                return self.dry_run(context, txn, &choices).await;
             }
+            let operation = Operation::Txn(txn);
             let commit = self.write(context, operation, choices, request.idempotency_key).await?;
             if matches!(&commit.outcome, Outcome::Txn { results, .. } if has_writes(results)) {
                 self.changed(AuditKind::ConfigTxn, &commit);
@@ -116,7 +116,7 @@ impl Service {
         let has_secrets = AtomicBool::new(false);
         let build = || async {
             // Recheck on every attempt, since an entry may have become a secret in the meantime.
-            let secret = self.secrets_in(&plain, &choices)?;
+            let secret = self.secrets_to_write(context, &plain, &choices).await?;
             check_plaintexts(&plain, &choices, &secret)?;
             let is_sealed = secret.contains(&true);
             has_secrets.store(is_sealed, Ordering::Relaxed);
@@ -171,7 +171,7 @@ impl Service {
 }
 
 /// Returns the `NOT_FOUND` message for an operation.
-pub(crate) fn missing(operation: &Operation) -> String {
+fn missing(operation: &Operation) -> String {
     match operation {
         Operation::Set(Set { address, .. }) | Operation::Delete(Delete { address, .. }) => {
             format!("entry {address} not found")

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::Prepared;
 use super::draft::Draft;
-use super::requests::{AppliedPlan, ApplyOptions, Intent, Plan, Promotion};
+use super::requests::{AppliedPlan, ApplyOptions, Intent, KeyFilter, NoticeKind, Plan, Promotion};
 use crate::approvals::advisory;
 use crate::approvals::stored::Purpose;
 use crate::core::Commit;
@@ -69,7 +69,7 @@ impl Service {
             self.authorize(context, &advisory::needs(&operation)).await?;
             let identity = self.command(context, operation, request.idempotency_key)?;
             identity.validate()?;
-            let intent = Intent::Rollback { target, version, expected_version };
+            let intent = Intent::Rollback { target, version: Some(version), expected_version };
             let options = ApplyOptions { comment, ..ApplyOptions::default() };
             let applied = self.run_plan(context, &intent, &options, &identity).await;
             let AppliedPlan { plan, revision, replayed, .. } =
@@ -116,11 +116,16 @@ impl Service {
             Intent::Promote(Promotion { namespace, from, to, keys, prefix, prune }) => {
                 json!([namespace, from, to, keys, prefix, prune])
             }
-            Intent::Revert(revision) => json!(revision),
-            Intent::RevertTo { namespace, environment, point } => match point {
-                Point::Revision(at) => json!([namespace, environment, "revision", at]),
-                Point::Time(at) => json!([namespace, environment, "time", at]),
-            },
+            Intent::Revert { revision, namespace, filter: KeyFilter { keys, exclude } } => {
+                json!([revision, namespace, keys, exclude])
+            }
+            Intent::RevertTo { namespace, environment, point, filter } => {
+                let point = match point {
+                    Point::Revision(at) => ("revision", at),
+                    Point::Time(at) => ("time", at),
+                };
+                json!([namespace, environment, point, filter.keys, filter.exclude])
+            }
             _ => return Err(ServiceError::invalid("plan", "this kind of plan can't be applied")),
         };
         // A script that is run again computes a new fingerprint, but is still a retry.
@@ -144,7 +149,7 @@ impl Service {
     ) -> Result<AppliedPlan> {
         loop {
             self.catch_up(context.deadline).await?;
-            let prepared = self.prepare(context, intent, &options.comment).await;
+            let prepared = self.prepare(context, intent, Some(options)).await;
             // Check this last, because an earlier attempt can be applied while the plan is computed.
             if let Some(revision) = applied_at(&self.replica().view(), identity)? {
                 let proposal = options.propose.as_ref().map(|_| self.proposed_at(revision));
@@ -194,6 +199,9 @@ impl Service {
             let reason = "the plan has changed since you reviewed it; review it again".into();
             return Err(ServiceError::PlanConflict { reason });
         }
+        if let Some(error) = plan.notices.iter().find(|notice| notice.kind == NoticeKind::Error) {
+            return Err(ServiceError::invalid("plan", error.to_string()));
+        }
         if let Some(first) = plan.conflicts().next().filter(|_| !options.force) {
             let count = plan.conflicts().count();
             let reason = format!("conflict 1 of {count}: {first}; use `force` to proceed anyway");
@@ -231,7 +239,9 @@ impl Service {
         let is_single = txn.success.len() == 1 && txn.compare.is_empty();
         let kind = match (intent, &txn.success[0]) {
             (Intent::Write { .. }, TxnOp::Set(_)) if is_single => AuditKind::ConfigSet,
-            (Intent::Write { .. }, _) if is_single => AuditKind::ConfigDelete,
+            (Intent::Write { .. } | Intent::Rollback { .. }, TxnOp::Delete(_)) if is_single => {
+                AuditKind::ConfigDelete
+            }
             (Intent::Rollback { .. }, _) if is_single && !is_exempt => AuditKind::ConfigRollback,
             _ if is_final && basis.is_rollback() => AuditKind::ConfigRollback,
             _ => AuditKind::ConfigTxn,
@@ -260,14 +270,18 @@ fn unwrap_single(operation: Operation, intent: &Intent, comment: &str) -> Operat
     let Operation::Txn(txn) = &operation else { return operation };
     match (intent, txn.success[0].clone()) {
         (Intent::Write { .. }, TxnOp::Set(set)) => Operation::Set(set),
-        (Intent::Write { .. }, TxnOp::Delete(delete)) => Operation::Delete(delete),
-        (Intent::Rollback { version, .. }, TxnOp::Set(set)) => Operation::Rollback(Rollback {
-            address: set.address,
-            version: *version,
-            expected_version: set.expected_version,
-            comment: comment.to_owned(),
-            resealed: set.value.sealed().cloned(),
-        }),
+        (Intent::Write { .. } | Intent::Rollback { .. }, TxnOp::Delete(delete)) => {
+            Operation::Delete(delete)
+        }
+        (Intent::Rollback { version: Some(version), .. }, TxnOp::Set(set)) => {
+            Operation::Rollback(Rollback {
+                address: set.address,
+                version: *version,
+                expected_version: set.expected_version,
+                comment: comment.to_owned(),
+                resealed: set.value.sealed().cloned(),
+            })
+        }
         _ => operation,
     }
 }

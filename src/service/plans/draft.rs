@@ -69,9 +69,7 @@ impl Draft {
     /// entry. The operation requires `action`.
     pub(super) fn copy(&mut self, action: Action, address: &Address, source: Option<&Entry>) {
         self.needs.push(Need::at(action, address));
-        // Otherwise, an owner could relax an advisory policy without review.
-        let is_policy = address.namespace.proposal_target().is_some();
-        self.needs.extend(is_policy.then(|| Need::at(Action::Write, address)));
+        self.needs.extend(self.needs.last().and_then(advisory::extra_need));
         let address = address.clone();
         self.txn.success.push(match source {
             Some(Entry { value: Some(value), details, .. }) => {
@@ -170,12 +168,16 @@ impl Service {
                 let to = scope(&promotion.namespace, &promotion.to).await?;
                 return Ok(Box::new(move |view| promote::draft(view, &promotion, from, &to)));
             }
-            Intent::Revert(revision) => {
-                return Ok(Box::new(move |view| revert::revision(view, &permissions, revision)));
+            Intent::Revert { revision, namespace, filter } => {
+                return Ok(Box::new(move |view| {
+                    revert::revision(view, &permissions, revision, &namespace, &filter)
+                }));
             }
-            Intent::RevertTo { namespace, environment, point } => {
+            Intent::RevertTo { namespace, environment, point, filter } => {
                 let scope = scope(&namespace, &environment).await?;
-                return Ok(Box::new(move |view| revert::to(view, &permissions, &scope, point)));
+                return Ok(Box::new(move |view| {
+                    revert::to(view, &permissions, &scope, point, &filter)
+                }));
             }
             Intent::Revision(revision) => {
                 return Ok(Box::new(move |view| {
@@ -185,8 +187,11 @@ impl Service {
                     Ok(Draft { written, earlier, ..Draft::default() })
                 }));
             }
-            Intent::Proposal(target) => {
+            Intent::Proposal(target) | Intent::Approval(target) => {
                 let change = self.get_change(context, &target, &ReadOptions::default()).await?;
+                if matches!(intent, Intent::Approval(_)) {
+                    self.check_approval(context, change.clone()).await?;
+                }
                 self.proposal_draft(context, &change).await?
             }
             Intent::StartRollout(request) => {

@@ -23,8 +23,8 @@ use llm_config_replica::View;
 use sha2::{Digest as _, Sha256};
 
 use self::draft::Draft;
-use self::requests::{Intent, Notice, NoticeKind, Plan};
-use crate::approvals::stored::simulate;
+use self::requests::{ApplyOptions, Intent, Notice, NoticeKind, Plan};
+use crate::core::simulate;
 use crate::error::{Result, ServiceError, Violation};
 use crate::proposals::{check_proposable, superseded};
 use crate::request::ReadOptions;
@@ -52,7 +52,7 @@ impl Service {
     ) -> Result<Plan> {
         let work = async {
             self.fresh(context, read, &[]).await?;
-            let prepared = self.prepare(context, &intent, "").await?;
+            let prepared = self.prepare(context, &intent, None).await?;
             let failure = self.validate_plan(context, &prepared).await.err();
             let Prepared { mut plan, draft, .. } = prepared;
             match failure {
@@ -83,7 +83,7 @@ impl Service {
         if draft.earlier.is_none() && !matches!(draft.txn.transition, Some(Transition::Pause(_))) {
             // Validating references and rollouts would wait for a leader.
             if !self.replica().status().has_quorum {
-                return Err(ServiceError::NoLeader);
+                return Err(failure.clone().unwrap_or(ServiceError::NoLeader));
             }
             let operation = match plan.missing_permission {
                 None => self.decrypted(&draft.txn)?,
@@ -94,13 +94,17 @@ impl Service {
         failure.clone().map_or(Ok(()), Err)
     }
 
-    async fn prepare(&self, context: &Context, intent: &Intent, comment: &str) -> Result<Prepared> {
+    /// `options` is `None` for a preview.
+    async fn prepare(
+        &self,
+        context: &Context,
+        intent: &Intent,
+        options: Option<&ApplyOptions>,
+    ) -> Result<Prepared> {
         let build = self.drafter(context, intent).await?;
-        let (service, owned, comment) = (self.clone(), context.clone(), comment.to_owned());
+        let (service, owned, options) = (self.clone(), context.clone(), options.cloned());
         let prepared = self.on_view(context, move |view, revision| {
-            let mut draft = build(view)?;
-            draft.add_comment(&comment);
-            service.evaluate(&owned, view, revision, draft)
+            service.evaluate(&owned, view, revision, build(view)?, options.as_ref())
         });
         let prepared = prepared.await?;
         self.authorize(context, &prepared.draft.reads).await?;
@@ -113,7 +117,9 @@ impl Service {
         view: &View,
         revision: u64,
         mut draft: Draft,
+        options: Option<&ApplyOptions>,
     ) -> Result<Prepared> {
+        draft.add_comment(options.map_or("", |options| &options.comment));
         let mut masked = Operation::Txn(draft.txn.clone());
         let is_secret = self.secrets_in(&masked, &draft.choices)?;
         check_plaintexts(&masked, &draft.choices, &is_secret)?;
@@ -141,8 +147,12 @@ impl Service {
         if draft.earlier.is_none() {
             draft.expect_versions(&plan.writes);
             failure = simulate(view, &draft.txn).err().map(|error| draft.explain(view, error));
-            plan.supersedes = superseded(view, &context.caller, draft.import.as_ref(), None)?;
-            plan.cannot_propose = check_proposable(view, &context.caller, &masked).err();
+            if options.is_none() {
+                plan.supersedes = superseded(view, &context.caller, draft.import.as_ref(), None)?;
+            }
+            if options.is_none_or(|options| options.propose.is_some()) {
+                plan.cannot_propose = check_proposable(view, &context.caller, &masked).err();
+            }
             self.check_access(context, view, &draft.needs, masked, &basis, &mut plan)?;
         }
         Ok(Prepared { plan, draft, is_secret, basis, failure })
@@ -163,7 +173,7 @@ impl Service {
             let mut origin = caller.origin(self.replica().node_id());
             (origin.clearance, origin.basis) = (clearance, Some(basis.clone().into()));
             let command = Command::new(&*caller.name, operation.clone()).from_origin(origin);
-            match approvals::check_ahead(view, &command) {
+            match approvals::check_ahead(view, &command, &operation.writes()) {
                 Err(QueryError::Store(error)) => Err(error),
                 result => Ok(result.err().map(ServiceError::from)),
             }

@@ -8,7 +8,7 @@ use llm_config_domain::{Action, Address, Details, Entry, Environment, Key, Need,
 use llm_config_replica::View;
 
 use super::draft::{Draft, is_same};
-use super::requests::NoticeKind::{Conflict, Skipped};
+use super::requests::NoticeKind::{Conflict, Error, Skipped};
 use super::requests::Promotion;
 use super::warnings::describe;
 use crate::error::{Result, ServiceError};
@@ -42,7 +42,7 @@ pub(super) fn draft(
     let mut draft = Draft { comment: format!("promoted from {from}"), ..Draft::default() };
     for key in keys {
         let address = Address { key, ..to.clone() };
-        let exists = compare(view, &state, &mut draft, &address, from, promotion.prune)?;
+        let exists = compare(view, &state, &mut draft, &address, from, promotion)?;
         if !exists && !promotion.keys.is_empty() {
             let hint = subject(&address).map_or("", |_| "; rollouts are not promoted");
             let what = format!("entry {} not found{hint}", address.in_environment(from));
@@ -59,7 +59,7 @@ fn compare(
     draft: &mut Draft,
     address: &Address,
     from: Environment,
-    prune: bool,
+    promotion: &Promotion,
 ) -> Result<bool> {
     let (source, target) = (state.served(&address.in_environment(from))?, state.served(address)?);
     let (to, current) = (address.environment, target.entry.as_deref());
@@ -86,7 +86,8 @@ fn compare(
     }
     if new.iter().chain(current).any(Entry::is_secret) || query::is_secret(view, address)? {
         let unset = if current.is_none() { format!(", and is not set in {to}") } else { "".into() };
-        draft.note(Skipped, address, format!("is a secret{unset}; secrets are never promoted"));
+        let kind = if promotion.keys.is_empty() { Skipped } else { Error };
+        draft.note(kind, address, format!("is a secret{unset}; secrets are never promoted"));
     } else if new.is_some() {
         draft.copy(Action::Write, address, new.as_ref());
         if current.is_some_and(|current| current.address == *address) {
@@ -95,7 +96,7 @@ fn compare(
     } else if let Some(inherited) = state.inherited(address)?.entry {
         let source = inherited.address.environment;
         draft.note(Skipped, address, format!("is not in {from}, but {to} inherits from {source}"));
-    } else if prune {
+    } else if promotion.prune {
         draft.copy(Action::Delete, address, None);
         draft.note(Conflict, address, format!("deletes the value that is set in {to}"));
         for rollout in target.rollout.iter().filter(|entry| entry.address.environment == to) {

@@ -20,18 +20,26 @@ pub enum Intent {
     },
     Rollback {
         target: Target,
-        version: u64,
+        /// `None` returns to before the entry was created.
+        version: Option<u64>,
         expected_version: Option<u64>,
     },
     Promote(Promotion),
-    Revert(u64),
+    Revert {
+        revision: u64,
+        namespace: String,
+        filter: KeyFilter,
+    },
     RevertTo {
         namespace: String,
         environment: String,
         point: Point,
+        filter: KeyFilter,
     },
     /// The target's key is the proposal ID.
     Proposal(Target),
+    /// Like `Proposal`, but fails if the caller's approval would be rejected.
+    Approval(Target),
     Revision(u64),
     StartRollout(StartRolloutRequest),
     UpdateRollout(RolloutAction, UpdateRolloutRequest),
@@ -39,7 +47,7 @@ pub enum Intent {
 
 impl Intent {
     pub(super) fn restores(&self) -> bool {
-        matches!(self, Self::Rollback { .. } | Self::Revert(_) | Self::RevertTo { .. })
+        matches!(self, Self::Rollback { .. } | Self::Revert { .. } | Self::RevertTo { .. })
     }
 }
 
@@ -51,6 +59,12 @@ pub struct Promotion {
     pub keys: Vec<String>,
     pub prefix: String,
     pub prune: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct KeyFilter {
+    pub keys: Vec<String>,
+    pub exclude: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -71,6 +85,10 @@ impl Plan {
     pub fn conflicts(&self) -> impl Iterator<Item = &Notice> {
         self.notices.iter().filter(|notice| notice.kind == NoticeKind::Conflict)
     }
+
+    pub fn variable_warnings(&self) -> impl Iterator<Item = &Notice> {
+        self.notices.iter().filter(|notice| !notice.new_variables.is_empty())
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,6 +98,7 @@ pub struct Notice {
     pub address: Option<Address>,
     pub path: String,
     pub message: String,
+    pub new_variables: Vec<String>,
 }
 
 impl std::fmt::Display for Notice {
@@ -112,7 +131,13 @@ impl NoticeKind {
     }
 
     pub(super) fn overall(self, message: impl Into<String>) -> Notice {
-        Notice { kind: self, address: None, path: String::new(), message: message.into() }
+        Notice {
+            kind: self,
+            address: None,
+            path: String::new(),
+            message: message.into(),
+            new_variables: Vec::new(),
+        }
     }
 }
 

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use llm_config_domain::effects::{self, Point, State};
 use llm_config_domain::rollouts::{rollout, subject};
-use llm_config_domain::{Action, Address, Entry, Need, Permissions, limits, query};
+use llm_config_domain::{Action, Address, Entry, Key, Need, Permissions, limits, query};
 use llm_config_replica::{View, wall_clock_ms};
 
 use super::can_read;
 use super::draft::{Draft, is_same};
+use super::requests::KeyFilter;
 use super::requests::NoticeKind::{Conflict, Skipped, Warning};
 use super::warnings::describe;
 use crate::error::{Result, ServiceError};
@@ -24,21 +25,55 @@ struct Undo<'v> {
     aborts: BTreeSet<Address>,
 }
 
-/// Restores one version of an entry, even if the entry already has the same value.
+impl KeyFilter {
+    /// Keeps the selected entries and their rollouts. Fails if a listed key isn't in `source`,
+    /// because a typo in `exclude` would otherwise revert that key.
+    fn apply<T>(
+        &self,
+        items: &mut Vec<T>,
+        address: fn(&T) -> &Address,
+        source: &str,
+    ) -> Result<()> {
+        let key =
+            |item: &T| subject(address(item)).as_ref().unwrap_or(address(item)).key.to_string();
+        let known: BTreeSet<_> = items.iter().map(key).collect();
+        let [keys, exclude] = [&self.keys, &self.exclude].map(BTreeSet::from_iter);
+        if let Some(unknown) = keys.union(&exclude).find(|name| !known.contains(name.as_str())) {
+            let what = format!("key {} not found in {source}", Key::parse(unknown)?);
+            return Err(ServiceError::NotFound { what, revision: None });
+        }
+        items.retain(|item| {
+            let key = key(item);
+            (keys.is_empty() || keys.contains(&key)) && !exclude.contains(&key)
+        });
+        Ok(())
+    }
+}
+
+/// Restores one version of an entry, even if the entry already has the same value. Without a
+/// version, deletes the entry.
 pub(super) fn version(
     view: &View,
     permissions: &Permissions,
     address: &Address,
-    version: u64,
+    version: Option<u64>,
     expected_version: Option<u64>,
 ) -> Result<Draft> {
     let (revision, current) = (query::revision(view)?, query::current_version(view, address)?);
-    let missing = || format!("cannot roll back: version {version} of {address} not found");
-    let old = query::get_version(view, address, version);
-    let old = old.map_err(|error| query_error(error, revision, missing))?;
+    let old = version.map(|version| {
+        let missing = || format!("cannot roll back: version {version} of {address} not found");
+        query::get_version(view, address, version)
+            .map_err(|error| query_error(error, revision, missing))
+    });
+    let old = old.transpose()?;
     if expected_version.is_some_and(|expected| expected != current) {
         return Err(ServiceError::conflict(current).expecting(expected_version));
     }
+    let Some((old, version)) = old.zip(version) else {
+        let mut undo = Undo::new(view, Point::NOW, "rollback of the new entry".into());
+        undo.write(address, None)?;
+        return undo.finish(permissions);
+    };
     let mut undo = Undo::new(view, Point::NOW, format!("rollback to version {version}"));
     let reason = if old.deleted() {
         format!("cannot roll back to version {version} because it is a deletion")
@@ -63,17 +98,27 @@ pub(super) fn written_at(view: &View, revision: u64) -> Result<Vec<Arc<Entry>>> 
     Ok(entries.filter(|entry| entry.address.namespace.proposal_target().is_none()).collect())
 }
 
-pub(super) fn revision(view: &View, permissions: &Permissions, revision: u64) -> Result<Draft> {
-    let written = written_at(view, revision)?;
-    if written.is_empty() {
-        let reason = format!("{revision} changed no values, so there is nothing to revert");
-        return Err(ServiceError::invalid("revision", reason));
-    }
+/// An empty `namespace` selects all namespaces.
+pub(super) fn revision(
+    view: &View,
+    permissions: &Permissions,
+    revision: u64,
+    namespace: &str,
+    filter: &KeyFilter,
+) -> Result<Draft> {
+    let mut written = written_at(view, revision)?;
     if !written.iter().all(|entry| can_read(permissions, &entry.address)) {
         let reason =
             format!("revision {revision} changed entries that you are not allowed to read");
         return Err(ServiceError::PermissionDenied { reason, action: Some(Action::Read) });
     }
+    written.retain(|entry| namespace.is_empty() || entry.address.namespace.as_str() == namespace);
+    if written.is_empty() {
+        let scope = if namespace.is_empty() { "" } else { " in this namespace" };
+        let reason = format!("{revision} changed no values{scope}, so there is nothing to revert");
+        return Err(ServiceError::invalid("revision", reason));
+    }
+    filter.apply(&mut written, |entry| &entry.address, &format!("revision {revision}"))?;
     let mut undo =
         Undo::new(view, Point::Revision(revision - 1), format!("revert revision {revision}"));
     let last: BTreeMap<_, _> = written.iter().map(|entry| (&entry.address, &**entry)).collect();
@@ -108,6 +153,7 @@ pub(super) fn to(
     permissions: &Permissions,
     scope: &Address,
     point: Point,
+    filter: &KeyFilter,
 ) -> Result<Draft> {
     let Address { namespace, environment, .. } = scope;
     let name = match point {
@@ -120,14 +166,18 @@ pub(super) fn to(
     if effects::has_purged_since(view, namespace, *environment, point)? {
         return Err(missing_history(&format!("the deleted entries of {namespace}")));
     }
-    let (mut undo, mut was_empty) = (Undo::new(view, point, format!("revert to {name}")), true);
     let keys = effects::keys(view, namespace, *environment, "")?;
     if keys.is_empty() {
         let what = format!("{namespace} has no entries or history in {environment}");
         return Err(ServiceError::NotFound { what, revision: None });
     }
-    for key in keys {
-        let address = Address { key, ..scope.clone() };
+    let mut addresses =
+        Vec::from_iter(keys.into_iter().map(|key| Address { key, ..scope.clone() }));
+    filter.apply(&mut addresses, |address| address, &format!("{namespace} in {environment}"))?;
+    let mut undo = Undo::new(view, point, format!("revert to {name}"));
+    // Emptying an environment is more likely a mistyped point, unless the user listed the keys.
+    let mut was_empty = filter.keys.is_empty();
+    for address in addresses {
         was_empty &= undo.then.served(&address)?.entry.is_none();
         undo.serve_again(&address)?;
     }
@@ -169,9 +219,11 @@ impl<'v> Undo<'v> {
         } else if old.is_some() && !sources.clone().any(Entry::is_secret) {
             self.restore(address, old)?;
         } else if let Some(source) = sources.next() {
+            // The environment had no override then.
+            self.restore(address, None)?;
             let what = if old.is_some() { "is a secret that changed" } else { "was added" };
             let environment = source.address.environment;
-            let message = format!("is left as it is: it {what} in {environment}; revert it there");
+            let message = format!("is inherited, and {what} in {environment}; revert it there");
             self.draft.note(Conflict, address, message);
         }
 

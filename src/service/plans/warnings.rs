@@ -6,10 +6,15 @@ use llm_config_domain::effects::Effect;
 use llm_config_domain::rollouts::{lifecycle, pause_reason, rollout};
 use llm_config_domain::{Address, Entry, Value};
 use llm_config_replica::View;
+use llm_config_values::json::Tree;
 use llm_config_values::rollout::percent;
+use llm_config_values::variables;
 
 use super::requests::{Notice, NoticeKind, Plan};
 use crate::error::Result;
+
+/// The number of variables that a warning lists.
+const VARIABLES_SHOWN: usize = 20;
 
 /// `view` is `None` for a past change. `missing` are the entries whose earlier versions are unknown.
 pub(super) fn of(
@@ -23,15 +28,49 @@ pub(super) fn of(
         let (namespace, key) = (effect.namespace.clone(), effect.key.clone());
         let address = Address { namespace, key, environment: effect.environments[0] };
         let messages = about_rollouts(view, effect, &written)?.into_iter();
-        for message in messages.chain(about_inheritance(effect)) {
-            if seen.insert((&effect.namespace, &effect.key, message.clone())) {
-                notices.push(NoticeKind::Warning.at(&address, message));
+        let messages = messages.chain(about_inheritance(effect));
+        let warnings = messages.map(|message| NoticeKind::Warning.at(&address, message));
+        for notice in about_variables(effect, &address).into_iter().chain(warnings) {
+            if seen.insert((&effect.namespace, &effect.key, notice.message.clone())) {
+                notices.push(notice);
             }
         }
     }
     let message = "the previous version is no longer in the history";
     notices.extend(missing.iter().map(|address| NoticeKind::Warning.at(address, message)));
     Ok(notices)
+}
+
+/// Warns if more users receive a prompt that requires a variable that the stable prompt doesn't.
+fn about_variables(effect: &Effect, address: &Address) -> Option<Notice> {
+    fn json(entry: Option<&Entry>) -> Option<&str> {
+        Some(entry?.value.as_ref()?.json()?.as_str())
+    }
+    let Effect { before, after, is_secret: false, .. } = effect else { return None };
+    let current = json(before.entry.as_deref())?;
+    let [old, new] = [before, after].map(|served| served.rollout.as_deref().and_then(rollout));
+    let candidate = new.filter(|new| {
+        old.is_none_or(|old| {
+            old.value.get() != new.value.get() || percent(&old.share) < percent(&new.share)
+        })
+    });
+    let values = [json(after.entry.as_deref()), candidate.map(|new| new.value.get())];
+    let mut names = BTreeSet::new();
+    // Check the raw text first to avoid parsing most values.
+    for value in values.into_iter().flatten().filter(|value| value.contains("\"messages\"")) {
+        names.extend(variables::added(&Tree::parse(current)?, &Tree::parse(value)?));
+    }
+    let new_variables = Vec::from_iter(names.into_iter().take(VARIABLES_SHOWN));
+    let (noun, pronoun) = match new_variables.len() {
+        0 => return None,
+        1 => ("variable", "it"),
+        _ => ("variables", "them"),
+    };
+    let message = format!(
+        "requires the new {noun} {}; applications that don't supply {pronoun} can't render this prompt",
+        new_variables.join(", ")
+    );
+    Some(Notice { new_variables, ..NoticeKind::Warning.at(address, message) })
 }
 
 fn about_inheritance(effect: &Effect) -> Option<String> {

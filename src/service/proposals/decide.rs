@@ -63,12 +63,7 @@ impl Service {
                 }
                 let revision = self.replica().applied_revision();
                 let change = stored::require_pending(self.find_change(context, &scope, id).await?)?;
-                let environment =
-                    change.reviewer_environment(&context.caller).unwrap_or(scope.environment);
-                let needs = [ProposalScope { environment, ..scope.clone() }.need(Action::Approve)];
-                if approves {
-                    self.authorize(context, &needs).await?;
-                }
+                let needs = [reviewer_need(context, &change)];
                 let (txn, last, Change { proposal, received, .. }) = if approves {
                     self.approve_step(context, change, &comment).await?
                 } else {
@@ -87,6 +82,11 @@ impl Service {
         self.counted_in(context, "decide", env_label, work).await.map_err(rewrite_violation_paths)
     }
 
+    /// Fails if the caller's approval would be rejected.
+    pub(crate) async fn check_approval(&self, context: &Context, change: Change) -> Result<()> {
+        self.approve_step(context, stored::require_pending(change)?, "").await.map(drop)
+    }
+
     /// Builds the step that records an approval, or that applies the proposal if this is the last
     /// approval required.
     async fn approve_step(
@@ -95,6 +95,7 @@ impl Service {
         change: Change,
         comment: &str,
     ) -> Result<(Txn, TxnOp, Change)> {
+        self.authorize(context, &[reviewer_need(context, &change)]).await?;
         let caller = &context.caller;
         let id = change.id().to_owned();
         let deny = |what| self.deny_at(caller, None, what, Some(change.entry.address.clone()));
@@ -175,6 +176,11 @@ impl Service {
         })];
         Ok((txn, TxnOp::Delete(delete), change))
     }
+}
+
+fn reviewer_need(context: &Context, change: &Change) -> Need {
+    let environment = change.reviewer_environment(&context.caller).unwrap_or(change.environment());
+    ProposalScope { namespace: change.namespace.clone(), environment }.need(Action::Approve)
 }
 
 /// Builds the step that declines or withdraws a proposal. Authors can withdraw their own proposals

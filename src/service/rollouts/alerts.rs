@@ -2,7 +2,7 @@
 
 use llm_config_domain::effects::reaches;
 use llm_config_domain::rollouts::{rollout, subject};
-use llm_config_domain::{Action, Namespace, Need};
+use llm_config_domain::{Action, Environment, Namespace, Need};
 use llm_config_values::rollout::{Labels, PREFIX};
 
 use super::{RolloutAction, UpdateRolloutRequest};
@@ -17,6 +17,9 @@ const NAME_CHARS_MAX: usize = 200;
 impl Service {
     /// Aborts the rollouts whose `abort_on` labels match any of the firing alerts, including the
     /// rollouts that the environment inherits, and returns their keys.
+    ///
+    /// An inherited rollout that production serves also requires the `abort` permission in production,
+    /// or in the rollout's own environment.
     pub async fn abort_rollouts(
         &self,
         context: &Context,
@@ -31,6 +34,7 @@ impl Service {
         // Catch up first so that no new rollout is missed. Alertmanager won't resend a delivered
         // alert until its repeat interval elapses.
         self.catch_up(context.deadline).await?;
+        let permissions = self.rights(context)?;
         let requests = self.on_view(context, move |view, _| {
             let mut requests = Vec::new();
             for &source in environment.lookup_order() {
@@ -39,13 +43,21 @@ impl Service {
                         && let Some(alert) = alerts.iter().find(|alert| rollout.aborts_on(alert))
                         && reaches(view, &stable, environment)?
                     {
-                        requests.push(UpdateRolloutRequest {
+                        let scope = if permissions.satisfies(&Need::at(Action::Abort, &stable)) {
+                            source
+                        } else if reaches(view, &stable, Environment::Production)? {
+                            Environment::Production
+                        } else {
+                            environment
+                        };
+                        let request = UpdateRolloutRequest {
                             target: Target::of(&stable),
                             id: entry.rollout_id(),
                             comment: format!("aborted by the alert {}", name(alert)),
                             idempotency_key: Some(uuid::Uuid::now_v7().to_string()),
                             ..UpdateRolloutRequest::default()
-                        });
+                        };
+                        requests.push((scope, request));
                     }
                     Ok(())
                 })?;
@@ -53,15 +65,17 @@ impl Service {
             Ok(requests)
         });
         let mut keys = Vec::new();
-        for request in requests.await? {
+        for (scope, request) in requests.await? {
             let key = request.target.key.clone();
             match self
-                .update_rollout_from(context, Some(environment), RolloutAction::Abort, request)
+                .update_rollout_from(context, Some(scope), RolloutAction::Abort, request)
                 .await
             {
                 Ok(_) => keys.push(key),
                 // The rollout has ended in the meantime.
                 Err(ServiceError::RolloutConflict { .. } | ServiceError::NotFound { .. }) => {}
+                // The denial is audited, and must not keep the other rollouts running.
+                Err(ServiceError::PermissionDenied { .. }) if scope != environment => {}
                 Err(error) => return Err(error),
             }
         }

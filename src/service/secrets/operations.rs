@@ -4,8 +4,9 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap};
 
 use llm_config_domain::effects::inherits_secret;
-use llm_config_domain::query::QueryResult;
-use llm_config_domain::{Address, JsonValue, Operation, Set, Txn, TxnOp, Value, query};
+use llm_config_domain::{
+    Address, Environment, Feature, JsonValue, Operation, Set, Txn, TxnOp, Value, query,
+};
 
 use super::values::{is_mask, next_version, seal_version};
 use crate::cache::Slot;
@@ -42,6 +43,29 @@ impl Service {
 
     /// Returns whether each set in the operation writes a secret, based on this node's local state.
     pub(crate) fn secrets_in(&self, operation: &Operation, choices: &Choices) -> Result<Vec<bool>> {
+        Ok(self.classify(operation, choices)?.0)
+    }
+
+    /// Like [`Self::secrets_in`], for a node that may be behind. Until the upgrade is finalized, the
+    /// state machine accepts a plaintext override of a secret that this node hasn't applied yet.
+    pub(crate) async fn secrets_to_write(
+        &self,
+        context: &Context,
+        operation: &Operation,
+        choices: &Choices,
+    ) -> Result<Vec<bool>> {
+        let (secret, may_inherit) = self.classify(operation, choices)?;
+        if !may_inherit || self.supports(Feature::Effects)? {
+            return Ok(secret);
+        }
+        // Boxing keeps the future of every other write small.
+        Box::pin(self.catch_up(context.deadline)).await?;
+        self.secrets_in(operation, choices)
+    }
+
+    /// Returns whether each set writes a secret, and whether that depends on an inherited value.
+    fn classify(&self, operation: &Operation, choices: &Choices) -> Result<(Vec<bool>, bool)> {
+        let mut may_inherit = false;
         let branches = match operation {
             Operation::Txn(txn) => [&txn.success, &txn.failure]
                 .map(|ops| ops.iter().filter_map(TxnOp::write).collect()),
@@ -56,25 +80,20 @@ impl Service {
                     pending.insert(address, None);
                     continue;
                 };
-                let known = match pending.get(address) {
+                let own = match (choices[secret.len()], pending.get(address)) {
+                    (Some(choice), _) => Some(choice),
                     _ if last.get(address) == Some(&true) => Some(true),
-                    Some(_) => None,
-                    None => self.is_cached_secret(address),
+                    (None, Some(_)) if query::is_secret(&*view, address)? => Some(true),
+                    (None, Some(written)) => *written,
+                    (None, None) => match self.is_cached_secret(address) {
+                        None => query::own_secrecy(&*view, address)?,
+                        cached => cached,
+                    },
                 };
-                let overrides_secret = || {
-                    QueryResult::Ok(
-                        value.json().is_some_and(JsonValue::is_string)
-                            && inherits_secret(&*view, address, &pending)?
-                            && match pending.get(address) {
-                                Some(written) => written.is_none(),
-                                None => query::current_version(&*view, address)? == 0,
-                            },
-                    )
-                };
-                let is_secret = match choices[secret.len()].or(known) {
-                    Some(is_secret) => is_secret,
-                    None => query::is_secret(&*view, address)? || overrides_secret()?,
-                };
+                let is_new_string = own.is_none() && value.json().is_some_and(JsonValue::is_string);
+                may_inherit |= is_new_string && address.environment != Environment::Base;
+                let is_secret = own == Some(true)
+                    || is_new_string && inherits_secret(&*view, address, &pending)?;
                 secret.push(is_secret);
                 if index + 1 < writes.len() {
                     pending.insert(address, Some(is_secret));
@@ -82,7 +101,7 @@ impl Service {
                 }
             }
         }
-        Ok(secret)
+        Ok((secret, may_inherit))
     }
 
     /// Decrypts the stored secrets that a transaction writes again.

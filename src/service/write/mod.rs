@@ -109,13 +109,16 @@ impl Service {
         // A pause keeps the value, and must also succeed if that value is no longer valid.
         let is_pause = matches!(txn.transition, Some(Transition::Pause(_)));
         let operation = &Operation::Txn(txn);
-        self.authorize(context, &self.command(context, operation.clone(), None)?.needs()).await?;
         let build = || async {
+            let command = self.command(context, operation.clone(), None)?;
+            let command = Command { request: request.clone(), ..command };
+            self.authorize(context, &command.needs()).await?;
             let check = match is_pause {
                 true => SchemaCheck::default(),
                 false => self.check_values(context, operation).await?,
             };
-            Ok((self.valid_command(context, operation.clone(), request.clone())?, check))
+            command.validate()?;
+            Ok((command, check))
         };
         let Some(commit) = self.submit_conditional(context, build).await? else { return Ok(None) };
         match &commit.outcome {
@@ -151,14 +154,16 @@ fn force_failure(operation: &mut Operation) {
         Operation::Delete(delete) => delete.expected_version = never,
         Operation::Rollback(rollback) => rollback.expected_version = never,
         Operation::Txn(txn) => {
-            for op in txn.success.iter_mut().chain(&mut txn.failure) {
-                match op {
-                    TxnOp::Set(set) => set.expected_version = never,
-                    TxnOp::Delete(delete) => delete.expected_version = never,
-                    TxnOp::Get(_) => {}
-                }
-            }
+            txn.success.iter_mut().chain(&mut txn.failure).for_each(force_op_failure)
         }
         _ => {}
+    }
+}
+
+fn force_op_failure(op: &mut TxnOp) {
+    match op {
+        TxnOp::Set(set) => set.expected_version = Some(UNREACHABLE_VERSION),
+        TxnOp::Delete(delete) => delete.expected_version = Some(UNREACHABLE_VERSION),
+        TxnOp::Get(_) => {}
     }
 }

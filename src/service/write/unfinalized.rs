@@ -1,9 +1,13 @@
 //! Enforces the rules of format 7 until the upgrade is finalized and the state machine does.
 
 use llm_config_domain::{
-    AuditKind, Clearance, Command, Feature, Operation, QueryError, applied_at, approvals, limits,
+    Address, AuditKind, Clearance, Command, Feature, Operation, QueryError, TxnOp, Value,
+    applied_at, approvals, limits,
 };
+use llm_config_replica::View;
 
+use super::force_op_failure;
+use crate::core::failed_comparison;
 use crate::error::Result;
 use crate::{Context, Service};
 
@@ -17,11 +21,8 @@ impl Service {
         }
         self.authorize(context, &command.needs()).await?;
         let is_unauthorized = context.caller.lacks(&command.operation.needs()).is_some();
-        // The state machine's own rules are at least as strict for proposals and rollbacks.
-        let is_guarded = matches!(command.clearance(), Some(Clearance::Approved(_)))
-            || matches!(command.operation, Operation::Rollback(_));
-        if !is_guarded && applied_at(&self.replica().view(), command)?.is_none() {
-            let checked = approvals::check_ahead(&self.replica().view(), command);
+        if applied_at(&self.replica().view(), command)?.is_none() {
+            let checked = guard_secrets(&self.replica().view(), command);
             match (checked, command.clearance()) {
                 (Err(QueryError::Rejected(rejection)), _) => {
                     return Err(self.rejected(context, rejection, String::new()).await);
@@ -43,4 +44,26 @@ impl Service {
         }
         Ok(())
     }
+}
+
+/// Applies [`approvals::check_ahead`] to the writes that the command would make.
+fn guard_secrets(view: &View, command: &mut Command) -> Result<bool, QueryError> {
+    // For writes without secrets, the state machine's own rules are at least as strict.
+    let check = |writes: Vec<(&Address, Option<&Value>)>| {
+        let has_secrets = writes.iter().any(|(_, value)| value.is_some_and(Value::is_secret));
+        Ok(has_secrets && approvals::check_ahead(view, command, &writes)?)
+    };
+    let Operation::Txn(txn) = &command.operation else { return check(command.operation.writes()) };
+    let succeeds = failed_comparison(view, txn)?.is_none();
+    let [success, failure] = [&txn.success, &txn.failure]
+        .map(|ops| check(ops.iter().filter_map(TxnOp::write).collect()));
+    let (expected, other) = if succeeds { (success, failure) } else { (failure, success) };
+    // A concurrent write can still select the other branch, which must not escape the policy.
+    if !matches!(other, Ok(false))
+        && let Operation::Txn(txn) = &mut command.operation
+    {
+        let ops = if succeeds { &mut txn.failure } else { &mut txn.success };
+        ops.iter_mut().for_each(force_op_failure);
+    }
+    expected
 }

@@ -37,15 +37,31 @@ pub(crate) async fn propose(
     why: String,
 ) -> anyhow::Result<()> {
     let request = proposal(txn, why).map_err(|error| Usage(format!("--propose: {error}")))?;
-    print_proposed(session, session.client.propose(request).await?)
+    print_proposed(session, session.client.propose(request).await?).await
 }
 
-/// Prints a new proposal. Table output is just the ID, so that scripts can capture it.
-pub(crate) fn print_proposed(session: &Session, proposal: v1::Change) -> anyhow::Result<()> {
+/// Prints a new proposal and its warnings.
+pub(crate) async fn print_proposed(session: &Session, proposal: v1::Change) -> anyhow::Result<()> {
     let change = Change::from(proposal);
-    session.output.print_text(&change, |change| format!("{}\n", cell(&change.id)))?;
-    say!("proposed a change to {} in {}", change.namespace, change.environment);
-    say!("{}; see `llm-config change show {}`", state(&change), change.id);
+    print_pending(session, &change, true)?;
+    report::proposal(session, &change).await;
+    Ok(())
+}
+
+/// Table output is just the ID, so that scripts can capture it.
+pub(crate) fn print_pending(
+    session: &Session,
+    change: &Change,
+    is_new: bool,
+) -> anyhow::Result<()> {
+    session.output.print_text(change, |change| format!("{}\n", cell(&change.id)))?;
+    let Change { namespace, environment, id, .. } = change;
+    if is_new {
+        say!("proposed a change to {namespace} in {environment}");
+    } else {
+        say!("an identical proposal for {namespace} in {environment} already exists");
+    }
+    say!("{}; see `llm-config change show {id}`", state(change));
     Ok(())
 }
 
@@ -176,7 +192,8 @@ async fn dry_run(session: &Session, target: ChangeTarget) -> anyhow::Result<()> 
     ensure!(change.decision.is_none() && change.outdated.is_empty(), state(&change));
     say!("{}", state(&change));
     // The plan's other fields are about writing directly.
-    let v1::Plan { writes, effects, notices, .. } = plan(&session.client, &change).await?;
+    let v1::Plan { writes, effects, notices, .. } =
+        plans::get(&session.client, plans::proposal(&change, true)).await?;
     plans::dry_run(session, &v1::Plan { writes, effects, notices, ..Default::default() })
 }
 

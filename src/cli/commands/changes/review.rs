@@ -2,7 +2,6 @@
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use llm_config_api_types::{Change, ChangeOperation};
-use llm_config_client::v1::plan_request::{Intent, Proposal};
 use llm_config_client::{Client, v1};
 use llm_config_values::rollout::{PREFIX, Rollout};
 
@@ -36,9 +35,7 @@ pub(crate) async fn review(
 }
 
 pub(crate) async fn plan(client: &Client, change: &Change) -> anyhow::Result<v1::Plan> {
-    let [namespace, environment, id] =
-        [&change.namespace, &change.environment, &change.id].map(String::clone);
-    match plans::try_get(client, Intent::Proposal(Proposal { namespace, environment, id })).await? {
+    match plans::try_get(client, plans::proposal(change, false)).await? {
         Some(plan) => Ok(plan),
         None => fallback::proposal(client, change).await,
     }

@@ -6,7 +6,8 @@ pub(crate) mod report;
 use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
-use llm_config_client::v1::plan_request::{Intent, Write};
+use llm_config_api_types::Change;
+use llm_config_client::v1::plan_request::{Intent, Proposal, Write};
 use llm_config_client::v1::txn_op::Op;
 use llm_config_client::{Client, v1};
 
@@ -18,6 +19,9 @@ use crate::output::plan::Preview;
 use crate::output::{self, Paint};
 use crate::session::{Session, dry_run};
 
+/// The number of changes that are printed when there is nothing to confirm.
+const CHANGES_SHOWN: usize = 20;
+
 fn request(intent: Intent) -> v1::PlanRequest {
     v1::PlanRequest { intent: Some(intent), read: Some(Consistency::Linearizable.options()) }
 }
@@ -28,6 +32,12 @@ pub(crate) fn apply_request(intent: Intent) -> v1::ApplyPlanRequest {
 
 pub(crate) fn write(operations: Vec<v1::TxnOp>) -> Intent {
     Intent::Write(Write { operations, ..Default::default() })
+}
+
+pub(crate) fn proposal(change: &Change, check_approver: bool) -> Intent {
+    let [namespace, environment, id] =
+        [&change.namespace, &change.environment, &change.id].map(String::clone);
+    Intent::Proposal(Proposal { namespace, environment, id, check_approver })
 }
 
 pub(crate) async fn get(client: &Client, intent: Intent) -> anyhow::Result<v1::Plan> {
@@ -116,12 +126,16 @@ pub(crate) async fn run(
         return if conflicts == Conflicts::Reject { accept(&plan, conflicts) } else { Ok(()) };
     }
     let mut preview = Preview::of(&plan);
-    output::say_colored(preview.text(Paint::stderr(session.global.color)).trim_end());
+    let has_conflicts = !notices(&plan, "conflict").is_empty();
+    let limit =
+        if has_conflicts && conflicts == Conflicts::Prompt { usize::MAX } else { CHANGES_SHOWN };
+    output::say_colored(preview.excerpt(Paint::stderr(session.global.color), limit).trim_end());
+    ensure!(notices(&plan, "error").is_empty(), "the plan has errors; nothing was written");
     accept(&plan, conflicts)?;
     let is_proposal = args.delivery.propose.why.is_some();
     let request = v1::ApplyPlanRequest {
         // The fingerprint limits this to the conflicts that were shown.
-        force: !notices(&plan, "conflict").is_empty(),
+        force: has_conflicts,
         fingerprint: plan.fingerprint.clone(),
         comment: args.comment.text,
         propose: args.delivery.propose.why,
@@ -177,12 +191,15 @@ pub(crate) fn print_proposed(
     session: &Session,
     applied: v1::ApplyPlanResponse,
 ) -> anyhow::Result<()> {
-    for id in applied.plan.unwrap_or_default().supersedes {
+    let plan = applied.plan.unwrap_or_default();
+    for id in &plan.supersedes {
         say!("withdrew proposal {id}, which this import supersedes");
     }
     let Some(proposal) = applied.proposal else {
         say!("no changes; nothing was proposed");
         return Ok(());
     };
-    changes::print_proposed(session, proposal)
+    report::new_variables(&plan);
+    let is_new = proposal.revision > plan.revision;
+    changes::print_pending(session, &proposal.into(), is_new)
 }

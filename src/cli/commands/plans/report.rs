@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use llm_config_api_types::Change;
 use llm_config_client::v1;
 use llm_config_client::v1::plan_request::Intent;
 use llm_config_values::rollout::PREFIX;
@@ -9,7 +10,7 @@ use tokio::time::timeout;
 
 use super::fallback;
 use crate::commands::clients::Written;
-use crate::output::{cell, effects, name};
+use crate::output::{cell, effects, name, one_line};
 use crate::session::hints::NOTE_TIMEOUT;
 use crate::session::{Session, permissions};
 
@@ -39,6 +40,20 @@ pub(super) fn print(plan: &v1::Plan, revision: u64) {
     }
     let lines: BTreeSet<_> = plan.effects.iter().filter_map(hidden_by_rollout).collect();
     lines.iter().for_each(|line| say!("{line}"));
+    new_variables(plan);
+}
+
+pub(crate) async fn proposal(session: &Session, change: &Change) {
+    let fetch = super::get(&session.client, super::proposal(change, false));
+    if let Ok(Ok(plan)) = timeout(NOTE_TIMEOUT, Box::pin(fetch)).await {
+        new_variables(&plan);
+    }
+}
+
+pub(super) fn new_variables(plan: &v1::Plan) {
+    for notice in plan.notices.iter().filter(|notice| !notice.new_variables.is_empty()) {
+        say!("warning: {} {}", name(&notice.key), one_line(&notice.message));
+    }
 }
 
 fn hidden_by_rollout(effect: &v1::Effect) -> Option<String> {

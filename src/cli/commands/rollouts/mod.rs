@@ -141,7 +141,7 @@ fn start_request(
 async fn start(session: &Session, args: StartRollout) -> anyhow::Result<()> {
     let response = session.client.start_rollout(start_request(session, &args)?).await?;
     if let Some(proposal) = response.proposal {
-        return changes::print_proposed(session, proposal);
+        return changes::print_proposed(session, proposal).await;
     }
     let rollout = response.rollout.ok_or(Error::Malformed { missing: "rollout" })?;
     say!("{}", show::summary(&rollout));
@@ -197,7 +197,7 @@ async fn deliver(
     delivery: ProposeOrWait,
 ) -> anyhow::Result<()> {
     match response.proposal {
-        Some(proposal) => changes::print_proposed(session, proposal),
+        Some(proposal) => changes::print_proposed(session, proposal).await,
         None => clients::wait(session, print(session, response).await?, delivery.wait).await,
     }
 }

@@ -12,7 +12,6 @@ use crate::parts::rollouts;
 use crate::request::ConsoleCall;
 use crate::ui::advice::schema_warnings;
 use crate::ui::difference::DiffView;
-use crate::ui::prompt::new_variable_warning;
 use crate::ui::widgets::{badge, text};
 use crate::ui::{details, value};
 
@@ -110,12 +109,14 @@ fn rollout_change(effect: &Effect) -> Markup {
 
 /// Renders warnings about the prompt or model that applications will start to receive.
 pub(super) async fn advice(call: &ConsoleCall, target: &Target, effect: &Effect) -> Markup {
-    let [before, after] = entries(effect).map(|entry| entry.and_then(value::tree));
     let is_step = effect.before.entry == effect.after.entry;
-    let after = if is_step { candidate(&effect.after) } else { after };
+    let after = if is_step {
+        candidate(&effect.after)
+    } else {
+        effect.after.entry.as_deref().and_then(value::tree)
+    };
     html! {
         @if let Some(after) = after.filter(|_| !effect.is_secret) {
-            (new_variable_warning(before.as_ref(), &after, "Update them first.").unwrap_or_default())
             (schema_warnings(call, target, &after).await)
         }
     }

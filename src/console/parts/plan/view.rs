@@ -94,6 +94,9 @@ fn cards(plan: &Plan) -> Vec<Card<'_>> {
 }
 
 pub(crate) fn notice(notice: &Notice) -> Markup {
+    if !notice.new_variables.is_empty() {
+        return new_variables(&notice.new_variables);
+    }
     let (tone, label) = match notice.kind {
         NoticeKind::Warning => ("warn", "Warning"),
         NoticeKind::Skipped => ("", "Skipped"),
@@ -105,6 +108,17 @@ pub(crate) fn notice(notice: &Notice) -> Markup {
             strong { (label) ": " }
             @if !notice.path.is_empty() { code { (text(&notice.path)) } " " }
             (text(&notice.message))
+        }
+    }
+}
+
+fn new_variables(names: &[String]) -> Markup {
+    let (title, pronoun) =
+        if names.len() == 1 { ("New variable", "it") } else { ("New variables", "them") };
+    html! {
+        p.notice.warn {
+            strong { (title) ": " } @for name in names { var { (text(name)) } " " } br;
+            "Applications that don't supply " (pronoun) " can't render this prompt."
         }
     }
 }

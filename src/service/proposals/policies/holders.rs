@@ -60,8 +60,15 @@ impl Holders<'_> {
     }
 
     pub(super) fn aborters(&self) -> Vec<String> {
-        // An alert for any environment can abort a rollout in base, which they all inherit.
-        let aborts = Environment::ALL.map(|at| vec![self.need(Action::Abort, at)]);
+        // Any environment's alerts can abort a rollout in base, unless production serves it.
+        let order = self.address.environment.lookup_order();
+        let is_production = order.contains(&Environment::Production);
+        let can_abort =
+            |at: &Environment| order.contains(at) || !is_production && *at != Environment::Edge;
+        let aborts = Environment::ALL
+            .into_iter()
+            .filter(can_abort)
+            .map(|at| vec![self.need(Action::Abort, at)]);
         let rollbacks = self.address.lookup_order().map(|at| vec![Need::at(Action::Rollback, &at)]);
         self.with_any(rollbacks.chain(aborts))
     }

@@ -127,3 +127,14 @@ async fn rotates_a_protected_secret_and_hides_its_earlier_plaintext() {
     let page = editor.open("/console/edit/app/other?kind=secret").await;
     assert_contains(&page, "requires the bypass permission");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rollback_of_a_first_version_aborts_its_rollout() {
+    let node = node_with_rollout().await;
+    let user = User::anonymous(&node);
+    let page = user.open("/console/rollback/app/greeting").await;
+    assert_contains(&page, "aborts rollout 1");
+    assert_eq!(user.press(&page, "do=save", &[]).await.status, 303);
+    assert_eq!(node.get(GREETING).await.status, 404);
+    assert_eq!(node.get(ROLLOUT).await.json()["state"], "aborted");
+}

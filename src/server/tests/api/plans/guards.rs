@@ -151,3 +151,38 @@ async fn overwriting_a_hotfix_needs_force_and_is_shown_to_reviewers() {
     let plan = root.plan(&json!({"proposal": {"namespace": "team", "id": id}})).await;
     contains_all(&plan["notices"].to_string(), &["forces the promotion", "do not ship"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alert_needs_a_permission_in_production_to_abort_what_production_serves() {
+    for node in &nodes().await {
+        let root = admin(node);
+        root.write("base", json!({"a": 1, "b": 1})).await;
+        root.write("production", json!({"b": 2})).await;
+        root.start("a", "base").await;
+        root.start("b", "base").await;
+        let alerts = json!({"alerts": [{"status": "firing", "labels": {"alertname": "Errors"}}]});
+        for (name, environments, aborted) in [("one", "staging", "b"), ("two", "staging base", "a")]
+        {
+            let caller = User::new(node, name, "abort", environments).await;
+            let response = caller.post("rollouts/team/alerts?env=staging", alerts.clone()).await;
+            assert_eq!(response.expect(200)["aborted"], json!([aborted]));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_branch_that_runs_is_guarded() {
+    for node in &nodes().await {
+        let root = admin(node);
+        root.put("key", "base", secret("live")).await.expect(201);
+        root.protect("production").await;
+        let protected = operations("base", &json!({"key": "x"}));
+        for (branch, version, status) in
+            [("success", 9, 200), ("success", 1, 403), ("failure", 1, 200), ("failure", 9, 403)]
+        {
+            let compare = json!([{"namespace": "team", "key": "key", "version": version}]);
+            root.post("txn", json!({"compare": compare, branch: protected})).await.expect(status);
+        }
+        assert_eq!(root.served("production").await, json!({"key": "live"}));
+    }
+}

@@ -177,6 +177,9 @@ async fn promotion_ships_inherited_values_but_no_secrets() {
 
     assert_eq!(notices(&root.plan(&promote(false)).await, "skipped"), json!(["extra", "key"]));
     assert_eq!(notices(&root.plan(&promote(true)).await, "conflict"), json!(["extra", "model"]));
+    let mut named = promote(false);
+    named["promote"]["keys"] = json!(["added", "key"]);
+    root.apply(&named, json!({"force": true})).await.problem(400, "INVALID_ARGUMENT");
     root.apply(&promote(true), json!({})).await.problem(409, "VERSION_CONFLICT");
     root.apply(&promote(true), json!({"force": true})).await.expect(200);
     assert_eq!(
@@ -201,4 +204,43 @@ async fn import_supersedes_only_its_authors_overlapping_imports() {
     let result = ci.apply(&import(json!({}), json!(["limit"])), json!({"propose": "sync"})).await;
     assert_eq!(result.expect(200)["plan"]["supersedes"], json!([reverted]));
     assert_eq!(column(&root.get("changes/team").await["items"], "id").len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plan_warns_when_more_users_need_a_new_variable() {
+    let node = finalized().await;
+    let root = admin(&node);
+    let prompt = |text: &str| json!({"messages": [{"role": "user", "content": text}]});
+    let added = async |intent: Value| {
+        let lists = column(&root.plan(&intent).await["notices"], "new_variables");
+        Value::from_iter(lists.iter().flat_map(|names| names.as_array().unwrap().clone()))
+    };
+    root.write("base", json!({"p": prompt("{{a}} {{b}}")})).await;
+    for (values, expected) in [
+        (json!({"p": prompt("{{a}} {{c}} {{c}}")}), json!(["c"])),
+        (json!({"p": {"messages": [{"type": "placeholder", "name": "a"}]}}), json!(["a"])),
+        (json!({"p": prompt(r"{{a}} \{{c}}")}), json!([])),
+        (json!({"new": prompt("{{c}}")}), json!([])),
+    ] {
+        assert_eq!(added(write("production", values)).await, expected);
+    }
+
+    root.post("rollouts/team/p/start", json!({"value": prompt("{{c}}")})).await.expect(200);
+    for (action, warns) in
+        [("advance", true), ("promote", true), ("pause", false), ("abort", false)]
+    {
+        let update = json!({"update_rollout": {"namespace": "team", "key": "p", "action": action}});
+        assert_eq!(added(update).await == json!(["c"]), warns, "{action}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plan_reports_a_failure_without_a_quorum() {
+    let cluster = Cluster::start(2, |_| ()).await;
+    let node = cluster.leader().await;
+    node.create("team/k", "base", json!(1)).await;
+    cluster.others(node)[0].stop().await;
+    wait_until("the quorum is lost", async || !node.service.replica().status().has_quorum).await;
+    node.post("/api/v1/plan", write("base", json!({"k": null}))).await.expect(200);
+    node.post("/api/v1/plan", write("base", json!({"absent": null}))).await.expect(404);
 }

@@ -41,7 +41,7 @@ async fn revert_to_a_point_changes_only_that_environment() {
     let root = admin(&node);
     let point = root.write("base", json!({"a": 1, "b": 1, "c": 1})).await;
     root.write("base", json!({"a": 2, "new": 2})).await;
-    root.write("production", json!({"b": 2})).await;
+    root.write("production", json!({"b": 2, "new": 3})).await;
     root.start("c", "production").await;
     let staging = root.served("staging").await;
 
@@ -92,4 +92,23 @@ async fn history_lists_what_the_environment_served() {
     );
     let effect = &page["items"][0]["effects"][0];
     assert_eq!([&effect["before"]["entry"]["value"], &effect["after"]["entry"]["value"]], [100, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revert_selects_keys_with_their_rollouts() {
+    let node = finalized().await;
+    let root = admin(&node);
+    let point = root.write("production", json!({"a": 1, "b": 1})).await;
+    let bad = root.write("production", json!({"a": 2, "b": 2})).await;
+    root.start("b", "production").await;
+    for (name, intent) in [("revert", revert(&bad)), ("revert_to", revert_to(&point))] {
+        let with = |filter: Value| json!({name: merged(intent[name].clone(), &filter)});
+        for (filter, expected) in
+            [(json!({"keys": ["b"]}), &["b", "rollout/b"][..]), (json!({"exclude": ["b"]}), &["a"])]
+        {
+            let written = column(&root.plan(&with(filter)).await["writes"], "after");
+            assert_eq!(column(&written.into(), "key"), expected);
+        }
+        root.post("plan", with(json!({"exclude": ["typo"]}))).await.problem(404, "NOT_FOUND");
+    }
 }

@@ -1,0 +1,58 @@
+//! Finds the variables that a prompt requires. The prompt can be invalid, such as a draft in an editor.
+
+use std::collections::HashSet;
+
+use crate::json::Tree;
+use crate::template;
+
+/// Returns the messages of a prompt, or `None` if the value is not a prompt.
+#[must_use]
+pub fn messages(value: &Tree) -> Option<&[Tree]> {
+    let Tree::Array(messages) = value.get("messages")? else { return None };
+    let is_message =
+        |message: &Tree| message.get("role").is_some() || placeholder(message).is_some();
+    (messages.is_empty() || messages.iter().any(is_message)).then_some(messages)
+}
+
+/// Returns the placeholder's name, or `None` if this is a regular message.
+#[must_use]
+pub fn placeholder(message: &Tree) -> Option<&str> {
+    let field = |name| message.get(name).and_then(Tree::as_str).unwrap_or_default();
+    (field("type") == "placeholder").then(|| field("name"))
+}
+
+/// Finds the `{{name}}` variables in a prompt string, with their byte ranges.
+#[must_use]
+pub fn names(lines: &str, prompt: &Tree) -> Vec<(std::ops::Range<usize>, String)> {
+    template::names(lines, |name| {
+        prompt.get("variables").is_some_and(|all| all.get(name).is_some())
+    })
+}
+
+/// Returns every variable occurrence in a prompt, with a flag that is true for message
+/// placeholders.
+#[must_use]
+pub fn occurrences(prompt: &Tree) -> Vec<(String, bool)> {
+    let mut occurrences = Vec::new();
+    for message in messages(prompt).unwrap_or_default() {
+        occurrences.extend(placeholder(message).map(|name| (name.to_owned(), true)));
+        let mut parts: Vec<&Tree> = message.get("content").into_iter().collect();
+        while let Some(part) = parts.pop() {
+            parts.extend(
+                part.items().iter().chain(part.members().iter().map(|(_, part)| part)).rev(),
+            );
+            let names = names(part.as_str().unwrap_or_default(), prompt);
+            occurrences.extend(names.into_iter().map(|(_, name)| (name, false)));
+        }
+    }
+    occurrences
+}
+
+/// Returns the variables that `after` requires and `before` doesn't, in order of first use. A
+/// variable that becomes a placeholder, or the reverse, is new because it needs another type.
+#[must_use]
+pub fn added(before: &Tree, after: &Tree) -> Vec<String> {
+    let mut known: HashSet<_> = occurrences(before).into_iter().collect();
+    let added = occurrences(after).into_iter().filter(|variable| known.insert(variable.clone()));
+    added.map(|(name, _)| name).collect()
+}
