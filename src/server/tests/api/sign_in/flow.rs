@@ -231,8 +231,13 @@ async fn node_with_an_issuer_is_not_ready_before_its_bootstrap_token() {
     let node = single_node_with(|options| {
         options.auth = true;
         options.security.jwt = Some(settings(&issuer.url, None));
+        options.withholds_token = true;
     })
     .await;
+    assert!(!node.service.ready());
+    node.get_as(ROOT, WHOAMI).await.problem(503, "NOT_READY");
+
+    std::fs::write(node.dir.path().join("root-token-1"), ROOT).unwrap();
     wait_until("the node is ready", async || node.service.ready()).await;
     node.get_as(ROOT, WHOAMI).await.expect(200);
 }

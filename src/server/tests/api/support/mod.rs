@@ -48,6 +48,8 @@ pub struct Options {
     pub join: Option<Join>,
     pub browser: Browser,
     pub auth: bool,
+    /// Keeps a node waiting for its bootstrap token until the test writes `root-token-ID`.
+    pub withholds_token: bool,
     pub security: SecuritySettings,
     /// Turn off a background task only if the test performs its steps or inspects unfinished work.
     pub rotates_keys: bool,
@@ -66,6 +68,7 @@ impl Options {
             join: None,
             browser: Browser::default(),
             auth: false,
+            withholds_token: false,
             security: SecuritySettings::nothing(),
             rotates_keys: true,
             schedules_rollouts: true,
@@ -120,10 +123,13 @@ impl Api {
         }
         let token_file = dir.join(format!("root-token-{id}"));
         std::fs::write(&token_file, ROOT).unwrap();
-        settings.security.bootstrap_token_file = Some(token_file);
+        settings.security.bootstrap_token_file = Some(token_file.clone());
 
         let mut masters = None;
         let adjust = Box::new(|parts: &mut Parts| {
+            if options.withholds_token {
+                std::fs::remove_file(&token_file).unwrap();
+            }
             masters = parts.guards.keys.masters().cloned();
             parts.replica.raft_listener = listener;
             parts.replica.advertise = advertise;
