@@ -67,9 +67,10 @@ impl Client {
     }
 
     /// Creates a watch for a live config. Outages are yielded as errors but don't end the stream.
-    /// Entries only include the fields that applications need.
-    pub(crate) fn follow(&self, request: WatchRequest) -> Watch {
-        let feed = Feed { is_live: true, ..Feed::new(self.clone(), request) };
+    /// Entries only include the fields that applications need. `cluster` is the ID of the cluster that
+    /// the values were loaded from.
+    pub(crate) fn follow(&self, request: WatchRequest, cluster: Option<String>) -> Watch {
+        let feed = Feed { is_live: true, cluster, ..Feed::new(self.clone(), request) };
         Watch { state: State::Idle(Box::new(feed)) }
     }
 }

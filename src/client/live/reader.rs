@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
 
 use super::state::Resolution;
@@ -17,6 +18,8 @@ pub(super) struct Reader {
     pub(super) namespace: Namespace,
     pub(super) reveal: bool,
     pub(super) clock: Arc<Clock>,
+    /// The cluster of the latest load. A watch of any other cluster must cause a reload.
+    pub(super) cluster: watch::Sender<Option<String>>,
 }
 
 impl Reader {
@@ -64,14 +67,16 @@ impl Reader {
         self.clock.record_contact(
             staleness_ms.and_then(|ms| ms.to_str().ok()?.parse().ok()).unwrap_or(0),
         );
+        self.cluster.send_replace(cluster(metadata).map(str::to_owned));
         cluster(metadata).unwrap_or_default().to_owned()
     }
 
     pub(super) fn watch(&self, after: u64) -> Watch {
-        self.namespace.client.follow(WatchRequest {
+        let request = WatchRequest {
             namespace: self.namespace.name().to_owned(),
             from_revision: after.saturating_add(1),
             ..Default::default()
-        })
+        };
+        self.namespace.client.follow(request, self.cluster.borrow().clone())
     }
 }

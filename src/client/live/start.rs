@@ -16,6 +16,7 @@ use super::state::{Resolution, State};
 use super::task::Task;
 use super::{Clock, Config, Context, Live, Origin, Problem, Source, Values};
 use crate::error::Error;
+use crate::namespace::Freshness;
 use crate::report::Reporter;
 use crate::v1::ReportRequest;
 
@@ -68,7 +69,7 @@ pub(super) async fn set_up<T: DeserializeOwned, B: Body>(
     let clock = Arc::new(Clock::unconfirmed());
     let mut saver = Saver::new(file, Arc::clone(&clock));
     let cache = saver.load().await;
-    let reader = Reader { namespace, reveal, clock };
+    let reader = Reader { namespace, reveal, clock, cluster: watch::Sender::default() };
     let has_values = matches!(cache, Ok(Some(_))) || fallback.is_some();
     // Without other values to start from, rely on the client's own timeout.
     let timeout = start_timeout.or(has_values.then_some(START_TIMEOUT)).unwrap_or(Duration::MAX);
@@ -84,6 +85,14 @@ pub(super) async fn within<R>(
     })
 }
 
+/// Compares the cluster and revision of a load with those of the cache file. If the node lags behind
+/// the file, returns the options for a second load. The first load can't require the file's revision,
+/// because a restored cluster may never reach it.
+pub(super) fn catch_up(loaded: (&str, u64), cached: (&str, u64)) -> Option<Freshness> {
+    let is_lagging = !loaded.0.is_empty() && loaded.0 == cached.0 && loaded.1 < cached.1;
+    is_lagging.then(|| Freshness { min_revision: Some(cached.1), ..Freshness::default() })
+}
+
 /// Loads the initial state and spawns the task that keeps it up to date.
 pub(super) async fn start<T>(live: Live<T>) -> Result<Config<T>, Error>
 where
@@ -97,7 +106,13 @@ where
     let (first, freshness) =
         (reader.for_start(last_values.is_some() || fallback.is_some()), reader.namespace.freshness);
     let load = async {
-        let result = first.resolve(freshness, false, None).await;
+        let mut result = first.resolve(freshness, false, None).await;
+        if let (Ok(latest), Some(Saved { values: saved, .. })) = (&result, last_values)
+            && let Some(freshness) =
+                catch_up((&latest.cluster, latest.revision()), (&saved.cluster, saved.revision()))
+        {
+            result = first.resolve(freshness, false, None).await;
+        }
         // A new version of the application may reject the cached values, so it has to keep trying.
         let needs_node = result.as_ref().is_err_and(Error::is_outage)
             && fallback.is_none()

@@ -16,7 +16,7 @@ use crate::live::failures::truncate;
 use crate::live::follow::{Next, Subscriber, Updater, is_gap};
 use crate::live::reader::Reader;
 use crate::live::refresh::Moment;
-use crate::live::start::{Setup, from_fallback, from_file, set_up, within};
+use crate::live::start::{Setup, catch_up, from_fallback, from_file, set_up, within};
 use crate::live::state::{Resolution, State, describe_rejection, report};
 use crate::live::task::Task;
 use crate::live::{Config, Live, Origin, Problem, Source};
@@ -38,14 +38,16 @@ struct Subscription<T> {
 
 /// A paginated read of the tenants' entries.
 #[derive(Default)]
-struct Load {
+struct Load<'a> {
+    /// The cluster and revision of the cache file, at startup.
+    cached: Option<(&'a str, u64)>,
     freshness: Freshness,
     /// Disables retries.
     once: bool,
     page_timeout: Option<Duration>,
 }
 
-impl Load {
+impl Load<'_> {
     /// Returns the entries and tombstones of all pages, with their cluster and revision.
     async fn entries(&self, reader: &Reader) -> Result<(Vec<Entry>, String, u64), Error> {
         let Reader { namespace, reveal, .. } = reader;
@@ -91,7 +93,12 @@ impl Load {
         reader: &Reader,
         configs: &Configs<T>,
     ) -> Result<(u64, Option<Problem>), Error> {
-        let (mut entries, cluster, revision) = self.entries(reader).await?;
+        let (mut entries, mut cluster, mut revision) = self.entries(reader).await?;
+        if let Some(freshness) =
+            self.cached.and_then(|cached| catch_up((&cluster, revision), cached))
+        {
+            (entries, cluster, revision) = Self { freshness, ..*self }.entries(reader).await?;
+        }
         if !reader.reveal && entries.iter().any(|entry| entry.secret) {
             tracing::warn!("secrets are masked; use `reveal` to read their values");
         }
@@ -140,7 +147,9 @@ where
         configs.check_all(&unchecked).await;
     }
     let freshness = reader.namespace.freshness;
-    let load = Load { freshness, page_timeout: Some(timeout), ..Load::default() };
+    let saved = cache.as_ref().ok().and_then(Option::as_ref);
+    let cached = saved.map(|saved| (&*saved.values.cluster, saved.values.revision));
+    let load = Load { cached, freshness, once: false, page_timeout: Some(timeout) };
     let first = reader.for_start(matches!(cache, Ok(Some(_))) || fallback.is_some());
     let result = load.replace(&first, &configs).await;
     let mut state = State::of(position(&configs), Source::Node, &Arc::default())?;
