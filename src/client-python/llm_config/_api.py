@@ -15,6 +15,7 @@ from .models import Page, Resolved, of, page_of
 from .options import ENVIRONMENTS, Read, ReadPage, Write
 
 T = TypeVar("T")
+R = TypeVar("R", bound=Resolved)
 #: URL path segments: resource, namespace, key, and any subresources.
 Path = tuple[str, ...]
 
@@ -144,12 +145,12 @@ class Api:
         return decoder
 
 
-def if_none_match(request: Request[Resolved], known: Resolved | None) -> Request[Resolved]:
+def if_none_match(request: Request[R], known: R | None) -> Request[R]:
     """Makes the request conditional, so the node omits the values if they match `known`."""
     if known is None or not known.etag:
         return request
 
-    def decode(response: Response) -> Resolved:
+    def decode(response: Response) -> R:
         if response.status != 304:
             return request.decode(response)
         revision = int(response.headers.get("x-config-revision", known.revision))

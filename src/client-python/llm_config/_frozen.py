@@ -52,6 +52,11 @@ def freeze(value: Any) -> Any:
     return FrozenList(map(freeze, value)) if type(value) is list else value
 
 
+def is_same(one: Any, other: Any) -> bool:
+    """Compares JSON values. `==` isn't enough, because it ignores key order and `1 == True`."""
+    return one is other or (bool(one == other) and repr(one) == repr(other))
+
+
 def freeze_model(model: T, source: Any) -> T:
     """Freezes the lists and dicts that a pydantic model built from `source`, in place.
 

@@ -7,11 +7,12 @@ token state.
 from __future__ import annotations
 
 import logging
+import math
 import os
 import random
 import socket
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
@@ -19,12 +20,12 @@ from urllib.parse import urlencode
 
 import anyio
 
-from . import _json
+from . import _json, _schedule
 from ._api import path_of
 from ._core import Response, Send
 from ._local import spawn
 from ._nodes import Node
-from ._schedule import Schedule
+from ._snapshot import RejectedRollout
 from ._version import __version__
 from .aio import AsyncClient
 
@@ -32,6 +33,7 @@ logger = logging.getLogger("llm_config")
 
 NAME_BYTES_MAX = 128
 PROBLEM_BYTES_MAX = 256
+REJECTED_ROLLOUTS_MAX = 64
 TIMEOUT = 2.0
 #: Total time at shutdown for an in-flight report and the deregistration request.
 DEREGISTER_TIMEOUT = 1.0
@@ -59,6 +61,27 @@ def report_of(
             "refused_revision": rejection[1],
         }
     return report
+
+
+def problem_lists(
+    rejections: Iterable[RejectedRollout], render_failures: list[dict[str, Any]]
+) -> dict[str, Any]:
+    """Builds the optional lists of a report."""
+    unique = sorted({each.candidate.rollout: each for each in rejections}.items())
+    rollouts: list[dict[str, Any]] = [
+        {
+            "namespace": namespace,
+            "environment": env,
+            "key": rejection.candidate.key,
+            "id": rollout_id,
+            "problem": rejection.problem,
+        }
+        for ((namespace, env, _), rollout_id), rejection in unique[:REJECTED_ROLLOUTS_MAX]
+    ]
+    for item in (*rollouts, *render_failures):
+        item["problem"] = truncate(item["problem"], PROBLEM_BYTES_MAX)
+    lists = {"rejected_rollouts": rollouts, "render_failures": render_failures}
+    return {name: items for name, items in lists.items() if items}
 
 
 def truncate(text: str, size: int) -> str:
@@ -92,7 +115,9 @@ class Reporter:
         at = ("clients", namespace, os.urandom(8).hex())
         self._path = f"{path_of(at)}?{urlencode({'env': _json.plain(env)})}"
         self._process = os.getpid()
-        self._schedule = Schedule()
+        self._schedule = _schedule.Schedule()
+        # The time of the first change that the schedule hasn't seen.
+        self._changed_at = math.inf
         self._node = random.choice([node for node in client._core.nodes.all() if not node.learned])
         self._accepted_by: Node | None = None
         self._scope = anyio.CancelScope()
@@ -105,8 +130,8 @@ class Reporter:
 
     def changed(self) -> None:
         """Notifies the reporter that a state was applied or rejected."""
-        if report := self._report():
-            self._schedule.changed(anyio.current_time(), report)
+        if self._changed_at == math.inf:
+            self._changed_at = anyio.current_time()
             self._woken.set()
 
     def request_report(self, revision: int) -> None:
@@ -129,13 +154,19 @@ class Reporter:
         _reporting.set(True)
         with self._scope:
             while not self._stopped:
-                wait = self._schedule.due - anyio.current_time()
+                # Building a report parses every candidate, so do it as late as possible.
+                check_at = self._changed_at + _schedule.CHANGE_DELAY[0]
+                wait = min(check_at, self._schedule.due) - anyio.current_time()
                 if wait > 0:
                     self._woken = anyio.Event()
                     with anyio.move_on_after(wait):
                         await self._woken.wait()
                 elif report := self._report():
-                    await self._put(report)
+                    changed_at, self._changed_at = self._changed_at, math.inf
+                    if changed_at != math.inf:
+                        self._schedule.changed(changed_at, report)
+                    if self._schedule.due <= anyio.current_time():
+                        await self._put(report)
                 else:
                     break
             if self._accepted_by is not None:

@@ -55,7 +55,9 @@ class Schedule:
         """
         soon = now + random.uniform(*CHANGE_DELAY)
         problems, sent_problems = _problems(report), _problems(self._sent)
-        if any(problem.startswith(PREFIX) for _, problem in problems - sent_problems):
+        sent_rollouts = self._sent.get("rejected_rollouts", ())
+        is_new = any(each not in sent_rollouts for each in report.get("rejected_rollouts", ()))
+        if is_new or any(problem.startswith(PREFIX) for _, problem in problems - sent_problems):
             self._for_rejection = min(self._for_rejection, soon)
         is_requested = self._sent["revision"] < self.requested_revision
         ignored = {} if is_requested else {"revision": None, "rejections": None}

@@ -7,15 +7,14 @@ Bucketing is identical in the server and all SDKs. See the test vectors in
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from decimal import Decimal
 from numbers import Number
 from typing import Any, Union
 from uuid import UUID
 
 from .errors import InvalidOption
-from .models import Resolved
 
 PREFIX = "rollout/"
 REQUIRED = {"value", "from", "share"}
@@ -26,14 +25,14 @@ MEMBERS = REQUIRED | {"steps", "every", "bake", "abort_on"}
 Target = Union[str, int, float, Decimal, UUID, None]
 
 
-def target_text(target: Target) -> str | None:
+def target_text(target: Target, argument: str = "target") -> str | None:
     """Returns the string that is hashed for bucketing, or None if there is no target."""
     if target is None or isinstance(target, str):
         return target
     if isinstance(target, (Number, UUID)) and not isinstance(target, bool):
         return str(target)
     kind = type(target).__name__
-    raise TypeError(f"target: must be a string, a number, a UUID or None, not {kind}")
+    raise TypeError(f"{argument}: must be a string, a number, a UUID or None, not {kind}")
 
 
 @dataclass(frozen=True)
@@ -47,6 +46,15 @@ class Candidate:
     """The rollout's ID. With older nodes, the version of its current step, or 0 if unknown."""
     layer: str | None = None
     """The rollout's layer, or None if layers are not used."""
+    address: tuple[str, str, str] = ("", "", "")
+    """The namespace, environment and key of the rollout's entry."""
+    rollout_id: int = 0
+    """The entry's `rollout_id`, or 0 with older nodes."""
+
+    @property
+    def rollout(self) -> tuple[tuple[str, str, str], int]:
+        """Identifies the rollout across its steps."""
+        return self.address, self.rollout_id
 
     def takes(self, target: str) -> bool:
         """Returns whether the target is in the rollout. Raising the percentage never removes it."""
@@ -84,41 +92,3 @@ def check(values: Mapping[str, Any], option: str = "values") -> None:
             )
         if key not in values:
             raise InvalidOption(f"{option}: {name}: entry {key} not found")
-
-
-def split(resolved: Resolved, environments: tuple[str, ...]) -> tuple[Resolved, list[Candidate]]:
-    """Splits a state into its stable values and its rollout candidates.
-
-    `environments` is ordered by priority, highest first.
-    """
-    rollouts = {
-        key: value
-        for key, value in resolved.values.items()
-        if key.startswith(PREFIX) and is_rollout(value)
-    }
-    if not rollouts:
-        return resolved, []
-
-    def without(mapping: Mapping[str, Any]) -> dict[str, Any]:
-        return {key: value for key, value in mapping.items() if key not in rollouts}
-
-    def candidates() -> Iterator[Candidate]:
-        for name, rollout in rollouts.items():
-            key = name.removeprefix(PREFIX)
-            if key not in resolved.values:
-                continue
-            # A rollout does not override a value from a higher-priority environment of its own
-            # layer. Rollouts that a higher-priority layer overrides are not in `resolved`.
-            distance = [environments.index(resolved.sources[entry]) for entry in (name, key)]
-            layer = resolved.namespaces.get(name)
-            if layer != resolved.namespaces.get(key) or distance[0] <= distance[1]:
-                rollout_id = resolved.rollout_ids.get(name) or resolved.versions.get(name, 0)
-                yield Candidate(key, rollout["value"], float(rollout["share"]), rollout_id, layer)
-
-    stable = replace(
-        resolved,
-        values=without(resolved.values),
-        sources=without(resolved.sources),
-        namespaces=without(resolved.namespaces),
-    )
-    return stable, list(candidates())

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Container, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Generic, Literal
 
 from ._combine import Combine, combiner
-from ._frozen import FrozenDict, entries, freeze
+from ._frozen import FrozenDict, entries
+from ._layers import Resolution, Source, State
 from ._parse import Parse, parser
 from ._problem import problem_of
-from ._share import PREFIX, Candidate, split
+from ._share import PREFIX, Candidate
 from .errors import ParseError
-from .models import Resolved
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
@@ -23,8 +23,6 @@ else:
     from typing import TypeVar
 
     T = TypeVar("T")
-
-Source = Literal["cluster", "cache", "fallback"]
 
 #: Maximum number of rollout combinations to cache per state.
 CACHED_VARIANTS_MAX = 256
@@ -75,51 +73,66 @@ class Rejection:
     problem: str
 
 
-def _rollout_problem(candidate: Candidate, error: ParseError) -> str:
-    """Describes a rejected candidate. The cluster identifies the rollout by the prefix."""
-    problem = problem_of(error._issues, {}, {candidate.key: candidate.value})
-    return f"{PREFIX}{candidate.key}: {problem}"
+@dataclass(frozen=True)
+class RejectedRollout(Rejection):
+    """A candidate that fails to parse or render."""
+
+    candidate: Candidate
+
+
+#: The rejections of each parsed candidate (empty if it is valid) and of each invalid combination.
+Verdicts = dict[tuple[str, ...], list[RejectedRollout]]
+
+
+def _rejections(
+    chosen: tuple[Candidate, ...], error: ParseError, revision: int
+) -> list[RejectedRollout]:
+    """Describes rejected candidates. Older nodes identify the rollout by the problem's prefix."""
+    problem = problem_of(error._issues, {}, {each.key: each.value for each in chosen})
+    return [
+        RejectedRollout(
+            ParseError(f"{PREFIX}{each.key}: {error.detail}", revision),
+            f"{PREFIX}{each.key}: {problem}",
+            each,
+        )
+        for each in chosen
+    ]
+
+
+def detached(error: ParseError, revision: int = 0) -> ParseError:
+    """Copies an error without its traceback, which would keep the stack frames alive."""
+    copy = ParseError(error.detail, revision)
+    copy._issues = error._issues
+    return copy
 
 
 class Parser(Generic[T]):
-    """The application's `parse` option, for one fallback chain of environments."""
+    """The application's `parse` option."""
 
-    def __init__(
-        self, target: type[T] | Parse[T] | None, environments: tuple[str, ...], secret: bool
-    ) -> None:
+    def __init__(self, target: type[T] | Parse[T] | None, secret: bool) -> None:
         self.target = target
-        self.environments = environments
         self.parse = parser(target, secret=secret)
 
-    def rejection(
-        self, resolved: Resolved, error: ParseError, last_valid: Mapping[str, Any] | None
-    ) -> Rejection:
-        """Describes a state whose stable values fail to parse.
+    def rejections(
+        self, invalid: Resolution, error: ParseError, last_valid: Mapping[str, Any] | None
+    ) -> tuple[Rejection, list[RejectedRollout]]:
+        """Describes a state whose stable values fail to parse, and its rejected candidates.
 
-        The cluster only pauses a rollout if the problem starts with its key, so a rejected
-        candidate comes first. A candidate is rejected unless it fixes the new state or parses with
-        the last valid values.
+        A candidate is rejected unless it fixes the new state or parses with the last valid values.
         """
-        stable, candidates = split(resolved, self.environments)
-        problem = problem_of(error._issues, last_valid or {}, stable.values)
-        for candidate in reversed(candidates):
-            override = {candidate.key: candidate.value}
-            failure = last_valid is not None and self._error({**last_valid, **override})
-            if failure and self._error({**stable.values, **override}):
-                problem = f"{_rollout_problem(candidate, failure)}; {problem}"
-                break
-        return Rejection(ParseError(error.detail, resolved.revision), problem)
-
-    def accepts(self, resolved: Resolved) -> bool:
-        """Returns whether the stable values parse."""
-        return self._error(split(resolved, self.environments)[0].values) is None
+        rollouts = []
+        for key, candidate in invalid.candidates.items():
+            failure = last_valid is not None and self._error({**last_valid, key: candidate.value})
+            if failure and self._error({**invalid.values, key: candidate.value}):
+                rollouts += _rejections((candidate,), failure, error.revision)
+        problem = problem_of(error._issues, last_valid or {}, invalid.values)
+        return Rejection(error, problem), rollouts
 
     def _error(self, values: Mapping[str, Any]) -> ParseError | None:
         try:
             self.parse(entries(values))
         except ParseError as error:
-            # Drop the traceback, which would keep the stack frames alive.
-            return error.with_traceback(None)
+            return detached(error)
         return None
 
 
@@ -129,53 +142,98 @@ class Snapshots(Generic[T]):
     def __init__(
         self,
         parser: Parser[T],
-        resolved: Resolved,
+        state: State,
+        resolution: Resolution,
         source: Source,
-        rejected_keys: Container[str] | None = None,
+        verdicts: Verdicts,
+        on_reject: Callable[[tuple[str, ...]], None],
     ) -> None:
-        """Parses the stable values and each candidate. Raises `ParseError` for the stable values.
+        """Parses the stable values, or raises `ParseError`. Candidates are parsed on demand.
 
-        To parse candidates on demand, pass the `rejected_keys` of an earlier parse of this state.
+        `verdicts` can outlive the snapshots. `on_reject` receives the keys that a read rejects.
         """
-        resolved = replace(resolved, values=freeze(resolved.values))
-        resolved, candidates = split(resolved, parser.environments)
-        values = entries(resolved.values)
-        self._parser = parser
-        self._combine: Combine | None = None
+        values = FrozenDict(resolution.values)
         self.stable = Snapshot(
             parser.parse(values),
             values,
-            FrozenDict(resolved.sources),
-            resolved.revision,
+            FrozenDict(resolution.sources),
+            state.revision,
             source,
-            resolved.cluster,
-            resolved.versions,
-            namespaces=FrozenDict(resolved.namespaces),
+            state.cluster,
+            resolution.versions,
+            namespaces=FrozenDict(resolution.namespaces),
         )
+        self.state = state
+        self.verdicts = verdicts
         #: The snapshot or the parse error of each cached combination, by its candidate keys.
         self.variants: dict[tuple[str, ...], Snapshot[T] | ParseError] = {}
-        #: Set if a rollout is skipped because its candidate failed to parse.
-        self.rejection: Rejection | None = None
-        if rejected_keys is None:
-            rejected_keys = tuple(each.key for each in candidates if not self._validate(each))
-        self.rejected_keys = rejected_keys
-        self._candidates = [each for each in candidates if each.key not in rejected_keys]
+        self._parser = parser
+        self._combine: Combine | None = None
+        self._candidates = resolution.candidates
+        self._on_reject = on_reject
 
     def of(self, target: str | None) -> Snapshot[T]:
         """Returns the snapshot with the target's rollouts applied."""
-        if target is None:
+        if target is None or not self._candidates:
             return self.stable
-        chosen = tuple([candidate for candidate in self._candidates if candidate.takes(target)])
+        candidates = self._candidates.values()
+        chosen = tuple([each for each in candidates if each.takes(target) and self._accepts(each)])
         variant = self._variant(chosen) if chosen else self.stable
-        # Candidates that are valid individually may fail to parse in combination.
-        return self.stable if isinstance(variant, ParseError) else variant
-
-    def _validate(self, candidate: Candidate) -> bool:
-        variant = self._variant((candidate,))
         if isinstance(variant, ParseError):
-            error = ParseError(f"{PREFIX}{candidate.key}: {variant.detail}", self.stable.revision)
-            self.rejection = Rejection(error, _rollout_problem(candidate, variant))
-        return isinstance(variant, Snapshot)
+            # Candidates that are valid individually may fail to parse in combination.
+            self._reject_combination(chosen, variant)
+            return self.stable
+        return variant
+
+    def check(self, previous: Snapshots[T] | None = None) -> None:
+        """Parses the candidates, except for those that `previous` also has and hasn't rejected."""
+        for key, candidate in self._candidates.items():
+            before = (
+                previous and not previous.verdicts.get((key,)) and previous._candidates.get(key)
+            )
+            if not (before and before.value is candidate.value):
+                self._accepts(candidate, is_read=False)
+
+    def check_combination(self, keys: tuple[str, ...]) -> list[RejectedRollout]:
+        """Returns the rejections of candidates that are only invalid together."""
+        chosen = tuple(filter(None, map(self._candidates.get, keys)))
+        if len(chosen) == len(keys) and all(self._accepts(each, is_read=False) for each in chosen):
+            variant = self._variant(chosen)
+            if isinstance(variant, ParseError):
+                self.verdicts[keys] = _rejections(chosen, variant, self.stable.revision)
+        return self.verdicts.get(keys, [])
+
+    def rejections(self) -> list[RejectedRollout]:
+        """Returns the candidates that are known to be invalid by themselves."""
+        return [each for key in self._candidates for each in self.verdicts.get((key,), ())]
+
+    def _accepts(self, candidate: Candidate, is_read: bool = True) -> bool:
+        if self._parser.target is None:
+            return True
+        if (keys := (candidate.key,)) not in self.verdicts:
+            variant = self._variant((candidate,))
+            if isinstance(variant, ParseError):
+                self.verdicts[keys] = _rejections((candidate,), variant, self.stable.revision)
+                if is_read:
+                    self._on_reject(keys)
+            else:
+                self.verdicts[keys] = []
+        return not self.verdicts[keys]
+
+    def _reject_combination(self, chosen: tuple[Candidate, ...], error: ParseError) -> None:
+        keys = {each.key for each in chosen}
+        if any(
+            verdict and keys.issuperset(known) for known, verdict in self.verdicts.copy().items()
+        ):
+            return
+        # Leave out the user's unrelated rollouts, because a rejection pauses a rollout.
+        for candidate in chosen:
+            others = tuple([each for each in chosen if each is not candidate])
+            if len(others) > 1 and isinstance(variant := self._variant(others), ParseError):
+                chosen, error = others, variant
+        conflict = tuple([each.key for each in chosen])
+        self.verdicts[conflict] = _rejections(chosen, error, self.stable.revision)
+        self._on_reject(conflict)
 
     def _variant(self, chosen: tuple[Candidate, ...]) -> Snapshot[T] | ParseError:
         keys = tuple([candidate.key for candidate in chosen])
@@ -187,9 +245,7 @@ class Snapshots(Generic[T]):
                 value = self._parse(values, chosen)
                 variant = replace(self.stable, value=value, values=values, _chosen=chosen)
             except ParseError as error:
-                # Copy the error, because its traceback would keep the stack frames alive.
-                variant = ParseError(error.detail)
-                variant._issues = error._issues
+                variant = detached(error)
             if len(self.variants) < CACHED_VARIANTS_MAX:
                 self.variants[keys] = variant
         return variant

@@ -7,12 +7,13 @@ import logging
 import os
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Generic, TypeVar, cast
 
 from ._cache import CacheFile
 from ._freshness import NEVER_READ
+from ._layers import MASK
 from ._local import PerProcess
 from ._parse import Parse, takes
 from ._report import default_name
@@ -33,8 +34,6 @@ LOST = (
 )
 LOST_PROBLEM = "connected to a different cluster with no entries for this namespace"
 NOT_AWAITED = "`async def` callbacks are not supported; pass a regular function that starts a task"
-#: The placeholder that nodes return for a masked secret.
-MASK = "********"
 NOT_STARTED = "live config is not started; use it in a `with` block"
 
 
@@ -74,7 +73,7 @@ class Status(Generic[C, T]):
                 "For a custom environment, use a layer (see docs/concepts/environments-and-layers.md)"
             )
         self._environments = environments_of(env)
-        self._parser = Parser(parse, self._environments, secret=reveal)
+        self._parser = Parser(parse, secret=reveal)
         self._uses_key = partial(takes, parse)
         self._reveal = reveal
         # Keys for which a masked secret warning has been logged.
@@ -105,7 +104,7 @@ class Status(Generic[C, T]):
         # Refresh requests are numbered. The result is the last completed number and its success.
         self._requested_refresh = 0
         self._refresh_result = 0, False
-        # Current errors by component: state, rollout, link or cache.
+        # Current errors by component: state, rollout, render, link or cache.
         self._errors: dict[str, LlmConfigError] = {}
         self._changed = PerProcess(threading.Condition)
         self._closed = False
@@ -122,10 +121,6 @@ class Status(Generic[C, T]):
     def _apply_fixed_values(self, values: Mapping[str, Any], revision: int) -> None:
         raise NotImplementedError
 
-    def _parse_fallback(self) -> object:
-        """Returns the parsed fallback values, or None if there are none. Raises if invalid."""
-        raise NotImplementedError
-
     def _report(self) -> dict[str, Any]:
         """Builds the client report for the current state."""
         raise NotImplementedError
@@ -133,10 +128,7 @@ class Status(Generic[C, T]):
     def _start_with_fixed_values(self) -> bool:
         if self._fixed_values is None:
             return False
-        self._parse_fallback()
         self.replace_values(self._fixed_values)
-        if not self._has_values():
-            raise self._errors["state"]
         return True
 
     def _has_values(self) -> bool:
@@ -171,7 +163,7 @@ class Status(Generic[C, T]):
         self._ensure_watching()
         # Copy the dict, because the background task may modify it concurrently.
         errors = dict(self._errors)
-        order = ("state", "rollout", "link", "cache")
+        order = ("state", "rollout", "render", "link", "cache")
         return next((errors[kind] for kind in order if kind in errors), None)
 
     def _ensure_watching(self) -> None:
@@ -217,21 +209,14 @@ class Status(Generic[C, T]):
         message = "%s: no entries found in environment %s; check the namespace name"
         logger.warning(message, self._namespace, self._env)
 
-    def _warn_masked(self, values: Mapping[str, Any]) -> None:
+    def _warn_masked(self, keys: Iterable[str]) -> None:
         """Logs a warning, once per key, for secrets that the application receives masked."""
-        if self._reveal:
-            return
-        masked = {key for key, value in values.items() if value == MASK and self._uses_key(key)}
+        masked = set(filter(self._uses_key, keys))
         newly_masked = masked - self._masked
         self._masked |= masked
         if newly_masked:
             message = "%s: secrets are masked as %s: %s; pass reveal=True to read them"
             logger.warning(message, self._namespace, MASK, ", ".join(sorted(newly_masked)))
-
-    def _confirm_unchanged(self, revision: int) -> None:
-        """Records that nothing changed up to `revision`."""
-        if "state" not in self._errors:
-            self._confirm(max(revision, self._confirmed_revision))
 
     def _confirm(self, revision: int, confirmed_at: float | None = None) -> None:
         """Marks the state as complete up to `revision`, which only decreases after a restore."""

@@ -6,25 +6,28 @@ state fails to parse, the previous state is kept and the error is reported.
 
 from __future__ import annotations
 
+import math
 import os
-import time
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from typing import Any, Literal
 
-from ._changes import is_same
+from ._frozen import freeze
+from ._layers import SHARED, Changes, Item, Layout, Resolution
 from ._parse import Parse
 from ._report import report_of
 from ._share import Target, check, target_text
-from ._snapshot import Snapshot, Snapshots, Source, T
-from ._status import LOST, LOST_PROBLEM, NOT_STARTED, C, Status
-from .errors import Closed, LlmConfigError, ParseError
-from .models import Resolved
+from ._snapshot import Snapshot, Snapshots, T
+from ._status import LOST_PROBLEM, NOT_STARTED, C
+from ._store import Store
+from .errors import Closed, LlmConfigError
 from .prompt import Prompt
 
 
-class View(Status[C, T]):
+class View(Store[C, T]):
     """Base class of the sync and async live configs for a namespace or a list of layers."""
+
+    #: The entries of the current state. Set when a state from the table is published.
+    _resolution: Resolution
 
     def __init__(
         self,
@@ -57,6 +60,7 @@ class View(Status[C, T]):
             cache_file: A file that lets the application start when the cluster is unreachable.
             cache_key: A 32-byte key that encrypts `cache_file`. Required to cache with `reveal`.
             fallback: Values to start with if neither the cluster nor `cache_file` has valid values.
+                `prompt` also uses them for an entry that doesn't exist.
             on_change: Called with each new snapshot from the background thread or task. Must not
                 block.
             on_error: Called with each new error from the background thread or task. Must not block.
@@ -81,37 +85,26 @@ class View(Status[C, T]):
             report=report,
         )
         self._on_change = on_change
-        # Why the latest state or rollout was rejected (never includes values), and its revision.
-        self._rejection: tuple[str, int] | None = None
         # Set if the last `on_change` call failed: the problem, and the cluster and revision of the
         # last successful call.
         self._callback_failure: tuple[str, tuple[str, int]] | None = None
         self._current: Snapshots[T] | None = None
-        # The current state, or the cached state during startup.
-        self._last_valid: Snapshot[T] | None = None
-        # The last response from the cluster that parsed successfully.
-        self._content: Resolved | None = None
 
-    def _apply_fixed_values(self, values: Mapping[str, Any], revision: int) -> None:
-        check(values)
-        self._apply(self._state_of(values, revision))
+    def _layout(self, is_fixed: bool) -> Layout:
+        layers = self._namespace.split(",")
+        return Layout(layers[-1:] if is_fixed else layers, self._environments)
 
-    def _state_of(self, values: Mapping[str, Any], revision: int) -> Resolved:
-        sources = dict.fromkeys(values, self._env)
-        resolved = Resolved(self._namespace, self._env, dict(values), sources, revision)
-        return replace(resolved, versions=dict.fromkeys(values, revision))
+    def _changes_of(
+        self, layout: Layout, values: Mapping[str, Any], revision: int, option: str
+    ) -> Changes:
+        check(values, option)
+        layout.order = {key: position for position, key in enumerate(values)}
+        scope: tuple[str, str] = layout.layers[0], self._env
+        return {SHARED: {(*scope, key): Item(freeze(values[key]), revision) for key in values}}
 
-    def _parse_fallback(self) -> Snapshots[T] | None:
-        if self._fallback is None:
-            return None
-        check(self._fallback, "fallback")
-        try:
-            snapshots = Snapshots(self._parser, self._state_of(self._fallback, 0), "fallback")
-            if snapshots.rejection is not None:
-                raise snapshots.rejection.error
-        except ParseError as error:
-            raise ParseError(f"fallback: {error.detail}") from None
-        return snapshots
+    def _snapshots_of(self, tenant: str, user: str | None) -> tuple[Snapshot[T], Snapshot[T]]:
+        snapshots = self._snapshots()
+        return snapshots.stable, snapshots.of(user)
 
     def _snapshots(self) -> Snapshots[T]:
         self._ensure_watching()
@@ -156,10 +149,10 @@ class View(Status[C, T]):
     def prompt(self, key: str, user: Target = None) -> Prompt:
         """Returns a prompt, such as `prompt/support`, with the user's rollouts applied.
 
-        Raises `ParseError` if the entry doesn't exist or isn't a prompt.
+        If the entry doesn't exist, returns the prompt in `fallback`. Raises `ParseError` if there
+        is none, or if the entry isn't a prompt.
         """
-        snapshot = self.snapshot_for(user)
-        return Prompt._of_entry(snapshot.values, self._namespace, key, snapshot.variant(key))
+        return self._prompt(SHARED, key, target_text(user))
 
     @property
     def source(self) -> Literal["cluster", "cache"] | Literal["fallback"]:
@@ -168,37 +161,71 @@ class View(Status[C, T]):
 
     # --- called by the background task ---
 
-    def _apply(self, resolved: Resolved, age: float = 0.0) -> bool:
-        """Applies a state that was current `age` seconds ago.
+    def _finish_start(self) -> None:
+        if self._current is None and self._table.is_loaded():
+            self._publish()
+        if self._current is None:
+            if self._fallback_table is None:
+                raise self._errors["state"]
+            self._warn_fallback()
+            before, self._current = self._applied(), self._fallback_table.current()[0]
+            self._confirm(0, -math.inf)
+            self._call_on_change(before)
 
-        If the state fails to parse, reports the error and returns False.
-        """
-        if not resolved.values:
-            if self._is_data_loss(resolved):
-                self._rejection = LOST_PROBLEM, resolved.revision
-                self._failed("state", LlmConfigError(LOST.format(namespace=self._namespace)))
-                return False
-            if self._current is None:
-                self._warn_empty()
-        try:
-            snapshots = self._read(resolved, "cluster")
-        except ParseError as error:
-            last_valid = None if self._last_valid is None else self._last_valid.values
-            rejection = self._parser.rejection(resolved, error, last_valid)
-            self._rejection = rejection.problem, resolved.revision
-            self._failed("state", rejection.error)
-            return False
-        self._clear_error("state")
-        content, self._content = self._content, resolved
-        is_new = content is None or not is_same(content, resolved)
-        self._publish(snapshots, time.monotonic() - age, is_new)
-        return True
+    def _publish(self, confirmed_at: float | None = None) -> None:
+        snapshots, error = self._table.current()
+        if snapshots is not None:
+            snapshots.check(self._current)
+        is_synced = self._lost_revision is None and self._table.source == "cluster"
+        if is_synced and error is None:
+            self._clear_error("state")
+        before, previous, is_new = self._applied(), self._current, False
+        if snapshots is not None and snapshots is not previous:
+            resolution = self._table.layout.resolve(snapshots.state)
+            is_first = previous is None or previous.state.source != snapshots.state.source
+            is_new = is_first or not resolution.has_same_values(self._resolution)
+            self._current, self._resolution = snapshots, resolution
+            self._update_errors()
+        if is_synced and error is None:
+            self._confirm(self._table.revision, confirmed_at)
+        elif snapshots is not None and previous is None:
+            self._confirm(snapshots.state.revision, self._loaded_at)
+        elif snapshots is not None and snapshots.state.revision > self._confirmed_revision:
+            self._confirm(snapshots.state.revision)
+        if is_synced and error is not None:
+            self._failed("state", error)
+        if is_new:
+            self._call_on_change(before)
+
+    def _call_on_change(self, before: tuple[str, int]) -> None:
+        fault = self._notify(self._on_change, self._current and self._current.stable)
+        self._callback_failure = None if fault is None else (f"on_change: {fault}", before)
+
+    def _update_errors(self) -> None:
+        if rejections := self._current and self._current.rejections():
+            self._failed("rollout", rejections[-1].error)
+        else:
+            self._clear_error("rollout")
+        if renders := self._render_rejections():
+            self._errors["render"] = renders[-1].error
+        else:
+            self._clear_error("render")
+        super()._update_errors()
 
     def _report(self) -> dict[str, Any]:
-        rejection = self._rejection
-        if rejection is None and self._callback_failure is not None:
-            rejection = self._callback_failure[0], self._confirmed_revision
-        return report_of(self._name, *self._applied(), rejection)
+        problem = None
+        if self._lost_revision is not None:
+            problem = LOST_PROBLEM, self._lost_revision
+        elif rejections := self._table.rejections(self._render_rejections()):
+            _, rejection, _ = rejections[0]
+            is_blocked = "state" in self._errors
+            revision = rejection.error.revision if is_blocked else self.snapshot.revision
+            problem = rejection.problem, revision
+        elif self._callback_failure is not None:
+            problem = self._callback_failure[0], self._confirmed_revision
+        # Listing the rejections has parsed the remaining candidates.
+        self._update_errors()
+        return report_of(self._name, *self._applied(), problem) | self._problem_lists()
 
     def _applied(self) -> tuple[str, int]:
         """Returns the cluster ID and revision of the values that the application is using."""
@@ -206,33 +233,3 @@ class View(Status[C, T]):
             return self._callback_failure[1]
         cluster = "" if self._current is None else self._current.stable.cluster
         return cluster, self._confirmed_revision
-
-    def _is_data_loss(self, empty: Resolved) -> bool:
-        """Returns whether an empty state comes from a different cluster, e.g. after data loss."""
-        last_valid = self._last_valid
-        if last_valid is None or not last_valid.values:
-            return False
-        if last_valid.cluster and empty.cluster:
-            return last_valid.cluster != empty.cluster
-        # Revisions never decrease within a cluster.
-        return empty.revision < last_valid.revision
-
-    def _read(self, resolved: Resolved, source: Source) -> Snapshots[T]:
-        """Parses a state, and reports any rejected candidate."""
-        self._warn_masked(resolved.values)
-        snapshots = Snapshots(self._parser, resolved, source)
-        if snapshots.rejection is None:
-            self._rejection = None
-            self._clear_error("rollout")
-        else:
-            self._rejection = snapshots.rejection.problem, resolved.revision
-            self._failed("rollout", snapshots.rejection.error)
-        return snapshots
-
-    def _publish(self, snapshots: Snapshots[T], confirmed_at: float, is_new: bool = True) -> None:
-        before, snapshot = self._applied(), snapshots.stable
-        self._current, self._last_valid = snapshots, snapshot
-        self._confirm(snapshot.revision, confirmed_at)
-        if is_new:
-            fault = self._notify(self._on_change, snapshot)
-            self._callback_failure = None if fault is None else (f"on_change: {fault}", before)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Generator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Union
 from urllib.parse import urlencode
 
@@ -54,6 +54,8 @@ HEADERS = {
 PAUSE_MAX = 15.0
 #: While data keeps arriving, a large event may take this many times `watch_silence`.
 SLOW_EVENT_FACTOR = 4
+
+_decode_event = of(WatchEvent)
 
 
 @dataclass(frozen=True)
@@ -295,21 +297,18 @@ def _stream(
             raise Rejected("MALFORMED_STREAM", str(error)) from error
         for raw_event in received:
             last_event_at = time.monotonic()
-            event = _event(core, raw_event, token)
+            event = _event(core, raw_event, token, marks_last)
             if event is None or not progress.accept(event):
                 continue
-            if marks_last:
-                # Event IDs have a leading zero, except for the last event of a revision.
-                event = replace(
-                    event, _complete=raw_event.id.isdigit() and not raw_event.id.startswith("0")
-                )
             core.seen(event.revision)
             if event.entry is not None or request.bookmarks:
                 yield Emit(event)
                 last_event_at = time.monotonic()
 
 
-def _event(core: Core, received: ServerSentEvent, token: Token | None) -> WatchEvent | None:
+def _event(
+    core: Core, received: ServerSentEvent, token: Token | None, marks_last: bool
+) -> WatchEvent | None:
     """Decodes an event. Returns None for unknown event types."""
     if received.event == "error":
         raise _stream_error(core, received, token)
@@ -319,7 +318,10 @@ def _event(core: Core, received: ServerSentEvent, token: Token | None) -> WatchE
         document = _json.load_object(received.data, core.options.parse_float)
         entry = None if received.event == "bookmark" else document
         event = {"kind": received.event, "revision": document.get("revision"), "entry": entry}
-        return replace(of(WatchEvent)(event), _report=document.get("report") is True)
+        if marks_last:
+            # Event IDs have a leading zero, except for the last event of a revision.
+            event["_complete"] = received.id.isdigit() and not received.id.startswith("0")
+        return _decode_event({**event, "_report": document.get("report") is True})
     except ValueError as error:
         raise _Broken(f"failed to decode event: {error}") from error
 

@@ -55,6 +55,10 @@ class Prompt:
     #: Whether several rollout combinations use this object.
     _shared = False
     _key = _namespace = ""
+    #: During a rollout, the other version of the prompt.
+    _backup: Prompt | None = None
+    #: Receives a render error, and whether the other version was served instead.
+    _on_failure: Callable[[Exception, bool], None] | None = None
 
     def __init__(self, value: Mapping[str, Any]) -> None:
         key = PARSED.get({}).get(id(value)) or getattr(value, "entry", "")
@@ -81,9 +85,23 @@ class Prompt:
             raise AttributeError("cannot modify a shared prompt")
         super().__setattr__(name, value)
 
+    def __copy__(self) -> Prompt:
+        copy = object.__new__(type(self))
+        vars(copy).update(vars(self))
+        return copy
+
+    def __getstate__(self) -> dict[str, Any]:
+        # A live config can't be pickled.
+        return {**vars(self), "_on_failure": None}
+
     @classmethod
     def _of_entry(
-        cls, values: Mapping[str, Any], namespace: str, key: str, variant: str | None
+        cls,
+        values: Mapping[str, Any],
+        namespace: str,
+        key: str,
+        variant: str | None,
+        on_failure: Callable[[Exception, bool], None],
     ) -> Prompt:
         key, namespace = _json.plain(key), _json.plain(namespace)
         if key not in values:
@@ -94,7 +112,9 @@ class Prompt:
         except ParseError:
             raise ParseError(f"{key}: {WRONG}") from None
         name = key.removeprefix("prompt/")
-        vars(prompt).update(name=name, variant=variant, _key=key, _namespace=namespace)
+        vars(prompt).update(
+            name=name, variant=variant, _key=key, _namespace=namespace, _on_failure=on_failure
+        )
         return prompt
 
     @property
@@ -118,7 +138,31 @@ class Prompt:
         Other objects, such as a library's message classes, are passed through.
         Substituted strings are not expanded again, and unused values are ignored.
         Raises `ParseError` if a variable is missing or has the wrong type.
+
+        If a rollout's candidate fails to render and the stable prompt succeeds, a prompt from a live
+        config's `prompt` method becomes the stable prompt, including its `variant` and `attributes`.
         """
+        # Another thread may switch this object to its backup.
+        first = self if self._backup is None else self.__copy__()
+        failures: list[tuple[Prompt, Exception]] = []
+        request = None
+        for prompt in filter(None, (first, first._backup)):
+            try:
+                request = prompt._render(values)
+                break
+            except Exception as error:  # noqa: BLE001
+                failures.append((prompt, error))
+        for failed, failure in failures:
+            if failed._on_failure is not None:
+                failed._on_failure(failure, request is not None)
+        if request is None:
+            raise failures[0][1]
+        if prompt is not first:
+            first._backup = None
+            vars(self).update({**vars(prompt), "_backup": first})
+        return request
+
+    def _render(self, values: Mapping[str, Any]) -> dict[str, Any]:
         messages: list[Any] = []
         for index, message in enumerate(self.messages):
             path = f"{self._entry}/messages/{index}"

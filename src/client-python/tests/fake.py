@@ -15,6 +15,7 @@ import ssl
 import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
@@ -38,6 +39,7 @@ class Request:
     params: dict[str, str]
     headers: Mapping[str, str]
     body: bytes
+    has_reply: bool = False
 
     @property
     def segments(self) -> list[str]:
@@ -106,6 +108,7 @@ class Connection(BaseHTTPRequestHandler):
         headers = {name.lower(): value for name, value in self.headers.items()}
         request = Request(node.id, self.command, path, params, headers, body)
         reply = node.reply(request)
+        request.has_reply = True
         if reply.raw is not None:
             self.close_connection = True
             reply.raw(self.connection)
@@ -232,6 +235,8 @@ class Cluster:
         self.names_versions = True
         #: Whether entries have rollout IDs. With older nodes, they don't.
         self.has_rollout_ids = True
+        #: Whether resolve responses can list overridden entries. With older nodes, they can't.
+        self.lists_overridden = True
         self.revision = 0
         self.log: list[tuple[int, str, dict[str, Any]]] = []
         self.entries: dict[tuple[str, str, str], dict[str, Any]] = {}
@@ -358,13 +363,45 @@ class Cluster:
             case "GET", ["resolve", namespace]:
                 return self._resolve(namespace, request)
             case "GET", ["configs", namespace, key]:
-                entry = self.entries.get((namespace, key, request.params.get("env", "base")))
-                if entry is None or entry.get("deleted"):
-                    return problem("NOT_FOUND", 404)
-                return Reply(200, entry)
+                return self._get((namespace, key, request.params.get("env", "base")), request)
+            case "GET", ["tenants", pattern]:
+                return self._tenants(pattern, request)
             case _, ["configs" | "txn", *_]:
                 return self._write(request)
         return problem("NOT_FOUND", 404)
+
+    def _get(self, address: tuple[str, str, str], request: Request) -> Reply:
+        version = int(request.params.get("version", self.version(address)))
+        for entry in (*self.entries.values(), *(entry for *_, entry in self.log)):
+            is_match = (entry["namespace"], entry["key"], entry["env"]) == address
+            if is_match and entry["version"] == version and "value" in entry:
+                return Reply(200, entry if request.params.get("reveal") else masked(entry))
+        return problem("NOT_FOUND", 404)
+
+    def _tenants(self, pattern: str, request: Request) -> Reply:
+        after = request.params.get("after_revision")
+        if after and int(after) + 1 < self.oldest_revision:
+            return problem("REVISION_COMPACTED", 410, oldest_revision=self.oldest_revision)
+        entries, shared = self._entries_of(pattern, request), pattern.split(",")[1:]
+        environments = environments_of(request.params.get("env", "base"))
+
+        def is_revealed(entry: dict[str, Any]) -> bool:
+            layers = shared if entry["namespace"] in shared else [entry["namespace"]]
+            addresses = itertools.product(layers, [entry["key"]], environments)
+            live = [self.entries[at] for at in addresses if "value" in self.entries.get(at, {})]
+            masks = self.lists_overridden and "x-config-overridden" in request.headers
+            return "reveal" in request.params and (not masks or live[:1] == [entry])
+
+        items = [
+            entry if is_revealed(entry) else masked(entry)
+            for entry in entries
+            if (entry["revision"] > int(after) if after else "value" in entry)
+        ]
+        return Reply(200, {"items": items, "next_cursor": None, "revision": self.revision})
+
+    def _entries_of(self, layers: str, request: Request) -> list[dict[str, Any]]:
+        environments = environments_of(request.params.get("env", "base"))
+        return [e for e in self.entries.values() if selects(layers, e) and e["env"] in environments]
 
     def _write(self, request: Request) -> Reply:
         """Applies a write on any node. A repeated idempotency key returns the first response."""
@@ -407,7 +444,7 @@ class Cluster:
                 shown = entry if request.params.get("reveal") else masked(entry)
                 values[key], sources[key] = shown["value"], entry["env"]
                 versions[key] = entry["version"]
-        content = {"values": values, "sources": sources}
+        content: dict[str, Any] = {"values": values, "sources": sources}
         if len(layers) > 1:
             content["namespaces"] = {key: resolved[key]["namespace"] for key in values}
         if self.names_versions:
@@ -415,6 +452,15 @@ class Cluster:
             ids = {key: resolved[key].get("rollout_id") for key in values}
             if any(ids.values()):
                 content["rollout_ids"] = {key: ids[key] for key in ids if ids[key]}
+        is_new = self.lists_overridden and self.names_versions and self.names_itself
+        if is_new and request.headers.get("x-config-overridden") == "true":
+            content["overridden"] = [
+                {name: entry[name] for name in ("namespace", "key", "version", "secret")}
+                | {"environment": entry["env"]}
+                for entry in self._entries_of(namespace, request)
+                if "value" in entry
+                and not (entry["key"] in values and resolved[entry["key"]] is entry)
+            ]
         tag = f'"{hash(json.dumps(content)) & 0xFFFFFFFF:x}"'
         if request.headers.get("if-none-match") == tag:
             return Reply(304, None, {"etag": tag})
@@ -446,9 +492,7 @@ class Cluster:
                 # revision.
                 reached = min(position, self.revision)
             wanted = [
-                change
-                for change in changes
-                if not namespace or change[2]["namespace"] in namespace.split(",")
+                change for change in changes if not namespace or selects(namespace, change[2])
             ]
             last = {revision: index for index, (revision, *_) in enumerate(wanted)}
             events = [
@@ -457,6 +501,11 @@ class Cluster:
             # Request a report with each bookmark, as if an operator were waiting for clients.
             data = b"".join(events) or bookmark(reached, request_report=True)
             connection.sendall(chunked(data))
+
+
+def selects(layers: str, entry: dict[str, Any]) -> bool:
+    """Returns whether an entry belongs to a list of layers or a tenant pattern."""
+    return any(fnmatchcase(entry["namespace"], layer) for layer in layers.split(","))
 
 
 def stream_head(node: Node) -> bytes:

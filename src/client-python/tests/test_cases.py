@@ -17,6 +17,7 @@ from datetime import datetime
 from functools import partial, reduce
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import launcher
 import pytest
@@ -36,6 +37,7 @@ PARSERS: dict[str, Any] = {
     "settings": Settings,
     "tuned": make_dataclass("Tuned", [("model", str), ("temperature", float, 1.0)]),
     "empty": lambda values: 1 / (not values),
+    "exclusive": lambda values: 1 / ((values["a"], values["b"]) != (2, 2)) and values,
     "pydantic": Model,
     "function": lambda values: Settings(values["model"] + ""),
     "dict": dict,
@@ -51,10 +53,14 @@ PARSERS: dict[str, Any] = {
 
 def load_cases() -> Iterator[Any]:
     for file in sorted((launcher.ROOT / "tests/sdk-cases").glob("*.txt")):
-        text = re.sub(r"(?m)^(python: |node: .*|# .*)", "", re.sub(r"\n +", " ", file.read_text()))
-        marks = [pytest.mark.cluster] if file.stem == "real" else []
+        text = re.sub(
+            r"(?m)^((?:python|node|rust|,)+): (.*)|^# .*",
+            lambda line: line[2] if "python" in (line[1] or "") else "",
+            re.sub(r"\n +", " ", file.read_text()),
+        )
         for case in text.split("\n## ")[1:]:
             name, *lines = filter(None, case.splitlines())
+            marks = [pytest.mark.cluster] if "real_node" in lines else []
             rows = [line[5:].split(" | ") for line in lines if line.startswith("with ")]
             for row in rows or [[]]:
                 steps = [line for line in lines if not line.startswith("with ")]
@@ -231,8 +237,15 @@ class Case:
             options["cache_key"] = options["cache_key"].encode()
         options |= {"on_change": on_change, "on_error": self.errors.append}
         live = create(parse=PARSERS[parse] if parse else None, **options)
+        parser = live._parser
+        parser.parse = self._parse = Mock(wraps=parser.parse)
         self.live = self._stack.enter_context(live)
         return live
+
+    def parses(self) -> int:
+        count = self._parse.call_count
+        self._parse.reset_mock()
+        return count
 
     def close(self) -> Any:
         self.live.close()
@@ -247,6 +260,16 @@ class Case:
 
     def variant(self, user: str | None, key: str) -> Any:
         return self.sync().snapshot_for(user).variant(key)
+
+    def prompt(self, *arguments: Any) -> Any:
+        self._prompt = self.live.prompt(*arguments)
+        return self._prompt
+
+    def render(self, variables: dict[str, Any]) -> dict[str, Any]:
+        prompt = self._prompt
+        text = prompt.request(**variables)["messages"][0]["content"]
+        assert prompt.attributes["feature_flag.result.variant"] == prompt.variant
+        return {"text": text, "variant": prompt.variant, "model": prompt.model}
 
     def log(self) -> list[str]:
         records = [record for record in self._fixture("caplog").records if record.name != "httpx"]
@@ -315,7 +338,11 @@ class Case:
                 self.put(scope, {"k": value})
 
     def requests(self, path: str = "") -> list[Request]:
-        return [request for request in self._nodes.requests if path in request.path]
+        requests = [request for request in self._nodes.requests if path in request.path]
+        # Cases wait for a load before they write, so the response must not include the write.
+        return [
+            each for each in requests if each.has_reply or path not in ("/resolve/", "/tenants/")
+        ]
 
     def reports(self, path: str = "") -> list[Request]:
         return [request for request in self._nodes.reports if path in request.path]

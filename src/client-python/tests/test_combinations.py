@@ -100,3 +100,11 @@ def test_unchanged_values_are_not_converted_again(
             live.value_for(user)
         assert (copy.call_count, convert.call_count) == (0, 0)
         assert len(live._snapshots().variants) == 256
+
+
+def test_only_the_conflicting_rollouts_are_rejected() -> None:
+    with LiveConfig(values_with(10), "n", parse=dataclass_with(exclusive)) as live:
+        for user in range(100):
+            live.value_for(user)
+        live.replace_values(values_with(10) | {"unrelated": 1})
+        assert [each["key"] for each in live._report()["rejected_rollouts"]] == ["n0", "n1"]

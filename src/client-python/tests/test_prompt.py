@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import copy
 import json
+import pickle
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from enum import Enum
 from types import MappingProxyType
@@ -137,6 +140,44 @@ def test_parse_protects_live_prompts() -> None:
             assert live.prompt("prompt/p", "ada").request(q="Hi") == {
                 "messages": [{"content": "Hi"}]
             }
+
+
+RENAMED = {
+    "p": {"model": "old", "messages": [{"content": "{{a}}"}]},
+    "rollout/p": {
+        "value": {"model": "new", "messages": [{"content": "{{b}}"}]},
+        "from": 1,
+        "share": 100,
+    },
+}
+
+
+@pytest.mark.parametrize(
+    "clone", [copy.copy, copy.deepcopy, lambda p: pickle.loads(pickle.dumps(p))]
+)
+def test_copied_prompt_falls_back(clone: Any) -> None:
+    with LiveConfig(RENAMED, "n") as live:
+        original = live.prompt("p", "u")
+        copied = clone(original)
+        assert copied.request(a="")["model"] == "old"
+        assert (original.variant, copied.variant) == ("rollout@1", "base@1")
+
+
+def test_threads_can_share_a_prompt_that_switches_versions() -> None:
+    with LiveConfig(RENAMED, "n") as live, ThreadPoolExecutor(4) as pool:
+        prompt = live.prompt("p", "u")
+        models = pool.map(lambda name: prompt.request(**{name: ""})["model"], "ab" * 1000)
+        assert list(models) == ["old", "new"] * 1000
+
+
+def test_render_failures_are_limited_and_expire(monkeypatch: pytest.MonkeyPatch) -> None:
+    with LiveConfig(dict.fromkeys("0123456789", RENAMED["p"]), "n") as live:
+        for key in live.values:
+            with pytest.raises(ParseError):
+                live.prompt(key).request()
+        assert len(live._report()["render_failures"]) == 8
+        monkeypatch.setattr("llm_config._renders.FAILURE_TTL", 0)
+        assert "render_failures" not in live._report()
 
 
 class Assistant(BaseModel):

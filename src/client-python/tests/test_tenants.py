@@ -26,10 +26,10 @@ from llm_config import (
     RolloutConflict,
     Txn,
 )
+from llm_config._layers import Changes, Layout
 from llm_config._snapshot import Parser
+from llm_config._table import Table
 from llm_config.models import Entry
-from llm_config.tenants._layers import Changes, Pattern
-from llm_config.tenants._table import Table
 
 from .conftest import no_client_threads
 from .test_view import Settings
@@ -49,12 +49,12 @@ def client(real: Cluster) -> Iterator[Client]:
 
 def put(table: Table[Any], namespace: str, key: str, value: Any) -> None:
     changes: Changes = {}
-    table.pattern.collect(changes, [Entry(namespace, key, "base", value, 1, 1)])
+    table.layout.collect(changes, [Entry(namespace, key, "base", value, 1, 1)])
     table.apply(changes, table.revision + 1, "")
 
 
 def table_of(parse: Any, tenants: int) -> Table[Any]:
-    table: Table[Any] = Table(Pattern("t/*,n", ("base",)), Parser(parse, ("base",), secret=False))
+    table: Table[Any] = Table(Layout(["n"], ["base"], "t/"), Parser(parse, secret=False))
     put(table, "n", "model", "a")
     for number in range(tenants):
         put(table, f"t/{number}", "k", number)
@@ -70,7 +70,7 @@ def test_changes_only_parse_the_affected_tenants() -> None:
     assert len(list(table.sweep())) == len(parsed) == 1
     put(table, "n", "model", "b")
     for _ in range(3):
-        assert table.snapshot("7", None).values == {"k": 7, "model": "b"}
+        assert table.snapshots("7", None)[1].values == {"k": 7, "model": "b"}
     assert (len(parsed), table.checked_revision()) == (2, table.revision - 1)
     list(table.sweep())
     assert (len(parsed), table.checked_revision()) == (102, table.revision)
@@ -82,18 +82,18 @@ def test_invalid_value_does_not_hide_an_unchecked_change(first: str) -> None:
         table = table_of(Settings, 1)
         put(table, first, "model", "rolled back")
         put(table, second, "model", 7)
-        assert table.snapshot("0", None).value.model == "rolled back"
+        assert table.snapshots("0", None)[1].value.model == "rolled back"
 
 
 def test_evicted_tenants_keep_their_last_valid_values(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("llm_config.tenants._table.CACHE_BYTES_MAX", 10_000)
+    monkeypatch.setattr("llm_config._table.CACHE_BYTES_MAX", 10_000)
     table = table_of(Settings, 100)
     put(table, "n", "rollout/model", {"value": "b", "from": 1, "share": 100})
     put(table, "n", "temperature", "hot")
-    values = [weakref.ref(table.snapshot(str(number), "user").value) for number in range(100)]
+    values = [weakref.ref(table.snapshots(str(number), "user")[1].value) for number in range(100)]
     gc.collect()
     assert 0 < sum(value() is not None for value in values) <= 5
-    assert table.snapshot("0", "user").value == Settings("b")
+    assert table.snapshots("0", "user")[1].value == Settings("b")
 
 
 @pytest.mark.cluster

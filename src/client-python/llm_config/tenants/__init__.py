@@ -1,9 +1,8 @@
 """Multi-tenant live configs, which serve all namespaces below a parent from a single watch.
 
-`_layers` stores the raw entries, with a single copy of the shared layers. `_table` tracks each
-tenant's last valid state, and builds snapshots on demand with the code of `LiveConfig`. `_follow`
-applies changes, and parses the affected tenants in a background *sweep*, so that the cluster learns
-about invalid values even if the application doesn't read them.
+The entries are stored as in `LiveConfig`, with a single copy of the shared layers. `_follow` parses
+the affected tenants in a background *sweep*, so that the cluster learns about invalid values even if
+the application doesn't read them.
 """
 
 from __future__ import annotations

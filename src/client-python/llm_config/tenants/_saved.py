@@ -12,21 +12,13 @@ The last item of a tenant is its last valid state.
 from __future__ import annotations
 
 import json
-from typing import Any, NamedTuple
+from typing import Any
 
 from .. import _json
 from .._frozen import freeze
+from .._layers import EMPTY, SHARED, Item, Layer, State, Unknown
+from .._table import Saved
 from ..errors import CacheError
-from ._layers import EMPTY, SHARED, Item, Layer, State
-
-
-class Saved(NamedTuple):
-    """The current entries, and each tenant's last valid state."""
-
-    shared: Layer
-    tenants: dict[str, tuple[Layer, State | None]]
-    revision: int
-    cluster: str
 
 
 def encode(saved: Saved) -> bytes:
@@ -36,17 +28,19 @@ def encode(saved: Saved) -> bytes:
 
     def index(layer: Layer) -> int:
         if id(layer) not in indexes:
-            if not all(item.text for item in layer.values()):
+            # An unknown value is overridden, and a restored table is reloaded before it changes.
+            known = [(at, item) for at, item in layer.items() if type(item.value) is not Unknown]
+            if not all(item.text for _, item in known):
                 raise CacheError(
                     "failed to write cache file: a number is not JSON serializable; "
                     "pass parse_float=Decimal to the client"
                 )
             indexes[id(layer)] = len(layers)
-            layers.append([(*address, *item[1:]) for address, item in layer.items()])
+            layers.append([(*at, item.text, item.version, item.rollout_id) for at, item in known])
         return indexes[id(layer)]
 
     tenants = [
-        (name, index(own), valid and (index(valid.own), index(valid.shared), *valid[2:]))
+        (name, index(own), valid and (index(valid.own), index(valid.shared), *valid[2:4]))
         for name, (own, valid) in saved.tenants.items()
     ]
     document = {"revision": saved.revision, "shared": index(saved.shared), "layers": layers}
@@ -59,8 +53,10 @@ def decode(parse_float: _json.ParseFloat | None, body: bytes, cluster: str) -> S
         document = _json.load_object(body)
         layers = [
             {
-                (namespace, env, key): Item(freeze(_json.loads(text, parse_float)), text, *numbers)
-                for namespace, env, key, text, *numbers in layer
+                (namespace, env, key): Item(
+                    freeze(_json.loads(text, parse_float)), version, rollout_id, text
+                )
+                for namespace, env, key, text, version, rollout_id in layer
             }
             for layer in document["layers"]
         ]

@@ -3,75 +3,70 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Mapping
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
+from .._layers import SHARED, Changes, Layout
 from .._report import PROBLEM_BYTES_MAX, report_of, truncate
 from .._share import PREFIX, Target, check, target_text
 from .._snapshot import Snapshot, T
-from .._status import LOST_PROBLEM, MASK, C, Status, logger
+from .._status import LOST_PROBLEM, C, logger
+from .._store import Store
+from .._table import Table
 from ..errors import InvalidOption, ParseError
 from ..models import Entry
 from ..prompt import Prompt
-from ._layers import SHARED, Changes, Pattern
-from ._table import Table
 
 #: Maximum number of tenants to list in a client report.
 REJECTIONS_MAX = 32
 
 
-class TenantView(Status[C, T]):
+class TenantView(Store[C, T]):
     """Base class of the sync and async multi-tenant live configs."""
 
-    #: Created at startup.
-    _table: Table[T]
-    #: Set after a start with fallback values. A separate table keeps them out of the cache file.
-    _fallback_table: Table[T] | None = None
-    #: The revision of a different cluster whose empty state was rejected.
-    _lost_revision: int | None = None
+    #: Set after a start with fallback values.
+    _start_table: Table[T] | None = None
 
-    def value(self, tenant: str) -> T:
+    def value(self, tenant: str | Target) -> T:
         """Returns the result of `parse` for a tenant. An unknown tenant gets the shared layers.
 
+        Numbers and UUIDs are converted to strings. Passing None returns the shared layers.
         Raises `ParseError` if the tenant has never had valid values.
         """
         return self.snapshot_for(tenant, None).value
 
-    def value_for(self, tenant: str, target: Target) -> T:
+    def value_for(self, tenant: str | Target, target: Target) -> T:
         """Returns a tenant's `value` for a target, such as a user ID, with its rollouts applied."""
         return self.snapshot_for(tenant, target).value
 
-    def snapshot(self, tenant: str) -> Snapshot[T]:
+    def values_for(self, tenant: str | Target, target: Target) -> Mapping[str, Any]:
+        """Returns a tenant's values by key for a target, with its rollouts applied."""
+        return self.snapshot_for(tenant, target).values
+
+    def snapshot(self, tenant: str | Target) -> Snapshot[T]:
         """Returns a tenant's current snapshot, or its last valid snapshot."""
         return self.snapshot_for(tenant, None)
 
-    def snapshot_for(self, tenant: str, target: Target) -> Snapshot[T]:
+    def snapshot_for(self, tenant: str | Target, target: Target) -> Snapshot[T]:
         """Returns a tenant's `snapshot` for a target, with its rollouts applied."""
-        if not isinstance(tenant, str):
-            raise TypeError(f"tenant: must be str, not {type(tenant).__name__}")
-        self._before_read()
-        user = target_text(target)
-        if self._fallback_table is None:
-            return self._table.snapshot(tenant, user)
-        if self._table.is_loaded():
-            # The fallback values are a tenant's last valid values until the cluster's values parse.
-            with contextlib.suppress(ParseError):
-                return self._table.snapshot(tenant, user)
-        return self._fallback_table.snapshot(tenant, user)
+        return self._snapshots_of(target_text(tenant, "tenant") or SHARED, target_text(target))[1]
 
-    def prompt(self, tenant: str, key: str, user: Target = None) -> Prompt:
+    def prompt(self, tenant: str | Target, key: str, user: Target = None) -> Prompt:
         """Returns a tenant's prompt, such as `prompt/support`, with the user's rollouts applied.
 
-        Raises `ParseError` if the entry doesn't exist or isn't a prompt.
+        If the entry doesn't exist, returns the prompt in `fallback`. Raises `ParseError` if there
+        is none, or if the entry isn't a prompt.
         """
-        snapshot = self.snapshot_for(tenant, user)
-        return Prompt._of_entry(snapshot.values, self._namespace, key, snapshot.variant(key))
+        return self._prompt(target_text(tenant, "tenant") or SHARED, key, target_text(user))
 
     def names(self) -> list[str]:
         """Returns the sorted names of the tenants that have entries for this environment."""
         return self._served_table().names()
 
     def __contains__(self, tenant: object) -> bool:
+        with contextlib.suppress(TypeError):
+            tenant = target_text(cast(Target, tenant))
         return tenant in self._served_table()
 
     def errors(self) -> dict[str, ParseError]:
@@ -81,7 +76,8 @@ class TenantView(Status[C, T]):
         list can lag behind `revision`. `last_error` doesn't include these errors.
         """
         self._before_read()
-        return {name: rejection.error for name, rejection, _ in self._table.rejections()}
+        rejections = self._table.rejections(self._render_rejections())
+        return {name: rejection.error for name, rejection, _ in rejections}
 
     @property
     def source(self) -> Literal["cluster", "cache"] | Literal["fallback"]:
@@ -90,69 +86,72 @@ class TenantView(Status[C, T]):
 
     def _served_table(self) -> Table[T]:
         self._before_read()
-        if self._fallback_table is not None and self._table.has_no_values():
-            return self._fallback_table
+        if self._start_table is not None and self._table.has_no_values():
+            return self._start_table
         return self._table
 
-    def _create_table(self) -> None:
-        # An async live config keeps its values when it is restarted.
-        if not self._has_values():
-            self._table = Table(Pattern(self._namespace, self._environments), self._parser)
+    def _snapshots_of(self, tenant: str, user: str | None) -> tuple[Snapshot[T], Snapshot[T]]:
+        self._before_read()
+        if self._start_table is None:
+            return self._table.snapshots(tenant, user)
+        if self._table.is_loaded():
+            # The fallback values are a tenant's last valid values until the cluster's values parse.
+            with contextlib.suppress(ParseError):
+                return self._table.snapshots(tenant, user)
+        return self._start_table.snapshots(tenant, user)
 
-    def _parse_fallback(self) -> Table[T] | None:
-        if self._fallback is None:
-            return None
-        table = Table(Pattern(self._namespace, self._environments), self._parser)
-        table.apply(self._changes_of(table.pattern, self._fallback, 0, "fallback"), 0, "", True)
-        table.source = "fallback"
-        list(table.sweep())
-        for name, error in sorted(table.take_new_errors().items()):
-            subject = "" if name == SHARED else f"tenant {name}: "
-            raise ParseError(f"fallback: {subject}{error.detail}")
-        if start_error := table.start_error():
-            raise ParseError(f"fallback: {start_error.detail}")
-        return table
+    def _layout(self, is_fixed: bool) -> Layout:
+        parent, _, shared = self._namespace.partition("/*,")
+        if not (parent and shared):
+            raise InvalidOption(
+                "namespace: must be PARENT/* followed by the shared layers, such as "
+                "tenants/*,shop/assistant"
+            )
+        return Layout(shared.split(","), self._environments, f"{parent}/")
 
     def _changes_of(
-        self, pattern: Pattern, values: Mapping[str, Any], revision: int, option: str
+        self, layout: Layout, values: Mapping[str, Any], revision: int, option: str
     ) -> Changes:
-        """Converts the application's values by namespace. Errors start with `option`."""
         entries = []
         shared: dict[str, Any] = {}
         for namespace, layer in values.items():
-            if pattern.tenant_of(namespace) is None or not isinstance(layer, Mapping):
+            if layout.tenant_of(namespace) is None or not isinstance(layer, Mapping):
                 raise InvalidOption(
                     f"{option}: {namespace}: expected the values of a namespace in {self._namespace}"
                 )
-            if pattern.tenant_of(namespace) == SHARED:
+            if layout.tenant_of(namespace) == SHARED:
                 shared.update(layer)
             for key, value in layer.items():
                 entries.append(Entry(namespace, key, self._env, value, revision, revision))
         for layer in values.values():
             check({**shared, **layer}, option)
         changes: Changes = {}
-        pattern.collect(changes, entries)
+        layout.collect(changes, entries)
         return changes
-
-    def _apply_fixed_values(self, values: Mapping[str, Any], revision: int) -> None:
-        self._create_table()
-        changes = self._changes_of(self._table.pattern, values, revision, "values")
-        self._apply(changes, revision, "", replace=True)
-        list(self._table.sweep())
-        if not self._has_values() and (error := self._table.start_error()):
-            raise error
-        self._confirm(revision)
-        self._log_new_errors()
 
     # --- called by the background task ---
 
-    def _apply(self, changes: Changes, revision: int, cluster: str, replace: bool = False) -> None:
-        items = (pair for layer in changes.values() for pair in layer.items())
-        self._warn_masked({key: MASK for (*_, key), item in items if item and item.value == MASK})
-        self._table.apply(changes, revision, cluster, replace)
+    def _finish_start(self) -> None:
+        error = self._table.start_error()
+        if self._fallback_table is not None and self._table.has_no_values():
+            if error is not None:
+                self._failed("state", error)
+            self._warn_fallback()
+            self._start_table, self._loaded_at = self._fallback_table, -math.inf
+        elif error is not None:
+            raise self._errors.get("link", error)
+        self._confirm(self._table.revision, self._loaded_at)
+        self._update_errors()
 
-    def _log_new_errors(self) -> None:
+    def _publish(self, confirmed_at: float | None = None) -> None:
+        self._clear_error("state")
+        self._loaded_at = confirmed_at or self._loaded_at
+        if self._has_values():
+            self._confirm(self._table.revision)
+
+    def _update_errors(self) -> None:
         """Reports all new rejections as one error, because a shared value can affect every tenant."""
+        super()._update_errors()
         if errors := self._table.take_new_errors():
             name = min(errors)
             subject = "shared layers" if name == SHARED else f"tenant {name}"
@@ -165,7 +164,7 @@ class TenantView(Status[C, T]):
         # Rejected candidates come first, because the cluster must pause their rollouts.
         rejections = sorted(
             (not rejection.problem.startswith(PREFIX), name, rejection.problem, revision)
-            for name, rejection, revision in self._table.rejections()
+            for name, rejection, revision in self._table.rejections(self._render_rejections())
         )
         revision, overall = self._table.checked_revision(), None
         if self._lost_revision is not None:
@@ -179,4 +178,4 @@ class TenantView(Status[C, T]):
             for _, name, problem, served in rejections[:REJECTIONS_MAX]
         ]
         report = report_of(self._name, self._table.cluster, revision, overall)
-        return {**report, "rejections": listed}
+        return {**report, "rejections": listed, **self._problem_lists()}

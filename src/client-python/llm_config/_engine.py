@@ -1,0 +1,246 @@
+"""Applies watch events to the entries of a live config, and writes its cache file.
+
+Plain and multi-tenant live configs share this engine, and differ in how they load their entries.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any, TypeVar
+
+import anyio
+import anyio.to_thread
+
+from ._cache import CacheFile
+from ._core import Request
+from ._follow import Dropped, Updater
+from ._frozen import freeze
+from ._layers import Changes, Item, Unknown
+from ._status import LOST
+from ._store import Store
+from .errors import CacheError, LlmConfigError
+
+R = TypeVar("R")
+V = TypeVar("V", bound=Store[Any, Any])
+
+#: A revision that exposes more unknown values than this causes a reload.
+FETCHES_MAX = 16
+
+
+def with_overridden(request: Request[R]) -> Request[R]:
+    """Asks the node to list overridden entries without revealing them."""
+    return replace(request, headers={**request.headers, "x-config-overridden": "true"})
+
+
+class Engine(Updater[V]):
+    """Runs the watch, the deferred work and the cache writer concurrently, so changes never wait."""
+
+    #: Minimum time between writes of the cache file.
+    _save_interval = 0.0
+    _saved_at = -math.inf
+    #: The pending write of the cache file.
+    _write: Callable[[], None] | None = None
+    #: Wakes the background tasks. None if no task is waiting.
+    _woken: anyio.Event | None = None
+
+    async def _restore(self, cache: CacheFile) -> None:
+        """Fills the table from the cache file. Raises `CacheError` if the file is unusable."""
+        raise NotImplementedError
+
+    async def _load(self, min_revision: int, timeout: float | None = None) -> None:
+        """Reads all entries, and passes them to `_replace`."""
+        raise NotImplementedError
+
+    async def _catch_up(self, revision: int) -> None:
+        """Reads the changes up to at least `revision`."""
+        await self._load(revision)
+
+    def _needs_reload(self, changes: Changes) -> bool:
+        """Returns whether the changes can expose an entry that the table doesn't have."""
+        return False
+
+    def _publish(self, has_changes: bool, loaded_at: float | None = None) -> None:
+        """Publishes the table after an update. `loaded_at` is set if all entries were loaded."""
+        raise NotImplementedError
+
+    async def _run_deferred(self) -> None:
+        """Performs the work that `_publish` defers, until it is canceled."""
+        raise NotImplementedError
+
+    async def _finish_start(self) -> None:
+        self._view._finish_start()
+
+    async def start(self) -> None:
+        view, cached_revision = self._view, None
+        view._prepare()
+        view._on_problem = self._problem_found
+        if self._cache is not None and not view._has_values():
+            try:
+                await self._restore(self._cache)
+            except CacheError as error:
+                view._failed("cache", error)
+        if self._cache is not None and view._table.is_loaded():
+            cached_revision = view._table.revision
+        await self._first_read(partial(self._load, 0), cached_revision)
+        await self._finish_start()
+        await self._save()
+
+    async def _follow(self) -> None:
+        async def run(loop: Callable[[], Awaitable[None]]) -> None:
+            # Dropping the live config also cancels the other tasks.
+            with contextlib.suppress(Dropped):
+                await loop()
+
+        # After a fork, the event belongs to the parent's event loop.
+        self._woken = None
+        self._show_problems()
+        loops = [run(loop) for loop in (super()._follow, self._run_deferred, self._keep_saving)]
+        try:
+            async with anyio.create_task_group() as tasks:
+                for coroutine in loops:
+                    tasks.start_soon(lambda each: each, coroutine)
+        finally:
+            # If the event loop stops before a task starts, anyio leaves its coroutine unawaited.
+            for coroutine in loops:
+                coroutine.close()
+            # A new thread cannot be started at interpreter exit.
+            await self._save(in_thread=False)
+
+    async def _watch(self) -> None:
+        changes: Changes = {}
+        is_synced = False
+        async with self._open_watch() as watch:
+            async for event in watch:
+                entry = event.entry
+                if not is_synced:
+                    await self._catch_up(event.revision)
+                    is_synced = True
+                elif self._view._lost_revision is not None:
+                    if entry is not None:
+                        await self._catch_up(event.revision)
+                elif event.revision <= self._view._table.revision:
+                    self._publish(False)
+                else:
+                    if entry is not None:
+                        self._view._table.layout.collect(changes, [entry], self._view._reveal)
+                    if entry is None or event._complete:
+                        await self._change(changes, event.revision)
+                    elif event._complete is False:
+                        continue
+                    elif changes:
+                        # 0.2 servers don't mark the last event of a revision.
+                        await self._reload(event.revision)
+                    changes = {}
+                self._event_handled(event)
+
+    async def _change(self, changes: Changes, revision: int) -> None:
+        self._view._table.observe(changes, revision)
+        if self._needs_reload(changes) or not await self._try_apply(changes, revision):
+            await self._reload(revision)
+
+    async def _reload(self, revision: int) -> None:
+        await self._jitter()
+        await self._catch_up(revision)
+
+    async def _try_apply(self, changes: Changes, revision: int) -> bool:
+        """Applies changes, unless the values that they expose can't be fetched."""
+        try:
+            await self._fetch_unknown(changes, revision, replace=False)
+        except LlmConfigError:
+            return False
+        self._view._apply(changes, revision, self._view._table.cluster, replace=False)
+        self._publish(bool(changes))
+        return True
+
+    async def _fetch_unknown(self, changes: Changes, revision: int, replace: bool) -> None:
+        """Adds the values that must be known before `changes` can be served."""
+        served = self._view._table.served(changes, replace)
+        unknown = [entry for entry in served if type(entry[2].value) is Unknown]
+        if len(unknown) > FETCHES_MAX and not replace:
+            raise LlmConfigError("too many values to fetch")
+        cluster = self.client._core.cluster
+        for name, (namespace, env, key), item in unknown:
+            # A caller that inherits a secret may not be allowed to reveal other entries.
+            reveal = self._view._reveal and item.value.secret
+            read = self._read_options(revision, None)
+            entry = await self.client.get(
+                namespace, key, env=env, version=item.version, reveal=reveal, **read
+            )
+            # A version is masked once its entry becomes a secret, and a restore reuses versions.
+            if entry.secret != item.value.secret or cluster != self.client._core.cluster:
+                raise LlmConfigError(f"{key}: the entry changed while it was being read")
+            fetched = Item(freeze(entry.value), entry.version, entry.rollout_id or 0)
+            changes.setdefault(name, {})[namespace, env, key] = fetched
+
+    def _replace(self, changes: Changes, revision: int, cluster: str, age: float) -> None:
+        """Replaces all entries, unless the cluster was replaced by an empty one."""
+        view, table = self._view, self._view._table
+        view._clear_error("link")
+        # Without cluster IDs, only a lower revision shows that the cluster is a different one.
+        has_ids = cluster and table.cluster
+        is_other = cluster != table.cluster if has_ids else revision < table.revision
+        if not changes and is_other and not table.is_empty():
+            view._lost_revision = revision
+            view._failed("state", LlmConfigError(LOST.format(namespace=view._namespace)))
+            self._report_change()
+            return
+        if not changes and not view._has_values():
+            view._warn_empty()
+        view._apply(changes, revision, cluster, replace=True)
+        # After startup, every read follows a watch event that has just confirmed its revision.
+        self._publish(True, time.monotonic() - (0.0 if view._has_values() else age))
+
+    def _problem_found(self) -> None:
+        """Handles a problem that a read has found. Safe to call from any thread."""
+        if self._loop is not None:
+            self._loop.call(self._show_problems)
+
+    def _show_problems(self) -> None:
+        with contextlib.suppress(Dropped):
+            self._view._update_errors()
+            self._report_change()
+
+    def _report_change(self) -> None:
+        if self._reporter is not None:
+            self._reporter.changed()
+
+    def _wake(self) -> None:
+        woken, self._woken = self._woken, None
+        if woken is not None:
+            woken.set()
+
+    async def _wait_until(self, condition: Callable[[], object]) -> None:
+        while not condition():
+            self._woken = self._woken or anyio.Event()
+            await self._woken.wait()
+
+    async def _keep_saving(self) -> None:
+        while True:
+            await self._wait_until(lambda: self._write)
+            await anyio.sleep(max(0.0, self._saved_at + self._save_interval - time.monotonic()))
+            await self._save()
+
+    async def _save(self, in_thread: bool = True) -> None:
+        write, self._write = self._write, None
+        if write is None:
+            return
+        self._saved_at = time.monotonic()
+        try:
+            if in_thread:
+                # Finish the write even after `close`, so the next start doesn't load an older state.
+                with anyio.CancelScope(shield=True):
+                    await anyio.to_thread.run_sync(write)
+            else:
+                write()
+        except CacheError as error:
+            # Without an interval, a retry would spin, so the next change repeats the write.
+            if self._save_interval:
+                self._write = self._write or write
+            self._view._failed("cache", error)
+        else:
+            self._view._clear_error("cache")

@@ -1,0 +1,134 @@
+"""Selects a user's prompt and its backup, and remembers which prompts have failed to render.
+
+Requests call this module from any thread. It takes no lock, and only uses atomic dict operations.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from ._layers import Address
+from ._share import PREFIX, Candidate
+from ._snapshot import RejectedRollout, Snapshot
+from .errors import ParseError
+from .prompt import Prompt
+
+#: Maximum number of render failures to list in a client report.
+FAILURES_MAX = 8
+#: A render failure is no longer reported after this many seconds without a repetition.
+FAILURE_TTL = 300.0
+
+
+@dataclass
+class _Failure:
+    problem: str
+    tenant: str
+    variant: str | None
+    failed_at: float
+
+
+class Renders:
+    """The render errors of one live config. `notify` is called once for each new problem."""
+
+    def __init__(self, namespace: str, secret: bool, notify: Callable[[], None]) -> None:
+        self._namespace = namespace
+        self._secret = secret
+        self._notify = notify
+        self._rejected: dict[tuple[Address, int], RejectedRollout] = {}
+        self._failures: dict[tuple[str, str], _Failure] = {}
+
+    def prompt(self, tenant: str, key: str, stable: Snapshot[Any], user: Snapshot[Any]) -> Prompt:
+        """Returns the prompt in the user's snapshot, unless it is a rejected candidate."""
+        candidate = next((each for each in user._chosen if each.key == key), None)
+        on_failure = partial(self._fail, tenant, key, stable)
+        try:
+            prompt = self._build(stable, key, on_failure)
+        except ParseError as error:
+            if candidate is None:
+                # Reports never contain names that only the application knows.
+                if key in stable.values:
+                    on_failure(error, False)
+                raise
+            prompt = None
+        if candidate is None:
+            assert prompt is not None
+            return prompt
+        reject = partial(self._reject, candidate, stable.revision, prompt is not None)
+        try:
+            new = self._build(user, key, reject)
+        except ParseError as error:
+            reject(error, True)
+            if prompt is None:
+                raise
+            return prompt
+        if prompt is None:
+            return new
+        first, backup = (prompt, new) if self._is_rejected(candidate) else (new, prompt)
+        first._backup = backup
+        return first
+
+    def _build(
+        self, snapshot: Snapshot[Any], key: str, on_failure: Callable[[Exception, bool], None]
+    ) -> Prompt:
+        variant = snapshot.variant(key)
+        return Prompt._of_entry(snapshot.values, self._namespace, key, variant, on_failure)
+
+    def _is_rejected(self, candidate: Candidate) -> bool:
+        rejected = self._rejected.get(candidate.rollout)
+        return rejected is not None and bool(rejected.candidate.value == candidate.value)
+
+    def _reject(
+        self, candidate: Candidate, revision: int, has_stable: bool, error: Exception, served: bool
+    ) -> None:
+        # If the stable prompt fails too, the arguments are more likely wrong than the candidate.
+        if (served or not has_stable) and not self._is_rejected(candidate):
+            problem = f"{PREFIX}{candidate.key}: {self._problem(candidate.key, error)}"
+            rejection = RejectedRollout(ParseError(problem, revision), problem, candidate)
+            self._rejected[candidate.rollout] = rejection
+            self._notify()
+
+    def _fail(
+        self, tenant: str, key: str, stable: Snapshot[Any], error: Exception, served: bool
+    ) -> None:
+        if served:
+            return
+        layer = None if stable.source == "fallback" else stable.namespaces.get(key)
+        place, variant = (layer or self._namespace.rpartition(",")[2], key), stable.variant(key)
+        failure, now = self._failures.get(place), time.monotonic()
+        if failure is not None:
+            # Keep the first problem, so that alternating errors don't trigger more reports.
+            failure.tenant, failure.variant, failure.failed_at = tenant, variant, now
+        elif len(self._failures) < FAILURES_MAX:
+            self._failures[place] = _Failure(self._problem(key, error), tenant, variant, now)
+            self._notify()
+
+    def _problem(self, key: str, error: Exception) -> str:
+        """Describes an error without the application's values or the template's text."""
+        if self._secret or not isinstance(error, ParseError):
+            return "failed to render the prompt"
+        return error.detail.removeprefix(f"{key}: ").partition(' "')[0]
+
+    def rejections(self, is_running: Callable[[Candidate], bool]) -> list[RejectedRollout]:
+        """Returns the rejected candidates, and forgets those whose rollout has ended."""
+        rejections = []
+        for rollout, rejection in self._rejected.copy().items():
+            if is_running(rejection.candidate):
+                rejections.append(rejection)
+            else:
+                self._rejected.pop(rollout, None)
+        return rejections
+
+    def failures(self, variant_of: Callable[[str, str], str | None]) -> list[dict[str, Any]]:
+        """Returns the recent failures of the prompts that are still served."""
+        failures = []
+        for (namespace, key), failure in self._failures.copy().items():
+            is_recent = time.monotonic() - failure.failed_at < FAILURE_TTL
+            if is_recent and variant_of(failure.tenant, key) == failure.variant:
+                failures.append({"namespace": namespace, "key": key, "problem": failure.problem})
+            else:
+                self._failures.pop((namespace, key), None)
+        return failures[:FAILURES_MAX]

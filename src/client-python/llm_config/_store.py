@@ -1,0 +1,158 @@
+"""The entries, fallback values and prompts that plain and multi-tenant live configs share."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import weakref
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from ._layers import MASK, SHARED, Address, Changes, Layout, Source
+from ._renders import Renders
+from ._report import problem_lists
+from ._share import Candidate
+from ._snapshot import RejectedRollout, Snapshot, T
+from ._status import C, Status, logger
+from ._table import Table
+from .errors import ParseError
+from .prompt import Prompt
+
+
+class Store(Status[C, T]):
+    """Applies changes to a table. Subclasses publish the table's states to the application."""
+
+    #: These three attributes are created at startup.
+    _table: Table[T]
+    _renders: Renders
+    #: A separate table keeps the fallback values out of the cache file.
+    _fallback_table: Table[T] | None = None
+    #: When the initial state was current, on the monotonic clock.
+    _loaded_at = -math.inf
+    #: The revision of a different cluster whose empty state was rejected.
+    _lost_revision: int | None = None
+    _logged_renders: frozenset[tuple[Address, int]] = frozenset()
+    #: Wakes the background task after a read has found a problem.
+    _on_problem: Callable[[], None] | None = None
+
+    def _layout(self, is_fixed: bool) -> Layout:
+        raise NotImplementedError
+
+    def _changes_of(
+        self, layout: Layout, values: Mapping[str, Any], revision: int, option: str
+    ) -> Changes:
+        """Converts the application's fixed or fallback values. Errors start with `option`."""
+        raise NotImplementedError
+
+    def _snapshots_of(self, tenant: str, user: str | None) -> tuple[Snapshot[T], Snapshot[T]]:
+        """Returns the stable snapshot and the user's snapshot of one state."""
+        raise NotImplementedError
+
+    def _publish(self, confirmed_at: float | None = None) -> None:
+        """Makes the table's newest valid state visible to the application."""
+        raise NotImplementedError
+
+    def _finish_start(self) -> None:
+        """Serves the cached or fallback values if there are no others. Raises without either."""
+        raise NotImplementedError
+
+    def _prepare(self) -> None:
+        """Creates the tables. Raises if the fallback values are invalid."""
+        # An async live config keeps its values when it is restarted.
+        if self._has_values():
+            return
+        if not isinstance(self._namespace, str):
+            raise TypeError(f"namespace: must be str, not {type(self._namespace).__name__}")
+        notify = partial(_problem_found, weakref.ref(self))
+        self._table = Table(self._layout(self._fixed_values is not None), self._parser, notify)
+        self._renders = Renders(self._namespace, self._reveal, notify)
+        if self._fallback is not None:
+            table = self._fallback_table = Table(self._layout(True), self._parser)
+            changes = self._changes_of(table.layout, self._fallback, 0, "fallback")
+            table.apply(changes, 0, "", True, "fallback")
+            list(table.sweep())
+            for name, error in sorted(table.take_new_errors().items()):
+                subject = "" if name == SHARED else f"tenant {name}: "
+                raise ParseError(f"fallback: {subject}{error.detail}")
+            if start_error := table.start_error():
+                raise ParseError(f"fallback: {start_error.detail}")
+
+    def _apply_fixed_values(self, values: Mapping[str, Any], revision: int) -> None:
+        self._prepare()
+        changes = self._changes_of(self._table.layout, values, revision, "values")
+        self._apply(changes, revision, "", replace=True)
+        if not values and not self._has_values() and not self._table.layout.prefix:
+            self._warn_empty()
+        list(self._table.sweep())
+        self._publish()
+        if not self._has_values():
+            if error := self._table.start_error():
+                raise error
+            self._confirm(revision)
+        self._update_errors()
+
+    def _apply(
+        self,
+        changes: Changes,
+        revision: int,
+        cluster: str,
+        replace: bool,
+        source: Source = "cluster",
+    ) -> None:
+        self._table.apply(changes, revision, cluster, replace, source)
+        self._lost_revision = None
+        items = (item for entries in changes.values() for item in entries.values())
+        # A deletion can expose a secret.
+        if not self._reveal and any(item is None or item.value == MASK for item in items):
+            served = self._table.served(changes)
+            self._warn_masked(key for _, (*_, key), item in served if item.value == MASK)
+
+    def _prompt(self, tenant: str, key: str, user: str | None) -> Prompt:
+        stable, snapshot = self._prompt_snapshots(tenant, key, user)
+        return self._renders.prompt(tenant, key, stable, snapshot)
+
+    def _prompt_snapshots(
+        self, tenant: str, key: str, user: str | None
+    ) -> tuple[Snapshot[T], Snapshot[T]]:
+        snapshots = self._snapshots_of(tenant, user)
+        if key not in snapshots[0].values and self._fallback_table is not None:
+            with contextlib.suppress(ParseError):
+                fallback = self._fallback_table.snapshots(tenant, user)
+                if key in fallback[0].values:
+                    return fallback
+        return snapshots
+
+    def _render_rejections(self) -> list[RejectedRollout]:
+        def is_running(candidate: Candidate) -> bool:
+            tables = filter(None, (self._table, self._fallback_table))
+            return any(table.has_rollout(candidate) for table in tables)
+
+        return self._renders.rejections(is_running)
+
+    def _update_errors(self) -> None:
+        """Logs each newly rejected candidate, and passes its error to `on_error`."""
+        errors = {each.candidate.rollout: each.error for each in self._render_rejections()}
+        logged, self._logged_renders = self._logged_renders, frozenset(errors)
+        for rollout in errors.keys() - logged:
+            logger.warning("%s: %s", self._namespace, errors[rollout])
+            self._notify(self._on_error, errors[rollout])
+
+    def _problem_lists(self) -> dict[str, Any]:
+        def variant_of(tenant: str, key: str) -> str | None:
+            with contextlib.suppress(ParseError):
+                return self._prompt_snapshots(tenant, key, None)[0].variant(key)
+            return None
+
+        rejections = (*self._table.rejected_rollouts(), *self._render_rejections())
+        return problem_lists(rejections, self._renders.failures(variant_of))
+
+
+def _problem_found(reference: weakref.ref[Store[Any, Any]]) -> None:
+    """Handles a problem that a read has found. Prompts must not keep their live config alive."""
+    if (store := reference()) is None:
+        return
+    if store._fixed_values is not None:
+        store._update_errors()
+    elif store._on_problem is not None:
+        store._on_problem()
