@@ -69,6 +69,10 @@ ACCEPTED: dict[str, list[str]] = {
         "9e52a908 manual: */recipes.md #24 `llm-config check gateway` now exits with 0",
         "9e52a908 manual: */recipes.md no longer stores gateway base rollout/prompt/greet *",
     ],
+    "A numeric tenant ID was rejected, although a numeric user ID was accepted.": [
+        "9a9eae1d current python: *a tenant overrides the shared layers and their rollouts*",
+        "9a9eae1d current node: *a tenant overrides the shared layers and their rollouts*",
+    ],
     "The rollout list of an environment omitted the rollouts that it inherits.": [
         "9a9eae1d released python: *rollouts are listed across namespaces*",
         "9a9eae1d released node: *rollouts are listed across namespaces*",
