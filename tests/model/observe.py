@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any
 
 from deployment import Deployment
-from llm_config import LlmConfigError
+from llm_config import LlmConfigError, Prompt
 from state import State, Value
 from world import ENVIRONMENTS, LAYERS, LIMIT, MASK, NAMESPACES, PLACES, PROMPT, UNUSABLE, USERS, Place
 
@@ -100,8 +100,12 @@ def application_differences(deployment: Deployment, state: State, was_restored: 
                     expected[("application", *view, key, user)] = (stable[key] if is_rejected else value).data
                 values = json.loads(json.dumps(live.snapshot_for(user).values, default=dict))
                 actual |= {("application", *view, key, user): value for key, value in values.items()}
-                with suppress(LlmConfigError):
-                    live.prompt(PROMPT, user).request(question="Hi")
+                if served := state.layered(*view, user).get(PROMPT):
+                    usable = stable.get(PROMPT) if served == Value(UNUSABLE[PROMPT]) else served
+                    with suppress(LlmConfigError):
+                        expected[("request", *view, user)] = usable and Prompt(usable.data).request(question="Hi")
+                    with suppress(LlmConfigError):
+                        actual[("request", *view, user)] = live.prompt(PROMPT, user).request(question="Hi")
         if not (found := differences(expected, actual)) or time.monotonic() > deadline:
             return found
         time.sleep(0.01)

@@ -7,7 +7,7 @@ from typing import Any
 import actions as a
 from interfaces import has_plans
 from state import Effects, Served
-from world import API_KEY, KEYS, LIMIT, MASK, PRODUCTION, UNUSABLE, Place
+from world import API_KEY, KEYS, MASK, PRODUCTION, Place
 
 from model import ROLLOUT_ACTIONS, Expectation
 
@@ -57,8 +57,10 @@ def check_effects(name: str, plan: Any, expected: Expectation) -> Faults:
 
 def depends_on_reports(expected: Expectation) -> bool:
     """A client's report can arrive between the preview of a rollout step and the step."""
-    is_rejected = any(rollout.candidate == UNUSABLE[LIMIT] for rollout in expected.before.rollouts.values())
-    return is_rejected and isinstance(expected.action, a.Advance | a.Resume | a.Promote)
+    if not isinstance(expected.action, a.Advance | a.Resume | a.Promote):
+        return False
+    rollout = expected.before.rollouts.get(expected.action.place)
+    return bool(rollout and not rollout.is_usable)
 
 
 def check_saved_plan(plan: Any, expected: Expectation, succeeded: bool) -> Faults:
