@@ -1,8 +1,6 @@
 //! Tests that a live config can start from its cache file and reconnect later.
 
-use serde::Deserialize;
-
-use crate::live::{Settings, app, changed, live, node, wait_for_limit};
+use crate::live::{Settings, app, live, node, wait_for_limit};
 use crate::support::*;
 
 const KEY: [u8; 32] = [9; 32];
@@ -16,47 +14,6 @@ async fn cache_of(node: &Fake) -> TempPath {
 
 /// An address with no listener.
 const UNREACHABLE: &str = "127.0.0.1:1";
-
-#[tokio::test]
-async fn starts_from_cache_then_reconnects() {
-    let node = node().await;
-    let cache = TempPath::new();
-    let first = live(&node.endpoint()).cache_file(&cache.path).await.unwrap();
-    assert!(first.status().cache_problem.is_none());
-    drop(first);
-
-    let proxy = Proxy::start(node.address, Mode::Dead).await;
-    let started_at = Instant::now();
-    let mut config = live(&proxy.endpoint()).cache_file(&cache.path).await.unwrap();
-    assert!(started_at.elapsed() < Duration::from_secs(5), "{:?}", started_at.elapsed());
-    assert_eq!(config.get().limit, 1);
-    let status = config.status();
-    assert_eq!((status.source, status.revision), (Source::File, 5));
-    assert!(status.problem.unwrap().error.is_outage());
-
-    node.store(6, "limit", "2");
-    proxy.set(Mode::Pass);
-    wait_for_limit(&mut config, 2).await;
-    let status = config.status();
-    assert_eq!((status.source, status.revision), (Source::Node, 6));
-    assert!(status.problem.is_none());
-    // The cache file was updated too.
-    let again = live(UNREACHABLE).cache_file(&cache.path).await.unwrap();
-    assert_eq!(again.get().limit, 2);
-}
-
-#[tokio::test]
-async fn switches_source_when_values_are_unchanged() {
-    let node = node().await;
-    let cache = cache_of(&node).await;
-    let proxy = Proxy::start(node.address, Mode::Dead).await;
-    let mut config = live(&proxy.endpoint()).cache_file(&cache.path).await.unwrap();
-    proxy.set(Mode::Pass);
-    while config.snapshot().source == Source::File {
-        changed(&mut config).await;
-    }
-    assert_eq!((config.get().limit, config.status().problem.is_none()), (1, true));
-}
 
 #[tokio::test]
 async fn stale_node_does_not_override_cache() {
@@ -78,83 +35,6 @@ async fn stale_node_does_not_override_cache() {
     assert_eq!((config.get().limit, config.snapshot().source), (1, Source::File));
     assert!(requests().iter().any(is_linearizable), "expected a linearizable read first");
     assert!(config.status().problem.is_some(), "the stale node should be reported");
-}
-
-#[tokio::test]
-async fn start_times_out_without_node_or_cache() {
-    let cache = TempPath::new();
-    for live in [live(UNREACHABLE), live(UNREACHABLE).cache_file(&cache.path)] {
-        let started_at = Instant::now();
-        let error = live.await.unwrap_err();
-        assert!(error.is_outage(), "{error}");
-        assert!(started_at.elapsed() < Duration::from_secs(5), "{:?}", started_at.elapsed());
-    }
-}
-
-#[tokio::test]
-async fn permission_denied_does_not_fall_back_to_cache() {
-    let node = node().await;
-    let cache = cache_of(&node).await;
-    node.reply([Reply::Reject("PERMISSION_DENIED")]);
-    let error = live(&node.endpoint()).cache_file(&cache.path).await.unwrap_err();
-    assert_eq!(code(&error), "PERMISSION_DENIED");
-}
-
-#[tokio::test]
-async fn falls_back_to_cache_on_auth_failure_or_invalid_value() {
-    let node = node().await;
-    let cache = cache_of(&node).await;
-    node.reply([Reply::Reject("BANNED")]);
-    let mut config = live(&node.endpoint()).cache_file(&cache.path).await.unwrap();
-    while config.snapshot().source == Source::File {
-        changed(&mut config).await;
-    }
-    drop(config);
-
-    node.reply([Reply::Reject("UNAUTHENTICATED")]);
-    let config = live(&node.endpoint()).cache_file(&cache.path).await.unwrap();
-    assert_eq!(config.snapshot().source, Source::File);
-    drop(config);
-
-    node.store(6, "limit", "\"much\"");
-    let config = live(&node.endpoint()).cache_file(&cache.path).await.unwrap();
-    assert_eq!((config.get().limit, config.snapshot().source), (1, Source::File));
-    assert!(matches!(config.status().problem.unwrap().error, Error::Deserialize { .. }));
-}
-
-#[tokio::test]
-async fn empty_replacement_cluster_does_not_clear_values() {
-    #[derive(Debug, Default, PartialEq, Deserialize)]
-    #[serde(default)]
-    struct Optional {
-        limit: u32,
-    }
-    let node = node().await;
-    node.set_membership(1, &[]).script(|script| script.sends_cluster_id = true);
-    let cache = TempPath::new();
-    let live = || app(&node.endpoint()).live::<Optional>().cache_file(&cache.path);
-    let is_lost = |config: &Config<Optional>| {
-        let error = config.status().problem.map(|problem| problem.error);
-        let code = error.and_then(|error| Some(error.rejection()?.code.clone()));
-        config.get().limit == 1 && code.as_deref() == Some("OTHER_CLUSTER")
-    };
-    let config = live().await.unwrap();
-    wait_until("the watch opens", || !node.watched().is_empty()).await;
-    node.simulate_data_loss("other");
-    wait_until("the data loss is reported", || is_lost(&config)).await;
-    let restarted = live().await.unwrap();
-    assert!(is_lost(&restarted));
-
-    // Writes to the new cluster take effect, including deletes.
-    node.update(3, "limit", "2");
-    wait_until("both configs are updated", || {
-        config.get().limit == 2 && restarted.get().limit == 2
-    })
-    .await;
-    node.remove("base", 4, "limit");
-    wait_until("both configs are empty", || config.get().limit == 0 && restarted.get().limit == 0)
-        .await;
-    assert_eq!(live().await.unwrap().get().limit, 0);
 }
 
 #[tokio::test]
@@ -194,15 +74,6 @@ async fn foreign_file_is_reported_and_not_overwritten() {
     std::fs::write(&cache.path, "my notes").unwrap();
     drop(live(&node.endpoint()).cache_file(&cache.path).await.unwrap());
     assert_eq!(std::fs::read(&cache.path).unwrap(), b"my notes");
-}
-
-#[tokio::test]
-async fn unwritable_cache_does_not_block_updates() {
-    let node = node().await;
-    let mut config = live(&node.endpoint()).cache_file("/nowhere/at/all").await.unwrap();
-    assert!(matches!(config.status().cache_problem, Some(Error::CacheFile { .. })));
-    node.update(6, "limit", "2");
-    wait_for_limit(&mut config, 2).await;
 }
 
 #[tokio::test]

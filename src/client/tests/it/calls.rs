@@ -72,36 +72,6 @@ async fn fails_fast_when_retry_delay_exceeds_deadline() {
 }
 
 #[tokio::test]
-async fn rejection_after_lost_attempt_is_outcome_unknown() {
-    let node = Fake::start().await;
-    node.reply([Reply::Break, Reply::Reject("VERSION_CONFLICT")]);
-    let error = client(&[node.endpoint()], 10_000).set(set()).await.unwrap_err();
-    let Error::OutcomeUnknown { idempotency_key, reason } = error else {
-        panic!("{error}");
-    };
-    assert_eq!(idempotency_key, node.sets()[0].idempotency_key);
-    assert!(reason.contains("VERSION_CONFLICT"), "{reason}");
-}
-
-#[tokio::test]
-async fn unaccepted_write_is_not_sent() {
-    let node = Fake::start().await;
-    node.reply(std::iter::repeat_n(Reply::Reject("NO_LEADER"), 10_000));
-    let endpoints = [node.endpoint(), closed_port().await];
-    let error = client(&endpoints, 500).set(set()).await.unwrap_err();
-    assert!(matches!(error, Error::NotSent { .. }), "{error}");
-    assert!(error.to_string().contains("NO_LEADER"), "expected the node's error: {error}");
-}
-
-#[tokio::test]
-async fn connect_failure_is_not_sent() {
-    let endpoint = closed_port().await;
-    let error = client(std::slice::from_ref(&endpoint), 300).set(set()).await.unwrap_err();
-    assert!(matches!(error, Error::NotSent { .. }), "{error}");
-    assert!(error.to_string().contains(&endpoint), "expected the endpoint: {error}");
-}
-
-#[tokio::test]
 async fn fails_fast_without_wait_for_ready() {
     let options = Options::default().timeout(Duration::from_secs(3600)).wait_for_ready(false);
     let client = Client::with_options([closed_port().await], options).unwrap();
@@ -131,16 +101,6 @@ async fn disconnect_during_write_is_outcome_unknown() {
 }
 
 #[tokio::test]
-async fn deadline_applies_to_hung_node() {
-    let node = Fake::start().await;
-    node.reply(std::iter::repeat_n(Reply::Hang, 100));
-    let started_at = Instant::now();
-    let error = client(&[node.endpoint()], 700).set(set()).await.unwrap_err();
-    assert!(matches!(error, Error::OutcomeUnknown { .. }), "{error}");
-    assert!(started_at.elapsed() < Duration::from_secs(3), "{:?}", started_at.elapsed());
-}
-
-#[tokio::test]
 async fn reads_rotate_and_are_monotonic() {
     let (a, b) = (Fake::start().await, Fake::start().await);
     a.reply([Reply::Done(40), Reply::Done(41)]);
@@ -156,16 +116,6 @@ async fn reads_rotate_and_are_monotonic() {
     let mut all = [min_revisions(&a), min_revisions(&b)].concat();
     all.sort_unstable();
     assert_eq!(all, [None, Some(40), Some(40), Some(41)]);
-}
-
-#[tokio::test]
-async fn reads_own_writes() {
-    let node = Fake::start().await;
-    node.reply([Reply::Done(12)]);
-    let client = client(&[node.endpoint()], 5_000);
-    client.set(set()).await.unwrap();
-    client.get(get()).await.unwrap();
-    assert_eq!(node.gets()[0].read.unwrap().min_revision, Some(12));
 }
 
 #[tokio::test]
@@ -251,14 +201,4 @@ async fn membership_change_distinguishes_rejected_from_lost() {
     let unknown = client.member_promote(promote()).await.unwrap_err();
     assert!(matches!(unknown, Error::OutcomeUnknown { .. }), "{unknown}");
     assert!(unknown.to_string().contains("safe to retry"), "{unknown}");
-}
-
-#[tokio::test]
-async fn rejected_write_is_not_retried_near_deadline() {
-    let node = Fake::start().await;
-    node.reply([Reply::RejectAfter(Duration::from_secs(2), "NO_LEADER"), Reply::Hang]);
-    let options = Options::default().timeout(Duration::from_secs(3));
-    let client = node.client(options);
-    let error = client.set(set()).await.unwrap_err();
-    assert!(matches!(error, Error::NotSent { .. }), "{error}");
 }

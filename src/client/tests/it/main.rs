@@ -1,4 +1,4 @@
-//! SDK integration tests against scripted fake nodes. They share one binary to save link time.
+//! SDK integration tests against fake nodes. They share one binary to save link time.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -9,9 +9,11 @@
 mod authority;
 mod cache_file;
 mod calls;
+mod cases;
 mod connect_errors;
 mod fake;
 mod fallback;
+mod lagging_start;
 mod live;
 mod members;
 mod network;

@@ -17,17 +17,6 @@ async fn wait_for_problem(node: &Fake, expected: &str) {
 }
 
 #[tokio::test]
-async fn tenants_fail_clearly_on_older_node() {
-    let node = Fake::start().await;
-    let client =
-        llm_config_client::Client::builder().endpoint(node.address.to_string()).build().unwrap();
-    for (namespace, expected) in [("t/*,shop", "upgrade all nodes"), ("shop", "tenant pattern")] {
-        let error = client.namespace(namespace).live::<Settings>().tenants().await.unwrap_err();
-        assert!(error.to_string().contains(expected), "{error}");
-    }
-}
-
-#[tokio::test]
 async fn problem_starts_with_key_of_rejected_rollout() {
     /// Requires `limit` to be one of `sizes`.
     #[derive(Deserialize)]

@@ -1,9 +1,11 @@
 //! Shared test helpers and imports.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 pub(crate) use std::time::{Duration, Instant};
 
 pub(crate) use llm_config_client::*;
+use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 
 pub(crate) use crate::fake::proxy::{Mode, Proxy};
@@ -40,6 +42,17 @@ pub(crate) fn get() -> v1::GetRequest {
 
 pub(crate) fn code(error: &Error) -> &str {
     &error.rejection().unwrap_or_else(|| panic!("{error}")).code
+}
+
+/// Captures this thread's log output in a file until the guard is dropped.
+pub(crate) fn log() -> (NamedTempFile, impl Drop) {
+    // With only one subscriber, tracing caches callsite interest from whichever thread hits it
+    // first, which could disable the event for all threads.
+    drop(tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new()));
+    let file = NamedTempFile::new().unwrap();
+    let writer = Arc::new(file.reopen().unwrap());
+    let subscriber = tracing_subscriber::fmt().with_ansi(false);
+    (file, tracing::subscriber::set_default(subscriber.with_writer(writer).finish()))
 }
 
 /// A file path inside a temporary directory.

@@ -45,21 +45,6 @@ async fn revoked_token_and_permission_denied_are_not_retried() {
 }
 
 #[tokio::test]
-async fn picks_up_rotated_token() {
-    let node = Fake::start().await;
-    let file = TempPath::with("one\n");
-    let client = node.client(Options::default().token_file(&file.path));
-    client.get(get()).await.unwrap();
-    std::fs::write(&file.path, "two\n").unwrap();
-    node.reply([Reply::Reject("UNAUTHENTICATED")]);
-    client.get(get()).await.unwrap();
-    let tokens = node.tokens();
-    assert_eq!(tokens.first(), bearers(&["one"]).first());
-    assert_eq!(tokens.last(), bearers(&["two"]).last());
-    assert!(tokens.len() <= 3, "{tokens:?}");
-}
-
-#[tokio::test]
 async fn watch_resumes_with_rotated_token() {
     let node = Fake::start().await;
     let file = TempPath::with("one");

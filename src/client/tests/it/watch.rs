@@ -1,7 +1,5 @@
 //! Tests that a watch delivers every change exactly once and in order, despite stream failures.
 
-use tonic::Code;
-
 use crate::support::*;
 
 fn watch(fake: &Fake, from_revision: u64) -> Watch {
@@ -61,54 +59,6 @@ async fn pins_start_revision_before_first_stream() {
     assert_eq!(revisions(&mut watch, 1).await, [31]);
     let from: Vec<u64> = fake.watched().iter().map(|request| request.from_revision).collect();
     assert_eq!(from, [31, 31]);
-}
-
-#[tokio::test]
-async fn resumes_after_overload() {
-    let fake = Fake::start().await;
-    fake.stream(vec![change(2)], End::Reject("OVERLOADED")).stream(vec![change(3)], End::Open);
-    assert_eq!(revisions(&mut watch(&fake, 1), 2).await, [2, 3]);
-}
-
-#[tokio::test]
-async fn fails_when_start_revision_is_compacted() {
-    let fake = Fake::start().await;
-    fake.stream(Vec::new(), End::Reject("REVISION_COMPACTED"));
-    let mut watch = watch(&fake, 1);
-    let error = next(&mut watch).await.unwrap().unwrap_err();
-    assert_eq!(code(&error), "REVISION_COMPACTED");
-    assert!(next(&mut watch).await.is_none());
-}
-
-#[tokio::test]
-async fn initial_connection_times_out() {
-    let options = Options::default().timeout(Duration::from_millis(300));
-    let client = Client::with_options([closed_port().await], options).unwrap();
-    let mut watch = client.watch(v1::WatchRequest::default());
-    assert!(matches!(next(&mut watch).await, Some(Err(Error::NotSent { .. }))));
-    assert!(next(&mut watch).await.is_none());
-}
-
-#[tokio::test]
-async fn fails_when_cluster_id_changes() {
-    for sends_cluster_id in [true, false] {
-        let fake = Fake::start().await;
-        let belongs_to = |cluster: &str| {
-            fake.script(|script| {
-                script.sends_cluster_id = sends_cluster_id;
-                script.status.cluster_id = cluster.to_owned();
-                // The client should only request the status if the header is missing.
-                script.status_error = sends_cluster_id.then_some((Code::Internal, "INTERNAL"));
-            });
-        };
-        belongs_to("one");
-        fake.stream(vec![change(5)], End::Break).stream(vec![change(9)], End::Open);
-        let mut watch = watch(&fake, 5);
-        assert_eq!(revisions(&mut watch, 1).await, [5]);
-        belongs_to("two");
-        let error = next(&mut watch).await.unwrap().unwrap_err();
-        assert_eq!(code(&error), "REVISION_COMPACTED");
-    }
 }
 
 #[tokio::test]

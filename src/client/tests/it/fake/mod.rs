@@ -29,8 +29,6 @@ pub(crate) enum Reply {
     Done(u64),
     /// Fails with the specified error code.
     Reject(&'static str),
-    /// Fails after a delay, like a node that is waiting for a leader.
-    RejectAfter(Duration, &'static str),
     /// Fails with a rate limit error and the specified retry delay.
     Limit(Duration),
     /// Fails like a broken transport, without an API error code.
@@ -84,8 +82,6 @@ pub(crate) struct Script {
     pub sends_cluster_id: bool,
     pub status_error: Option<(Code, &'static str)>,
     pub statuses: usize,
-    /// The staleness to report in responses.
-    pub staleness_ms: Option<u64>,
     pub reports: Vec<v1::ReportRequest>,
     /// The error code to reject reports with.
     pub report_error: Option<&'static str>,
@@ -150,7 +146,6 @@ impl Fake {
             .add_service(SchemaServiceServer::new(fake.clone()))
             .add_service(v1::cluster_service_server::ClusterServiceServer::new(fake.clone()))
             .add_service(v1::client_service_server::ClientServiceServer::new(fake.clone()))
-            .add_service(v1::tenant_service_server::TenantServiceServer::new(fake.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(server);
         fake
@@ -196,24 +191,6 @@ impl Fake {
         state.live.values.insert(key.to_owned(), stored(source, revision, key, json));
         drop(state);
         self
-    }
-
-    /// Simulates data loss by switching to a new, empty cluster. Open watches are disconnected.
-    pub(crate) fn simulate_data_loss(&self, cluster: &str) -> &Self {
-        self.script(|script| script.status.cluster_id = cluster.to_owned());
-        let mut state = self.state.lock().unwrap();
-        let sender = std::mem::take(&mut state.live).notifications;
-        state.live.enabled = true;
-        state.revision = 0;
-        drop(state);
-        // Ignore the error if there are no watchers.
-        let _ = sender.send(None);
-        self
-    }
-
-    /// Sends a change in `environment` to current and future watches.
-    pub(crate) fn notify_change(&self, environment: &str, revision: u64) -> &Self {
-        self.notify(set(entry_of(environment, revision, "k", "1")))
     }
 
     pub(crate) fn notify(&self, response: v1::WatchResponse) -> &Self {
@@ -324,9 +301,6 @@ impl Fake {
     fn respond<T>(&self, message: T) -> Response<T> {
         let mut response = Response::new(message);
         self.script(|script| {
-            if let Some(staleness_ms) = script.staleness_ms {
-                response.metadata_mut().insert("x-config-staleness-ms", staleness_ms.into());
-            }
             if script.sends_cluster_id {
                 let cluster = script.status.cluster_id.parse().unwrap();
                 response.metadata_mut().insert("x-config-cluster", cluster);
@@ -353,10 +327,6 @@ impl Fake {
                 Ok(response)
             }
             Reply::Reject(code) => Err(rejection(code, leader.as_deref())),
-            Reply::RejectAfter(delay, code) => {
-                tokio::time::sleep(delay).await;
-                Err(rejection(code, None))
-            }
             Reply::Limit(delay) => {
                 let mut details = details_of("RATE_LIMITED");
                 details.set_retry_info(Some(delay));
@@ -569,7 +539,7 @@ fn masked(entry: &Entry, reveal: bool) -> Entry {
     entry
 }
 
-fn scripted_stream<T: Send + 'static>(
+pub(crate) fn scripted_stream<T: Send + 'static>(
     (parts, end): (Vec<T>, End),
 ) -> BoxStream<'static, Result<T, Status>> {
     let parts = stream::iter(parts.into_iter().map(Ok));
@@ -653,28 +623,8 @@ impl v1::client_service_server::ClientService for Fake {
 }
 
 /// Returns the status that a node sends for an unknown method.
-fn unknown_call() -> Status {
+pub(crate) fn unknown_call() -> Status {
     let mut status = Status::unimplemented("");
     status.metadata_mut().insert("x-request-id", "1".parse().unwrap());
     status
-}
-
-/// Responds like a node that predates multi-tenant configs.
-#[tonic::async_trait]
-impl v1::tenant_service_server::TenantService for Fake {
-    async fn list_tenant_entries(
-        &self,
-        _: Request<v1::ListTenantEntriesRequest>,
-    ) -> Result<Response<v1::ListResponse>, Status> {
-        let mut status = Status::unimplemented("");
-        status.metadata_mut().insert("x-request-id", 1.into());
-        Err(status)
-    }
-
-    async fn report_tenants(
-        &self,
-        _: Request<v1::ReportTenantsRequest>,
-    ) -> Result<Response<v1::ReportResponse>, Status> {
-        Err(Status::unimplemented(""))
-    }
 }

@@ -1,0 +1,256 @@
+//! The commands that start and read a live config, whether plain or multi-tenant.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use llm_config_client::{
+    Config, Error, LivePrompt, LiveStatus, Namespace, Problem, Snapshot, Source, Tenants,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use tokio::task::JoinHandle;
+
+use super::client::exception;
+use super::syntax::Arguments;
+
+/// The type that a `parse` option stands for. It serializes to the values that it was parsed from.
+trait Parsed: DeserializeOwned + Serialize + Send + Sync + 'static {}
+impl<T: DeserializeOwned + Serialize + Send + Sync + 'static> Parsed for T {}
+
+#[derive(Serialize, Deserialize)]
+struct Settings {
+    model: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    temperature: Option<f64>,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(try_from = "Value")]
+struct Exclusive(Value);
+
+impl TryFrom<Value> for Exclusive {
+    type Error = &'static str;
+
+    fn try_from(values: Value) -> Result<Self, Self::Error> {
+        if values["a"] == 2 && values["b"] == 2 {
+            Err("a and b conflict")
+        } else {
+            Ok(Self(values))
+        }
+    }
+}
+
+pub(super) enum Origin {
+    Values(Value),
+    Plain(Namespace),
+    Tenants(Namespace),
+}
+
+/// The arguments that the other SDKs pass to `on_change` and `on_error`.
+#[derive(Default)]
+pub(super) struct Callbacks {
+    pub changes: Vec<Value>,
+    pub errors: Vec<Value>,
+}
+
+/// A live config whose type is erased.
+#[tonic::async_trait]
+pub(super) trait Live: Send + Sync {
+    fn status(&self) -> LiveStatus;
+    /// Returns the result of the `live` command.
+    fn view(&self) -> Value;
+    fn prompt(&self, args: &mut Arguments) -> Result<Arc<LivePrompt>, Error>;
+    async fn call(&self, method: &str, args: &mut Arguments) -> Result<Value, Error>;
+    /// Spawns a task that translates each notification of `changed` into callbacks.
+    fn observe(&self, callbacks: Arc<Mutex<Callbacks>>) -> JoinHandle<()>;
+}
+
+pub(super) async fn start(origin: Origin, args: &mut Arguments) -> Result<Box<dyn Live>, Error> {
+    match args.option::<String>("parse").as_deref() {
+        None => start_as::<Value>(origin, args).await,
+        Some("settings" | "tuned") => start_as::<Settings>(origin, args).await,
+        Some("exclusive") => start_as::<Exclusive>(origin, args).await,
+        Some(other) => panic!("unknown parser: {other}"),
+    }
+}
+
+async fn start_as<T: Parsed>(origin: Origin, args: &mut Arguments) -> Result<Box<dyn Live>, Error> {
+    let mut live = match &origin {
+        Origin::Values(values) => return Ok(Box::new(Config::<T>::of(values)?)),
+        Origin::Plain(namespace) | Origin::Tenants(namespace) => namespace.live::<T>(),
+    };
+    if args.flag("reveal") {
+        live = live.reveal();
+    }
+    if let Some(report) = args.option("report") {
+        live = live.report(report);
+    }
+    if let Some(name) = args.option::<String>("name") {
+        live = live.name(name);
+    }
+    if let Some(timeout) = args.seconds("start_timeout") {
+        live = live.start_timeout(timeout);
+    }
+    if let Some(path) = args.option::<PathBuf>("cache_file") {
+        live = live.cache_file(path);
+    }
+    if let Some(key) = args.option::<String>("cache_key") {
+        live = live.cache_key(key.as_bytes().try_into().unwrap());
+    }
+    if let Some(values) = args.option::<Value>("fallback") {
+        live = live.fallback(&values);
+    }
+    Ok(match origin {
+        Origin::Tenants(_) => Box::new(live.tenants().await?),
+        _ => Box::new(live.await?),
+    })
+}
+
+#[tonic::async_trait]
+impl<T: Parsed> Live for Config<T> {
+    fn status(&self) -> LiveStatus {
+        self.status()
+    }
+
+    fn view(&self) -> Value {
+        let mut view = status(&self.status());
+        view["value"] = json!(*self.get());
+        view["values"] = json!(*self.get());
+        view["snapshot"] = snapshot(&self.snapshot());
+        view
+    }
+
+    fn prompt(&self, args: &mut Arguments) -> Result<Arc<LivePrompt>, Error> {
+        self.prompt(&args.text(), args.take::<Option<String>>().as_deref())
+    }
+
+    async fn call(&self, method: &str, args: &mut Arguments) -> Result<Value, Error> {
+        let snapshot_for =
+            |user: Option<String>| user.map_or(self.snapshot(), |user| self.snapshot_for(&user));
+        Ok(match method {
+            "value_for" | "values_for" => json!(*self.get_for(&args.text())),
+            "snapshot_for" => snapshot(&snapshot_for(args.take())),
+            "snapshot.variant" => json!(self.snapshot().variant(&args.text())),
+            "variant" => json!(snapshot_for(args.take()).variant(&args.text())),
+            "replace_values" => json!(self.replace_values(&args.take::<Value>())?),
+            "refresh" => {
+                let timeout = args.seconds("timeout").unwrap_or(Duration::from_secs(2));
+                self.refresh(args.seconds("max_age").unwrap(), timeout).await.into()
+            }
+            _ => panic!("unknown command: live.{method}"),
+        })
+    }
+
+    fn observe(&self, callbacks: Arc<Mutex<Callbacks>>) -> JoinHandle<()> {
+        let (mut config, mut before) = (self.clone(), Value::Null);
+        let mut record = move |config: &Self| {
+            let mut now = config.view();
+            now["user_values"] = json!(*config.get_for("u"));
+            let mut callbacks = callbacks.lock().unwrap();
+            let has_changed = |field: &str| now[field] != before[field];
+            if has_changed("last_error") && !now["last_error"].is_null() {
+                callbacks.errors.push(now["last_error"].clone());
+            }
+            // A notification that no error explains counts as a change, even if it is spurious.
+            if ["values", "user_values", "source"].into_iter().any(has_changed)
+                || !has_changed("last_error")
+            {
+                callbacks.changes.push(now.clone());
+            }
+            before = now;
+        };
+        record(&config);
+        tokio::spawn(async move {
+            while config.changed().await.is_ok() {
+                record(&config);
+            }
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl<T: Parsed> Live for Tenants<T> {
+    fn status(&self) -> LiveStatus {
+        self.status()
+    }
+
+    fn view(&self) -> Value {
+        status(&self.status())
+    }
+
+    fn prompt(&self, args: &mut Arguments) -> Result<Arc<LivePrompt>, Error> {
+        self.prompt(&args.text(), &args.text(), args.take::<Option<String>>().as_deref())
+    }
+
+    async fn call(&self, method: &str, args: &mut Arguments) -> Result<Value, Error> {
+        Ok(match method {
+            "names" => self.names().into(),
+            "value" | "value_for" | "values_for" => {
+                match (args.text(), args.take::<Option<String>>()) {
+                    (tenant, Some(user)) => json!(*self.get_for(&tenant, &user)?),
+                    (tenant, None) => json!(*self.get(&tenant)?),
+                }
+            }
+            "snapshot" => snapshot(&self.snapshot(&args.text())?),
+            "last_error" => self.view()[method].take(),
+            "rejected_tenants" => self.problems().into_keys().collect(),
+            _ => panic!("unknown command: live.{method}"),
+        })
+    }
+
+    fn observe(&self, callbacks: Arc<Mutex<Callbacks>>) -> JoinHandle<()> {
+        let mut tenants = self.clone();
+        tokio::spawn(async move {
+            let mut before = Vec::new();
+            loop {
+                let problems = tenants.problems().into_values().chain(tenants.status().problem);
+                let now: Vec<_> = problems.map(|item| problem(&item)).collect();
+                let new = now.iter().filter(|error| !before.contains(*error));
+                callbacks.lock().unwrap().errors.extend(new.cloned());
+                before = now;
+                tenants.changed().await.unwrap();
+            }
+        })
+    }
+}
+
+pub(super) fn render(prompt: &LivePrompt, variables: Map<String, Value>) -> Result<Value, Value> {
+    let result = prompt.render(variables);
+    let (request, used) =
+        result.map_err(|error| json!({"class": "ParseError", "message": error.to_string()}))?;
+    assert!(
+        used.attributes.contains(&("feature_flag.result.variant", used.variant.clone().unwrap()))
+    );
+    Ok(
+        json!({"text": request["messages"][0]["content"], "variant": used.variant, "model": used.model}),
+    )
+}
+
+fn status(status: &LiveStatus) -> Value {
+    let source = match status.source {
+        Source::Node => "cluster",
+        Source::File => "cache",
+        _ => "fallback",
+    };
+    let cache_error = status.cache_problem.as_ref().map(exception);
+    json!({
+        "source": source,
+        "revision": status.revision,
+        "age": status.last_contact_age.as_secs_f64(),
+        "last_error": status.problem.as_ref().map(problem).or(cache_error),
+    })
+}
+
+fn problem(problem: &Problem) -> Value {
+    let mut error = exception(&problem.error);
+    error["revision"] = problem.revision.into();
+    error
+}
+
+fn snapshot<T: Serialize>(snapshot: &Snapshot<T>) -> Value {
+    json!({"values": *snapshot.value, "sources": *snapshot.sources, "namespaces": *snapshot.namespaces})
+}
