@@ -164,8 +164,9 @@ export abstract class Syncer<V extends Status<any>> {
     const { cluster } = core;
     const entries = await Promise.all(fetching).catch(() => undefined);
     scope.check();
-    // After a restore, the same version can have a different value.
-    return core.cluster === cluster ? entries : undefined;
+    // A version is masked once its entry becomes a secret, and a restore reuses versions.
+    const isMasked = entries?.some(({ secret }, index) => secret && items[index]!.withheld === "plain");
+    return core.cluster === cluster && !isMasked ? entries : undefined;
   }
 
   /** Runs the watch loop until stopped. Never rejects. */

@@ -23,7 +23,7 @@ interface Lookup {
   readonly stable: Item | undefined;
 }
 
-const idOf = ({ layer, env, key }: Item) => `${layer}\0${env}\0${key}`;
+const idOf = ({ layer, env, key, rolloutId }: Item) => `${layer}\0${env}\0${key}\0${rolloutId}`;
 const versionOf = (item: Item | undefined) => item && `${idOf(item)}\0${item.version}`;
 
 export class LivePrompts {
@@ -69,12 +69,11 @@ export class LivePrompts {
     if (candidate && isPrompt(candidate.value)) {
       return hasStable && this.#isRejected(candidate) ? stablePrompt() : newPrompt(candidate);
     }
-    const problem = `${key}: ${NOT_A_PROMPT}`;
     if (!hasStable) {
-      this.#fail(lookup, problem);
-      throw new ParseError(problem);
+      this.#fail(lookup, NOT_A_PROMPT);
+      throw new ParseError(`${key}: ${NOT_A_PROMPT}`);
     }
-    if (candidate) this.#reject(tenant, candidate, problem);
+    if (candidate) this.#reject(tenant, candidate, NOT_A_PROMPT);
     return stablePrompt();
   }
 

@@ -20,8 +20,6 @@ const CONTROL_TAG = /^\{\{[ ~-]*(?:[#/^]|(?:if|else|range) )/;
 /** @internal */
 export const NOT_A_PROMPT = "a prompt must be an object with a list of messages";
 const NO_PARAMS: Values = Object.freeze({});
-/** The errors that quote nothing but the name of a template's variable. */
-const argumentErrors = new WeakSet<object>();
 
 /** Called when a prompt fails to render. Returns a prompt that accepts the same variables, if there is one. */
 type Recover = (variables: object) => Prompt | undefined;
@@ -131,14 +129,14 @@ export function isPrompt(value: unknown): value is Record<string, unknown> {
 
 /** @internal Returns why a stored value fails to render, if it does, in a form that is safe to send to the server. */
 export function renderProblem(key: string, value: unknown, variables: object, secret: boolean): string | undefined {
-  if (!isPrompt(value)) return `${key}: ${NOT_A_PROMPT}`;
+  if (!isPrompt(value)) return NOT_A_PROMPT;
   try {
     new Prompt(markFrozen(value)).request(variables);
     return undefined;
   } catch (error) {
     if (!(error instanceof ParseError)) throw error;
-    if (!argumentErrors.has(error)) return `${key}: invalid template`;
-    return secret ? `${key}: a variable is missing or has the wrong type` : error.detail;
+    // Omit the quoted excerpt of an invalid template.
+    return secret ? "failed to render the prompt" : error.detail.replace(`${key}: `, "").split(' "')[0];
   }
 }
 
@@ -168,7 +166,6 @@ function argumentError(path: string, name: string, args: Args, expected: string)
   const reason = args.has(name) ? `${name} must be ${expected}` : `missing value for variable ${name}`;
   const error = new ParseError(`${path}: ${reason}`);
   error.message = error.detail;
-  argumentErrors.add(error);
   return error;
 }
 

@@ -18,6 +18,8 @@ import { version } from "./version.js";
 const NAME_BYTES_MAX = 128;
 const PROBLEM_BYTES_MAX = 256;
 const TIMEOUT_MS = 2000;
+/** The time from an update until its unused candidates are parsed. A burst of updates shares one check. */
+const CHECK_DELAY_MS = 250;
 /** Total time allowed at shutdown to finish an in-flight report and deregister. */
 const DEREGISTER_TIMEOUT_MS = 1000;
 /** Default report interval, used if the server doesn't specify one. */
@@ -33,6 +35,7 @@ export class Reporter {
   readonly #scope = new Scope([this.#stop]).inBackground();
   #node: Node;
   #acceptedBy: Node | undefined;
+  #checkAt = Infinity;
   #wake = () => {};
 
   constructor(private readonly core: Core, private readonly view: Status<any>, name: string) {
@@ -46,6 +49,7 @@ export class Reporter {
   /** Called after an update is applied or rejected. */
   changed(): void {
     this.#schedule.changed(now(), this.#report());
+    this.#checkAt = Math.min(this.#checkAt, now() + CHECK_DELAY_MS);
     this.#wake();
   }
 
@@ -60,10 +64,15 @@ export class Reporter {
     const scope = parent.and(singleton("processExit", processExit));
     let sending = Promise.resolve();
     while (!scope.stopped) {
-      const waitMs = this.#schedule.due - now();
-      if (waitMs > 0) await scope.wait(new Promise<void>((wake) => (this.#wake = wake)), waitMs).catch(() => {});
+      const waitMs = Math.min(this.#schedule.due, this.#checkAt) - now();
+      if (waitMs > 0) {
+        await scope.wait(new Promise<void>((wake) => (this.#wake = wake)), waitMs).catch(() => {});
+        continue;
+      }
+      this.view.checkCandidates();
+      this.#checkAt = Infinity;
       // The request has its own timeout, but the scope may be stopped first.
-      else await scope.wait((sending = this.#put()), 3 * TIMEOUT_MS).catch(() => {});
+      if (this.#schedule.due <= now()) await scope.wait((sending = this.#put()), 3 * TIMEOUT_MS).catch(() => {});
     }
     const deregistered = sending.then(() => this.#acceptedBy && this.#send("DELETE", this.#acceptedBy));
     await new Scope([]).wait(deregistered, DEREGISTER_TIMEOUT_MS);
@@ -76,7 +85,6 @@ export class Reporter {
   }
 
   async #put(): Promise<void> {
-    this.view.checkCandidates();
     const report = this.#report();
     this.#schedule.sending(now(), report);
     const response = await this.#send("PUT", this.#node, JSON.stringify(report));

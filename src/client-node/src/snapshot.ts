@@ -179,9 +179,21 @@ export class Snapshots<T> {
     const result = this.#with(chosen);
     if (!(result instanceof ParseFailure)) return result;
     // Candidates that are valid individually may be invalid in combination.
-    const combination = chosen.map(({ key }) => key);
-    for (const candidate of chosen) this.#reject(candidate, result, combination);
+    this.#rejectCombination(chosen, result);
     return this.stable;
+  }
+
+  #rejectCombination(chosen: readonly Candidate[], failure: ParseFailure): void {
+    const keys = chosen.map(({ key }) => key);
+    const isKnown = (key: string) => this.#rejected.get(key)?.combination?.every((other) => keys.includes(other));
+    if (keys.some(isKnown) || keys.every((key) => this.#rejected.has(key))) return;
+    // Leave out the user's unrelated rollouts, because a rejection pauses a rollout.
+    for (const candidate of chosen) {
+      const others = chosen.filter((each) => each !== candidate);
+      const result = others.length > 1 && this.#with(others);
+      if (result instanceof ParseFailure) [chosen, failure] = [others, result];
+    }
+    for (const candidate of chosen) this.#reject(candidate, failure, chosen.map(({ key }) => key));
   }
 
   #isValid(candidate: Candidate): boolean {

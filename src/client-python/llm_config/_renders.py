@@ -13,7 +13,7 @@ from typing import Any
 
 from ._layers import Address
 from ._share import PREFIX, Candidate
-from ._snapshot import RejectedRollout, Snapshot
+from ._snapshot import RejectedRollout, Snapshot, detached
 from .errors import ParseError
 from .prompt import Prompt
 
@@ -27,7 +27,6 @@ FAILURE_TTL = 300.0
 class _Failure:
     problem: str
     tenant: str
-    variant: str | None
     failed_at: float
 
 
@@ -39,43 +38,39 @@ class Renders:
         self._secret = secret
         self._notify = notify
         self._rejected: dict[tuple[Address, int], RejectedRollout] = {}
-        self._failures: dict[tuple[str, str], _Failure] = {}
+        # By namespace, key and variant.
+        self._failures: dict[tuple[str, str, str | None], _Failure] = {}
 
     def prompt(self, tenant: str, key: str, stable: Snapshot[Any], user: Snapshot[Any]) -> Prompt:
         """Returns the prompt in the user's snapshot, unless it is a rejected candidate."""
         candidate = next((each for each in user._chosen if each.key == key), None)
-        on_failure = partial(self._fail, tenant, key, stable)
-        try:
-            prompt = self._build(stable, key, on_failure)
-        except ParseError as error:
-            if candidate is None:
-                # Reports never contain names that only the application knows.
-                if key in stable.values:
-                    on_failure(error, False)
-                raise
-            prompt = None
-        if candidate is None:
-            assert prompt is not None
-            return prompt
-        reject = partial(self._reject, candidate, stable.revision, prompt is not None)
-        try:
+        fail = partial(self._fail, tenant, key, stable)
+        old = first = self._build(stable, key, fail)
+        if candidate is not None:
+            reject = partial(self._reject, candidate, stable.revision, isinstance(old, Prompt))
             new = self._build(user, key, reject)
-        except ParseError as error:
-            reject(error, True)
-            if prompt is None:
-                raise
-            return prompt
-        if prompt is None:
-            return new
-        first, backup = (prompt, new) if self._is_rejected(candidate) else (new, prompt)
-        first._backup = backup
-        return first
+            if isinstance(old, ParseError):
+                first = new
+            elif isinstance(new, ParseError):
+                reject(new, True)
+            else:
+                first, backup = (old, new) if self._is_rejected(candidate) else (new, old)
+                first._backup = backup
+        if isinstance(first, Prompt):
+            return first
+        # Reports never contain names that only the application knows.
+        if key in stable.values:
+            fail(first, False)
+        raise first
 
     def _build(
         self, snapshot: Snapshot[Any], key: str, on_failure: Callable[[Exception, bool], None]
-    ) -> Prompt:
+    ) -> Prompt | ParseError:
         variant = snapshot.variant(key)
-        return Prompt._of_entry(snapshot.values, self._namespace, key, variant, on_failure)
+        try:
+            return Prompt._of_entry(snapshot.values, self._namespace, key, variant, on_failure)
+        except ParseError as error:
+            return detached(error)
 
     def _is_rejected(self, candidate: Candidate) -> bool:
         rejected = self._rejected.get(candidate.rollout)
@@ -97,13 +92,13 @@ class Renders:
         if served:
             return
         layer = None if stable.source == "fallback" else stable.namespaces.get(key)
-        place, variant = (layer or self._namespace.rpartition(",")[2], key), stable.variant(key)
+        place = layer or self._namespace.rpartition(",")[2], key, stable.variant(key)
         failure, now = self._failures.get(place), time.monotonic()
         if failure is not None:
             # Keep the first problem, so that alternating errors don't trigger more reports.
-            failure.tenant, failure.variant, failure.failed_at = tenant, variant, now
+            failure.tenant, failure.failed_at = tenant, now
         elif len(self._failures) < FAILURES_MAX:
-            self._failures[place] = _Failure(self._problem(key, error), tenant, variant, now)
+            self._failures[place] = _Failure(self._problem(key, error), tenant, now)
             self._notify()
 
     def _problem(self, key: str, error: Exception) -> str:
@@ -125,10 +120,10 @@ class Renders:
     def failures(self, variant_of: Callable[[str, str], str | None]) -> list[dict[str, Any]]:
         """Returns the recent failures of the prompts that are still served."""
         failures = []
-        for (namespace, key), failure in self._failures.copy().items():
+        for (namespace, key, variant), failure in self._failures.copy().items():
             is_recent = time.monotonic() - failure.failed_at < FAILURE_TTL
-            if is_recent and variant_of(failure.tenant, key) == failure.variant:
+            if is_recent and variant_of(failure.tenant, key) == variant:
                 failures.append({"namespace": namespace, "key": key, "problem": failure.problem})
             else:
-                self._failures.pop((namespace, key), None)
+                self._failures.pop((namespace, key, variant), None)
         return failures[:FAILURES_MAX]

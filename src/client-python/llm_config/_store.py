@@ -12,7 +12,6 @@ from typing import Any
 from ._layers import MASK, SHARED, Address, Changes, Layout, Source
 from ._renders import Renders
 from ._report import problem_lists
-from ._share import Candidate
 from ._snapshot import RejectedRollout, Snapshot, T
 from ._status import C, Status, logger
 from ._table import Table
@@ -118,17 +117,13 @@ class Store(Status[C, T]):
         snapshots = self._snapshots_of(tenant, user)
         if key not in snapshots[0].values and self._fallback_table is not None:
             with contextlib.suppress(ParseError):
-                fallback = self._fallback_table.snapshots(tenant, user)
+                fallback = self._fallback_table.snapshots(tenant, None)
                 if key in fallback[0].values:
                     return fallback
         return snapshots
 
     def _render_rejections(self) -> list[RejectedRollout]:
-        def is_running(candidate: Candidate) -> bool:
-            tables = filter(None, (self._table, self._fallback_table))
-            return any(table.has_rollout(candidate) for table in tables)
-
-        return self._renders.rejections(is_running)
+        return self._renders.rejections(self._table.has_rollout)
 
     def _update_errors(self) -> None:
         """Logs each newly rejected candidate, and passes its error to `on_error`."""

@@ -272,7 +272,7 @@ class Table(Generic[T]):
             rejections = dict(self._rejections)
             for rollout in others:
                 name = self.layout.tenant_of(rollout.candidate.address[0]) or SHARED
-                rejections[name] = _with_rollout(rejections.get(name, rollout), rollout)
+                rejections[name] = _with_rollout(rejections.get(name), rollout)
             for name, rejection in rejections.items():
                 revision = self.checked_revision()
                 if not isinstance(rejection, RejectedRollout):
@@ -405,6 +405,7 @@ class Table(Generic[T]):
         self._rollouts.pop(name, None)
         if rollouts:
             self._rollouts[name] = rollouts
+            rejection = _with_rollout(rejection, rollouts[-1])
         before = self._rejections.pop(name, None)
         # The application's type may require a key that only tenants set.
         if rejection and (tenant.valid or name != SHARED or not self.layout.prefix):
@@ -418,12 +419,10 @@ class Table(Generic[T]):
         if tenant.error is not None:
             last_valid = tenant.valid and self.layout.resolve(tenant.valid).values
             newest = self.layout.resolve(self._state(tenant.own))
-            rejection, rollouts = self._parser.rejections(newest, tenant.error, last_valid)
-            return _with_rollout(rejection, rollouts[-1]) if rollouts else rejection, rollouts
+            return self._parser.rejections(newest, tenant.error, last_valid)
         snapshots = self._valid_snapshots(name)
         snapshots.check()
-        rollouts = snapshots.rejections()
-        return rollouts[-1] if rollouts else None, rollouts
+        return None, snapshots.rejections()
 
     def _load(self, name: str) -> _Cached:
         if name in self._cache:
@@ -456,10 +455,10 @@ class Table(Generic[T]):
             self._cache_bytes -= cached.count * cached.snapshot_bytes
 
 
-def _with_rollout(rejection: Rejection, rollout: RejectedRollout) -> Rejection:
+def _with_rollout(rejection: Rejection | None, rollout: RejectedRollout) -> Rejection:
     """Older nodes only pause a rollout if the problem starts with its key."""
+    if rejection is None or isinstance(rejection, RejectedRollout):
+        return rollout
     if rejection.problem.startswith(f"{PREFIX}{rollout.candidate.key}: "):
         return rejection
-    if isinstance(rejection, RejectedRollout):
-        return rollout
     return Rejection(rejection.error, f"{rollout.problem}; {rejection.problem}")

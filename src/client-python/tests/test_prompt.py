@@ -245,3 +245,13 @@ def _mutate(value: Any) -> None:
         for item in value:
             _mutate(item)
         value.append("added")
+
+
+def test_new_version_replaces_an_unreported_render_failure() -> None:
+    with LiveConfig({}, "n") as live:
+        for text in ("{{old}}", "{{new}}"):
+            live.replace_values({"p": {"messages": [{"content": text}]}})
+            with pytest.raises(ParseError):
+                live.prompt("p").request()
+        [failure] = live._report()["render_failures"]
+        assert failure["problem"].endswith("variable new")
