@@ -87,9 +87,10 @@ impl Service {
             if listed > 0 {
                 return Ok(listed == REJECTED_ROLLOUTS_MAX && !report.problem.is_empty());
             }
-            let Some(parsed) = self.parse_rejection(report)? else { return Ok(false) };
+            let Some(mut parsed) = self.parse_rejection(report)? else { return Ok(false) };
             // A node that lags behind the client could blame the wrong rollout.
             if self.seen_revision(report) <= Some(applied_revision) {
+                parsed.retain(|rollout| !rejected_rollouts.contains(rollout));
                 rejected_rollouts.extend(parsed);
                 rejected_rollouts.truncate(REJECTED_ROLLOUTS_MAX);
             }

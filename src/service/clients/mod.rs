@@ -14,9 +14,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use llm_config_domain::rollouts::subject;
 use llm_config_domain::tenants::{TenantPattern, tenant};
-use llm_config_domain::{Environment, Layers, Namespace};
+use llm_config_domain::{Address, Environment, Layers, Namespace, query};
 use llm_config_proto::v1::{ReportRequest, ReportedClient};
+use llm_config_replica::View;
 use parking_lot::Mutex;
 
 use self::tenants::StoredRejection;
@@ -108,8 +110,27 @@ impl ClientScope {
     }
 
     /// Returns the places that the client's values come from, highest priority first.
-    pub(crate) fn sources(&self) -> impl Iterator<Item = (&Namespace, Environment)> {
+    fn sources(&self) -> impl Iterator<Item = (&Namespace, Environment)> {
         self.layers.iter().flat_map(|layer| self.environments.iter().map(move |at| (layer, *at)))
+    }
+
+    /// Returns whether the client receives a rollout's candidate. A rollout doesn't apply to a key
+    /// that a nearer layer or environment overrides or rolls out.
+    pub(crate) fn receives(&self, view: &View, rollout: &Address) -> Result<bool> {
+        let Some(stable) = subject(rollout) else { return Ok(false) };
+        for (namespace, environment) in self.sources() {
+            if (namespace, environment) == (&rollout.namespace, rollout.environment) {
+                return Ok(true);
+            }
+            for key in [&stable.key, &rollout.key] {
+                let nearer =
+                    Address { namespace: namespace.clone(), environment, key: key.clone() };
+                if query::current_version(view, &nearer)? > 0 {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Returns whether the client sees changes in this namespace and environment. `None` matches

@@ -24,12 +24,14 @@ impl Service {
         let (seen, mut active) = (self.seen_revision(report), Vec::new());
         for (namespace, environment) in scope.sources() {
             each_entry(&view, namespace, environment, PREFIX, |entry| {
-                active.extend(rollout(entry).map(|_| entry.clone()));
+                if rollout(entry).is_some() && scope.receives(&view, &entry.address)? {
+                    active.push(entry.clone());
+                }
                 Ok(())
             })?;
         }
-        // Keys can contain dots, so prefer the longest key, and then the highest priority.
-        let named = active.iter().rev().filter(|entry| is_about(&report.problem, key(entry)));
+        // Keys can contain dots, so prefer the longest key.
+        let named = active.iter().filter(|entry| is_about(&report.problem, key(entry)));
         let suspects = match named.max_by_key(|entry| key(entry).len()) {
             Some(named) => std::slice::from_ref(named),
             // The problem is in a value that is derived from several keys, unless it is in a rollout

@@ -111,7 +111,7 @@ impl Service {
             let mut list = service.with_others(own, others);
             (list.revision, list.cluster) = (revision, service.cluster_id());
             list.items = service.visible_clients(
-                one_per_client(list.items),
+                one_per_client(list.items, &permissions),
                 &list.cluster,
                 &permissions,
                 namespace.as_ref(),
@@ -295,12 +295,24 @@ pub(super) fn identity(client: &ReportedClient) -> (&str, Option<&str>) {
 }
 
 /// Represents each multi-tenant client in a merged list by the rejection that is furthest behind.
-fn one_per_client(mut clients: Vec<ReportedClient>) -> Vec<ReportedClient> {
+fn one_per_client(
+    mut clients: Vec<ReportedClient>,
+    permissions: &Permissions,
+) -> Vec<ReportedClient> {
     let progress = |client: &ReportedClient| {
         client.report.as_ref().map(|report| (report.problem.is_empty(), report.revision))
     };
     for items in clients.chunk_by_mut(|one, other| identity(one) == identity(other)) {
+        // The last item has the failures of all tenants.
+        let [_, .., all] = &*items else { continue };
+        let scope = all.report.as_ref().and_then(|report| ClientScope::of(report).ok());
+        let failures = scope
+            .filter(|scope| needs(scope).iter().all(|need| permissions.satisfies(need)))
+            .map(|_| (all.rejected_rollouts.clone(), all.render_failures.clone()));
         items.sort_by_key(progress);
+        if let Some(failures) = failures {
+            (items[0].rejected_rollouts, items[0].render_failures) = failures;
+        }
     }
     clients.dedup_by(|one, other| identity(one) == identity(other));
     clients

@@ -2,7 +2,7 @@
 //! that a rejection only counts against the layers of the tenant that it belongs to.
 
 use llm_config_domain::Namespace;
-use llm_config_proto::v1::{ReportRequest, ReportedClient};
+use llm_config_proto::v1::{RejectedRollout, ReportRequest, ReportedClient};
 
 use super::ClientScope;
 
@@ -53,14 +53,22 @@ pub(super) fn expand(
     if let Some(rejection) = rejections.iter().find(|(rejection, _)| rejection.tenant == tenant) {
         return vec![rejected(rejection)];
     }
-    let mut own = ReportRequest { namespace: layers(report, tenant), ..report.clone() };
+    let mut own =
+        narrow(&client, ReportRequest { namespace: layers(report, tenant), ..report.clone() });
+    let may_reject = own.may_reject_others || !own.rejected_rollouts.is_empty();
     // The problem belongs to one of the unlisted tenants, which the caller may be unable to read.
-    if rejections.len() == REJECTIONS_MAX && !own.problem.is_empty() {
-        own.problem = format!(
-            "more than {REJECTIONS_MAX} tenants have invalid values, possibly including this one"
+    if let Some(ReportRequest { problem, .. }) = &mut own.report
+        && rejections.len() == REJECTIONS_MAX
+        && !problem.is_empty()
+    {
+        // A 0.3 leader only pauses a rollout for a problem with this location.
+        let location = if may_reject { "rollout/.: " } else { "" };
+        *problem = format!(
+            "{location}more than {REJECTIONS_MAX} tenants have invalid values, possibly including \
+             this one"
         );
     }
-    vec![narrow(&client, own)]
+    vec![own]
 }
 
 fn layers(report: &ReportRequest, tenant: &str) -> String {
@@ -73,10 +81,18 @@ fn layers(report: &ReportRequest, tenant: &str) -> String {
 /// Replaces the client's report with one tenant's, and removes the details of other tenants.
 fn narrow(client: &ReportedClient, report: ReportRequest) -> ReportedClient {
     let is_layer = |namespace: &str| report.namespace.split(',').any(|layer| layer == namespace);
-    let mut client = client.clone();
-    client.render_failures.retain(|failure| is_layer(&failure.namespace));
-    client.rejected_rollouts.retain(|rollout| is_layer(&rollout.namespace));
+    let failures = client.render_failures.iter().filter(|failure| is_layer(&failure.namespace));
+    let rollouts = client.rejected_rollouts.iter().filter(|rollout| is_layer(&rollout.namespace));
     // Another tenant's values may have caused the problem of a shared rollout.
-    client.rejected_rollouts.iter_mut().for_each(|rollout| rollout.problem.clear());
-    ReportedClient { report: Some(report), ..client }
+    let rollouts =
+        rollouts.map(|rollout| RejectedRollout { problem: String::new(), ..rollout.clone() });
+    ReportedClient {
+        render_failures: failures.cloned().collect(),
+        rejected_rollouts: rollouts.collect(),
+        report: Some(report),
+        state: client.state.clone(),
+        principal: client.principal.clone(),
+        address: client.address.clone(),
+        ..*client
+    }
 }

@@ -3,9 +3,8 @@
 //! A client that rejects a candidate keeps serving the stable value, so no request fails and no alert
 //! fires. After a promotion, that client would be stuck, and a new process could not start.
 
-use llm_config_domain::{Address, query};
+use llm_config_domain::Address;
 use llm_config_proto::v1::{RejectedRollout, ReportRequest, ReportedClient};
-use llm_config_replica::View;
 
 use super::status::RolloutStatus;
 use crate::Service;
@@ -53,7 +52,7 @@ impl Service {
                 continue;
             }
             let scope = ClientScope::of(report)?;
-            if !receives(&view, &scope, status)? {
+            if !scope.receives(&view, &status.step.address)? {
                 continue;
             }
             let rejection = client.rejected_rollouts.iter().find(|rollout| {
@@ -79,23 +78,6 @@ fn is_at(rollout: &RejectedRollout, stable: &Address) -> bool {
     rollout.key == stable.key.as_str()
         && rollout.namespace == stable.namespace.as_str()
         && rollout.environment == stable.environment.as_str()
-}
-
-/// Returns whether a client receives a candidate. A rollout doesn't apply to a key that a nearer
-/// layer or environment overrides or rolls out.
-fn receives(view: &View, scope: &ClientScope, status: &RolloutStatus) -> Result<bool> {
-    for (namespace, environment) in scope.sources() {
-        if (namespace, environment) == (&status.address.namespace, status.address.environment) {
-            return Ok(true);
-        }
-        for key in [&status.address.key, &status.step.address.key] {
-            let nearer = Address { namespace: namespace.clone(), environment, key: key.clone() };
-            if query::current_version(view, &nearer)? > 0 {
-                return Ok(false);
-            }
-        }
-    }
-    Ok(false)
 }
 
 /// Describes a client and its problem to everyone who can read the rollout. Those users may not be

@@ -98,9 +98,11 @@ async fn tenant_problems_neither_affect_nor_reach_other_tenants() {
     let fields = json!({
         "rejected_rollouts": [start(&node, &targets[0]).await],
         "rejections": [{"tenant": "a", "problem": "rollout/k: any wording", "revision": 1}],
-        "render_failures": [{"namespace": "t/a", "key": "p", "problem": "any wording"}],
+        "render_failures": [{"namespace": "t/c", "key": "p", "problem": "any wording"}],
     });
     report(&node, "t%2F*,shop", fields).await.expect(200);
+    let all = node.get_as(ROOT, "/api/v1/clients").await.expect(200);
+    assert_eq!(column(&all["items"][0]["render_failures"], "namespace"), ["t/c"]);
     let (_, token) = node.make_token("viewer", json!({"namespaces": ["t/b", "shop"]})).await;
     for namespace in ["t/b", "shop"] {
         let list = node.get_as(&token, &format!("/api/v1/clients?namespace={namespace}")).await;
