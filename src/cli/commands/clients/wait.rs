@@ -1,6 +1,6 @@
 //! The `--wait` option, which blocks until clients have applied or rejected a write.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -84,6 +84,13 @@ pub(crate) async fn wait(session: &Session, written: Written, wait: Wait) -> any
             replaced.is_empty(),
             "{replaced} was overwritten by a later write; see `llm-config history`"
         );
+        let is_abort = matches!(&written.keys[..], [(key, false)] if key.starts_with(PREFIX));
+        if is_abort && last.items.iter().any(|client| condition.rejection(&last, client).is_some())
+        {
+            say!(
+                "from 0.4 on, SDKs stop serving an aborted candidate even while they reject another value"
+            );
+        }
         condition.verdict(&last, &request)
     };
     let with_revision =
@@ -218,6 +225,12 @@ impl WaitCondition {
             say!(
                 "warning: no client confirmed the change; pass `--expect 1` to make this an error"
             );
+        }
+        let failures = list.items.iter().flat_map(|client| &client.render_failures);
+        let prompts = BTreeSet::from_iter(failures.map(|failure| name(&failure.key)));
+        if !prompts.is_empty() {
+            let prompts = output::list(prompts.into_iter());
+            say!("warning: requests fail to render {prompts}; see `llm-config clients`");
         }
         let missing = list.unanswered.iter().filter(|_| self.limit < FAILOVER_TIME);
         let too_few = if list.items.is_empty() && self.filter.is_active() {
