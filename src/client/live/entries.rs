@@ -132,7 +132,8 @@ pub(super) async fn fetch(
         reveal: reveal && unknown.secret,
     };
     let entry = client.get(request).await?;
-    if entry.deleted || entry.revision > revision {
+    // A node masks the earlier versions of an entry that has become a secret.
+    if entry.deleted || entry.revision > revision || entry.secret != unknown.secret {
         return Err(Error::Malformed { missing: "the requested version" });
     }
     Ok(Entry { namespace: unknown.namespace.clone(), ..entry })

@@ -49,7 +49,9 @@ impl Failures {
     /// Records a rollout that failed to render, or the rollouts of an invalid combination.
     pub(super) fn reject(&self, group: Vec<Rejected>) {
         let mut lists = self.write();
-        let is_new = |item: &&Rejected| !lists.contains(&item.entry, group.len() > 1);
+        let is_new = |item: &&Rejected| {
+            !lists.contains(&item.entry, (group.len() > 1).then_some(&*item.layers))
+        };
         let Some(reason) = group.iter().find(is_new).map(|item| item.problem.error.clone()) else {
             return;
         };
@@ -75,7 +77,7 @@ impl Failures {
     }
 
     pub(super) fn has_failed_to_render(&self, rollout: &ResolvedValue) -> bool {
-        self.read().contains(rollout, false)
+        self.read().contains(rollout, None)
     }
 
     pub(super) fn rollouts(&self) -> Vec<Arc<[Rejected]>> {
@@ -153,8 +155,11 @@ impl Failures {
 }
 
 impl Lists {
-    fn contains(&self, rollout: &ResolvedValue, in_combination: bool) -> bool {
-        let groups = self.rollouts.iter().filter(|group| (group.len() > 1) == in_combination);
+    /// A combination is only invalid in its own layers, because each tenant's can be fixed separately.
+    fn contains(&self, rollout: &ResolvedValue, combined_in: Option<&str>) -> bool {
+        let groups = self.rollouts.iter();
+        let groups =
+            groups.filter(|group| (group.len() > 1).then_some(&*group[0].layers) == combined_in);
         groups.flat_map(|group| group.iter()).any(|item| is_same_rollout(&item.entry, rollout))
     }
 }

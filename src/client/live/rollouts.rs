@@ -195,7 +195,16 @@ impl<T> Rollouts<T> {
         }
         let candidates = selected.iter().map(|index| &self.candidates[*index]);
         let result = self.with(candidates.clone()).inspect_err(|error| {
-            let group = candidates.map(|item| item.reject(error, &self.resolution.resolved));
+            // Leave out each candidate that the conflict doesn't need.
+            let mut group: Vec<_> = candidates.clone().collect();
+            for item in candidates {
+                let mut others = group.clone();
+                others.retain(|other| other.index != item.index);
+                if others.len() > 1 && self.with(others.iter().copied()).is_err() {
+                    group = others;
+                }
+            }
+            let group = group.iter().map(|item| item.reject(error, &self.resolution.resolved));
             self.context.failures.reject(group.collect());
         });
         let value = result.ok();

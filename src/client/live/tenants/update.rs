@@ -262,7 +262,7 @@ impl<T: Send + Sync + 'static> Subscription<T> {
             return None;
         }
         for secret in masked {
-            let client = &self.updater.reader.namespace.client;
+            let client = &self.updater.reader.namespace.client.once();
             update.push(fetch(client, "", &secret, revision, true).await.ok()?);
         }
         Some(update)
