@@ -43,11 +43,10 @@ export class LivePrompts {
       throw new ParseError(`${key}: entry not found in ${view.namespace}${hint}`);
     }
     const candidate = snapshots.candidates.find((each) => each.key === key && each.value === snapshot.values[key]);
-    const problemWith = (value: unknown, variables: object) => renderProblem(key, value, variables, view.reveal);
     const recover = (variables: object): Prompt | undefined => {
-      const stableProblem = problemWith(item.value, variables);
+      const stableProblem = renderProblem(key, item.value, variables, view.reveal);
       if (candidate) {
-        const problem = problemWith(candidate.value, variables);
+        const problem = renderProblem(key, candidate.value, variables, false);
         if (!problem) return newPrompt(candidate);
         if (!stableProblem || !isPrompt(item.value)) {
           this.#reject(tenant, candidate, problem);

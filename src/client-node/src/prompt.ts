@@ -136,7 +136,7 @@ export function renderProblem(key: string, value: unknown, variables: object, se
   } catch (error) {
     if (!(error instanceof ParseError)) throw error;
     // Omit the quoted excerpt of an invalid template.
-    return secret ? "failed to render the prompt" : error.detail.replace(`${key}: `, "").split(' "')[0];
+    return secret ? "see the application's log" : error.detail.replace(`${key}: `, "").split(' "')[0];
   }
 }
 

@@ -198,7 +198,7 @@ class Engine(Updater[V]):
     def _problem_found(self) -> None:
         """Handles a problem that a read has found. Safe to call from any thread."""
         if self._loop is not None:
-            self._loop.call(self._show_problems)
+            self._loop.call_in_task(self._show_problems)
 
     def _show_problems(self) -> None:
         with contextlib.suppress(Dropped):

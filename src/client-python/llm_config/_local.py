@@ -61,6 +61,14 @@ class LoopHandle:
             with contextlib.suppress(RuntimeError):
                 call(function)
 
+    def call_in_task(self, function: Callable[[], object]) -> None:
+        """Like `call`, but in a task, because most anyio functions fail in a plain callback."""
+
+        async def run() -> None:
+            function()
+
+        self.call(lambda: _start_task(self.loop, run))
+
 
 def spawn(function: Callable[[], Coroutine[Any, Any, object]]) -> anyio.Event:
     """Runs a function as a background task and returns an event that is set when it finishes.
@@ -76,7 +84,11 @@ def spawn(function: Callable[[], Coroutine[Any, Any, object]]) -> anyio.Event:
         finally:
             ended.set()
 
-    loop = current_loop().loop
+    _start_task(current_loop().loop, run)
+    return ended
+
+
+def _start_task(loop: Any, run: Callable[[], Coroutine[Any, Any, object]]) -> None:
     if hasattr(loop, "create_task"):
         task = loop.create_task(run())
         # Keep a strong reference, because the loop only holds a weak one.
@@ -86,7 +98,6 @@ def spawn(function: Callable[[], Coroutine[Any, Any, object]]) -> anyio.Event:
         import trio
 
         trio.lowlevel.spawn_system_task(run)
-    return ended
 
 
 def current_loop() -> LoopHandle:

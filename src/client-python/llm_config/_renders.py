@@ -81,7 +81,7 @@ class Renders:
     ) -> None:
         # If the stable prompt fails too, the arguments are more likely wrong than the candidate.
         if (served or not has_stable) and not self._is_rejected(candidate):
-            problem = f"{PREFIX}{candidate.key}: {self._problem(candidate.key, error)}"
+            problem = f"{PREFIX}{candidate.key}: {_problem(candidate.key, error, secret=False)}"
             rejection = RejectedRollout(ParseError(problem, revision), problem, candidate)
             self._rejected[candidate.rollout] = rejection
             self._notify()
@@ -98,14 +98,8 @@ class Renders:
             # Keep the first problem, so that alternating errors don't trigger more reports.
             failure.tenant, failure.failed_at = tenant, now
         elif len(self._failures) < FAILURES_MAX:
-            self._failures[place] = _Failure(self._problem(key, error), tenant, now)
+            self._failures[place] = _Failure(_problem(key, error, self._secret), tenant, now)
             self._notify()
-
-    def _problem(self, key: str, error: Exception) -> str:
-        """Describes an error without the application's values or the template's text."""
-        if self._secret or not isinstance(error, ParseError):
-            return "failed to render the prompt"
-        return error.detail.removeprefix(f"{key}: ").partition(' "')[0]
 
     def rejections(self, is_running: Callable[[Candidate], bool]) -> list[RejectedRollout]:
         """Returns the rejected candidates, and forgets those whose rollout has ended."""
@@ -127,3 +121,10 @@ class Renders:
             else:
                 self._failures.pop((namespace, key, variant), None)
         return failures[:FAILURES_MAX]
+
+
+def _problem(key: str, error: Exception, secret: bool) -> str:
+    """Describes an error without the application's values or the template's text."""
+    if secret or not isinstance(error, ParseError):
+        return "see the application's log"
+    return error.detail.removeprefix(f"{key}: ").partition(' "')[0]

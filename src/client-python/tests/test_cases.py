@@ -425,3 +425,4 @@ def test_case(request: pytest.FixtureRequest, steps: list[str]) -> None:
         for step in steps:
             case.run(step)
     assert "/clients/" not in request.getfixturevalue("caplog").text, "httpx must not log reports"
+    assert "Exception in callback" not in request.getfixturevalue("caplog").text

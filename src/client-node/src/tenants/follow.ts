@@ -122,6 +122,7 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
       try {
         const update = await this.#fetch({ minRevision }, limits);
         if (update.changes.size === 0 && update.cluster !== table.cluster && !table.isEmpty) {
+          view.clear("link");
           view.lost = view.dataLoss(update.revision);
           view.failed("state", view.lost.error);
           return view.reportChanged();
@@ -143,10 +144,7 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
       const request = { ...readRequest(core, ["tenants", view.namespace], options, asPage), headers: OVERRIDDEN };
       const { items, nextCursor, ...metadata } = await call(core, { ...request, failFast, scope: this.watchScope });
       for (const item of items) view.table.pattern.collect(changes, item);
-      if (nextCursor === null) {
-        view.clear("link");
-        return { changes, ...metadata };
-      }
+      if (nextCursor === null) return { changes, ...metadata };
       position = { cursor: nextCursor };
     }
   }
@@ -157,6 +155,7 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
     const secrets = view.reveal ? await this.fetchWithheld(this.#exposedSecrets(changes, kind), revision) : [];
     if (!secrets) return false;
     for (const secret of secrets) view.table.pattern.collect(changes, secret);
+    if (kind !== "revision") view.clear("link");
     view.apply(changes, revision, cluster, kind);
     view.confirm(revision, now() - ageMs);
     if (kind === "all" || changes.size > 0) this.saveLater();
