@@ -200,10 +200,11 @@ class Checker(ExitStack):
     def check_served(self) -> Iterator[Violation]:
         found = observe.differences(observe.expected_reads(self.state), observe.actual_reads(self.deployment))
         found = found or observe.application_differences(self.deployment, self.state, self.has_performed(a.Restore))
+        rejected = {"-".join(view): self.state.rejected_by(*view) for view in self.deployment.applications}
         if found:
             symptom = f"{next(iter(found))[0]} serves the wrong value"
             yield self.diverge(1, symptom, found)
-        elif self.deployment.await_reports():
+        elif self.deployment.await_reports({name: places for name, places in rejected.items() if places}):
             yield from self.check_store(self.state, "a client report left the wrong")
 
     def check_secrets(self, action: a.Action) -> Iterator[Violation]:

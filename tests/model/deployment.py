@@ -19,8 +19,8 @@ import launcher
 from interfaces import STEP_MINUTES
 from issuer import issuer_options, jwt
 from launcher import private_file, until
-from llm_config import Client, LiveConfig, Options, ParseError
-from world import APPLICATIONS, ENVIRONMENTS, GRANTS, LAYERS, LIMIT, PEOPLE
+from llm_config import Client, LiveConfig, Options
+from world import APPLICATIONS, ENVIRONMENTS, GRANTS, LAYERS, LIMIT, PEOPLE, Place
 
 SHELL = Path(__file__).with_name("shell.sh")
 logging.getLogger("llm_config").setLevel(logging.CRITICAL)
@@ -43,7 +43,7 @@ class Deployment:
         self.directory = directory = Path(stack.enter_context(TemporaryDirectory(prefix="model-")))
         self.notifications: list[str] = []
         self.proposal_ids: dict[str, str] = {}
-        self.rejecting: set[str] = set()
+        self.rejections: dict[str, set[Place]] = {}
         self.minutes_ahead = 0
         operator = self.serve(stack)
         options = [
@@ -151,7 +151,7 @@ class Deployment:
     def wait(self) -> None:
         """Advances the node's clock by one step, and returns after the scheduler has acted on the new time."""
         # The scheduler delays a step until each rejecting application has reported on the latest change.
-        if self.rejecting:
+        if self.rejections:
             until(lambda: all(map(has_seen_latest, self.items("clients?state=refused"))), "new reports")
         self.call("PUT", "configs/timer/tick", {"value": 0})
         self.call("POST", "rollouts/timer/tick/start", {"value": 1, "steps": [100], "every_seconds": STEP_MINUTES * 60})
@@ -161,14 +161,22 @@ class Deployment:
         # The scheduler visits the namespaces in alphabetical order.
         until(lambda: self.call("GET", "configs/timer/tick")["value"], "the timer's promotion")
 
-    def await_reports(self) -> bool:
-        """Returns whether an application has started or stopped rejecting a value, after the node knows about it."""
-        errors = {"-".join(view): live.last_error for view, live in self.applications.items()}
-        rejecting = {name for name, error in errors.items() if isinstance(error, ParseError)}
-        if rejecting == self.rejecting:
-            return False
-        self.rejecting = rejecting
-        return until(lambda: {client["name"] for client in self.items("clients?state=refused")} == rejecting, "reports")
+    def await_reports(self, rejections: dict[str, set[Place]]) -> bool:
+        """Waits until each application reports exactly these rollouts, and returns whether they have changed."""
+
+        def has_reported(client: Any) -> bool:
+            expected = rejections.get(client["name"], set())
+            if (listed := client.get("rejected_rollouts")) is None:
+                # A release only reports that a value failed to parse.
+                return bool(client["problem"]) == any(place.key == LIMIT for place in expected)
+            return {Place(item["namespace"], item["environment"], item["key"]) for item in listed} == expected
+
+        def have_reported() -> bool:
+            clients = self.items("clients")
+            return all(map(has_reported, clients)) and rejections.keys() <= {client["name"] for client in clients}
+
+        before, self.rejections = self.rejections, rejections
+        return before != rejections and until(have_reported, f"reports of {rejections}")
 
     def call(self, method: str, path: str, body: object = None) -> Any:
         """Calls the API as the administrator. Each check makes dozens of calls, so they share a connection."""

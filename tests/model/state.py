@@ -174,6 +174,15 @@ class State:
         values = {key: self.served(Place(namespace, environment, key), user, LAYERS[namespace]) for key in KEYS}
         return {key: value for key, value in values.items() if value}
 
+    def rejected_by(self, namespace: str, environment: str) -> set[Place]:
+        """Returns the rollouts that an application receives but can't use."""
+        rejected = set()
+        for key, unusable in UNUSABLE.items():
+            if any(self.layered(namespace, environment, user).get(key) == Value(unusable) for user in USERS):
+                places = (Place(layer, environment, key) for layer in LAYERS[namespace])
+                rejected.add(next(rollout for place in places for rollout in self.rollouts_at(place)))
+        return rejected
+
     def production(self, namespace: str) -> list[Value | None]:
         """Returns everything that an approval policy on the namespace protects."""
         return [self.served(Place(namespace, env, key), user) for env in PRODUCTION for key in KEYS for user in USERS]
