@@ -76,7 +76,7 @@ export class LivePrompts {
     return stablePrompt();
   }
 
-  /** Forgets the rejections of rollouts that have ended or have a new candidate. */
+  /** Forgets the rejections of rollouts that have ended, are overridden or have a new candidate. */
   forgetEnded(): void {
     this.#rejected.forEach(({ tenant, candidate }, id) => {
       if (!this.#isRunning(tenant, candidate)) this.#rejected.delete(id);
@@ -98,7 +98,8 @@ export class LivePrompts {
   }
 
   #isRunning(tenant: string, { rollout }: Candidate): boolean {
-    return isSameRollout(rollout, this.view.servedEntries(tenant)?.at(rollout));
+    const candidates = this.view.servedEntries(tenant)?.candidates() ?? [];
+    return isSameRollout(rollout, candidates.find((each) => each.rollout.key === rollout.key)?.rollout);
   }
 
   #isServed({ tenant, key, stable }: Lookup): boolean {

@@ -37,7 +37,8 @@ class Renders:
         self._namespace = namespace
         self._secret = secret
         self._notify = notify
-        self._rejected: dict[tuple[Address, int], RejectedRollout] = {}
+        # Each rejection is stored with the tenant that noticed it.
+        self._rejected: dict[tuple[Address, int], tuple[str, RejectedRollout]] = {}
         # By namespace, key and variant.
         self._failures: dict[tuple[str, str, str | None], _Failure] = {}
 
@@ -47,7 +48,8 @@ class Renders:
         fail = partial(self._fail, tenant, key, stable)
         old = first = self._build(stable, key, fail)
         if candidate is not None:
-            reject = partial(self._reject, candidate, stable.revision, isinstance(old, Prompt))
+            has_stable = isinstance(old, Prompt)
+            reject = partial(self._reject, tenant, candidate, stable.revision, has_stable)
             new = self._build(user, key, reject)
             if isinstance(old, ParseError):
                 first = new
@@ -74,16 +76,22 @@ class Renders:
 
     def _is_rejected(self, candidate: Candidate) -> bool:
         rejected = self._rejected.get(candidate.rollout)
-        return rejected is not None and bool(rejected.candidate.value == candidate.value)
+        return rejected is not None and bool(rejected[1].candidate.value == candidate.value)
 
     def _reject(
-        self, candidate: Candidate, revision: int, has_stable: bool, error: Exception, served: bool
+        self,
+        tenant: str,
+        candidate: Candidate,
+        revision: int,
+        has_stable: bool,
+        error: Exception,
+        served: bool,
     ) -> None:
         # If the stable prompt fails too, the arguments are more likely wrong than the candidate.
         if (served or not has_stable) and not self._is_rejected(candidate):
             problem = f"{PREFIX}{candidate.key}: {_problem(candidate.key, error, secret=False)}"
             rejection = RejectedRollout(ParseError(problem, revision), problem, candidate)
-            self._rejected[candidate.rollout] = rejection
+            self._rejected[candidate.rollout] = tenant, rejection
             self._notify()
 
     def _fail(
@@ -101,11 +109,11 @@ class Renders:
             self._failures[place] = _Failure(_problem(key, error, self._secret), tenant, now)
             self._notify()
 
-    def rejections(self, is_running: Callable[[Candidate], bool]) -> list[RejectedRollout]:
-        """Returns the rejected candidates, and forgets those whose rollout has ended."""
+    def rejections(self, receives: Callable[[str, Candidate], bool]) -> list[RejectedRollout]:
+        """Returns the rejected candidates, and forgets those that have ended or are overridden."""
         rejections = []
-        for rollout, rejection in self._rejected.copy().items():
-            if is_running(rejection.candidate):
+        for rollout, (tenant, rejection) in self._rejected.copy().items():
+            if receives(tenant, rejection.candidate):
                 rejections.append(rejection)
             else:
                 self._rejected.pop(rollout, None)

@@ -134,15 +134,17 @@ class Table(Generic[T]):
         with self._lock():
             return all(each.error and not each.valid for each in self._tenants.values())
 
-    def has_rollout(self, candidate: Candidate) -> bool:
-        """Returns whether a candidate is in the newest state, or in one that is still served."""
+    def receives(self, name: str, candidate: Candidate) -> bool:
+        """Returns whether a candidate still applies to the values that a tenant is served."""
         with self._lock():
-            name = self.layout.tenant_of(candidate.address[0]) or SHARED
-            layers = [self._layer(name)]
-            for tenant in map(self._tenants.get, (name, *self._rejections)):
-                layers += tenant.valid[:2] if tenant and tenant.error and tenant.valid else ()
-        items = filter(None, [layer.get(candidate.address) for layer in layers])
-        return any(item.is_step_of(candidate.rollout_id, candidate.value) for item in items)
+            name = name if name in self._tenants else SHARED
+            self._check(name)
+            if self._tenants[name].valid is None:
+                return False
+            current = self._valid_snapshots(name)._candidates.get(candidate.key)
+        if current is None or current.rollout != candidate.rollout:
+            return False
+        return bool(current.value == candidate.value)
 
     def current(self) -> tuple[Snapshots[T] | None, ParseError | None]:
         """Returns the last valid snapshots of a plain live config, and its newest state's error."""

@@ -11,7 +11,6 @@ use llm_config_values::rollout::in_share;
 use serde::de::DeserializeOwned;
 
 use super::candidate::{Candidate, Rejected, is_same_rollout, position, split, variant};
-use super::entries::with_key;
 use super::prompt::Order;
 use super::state::{Resolution, all_match, has_same_origin};
 use super::{Config, Context, LivePrompt, Snapshot, Source, Values};
@@ -167,18 +166,11 @@ impl<T> Rollouts<T> {
     /// Returns whether a rollout that failed to render is still running, or whether a combination is
     /// still invalid.
     pub(super) fn still_rejects(&self, group: &[Rejected]) -> bool {
-        if let [Rejected { entry, .. }] = group {
-            // A rollout that this tenant overrides still applies to other tenants.
-            let Values { values, entries, .. } = &self.resolution.resolved;
-            let mut running =
-                with_key(values, &entry.key).iter().chain(with_key(entries, &entry.key));
-            return running.any(|other| is_same_rollout(other, entry));
-        }
         let find = |item: &Rejected| {
             self.candidates.iter().position(|other| is_same_rollout(&other.entry, &item.entry))
         };
         let selected: Option<Vec<_>> = group.iter().map(find).collect();
-        selected.is_some_and(|selected| self.combine(&selected).is_none())
+        selected.is_some_and(|selected| group.len() == 1 || self.combine(&selected).is_none())
     }
 
     pub(super) fn with_candidate<'c>(
