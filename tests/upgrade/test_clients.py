@@ -6,7 +6,7 @@ import accepted
 import behavior
 import pytest
 from launcher import Cluster
-from released import Release
+from released import V0_3, Release
 from server_surface import run
 from snapshot import RELEASES
 
@@ -26,6 +26,15 @@ def test_released_cli_runs_its_manual(release: Release, tmp_path: Path, monkeypa
     monkeypatch.setenv("LLM_CONFIG_CLI", str(release.cli))
     differences = behavior.differences(release.commit, "manual", release.tree, tmp_path)
     accepted.check(release.commit, "released cli", differences)
+
+
+def test_current_cli_runs_the_manual_on_a_released_server(
+    release: Release, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if release.commit != V0_3.commit:
+        pytest.skip("the CLI only supports the previous release's server")
+    monkeypatch.setenv("LLM_CONFIG_SERVER", str(release.server))
+    assert not behavior.differences(release.commit, "manual", release.tree, tmp_path)
 
 
 def test_released_rust_sdk_runs_its_examples(release: Release, tmp_path: Path) -> None:
