@@ -72,6 +72,7 @@ ACCEPTED: dict[str, list[str]] = {
     "A numeric tenant ID was rejected, although a numeric user ID was accepted.": [
         "9a9eae1d current python: *a tenant overrides the shared layers and their rollouts*",
         "9a9eae1d current node: *a tenant overrides the shared layers and their rollouts*",
+        "9a9eae1d names: node LiveTenants.*: `#1 tenant` was `string`, and is now `Target`",
     ],
     "The rollout list of an environment omitted the rollouts that it inherits.": [
         "9a9eae1d released python: *rollouts are listed across namespaces*",
