@@ -104,7 +104,7 @@ mod tests {
             "revert",
             "revert ns",
             "revert --to 1h",
-            "revert ns --revision 1",
+            "revert ns --revision 1 --to 1h",
             "revert ns --to 2026-01-31T12:00:00",
             "history ns key --since 1h",
             "rollout abort ns key --dry-run --propose why",
