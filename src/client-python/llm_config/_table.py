@@ -139,7 +139,7 @@ class Table(Generic[T]):
         with self._lock():
             name = name if name in self._tenants else SHARED
             self._check(name)
-            if self._tenants[name].valid is None:
+            if not self.is_loaded() or self._tenants[name].valid is None:
                 return False
             current = self._valid_snapshots(name)._candidates.get(candidate.key)
         if current is None or current.rollout != candidate.rollout:
