@@ -102,9 +102,7 @@ impl<T: DeserializeOwned> Updater<T> {
         // This clone also ensures that the old values are freed after the lock is released.
         let old = self.state.borrow().clone();
         let is_first = old.source != Source::Node;
-        // A rejected rollout can end while it is overridden, which changes no served entry.
-        let has_rejections = !self.context.failures.rollouts().is_empty();
-        let is_identical = !is_first && !has_rejections && old.resolution.is_identical(latest);
+        let is_identical = !is_first && old.resolution.is_identical(latest);
         let (value, rollouts) = if is_identical {
             (Arc::clone(&old.value), Arc::clone(&old.rollouts))
         } else {

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use llm_config_values::json::MASK;
+
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::live::entries::{Entries, Priority, put, with_key};
@@ -12,7 +14,6 @@ use crate::v1::{Entry, ResolvedValue};
 
 /// The name that stands for all tenants without entries.
 pub(super) const DEFAULT: &str = "";
-const MASK: &[u8] = br#""********""#;
 const PROPOSALS_SUFFIX: &str = "/.changes";
 /// The number of replaced versions of the shared layers that a tenant can fall back to.
 const REPLACED_MAX: usize = 16;
@@ -114,7 +115,7 @@ impl Scope {
             namespace: format!("{}{tenant},{}", self.prefix, self.shared),
             environment: self.environment.as_str().to_owned(),
             values: self.priority().resolve(version.shared.iter().chain(version.own.iter())),
-            entries: Arc::clone(&version.shared),
+            entries: Entries::default(),
             is_complete: false,
             revision: version.revision,
         };
