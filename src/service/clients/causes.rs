@@ -108,18 +108,16 @@ impl<'v> CauseFinder<'v> {
         let is_rollout = report.problem.starts_with(PREFIX);
         let (prefix, since) = if is_rollout { (PREFIX, 0) } else { ("", report.revision) };
         let (mut keys, mut causes) = (BTreeSet::new(), Vec::new());
-        for layer in scope.layers.iter() {
-            for &environment in scope.environments {
-                if self.budget > 0 {
-                    keys.extend(query::changed_keys(
-                        self.view,
-                        layer,
-                        environment,
-                        prefix,
-                        since,
-                        &mut self.budget,
-                    )?);
-                }
+        for (layer, environment) in scope.sources() {
+            if self.budget > 0 {
+                keys.extend(query::changed_keys(
+                    self.view,
+                    layer,
+                    environment,
+                    prefix,
+                    since,
+                    &mut self.budget,
+                )?);
             }
         }
         for key in keys {
@@ -141,32 +139,30 @@ impl<'v> CauseFinder<'v> {
         key: &Key,
     ) -> Result<Finding> {
         let mut finding = Finding::Missing;
-        for layer in scope.layers.iter() {
-            for &environment in scope.environments {
-                if self.budget == 0 {
-                    return Ok(finding);
+        for (layer, environment) in scope.sources() {
+            if self.budget == 0 {
+                return Ok(finding);
+            }
+            let address = Address { namespace: layer.clone(), key: key.clone(), environment };
+            let latest = self.version(&address, query::latest_version(self.view, &address)?)?;
+            if let Some(stable) = subject(&address) {
+                if let Some(step) = latest.as_ref().filter(|step| rollout(step).is_some()) {
+                    let cause = cause(step, Fix::AbortRollout(step.rollout_id()));
+                    return Ok(Finding::Changed(Cause { address: stable, ..cause }));
                 }
-                let address = Address { namespace: layer.clone(), key: key.clone(), environment };
-                let latest = self.version(&address, query::latest_version(self.view, &address)?)?;
-                if let Some(stable) = subject(&address) {
-                    if let Some(step) = latest.as_ref().filter(|step| rollout(step).is_some()) {
-                        let cause = cause(step, Fix::AbortRollout(step.rollout_id()));
-                        return Ok(Finding::Changed(Cause { address: stable, ..cause }));
-                    }
-                    // The rollout has ended, or this entry overrides it.
-                    if query::current_version(self.view, &stable)? > 0 {
-                        return Ok(Finding::Reverted);
-                    }
+                // The rollout has ended, or this entry overrides it.
+                if query::current_version(self.view, &stable)? > 0 {
+                    return Ok(Finding::Reverted);
                 }
-                let Some(latest) = latest else { continue };
-                match self.compare(report, &latest)? {
-                    Finding::Unchanged if matches!(finding, Finding::Reverted) => {}
-                    Finding::Changed(cause) => return Ok(Finding::Changed(cause)),
-                    other => finding = other,
-                }
-                if !latest.deleted() {
-                    return Ok(finding);
-                }
+            }
+            let Some(latest) = latest else { continue };
+            match self.compare(report, &latest)? {
+                Finding::Unchanged if matches!(finding, Finding::Reverted) => {}
+                Finding::Changed(cause) => return Ok(Finding::Changed(cause)),
+                other => finding = other,
+            }
+            if !latest.deleted() {
+                return Ok(finding);
             }
         }
         Ok(finding)

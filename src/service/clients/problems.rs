@@ -8,7 +8,7 @@ use llm_config_proto::v1::Unanswered;
 use llm_config_replica::View;
 
 use super::causes::{Cause, CauseFinder};
-use super::reports::needs;
+use super::reports::is_readable;
 use super::snapshot::{Group, Snapshot};
 use crate::error::Result;
 use crate::{Context, Service};
@@ -123,7 +123,7 @@ fn summarize(
         else {
             continue;
         };
-        let is_readable = needs(scope).iter().all(|need| permissions.satisfies(need));
+        let is_readable = is_readable(scope, permissions);
         let problem = if is_readable { report.problem.as_str() } else { "" };
         let causes =
             if problem.is_empty() { Some(Vec::new()) } else { finder.find(report, scope)? };

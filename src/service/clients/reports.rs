@@ -178,7 +178,7 @@ impl Service {
         for mut client in clients {
             let Some(report) = &client.report else { continue };
             let scope = ClientScope::of(report)?;
-            let is_readable = needs(&scope).iter().all(|need| permissions.satisfies(need));
+            let is_readable = is_readable(&scope, permissions);
             let reached =
                 namespace.filter(|name| permissions.allow(Action::Read, name, scope.environment()));
             if !is_readable && reached.is_none() {
@@ -290,6 +290,11 @@ pub(super) fn needs(scope: &ClientScope) -> Vec<Need> {
     read::needs(&layers, &[scope.environment()], false)
 }
 
+/// Returns whether the caller can read all of a client's layers, and may therefore see its details.
+pub(super) fn is_readable(scope: &ClientScope, permissions: &Permissions) -> bool {
+    needs(scope).iter().all(|need| permissions.satisfies(need))
+}
+
 pub(super) fn identity(client: &ReportedClient) -> (&str, Option<&str>) {
     (&client.principal, client.report.as_ref().map(|report| &*report.id))
 }
@@ -307,7 +312,7 @@ fn one_per_client(
         let [_, .., all] = &*items else { continue };
         let scope = all.report.as_ref().and_then(|report| ClientScope::of(report).ok());
         let failures = scope
-            .filter(|scope| needs(scope).iter().all(|need| permissions.satisfies(need)))
+            .filter(|scope| is_readable(scope, permissions))
             .map(|_| (all.rejected_rollouts.clone(), all.render_failures.clone()));
         items.sort_by_key(progress);
         if let Some(failures) = failures {

@@ -3,6 +3,8 @@
 //! A client that rejects a candidate keeps serving the stable value, so no request fails and no alert
 //! fires. After a promotion, that client would be stuck, and a new process could not start.
 
+use std::collections::BTreeMap;
+
 use llm_config_domain::Address;
 use llm_config_proto::v1::{RejectedRollout, ReportRequest, ReportedClient};
 
@@ -42,6 +44,8 @@ impl Service {
         clients: impl IntoIterator<Item = &'r ReportedClient>,
     ) -> Result<Verdict> {
         let (mut verdict, view) = (Verdict::Accepted, self.replica().view());
+        // Most clients read the same layers.
+        let mut scopes = BTreeMap::new();
         for client in clients {
             let Some(report) = &client.report else { continue };
             let seen = self.seen_revision(report).unwrap_or(0);
@@ -52,7 +56,12 @@ impl Service {
                 continue;
             }
             let scope = ClientScope::of(report)?;
-            if !scope.receives(&view, &status.step.address)? {
+            let name = (&report.namespace, &report.environment, report.without_fallback);
+            let receives = match scopes.get(&name) {
+                Some(known) => *known,
+                None => *scopes.entry(name).or_insert(scope.receives(&view, &status.step.address)?),
+            };
+            if !receives {
                 continue;
             }
             let rejection = client.rejected_rollouts.iter().find(|rollout| {
