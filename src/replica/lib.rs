@@ -46,6 +46,7 @@ mod types;
 pub use backup::BackupError;
 pub use backup::recover::{Recovery, recover};
 pub use backup::restore::{RestoreTarget, Restored, restore};
+pub use cluster::lineage::is_restored_from;
 pub use cluster::membership::{MemberChange, MemberError};
 pub use cluster::upgrade::UpgradeStatus;
 pub use config::{Advertise, Config, Join, Tuning};

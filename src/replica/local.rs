@@ -251,7 +251,7 @@ impl Local {
 
 /// Tracks the last contact with each peer and the freshness of the local state.
 pub(crate) struct Contacts {
-    started: Instant,
+    pub(crate) started: Instant,
     /// The initial value of [`Self::clock_ms`]. It is randomized so that timestamps from a previous
     /// process can't be mistaken for timestamps from this one.
     started_ms: u64,

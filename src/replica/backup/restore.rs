@@ -25,7 +25,7 @@ use rocksdb::Cache;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-use crate::cluster::bootstrap;
+use crate::cluster::{bootstrap, lineage};
 use crate::error::StartError;
 use crate::failpoint::crash_point;
 use crate::format::DIRECTORY_FORMAT;
@@ -299,10 +299,7 @@ fn cluster_id(source: &Summary, target: &RestoreTarget) -> String {
         hash.update((part.len() as u64).to_be_bytes());
         hash.update(part);
     }
-    let hash: [u8; 32] = hash.finalize().into();
-    let mut bytes = [0; 16];
-    bytes.copy_from_slice(&hash[..16]);
-    uuid::Builder::from_custom_bytes(bytes).into_uuid().to_string()
+    lineage::restored_id(&hash.finalize().into(), &source.manifest.cluster_id)
 }
 
 /// Creates all files in the staging directory and syncs them to disk.

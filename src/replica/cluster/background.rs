@@ -15,10 +15,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use crate::cluster::ping::{PingError, ping_node};
+use crate::cluster::ping::ping_node;
 use crate::cluster::{
     bootstrap, comparison, confirmed, disk_stall, election, leader_failure, leader_transfer,
-    log_retention, membership, sweep, upgrade,
+    lineage, log_retention, membership, sweep, upgrade,
 };
 use crate::error::StartError;
 use crate::node::{Counters, Node};
@@ -219,9 +219,8 @@ impl BackgroundTasks {
         let unresponsive: BTreeSet<u64> =
             member_ids.iter().copied().filter(|id| *id != own_id && !responded(*id)).collect();
         let results = members.keys().filter(|id| **id != own_id).zip(&replies);
-        let other_history =
-            results.filter(|(_, reply)| matches!(reply, Err(PingError::OtherHistory)));
-        self.stop_if_superseded(&other_history.map(|(id, _)| *id).collect());
+        let errors = results.filter_map(|(id, reply)| Some((*id, reply.as_ref().err()?)));
+        lineage::stop_if_superseded(&self.node, errors);
         self.probe_new_addresses(&members, &unresponsive).await;
         if replies.iter().flatten().any(|reply| reply.removed)
             && self.node.local.failure().is_none()
@@ -242,19 +241,6 @@ impl BackgroundTasks {
         if !members.is_empty() {
             let responses = replies.iter().map(|reply| reply.as_ref().ok());
             self.upgrade(&peers.into_iter().zip(responses).collect()).await;
-        }
-    }
-
-    /// Stops this node if a majority of voters have a different history. In that case the local
-    /// data is stale and the node can never rejoin the cluster.
-    fn stop_if_superseded(&self, other_history: &BTreeSet<u64>) {
-        if self.node.voters().is_majority(other_history) {
-            self.node.local.fail(StartError::DataDir(format!(
-                "{}: nodes {other_history:?} belong to a different restore of this cluster, or have \
-                a different data directory registered for this node; keep this directory if you \
-                need its data, and replace the node",
-                self.node.directory.root().display()
-            )));
         }
     }
 

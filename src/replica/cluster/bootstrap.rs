@@ -17,7 +17,7 @@ use llm_config_proto::internal as pb;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::BasicNode;
 
-use crate::cluster::ping::ping_node;
+use crate::cluster::ping::{PingError, ping_node};
 use crate::error::StartError;
 use crate::node::Node;
 use crate::storage::directory::Directory;
@@ -43,7 +43,9 @@ pub(crate) async fn create_cluster(
     if is_initialized || initial_cluster.is_empty() || node.local.cluster_id().is_some() {
         return Ok(());
     }
-    let replies = ping_all(node, initial_cluster).await;
+    let results = ping_all(node, initial_cluster).await;
+    let replies: Vec<_> =
+        results.iter().filter_map(|(id, result)| Some((id, result.as_ref().ok()?))).collect();
     if let Some(failure) = node.local.failure() {
         return Err(failure);
     }
@@ -72,6 +74,13 @@ pub(crate) async fn create_cluster(
     }
     if let Some((_, reply)) = replies.iter().find(|(_, reply)| !reply.cluster_id.is_empty()) {
         tracing::info!(cluster_id = %reply.cluster_id, "cluster already bootstrapped; waiting for leader");
+        return Ok(());
+    }
+    if results.iter().any(|(_, result)| matches!(result, Err(PingError::ExistingCluster(_)))) {
+        tracing::warn!(
+            "not bootstrapping, because an --initial-cluster address belongs to an existing \
+            cluster; correct the list and restart this node, or use --join"
+        );
         return Ok(());
     }
     let members: BTreeMap<u64, BasicNode> =
@@ -120,11 +129,11 @@ fn removal_reason(id: u64, cluster_id: &str) -> String {
 async fn ping_all(
     node: &Node,
     initial_cluster: &BTreeMap<u64, String>,
-) -> Vec<(u64, pb::IdentifyReply)> {
+) -> Vec<(u64, Result<pb::IdentifyReply, PingError>)> {
     let peers = initial_cluster.iter().filter(|(id, _)| **id != node.local.node_id());
-    let requests = peers
-        .map(|(id, address)| async move { Some((*id, ping_node(node, *id, address).await.ok()?)) });
-    futures::future::join_all(requests).await.into_iter().flatten().collect()
+    let requests =
+        peers.map(|(id, address)| async move { (*id, ping_node(node, *id, address).await) });
+    futures::future::join_all(requests).await
 }
 
 #[cfg(test)]

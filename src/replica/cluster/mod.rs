@@ -40,6 +40,7 @@ pub(crate) mod disk_stall;
 pub(crate) mod election;
 pub(crate) mod leader_failure;
 pub(crate) mod leader_transfer;
+pub(crate) mod lineage;
 pub(crate) mod log_retention;
 pub(crate) mod membership;
 pub(crate) mod ping;

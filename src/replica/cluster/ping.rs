@@ -7,7 +7,7 @@ use llm_config_proto::internal as pb;
 use thiserror::Error;
 use tonic::Status;
 
-use crate::cluster::{confirmed, reports};
+use crate::cluster::{confirmed, lineage, reports};
 use crate::error::StartError;
 use crate::network::connections::{PeerClient, Purpose};
 use crate::network::peer_identity;
@@ -28,6 +28,11 @@ pub(crate) enum PingError {
     /// second restore.
     #[error("peer data directory is from a different restore")]
     OtherHistory,
+    #[error("reached cluster {0}, which was restored from a backup of this cluster")]
+    Restored(String),
+    /// Like `WrongNode`, but that node belongs to a cluster and this node doesn't.
+    #[error("{0}")]
+    ExistingCluster(String),
 }
 
 /// Requests a peer's identity and status. Pings also serve as the liveness check between nodes.
@@ -96,11 +101,18 @@ fn verify(node: &Node, id: u64, reply: &pb::IdentifyReply) -> Result<(), PingErr
         Some(_) => reply.awaits || reply.founding == local.identity.founding,
         None => true,
     };
+    if local.cluster_id().is_some_and(|own| lineage::is_restored_from(&reply.cluster_id, &own)) {
+        return Err(PingError::Restored(reply.cluster_id.clone()));
+    }
     if reply.node_id != id {
-        return Err(PingError::WrongNode(format!(
+        let reason = format!(
             "reached node {} instead of node {id}; check DNS and --initial-cluster",
             reply.node_id
-        )));
+        );
+        return Err(match local.cluster_id() {
+            None if !reply.cluster_id.is_empty() => PingError::ExistingCluster(reason),
+            _ => PingError::WrongNode(reason),
+        });
     }
     if !is_same_cluster {
         return Err(PingError::WrongNode(format!(

@@ -18,4 +18,10 @@ impl Voters {
             |voters: &BTreeSet<u64>| voters.intersection(nodes).count() * 2 > voters.len();
         !self.0.is_empty() && self.0.iter().all(has_majority)
     }
+
+    /// Returns whether the other voters can't form a majority without `nodes`.
+    pub(crate) fn needs_any_of(&self, nodes: &BTreeSet<u64>) -> bool {
+        let others = self.0.iter().flat_map(|voters| voters.difference(nodes)).copied().collect();
+        nodes.iter().any(|id| self.contains(*id)) && !self.is_majority(&others)
+    }
 }

@@ -1,7 +1,8 @@
 //! Prepares a data directory for a node whose ID is assigned by the cluster.
 //!
 //! The `joining` file exists from the moment that the node gets its ID until the node is a voter.
-//! It contains the number of voters that the cluster must have before the node reports ready.
+//! It contains the number of voters that the cluster must have before the node reports ready,
+//! followed by the ID of the cluster that assigned the node's ID, if any.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,6 +19,7 @@ use crate::format::DIRECTORY_FORMAT;
 use crate::platform::fs;
 
 const JOINING: &str = "joining";
+const CLUSTER_ID_LINE: &str = "\ncluster_id=";
 
 /// What a data directory contains.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +74,16 @@ impl Disk {
     pub fn node_id(root: &Path) -> Result<Option<u64>, StartError> {
         Ok(identity_in(root)?.map(|identity| identity.node_id))
     }
+
+    /// Returns the cluster that a data directory belongs to or has started to join.
+    ///
+    /// # Errors
+    /// Fails if the identity file is unreadable.
+    pub fn cluster_id(root: &Path) -> Result<Option<String>, StartError> {
+        let joining = fs::read_to_string(root.join(JOINING)).unwrap_or_default();
+        let claimed = joining.split_once(CLUSTER_ID_LINE).map(|(_, id)| id.to_owned());
+        Ok(identity_in(root)?.and_then(|identity| identity.cluster_id.or(claimed)))
+    }
 }
 
 /// The identity of a node that is about to join or bootstrap a cluster.
@@ -94,6 +106,18 @@ impl Enrollment {
     /// # Errors
     /// Fails if the directory belongs to a member, is in use, or cannot be written.
     pub fn write(&self, root: &Path) -> Result<(), StartError> {
+        self.write_with(root, &self.voters_min.to_string())
+    }
+
+    /// Like [`Self::write`], but also stores the only cluster that the node is allowed to join.
+    ///
+    /// # Errors
+    /// See [`Self::write`].
+    pub fn join(&self, root: &Path, cluster_id: &str) -> Result<(), StartError> {
+        self.write_with(root, &format!("{}{CLUSTER_ID_LINE}{cluster_id}", self.voters_min))
+    }
+
+    fn write_with(&self, root: &Path, joining: &str) -> Result<(), StartError> {
         let directory = lock_unless_member(root)?;
         let identity = Identity {
             format: DIRECTORY_FORMAT,
@@ -105,7 +129,7 @@ impl Enrollment {
         let write = || {
             remove_data(root)?;
             directory.write_identity(&identity)?;
-            directory.write_file(JOINING, self.voters_min.to_string().as_bytes())?;
+            directory.write_file(JOINING, joining.as_bytes())?;
             remove(root, REMOVED)
         };
         write().map_err(|error| StartError::storage(root, &error))
@@ -143,7 +167,7 @@ impl Enrollment {
     #[must_use]
     pub fn pending(root: &Path) -> Option<usize> {
         let text = fs::read_to_string(root.join(JOINING)).ok()?;
-        Some(text.parse().unwrap_or(1))
+        Some(text.lines().next().and_then(|line| line.parse().ok()).unwrap_or(1))
     }
 
     /// Records that the node has finished joining.
@@ -223,6 +247,15 @@ mod tests {
         assert_eq!(Disk::inspect(root).unwrap(), member);
         let kept = names.map(|name| root.join(name).exists());
         assert_eq!(kept, [false, false, true, true, true, true]);
+    }
+
+    #[test]
+    fn remembers_the_cluster_that_assigned_the_id() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(Disk::cluster_id(dir.path()).unwrap(), None);
+        enrollment(4).join(dir.path(), "c-1").unwrap();
+        assert_eq!(Disk::cluster_id(dir.path()).unwrap().as_deref(), Some("c-1"));
+        assert_eq!(Enrollment::pending(dir.path()), Some(2));
     }
 
     #[test]
