@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use clap::Args;
-use futures::future::join_all;
+use futures::future::try_join_all;
 use http::{Method, StatusCode};
 use llm_config_replica::StartError;
 use llm_config_service::auth::access::read_token_file;
@@ -15,6 +15,7 @@ use tokio::io::AsyncReadExt as _;
 use crate::logging::say;
 use crate::node::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE};
 use crate::node_client::{Call, Failed, NodeClient};
+use crate::survey::Survey;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
@@ -77,6 +78,7 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
         Some(cluster_id) => return Ok(format!("cluster {cluster_id} already exists\n")),
         None => {}
     }
+    nodes.check_join_lists(restore, command.timeout).await?;
     let first = &nodes.urls[0];
     // Keep load balancers from sending writes that only one disk would store.
     let voters_min = nodes.urls.len().min(2);
@@ -108,8 +110,8 @@ impl Nodes {
     /// Returns the cluster that any node belongs to, or `None` if every node is empty. A node that
     /// doesn't respond may have the only copy of the data, so the command must wait for it.
     async fn existing_cluster(&self) -> Check<Option<String>> {
-        let clusters = join_all(self.urls.iter().map(|url| self.client.cluster_id(url))).await;
-        if let Some(cluster_id) = clusters.into_iter().flatten().next() {
+        let survey = Survey::run(&self.client, &self.urls).await;
+        if let Some(cluster_id) = survey.cluster_id().map_err(StartError::Runtime)? {
             return Ok(Ok(Some(cluster_id)));
         }
         for url in &self.urls {
@@ -129,6 +131,17 @@ impl Nodes {
             }
         }
         Ok(Ok(None))
+    }
+
+    /// Fails if any node finds a cluster at its own `--join` addresses.
+    async fn check_join_lists(&self, restore: bool, timeout: Duration) -> Result<(), StartError> {
+        let checks = self.urls.iter().map(|url| async move {
+            let call = Call { timeout, ..Call::get(self.token.as_deref()) };
+            let route = format!("{url}{BOOTSTRAP_ROUTE}?restore={restore}");
+            let result = self.client.call(&route, call).await;
+            result.map_err(|Failed { reason, .. }| StartError::Runtime(format!("{url}: {reason}")))
+        });
+        try_join_all(checks).await.map(drop)
     }
 }
 

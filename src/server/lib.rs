@@ -8,6 +8,7 @@ pub mod logging;
 pub mod node;
 mod node_client;
 pub mod offline;
+mod survey;
 
 pub use llm_config_api::{grpc, guarded_body, health};
 pub use llm_config_service as service;

@@ -31,6 +31,13 @@ impl From<String> for Failed {
     }
 }
 
+/// What the node at `url` reports about its cluster.
+pub(crate) struct ClusterReport {
+    pub(crate) url: String,
+    pub(crate) id: String,
+    pub(crate) has_leader: bool,
+}
+
 /// The parts of a request, other than its URL.
 pub(crate) struct Call<'a> {
     pub(crate) method: Method,
@@ -69,10 +76,14 @@ impl NodeClient {
 
     /// Returns the ID of the cluster that the node at `url` belongs to.
     pub(crate) async fn cluster_id(&self, url: &str) -> Result<String, String> {
+        Ok(self.cluster(url).await?.id)
+    }
+
+    pub(crate) async fn cluster(&self, url: &str) -> Result<ClusterReport, String> {
         let response = self.send(&format!("{url}/health"), Call::get(None)).await?;
         match response {
             // Unhealthy nodes respond with 503 but still include the cluster ID.
-            (StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE, body) => parse_cluster_id(&body),
+            (StatusCode::OK | StatusCode::SERVICE_UNAVAILABLE, body) => parse_health(url, &body),
             (status, _) => Err(format!("unexpected status {status}")),
         }
     }
@@ -114,10 +125,11 @@ impl NodeClient {
     }
 }
 
-fn parse_cluster_id(body: &[u8]) -> Result<String, String> {
+fn parse_health(url: &str, body: &[u8]) -> Result<ClusterReport, String> {
     #[derive(Deserialize)]
     struct Health {
         cluster_id: Option<String>,
+        leader_id: Option<u64>,
     }
     let unexpected = || "unexpected response; is this a node's HTTP address?".to_owned();
     let health: Health = serde_json::from_slice(body).map_err(|_| unexpected())?;
@@ -127,5 +139,5 @@ fn parse_cluster_id(body: &[u8]) -> Result<String, String> {
     if !plain || !(1..=limits::NODE_TEXT_BYTES_MAX).contains(&id.len()) {
         return Err(unexpected());
     }
-    Ok(id)
+    Ok(ClusterReport { url: url.to_owned(), id, has_leader: health.leader_id.is_some() })
 }

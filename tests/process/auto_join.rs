@@ -12,16 +12,16 @@ use serde_json::json;
 const JOIN_TOKEN: &str = "join-token-0123456789-0123456789-0123456789";
 const ADMIN_TOKEN: &str = "admin-token-0123456789-0123456789-0123456789";
 
-fn file(cluster: &Cluster, name: &str) -> PathBuf {
+pub(super) fn file(cluster: &Cluster, name: &str) -> PathBuf {
     cluster.dir.path().join(name)
 }
 
-fn urls(nodes: &[Node]) -> String {
+pub(super) fn urls(nodes: &[Node]) -> String {
     nodes.iter().map(|node| format!("http://{}", node.ports.http)).collect::<Vec<_>>().join(",")
 }
 
 /// Creates nodes that join automatically, without starting them.
-fn waiting_nodes(size: u64) -> Cluster {
+pub(super) fn waiting_nodes(size: u64) -> Cluster {
     let mut cluster = Cluster::new(size);
     fs::write(file(&cluster, "join-token"), format!("\u{feff}{JOIN_TOKEN}\r\n")).unwrap();
     let join = urls(&cluster.nodes);
@@ -36,13 +36,13 @@ fn waiting_nodes(size: u64) -> Cluster {
     cluster
 }
 
-fn bootstrap(nodes: &[Node]) -> Command {
+pub(super) fn bootstrap(nodes: &[Node]) -> Command {
     let mut command = server();
     command.args(["bootstrap", "--join", &urls(nodes)]);
     command
 }
 
-fn started(size: u64) -> Cluster {
+pub(super) fn started(size: u64) -> Cluster {
     let mut cluster = waiting_nodes(size);
     cluster.nodes.iter_mut().for_each(Node::start);
     assert_contains(&succeed(&mut bootstrap(&cluster.nodes)), "created cluster");
@@ -50,7 +50,7 @@ fn started(size: u64) -> Cluster {
     cluster
 }
 
-fn wait_for_voters(node: &Node, expected: &[u64]) {
+pub(super) fn wait_for_voters(node: &Node, expected: &[u64]) {
     wait_for(&format!("the members are the voters {expected:?}"), || {
         let members = node.cluster()?["members"].as_array()?.clone();
         let ids: Vec<_> = members.iter().filter_map(|member| member["id"].as_u64()).collect();
@@ -58,12 +58,12 @@ fn wait_for_voters(node: &Node, expected: &[u64]) {
     });
 }
 
-fn wipe(node: &mut Node) {
+pub(super) fn wipe(node: &mut Node) {
     node.kill();
     fs::remove_dir_all(&node.data_dir).unwrap();
 }
 
-fn wait_for_reason(node: &Node, text: &str) {
+pub(super) fn wait_for_reason(node: &Node, text: &str) {
     wait_until(&format!("node {} reports {text:?}", node.id), || {
         node.get("/health").is_some_and(|reply| reply.status == 503 && reply.body.contains(text))
     });

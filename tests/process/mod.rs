@@ -10,6 +10,7 @@ mod canary_scan;
 mod cli_args;
 mod clients;
 mod cluster;
+mod cluster_identity;
 mod data_dirs;
 mod dev;
 mod disk_full;

@@ -1,5 +1,5 @@
 //! Cluster discovery for `--join` without a join token. Polls the listed nodes over HTTP(S) until
-//! one of them returns a cluster ID.
+//! those that respond agree on a cluster ID.
 //!
 //! Such a node only uses the unauthenticated `GET /health` endpoint. An operator then adds the node
 //! with `llm-config cluster add`.
@@ -10,6 +10,7 @@ use std::time::Duration;
 use llm_config_replica::StartError;
 
 use crate::node_client::NodeClient;
+use crate::survey::Survey;
 
 /// The initial backoff, which doubles after each failed round up to `BACKOFF_MAX`.
 const BACKOFF_INITIAL: Duration = Duration::from_millis(250);
@@ -25,23 +26,21 @@ impl<'a> Discovery<'a> {
         Ok(Self { client: NodeClient::new(urls, ca)?, urls })
     }
 
-    /// Polls the nodes until one returns a cluster ID.
+    /// Polls the nodes until they agree on a cluster ID.
     pub(super) async fn cluster_id(&self) -> String {
         let mut backoff = BACKOFF_INITIAL;
         loop {
-            let mut reasons = Vec::new();
-            for url in self.urls {
-                match self.client.cluster_id(url).await {
-                    Ok(cluster_id) => {
-                        tracing::info!(%cluster_id, url, "discovered cluster to join");
-                        return cluster_id;
-                    }
-                    Err(reason) => reasons.push(format!("{url}: {reason}")),
+            let survey = Survey::run(&self.client, self.urls).await;
+            let reason = match survey.cluster_id() {
+                Ok(Some(cluster_id)) => {
+                    tracing::info!(%cluster_id, "discovered cluster to join");
+                    return cluster_id;
                 }
-            }
+                Ok(None) => survey.failures.join("; "),
+                Err(disagreement) => disagreement,
+            };
             tracing::warn!(
-                "--join: failed to discover cluster ({}); retrying in {backoff:?}",
-                reasons.join("; ")
+                "--join: failed to discover cluster ({reason}); retrying in {backoff:?}"
             );
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -69,7 +68,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn uses_first_cluster_id() {
+    async fn skips_addresses_without_cluster() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let unreachable = format!("http://{}", listener.local_addr().unwrap());
         drop(listener);
@@ -80,7 +79,6 @@ mod tests {
             node(200, r#"{"cluster_id": null}"#).await,
             node(200, "<html>").await,
             node(503, r#"{"cluster_id": "c-1", "more": 1}"#).await,
-            node(200, r#"{"cluster_id": "c-2"}"#).await,
         ];
         assert_eq!(Discovery::new(&urls, None).unwrap().cluster_id().await, "c-1");
     }

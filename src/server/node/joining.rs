@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use llm_config_api::http;
-use llm_config_replica::{Advertise, Join, Replica};
+use llm_config_replica::{Advertise, Disk, Join, Replica};
 use llm_config_service::settings::Settings;
 use tokio_util::sync::CancellationToken;
 
@@ -24,9 +24,8 @@ pub(super) async fn join(
     if !is_joining || !Replica::is_unclaimed(&settings.data_dir) {
         return Ok(None);
     }
-    if settings.automatic_join().is_some() {
-        // Only the cluster that assigned this node's ID knows how to address it.
-        return Ok(Some(Join::default()));
+    if let Some(claimed) = tokio::task::block_in_place(|| Disk::cluster_id(&settings.data_dir))? {
+        return Ok(Some(Join { cluster_id: Some(claimed) }));
     }
     let discovery = discovery::Discovery::new(&settings.join, settings.security.tls_ca.as_deref())?;
     let router = http::unready(format!("discovering the cluster via {}", settings.join.join(", ")));

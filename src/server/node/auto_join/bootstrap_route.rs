@@ -1,7 +1,8 @@
 //! The endpoint that `llm-config-manager bootstrap` calls on a node with an empty disk.
 //!
 //! `GET` checks that the node could bootstrap. `POST` makes it the first member of a new cluster. If
-//! the request has a body, the node restores it as a backup.
+//! the request has a body, the node restores it as a backup. The node checks its own `--join` addresses
+//! for an existing cluster, because the command may have been given only some of them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use axum::routing::get;
 use futures::StreamExt as _;
 use http::{HeaderMap, StatusCode, header};
 use llm_config_api::http::error_response;
-use llm_config_replica::{Advertise, Disk, Enrollment, StartError};
+use llm_config_archive::{ArchiveError, Reader};
+use llm_config_replica::{Disk, Enrollment, StartError};
 use llm_config_service::auth::access::{presents_token, read_token_file};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::settings::Settings;
@@ -23,6 +25,10 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
 use uuid::Uuid;
+
+use super::Joiner;
+use crate::node_client::NodeClient;
+use crate::survey::Survey;
 
 pub(crate) const BOOTSTRAP_ROUTE: &str = "/internal/v1/bootstrap";
 /// A web page can't send this content type to another origin without the server's consent.
@@ -34,6 +40,7 @@ const UPLOAD: [&str; 2] = ["backups", llm_config_service::backups::UPLOAD_FILE];
 struct Bootstrapper {
     settings: Settings,
     raft: String,
+    client: NodeClient,
     disk_lock: Arc<Mutex<()>>,
 }
 
@@ -43,18 +50,29 @@ struct Plan {
     restore: bool,
 }
 
-pub(super) fn router(
-    settings: &Settings,
-    advertise: &Advertise,
-    disk_lock: Arc<Mutex<()>>,
-) -> Router {
-    let state =
-        Bootstrapper { settings: settings.clone(), raft: advertise.raft.clone(), disk_lock };
+#[derive(Deserialize)]
+struct Check {
+    /// Whether the bootstrap would restore a backup. If unset, only the disk is checked.
+    restore: Option<bool>,
+}
+
+pub(super) fn router(settings: &Settings, joiner: &Joiner, disk_lock: Arc<Mutex<()>>) -> Router {
+    let (raft, client) = (joiner.advertise.raft.clone(), joiner.client.clone());
+    let state = Bootstrapper { settings: settings.clone(), raft, client, disk_lock };
     Router::new().route(BOOTSTRAP_ROUTE, get(check).post(bootstrap)).with_state(Arc::new(state))
 }
 
-async fn check(State(node): State<Arc<Bootstrapper>>, headers: HeaderMap) -> Response {
-    respond(node.authenticate(&headers).and_then(|()| node.check_empty()))
+async fn check(
+    State(node): State<Arc<Bootstrapper>>,
+    Query(check): Query<Check>,
+    headers: HeaderMap,
+) -> Response {
+    let result = node.authenticate(&headers).and_then(|()| node.check_empty());
+    match (result, check.restore) {
+        // Until the backup is uploaded, any cluster could be its source.
+        (Ok(()), Some(restore)) => respond(node.check_no_cluster(|_| restore).await),
+        (result, _) => respond(result),
+    }
 }
 
 async fn bootstrap(
@@ -97,6 +115,17 @@ impl Bootstrapper {
         Err(ServiceError::MembershipConflict { reason })
     }
 
+    async fn check_no_cluster(&self, is_predecessor: impl Fn(&str) -> bool) -> Result<()> {
+        let mut survey = Survey::run(&self.client, &self.settings.join).await;
+        if survey.reports.iter().any(|report| report.has_leader && is_predecessor(&report.id)) {
+            // A node that has just lost its quorum reports a leader until the lease expires.
+            tokio::time::sleep(self.settings.election_timeout * 2).await;
+            survey = Survey::run(&self.client, &self.settings.join).await;
+        }
+        let result = survey.check_bootstrap(is_predecessor);
+        result.map_err(|reason| ServiceError::MembershipConflict { reason })
+    }
+
     async fn bootstrap(&self, plan: Plan, headers: &HeaderMap, body: Body) -> Result<()> {
         self.authenticate(headers)?;
         if headers.get(header::CONTENT_TYPE).is_none_or(|value| value != BOOTSTRAP_CONTENT_TYPE) {
@@ -118,8 +147,12 @@ impl Bootstrapper {
             receive(body, &upload.0).await.map_err(|error| {
                 ServiceError::invalid("backup", format!("failed to store the upload: {error}"))
             })?;
+            let source = block_in_place(|| upload.cluster_id())
+                .map_err(|error| ServiceError::invalid("backup", error.to_string()))?;
+            self.check_no_cluster(|id| id == source).await?;
             block_in_place(|| enrollment.restore(root, &upload.0))
         } else {
+            self.check_no_cluster(|_| false).await?;
             block_in_place(|| enrollment.write(root))
         };
         match result {
@@ -135,6 +168,13 @@ impl Bootstrapper {
 
 /// A temporary file that is deleted on drop.
 struct Upload(PathBuf);
+
+impl Upload {
+    fn cluster_id(&self) -> std::result::Result<String, ArchiveError> {
+        let file = std::fs::File::open(&self.0).map_err(ArchiveError::Io)?;
+        Ok(Reader::open(std::io::BufReader::new(file))?.0.cluster_id)
+    }
+}
 
 impl Drop for Upload {
     fn drop(&mut self) {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use llm_config_api::http::unready_with;
 use llm_config_replica::{Disk, Enrollment, StartError};
+use llm_config_service::JoinStep;
 use llm_config_service::settings::Settings;
-use llm_config_service::{JoinRequest, JoinStep};
 use tokio::sync::{Mutex, watch};
 use tokio::task::block_in_place;
 use uuid::Uuid;
@@ -29,7 +29,7 @@ pub(in crate::node) async fn enroll(
     let (reason, current_reason) = watch::channel("looking for a cluster to join".to_owned());
     // Held by whoever is about to give the directory an identity.
     let disk_lock = Arc::new(Mutex::new(()));
-    let bootstrap = bootstrap_route::router(settings, &joiner.advertise, Arc::clone(&disk_lock));
+    let bootstrap = bootstrap_route::router(settings, joiner, Arc::clone(&disk_lock));
     let router = unready_with(current_reason).merge(bootstrap);
     let incarnation = Uuid::new_v4().simple().to_string();
     let enrolled = async {
@@ -53,9 +53,14 @@ pub(in crate::node) async fn enroll(
     Ok(result?)
 }
 
-fn settings_for_disk(joiner: &Joiner, settings: &Settings) -> Result<Option<Settings>, StartError> {
+/// If the directory belongs to a node, binds `joiner` to that node's cluster and returns its settings.
+fn settings_for_disk(
+    joiner: &mut Joiner,
+    settings: &Settings,
+) -> Result<Option<Settings>, StartError> {
     let disk = block_in_place(|| Disk::inspect(&settings.data_dir))?;
     let Disk::Member { node_id, is_bootstrapping } = disk else { return Ok(None) };
+    joiner.cluster_id = block_in_place(|| Disk::cluster_id(&settings.data_dir))?;
     let initial_cluster = is_bootstrapping.then(|| (node_id, joiner.advertise.raft.clone()));
     let initial_cluster = BTreeMap::from_iter(initial_cluster);
     Ok(Some(Settings { node_id, initial_cluster, ..settings.clone() }))
@@ -73,8 +78,9 @@ async fn claim(
     };
     // Only the node's own cluster can assign a new ID, so old data is never discarded unless a
     // quorum of that cluster is running.
+    joiner.cluster_id = cluster_id;
     let request = joiner.request(JoinStep::Claim, settings.node_id, incarnation);
-    let node_id = match joiner.send(&JoinRequest { cluster_id, ..request }).await {
+    let node_id = match joiner.send(&request).await {
         Ok(response) => response.node_id,
         Err(Blocked { reason, retry_after }) => {
             let reason = format!("data directory {contents}; waiting to join: {reason}");
@@ -83,7 +89,8 @@ async fn claim(
     };
     let (incarnation, initial_cluster) = (incarnation.to_owned(), BTreeMap::new());
     let enrollment = Enrollment { node_id, incarnation, initial_cluster, voters_min: 1 };
-    block_in_place(|| enrollment.write(&settings.data_dir))?;
-    tracing::info!(node_id, "data directory {contents}; joining with a new node ID");
+    let cluster_id = joiner.choose_cluster().await.map_err(StartError::Runtime)?;
+    block_in_place(|| enrollment.join(&settings.data_dir, &cluster_id))?;
+    tracing::info!(node_id, cluster_id, "data directory {contents}; joining with a new node ID");
     Ok(None)
 }

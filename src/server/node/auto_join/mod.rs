@@ -22,6 +22,7 @@ use llm_config_service::settings::Settings;
 use llm_config_service::{JOIN_ROUTE, JoinRequest, JoinResponse, JoinStep};
 
 use crate::node_client::{Call, Failed, NodeClient};
+use crate::survey::Survey;
 
 pub(crate) use bootstrap_route::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE};
 pub(super) use completion::complete;
@@ -34,8 +35,6 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(15);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 const QUORUM_ADVICE: &str = ". A node can only join while a majority of voters is running. If that \
     majority is lost, recover from quorum loss";
-const NO_CLUSTER_ADVICE: &str = "no --join address belongs to a cluster. If the cluster exists, \
-    start its nodes. To create a new cluster or restore a backup, run `llm-config-manager bootstrap`";
 
 /// Sends the steps of a join to whichever member responds.
 pub(super) struct Joiner {
@@ -43,6 +42,8 @@ pub(super) struct Joiner {
     urls: Vec<String>,
     token_file: PathBuf,
     advertise: Advertise,
+    /// The only cluster that receives this node's requests, and therefore its token.
+    cluster_id: Option<String>,
     logged_at: Option<Instant>,
     rejected_since: Option<Instant>,
 }
@@ -65,6 +66,7 @@ impl Joiner {
             urls: settings.join.clone(),
             token_file: token_file.to_owned(),
             advertise,
+            cluster_id: None,
             logged_at: None,
             rejected_since: None,
         }))
@@ -87,12 +89,32 @@ impl Joiner {
         result.map_err(|Failed { reason, .. }| Blocked { reason, retry_after })
     }
 
-    async fn send_to_any(&self, request: &JoinRequest) -> Result<JoinResponse, Failed> {
+    /// Returns the node's cluster. If it has none, picks the one that the addresses agree on.
+    async fn choose_cluster(&mut self) -> Result<String, String> {
+        if let Some(cluster_id) = &self.cluster_id {
+            return Ok(cluster_id.clone());
+        }
+        let survey = Survey::run(&self.client, &self.urls).await;
+        self.cluster_id = survey.cluster_id()?;
+        self.cluster_id.clone().ok_or_else(|| no_cluster(&survey.failures))
+    }
+
+    async fn send_to_any(&mut self, request: &JoinRequest) -> Result<JoinResponse, Failed> {
+        self.cluster_id = request.cluster_id.clone().or(self.cluster_id.take());
+        let own = self.choose_cluster().await?;
+        // The receiver checks the ID too, in case the address leads to more than one node.
+        let request = &JoinRequest { cluster_id: Some(own.clone()), ..request.clone() };
         let mut checks: FuturesUnordered<_> = self.urls.iter().map(|url| self.check(url)).collect();
-        let (mut unreachable, mut failures) = (Vec::new(), Vec::new());
+        let (mut unreachable, mut failures, mut mismatch) = (Vec::new(), Vec::new(), None);
         while let Some((url, cluster_id)) = checks.next().await {
             match cluster_id {
                 Err(reason) => unreachable.push(format!("{url}: {reason}")),
+                Ok(other) if other != own => {
+                    mismatch = Some(format!(
+                        "the node's data belongs to cluster {own}, but {url} belongs to cluster \
+                        {other}; delete the node's data to join that cluster"
+                    ));
+                }
                 Ok(cluster_id) => match self.send_to(url, request).await {
                     Ok(response) => return Ok(response),
                     Err(Failed { status, reason }) => {
@@ -104,8 +126,8 @@ impl Joiner {
                 },
             }
         }
-        let no_cluster = || format!("{NO_CLUSTER_ADVICE} ({})", unreachable.join("; ")).into();
-        Err(failures.into_iter().next().unwrap_or_else(no_cluster))
+        let reason = mismatch.unwrap_or_else(|| no_cluster(&unreachable));
+        Err(failures.into_iter().next().unwrap_or_else(|| reason.into()))
     }
 
     async fn check<'u>(&self, url: &'u str) -> (&'u str, Result<String, String>) {
@@ -130,4 +152,12 @@ impl Joiner {
             tracing::warn!("{reason}");
         }
     }
+}
+
+fn no_cluster(failures: &[String]) -> String {
+    format!(
+        "no --join address belongs to a cluster. If the cluster exists, start its nodes. To create a \
+        new cluster or restore a backup, run `llm-config-manager bootstrap` ({})",
+        failures.join("; ")
+    )
 }
