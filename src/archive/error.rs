@@ -4,7 +4,7 @@ use std::io;
 
 use thiserror::Error;
 
-use crate::format::FORMAT;
+use crate::format::COMPRESSED_FORMAT;
 
 /// A backup file error. Messages don't include the path, so callers should add it.
 #[derive(Debug, Error)]
@@ -17,7 +17,7 @@ pub enum ArchiveError {
     NotABackup,
     /// The file was written by a newer release.
     #[error(
-        "unsupported backup format {format} (this release supports format {FORMAT}); use the release that wrote it or a newer one"
+        "unsupported backup format {format} (this release supports up to {COMPRESSED_FORMAT}); use the release that wrote it or a newer one"
     )]
     Newer {
         /// The file's format version.

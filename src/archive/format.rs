@@ -4,8 +4,10 @@ use sha2::{Digest as _, Sha256};
 
 /// The magic bytes at the start of every backup file.
 pub(crate) const MAGIC: &[u8; 15] = b"LLMCONF-BACKUP\n";
-/// The only format version that this release reads and writes.
+/// The uncompressed format, which every release reads.
 pub const FORMAT: u32 = 1;
+/// The newest format, which compresses each block.
+pub const COMPRESSED_FORMAT: u32 = 2;
 /// The maximum manifest size in bytes.
 pub const MANIFEST_BYTES_MAX: usize = 1 << 20;
 /// The target block size. A block is flushed once it reaches this many bytes.

@@ -11,7 +11,8 @@
 //! ```
 //!
 //! Integers are little-endian. Keys are unique and in ascending order. Trailing data is not
-//! allowed.
+//! allowed. In format 2, each block's pairs are a raw DEFLATE stream, and the block's length and
+//! checksum describe the compressed bytes.
 //!
 //! Callers should read a file in two passes: first with [`verify`], so that data from a truncated
 //! or corrupt file is never used, and then with [`Reader`]. Only [`verify_restorable`] interprets
@@ -29,7 +30,9 @@ mod restorable;
 mod writer;
 
 pub use error::ArchiveError;
-pub use format::{BLOCK_BYTES, FORMAT, KEY_BYTES_MAX, MANIFEST_BYTES_MAX, VALUE_BYTES_MAX};
+pub use format::{
+    BLOCK_BYTES, COMPRESSED_FORMAT, FORMAT, KEY_BYTES_MAX, MANIFEST_BYTES_MAX, VALUE_BYTES_MAX,
+};
 pub use manifest::{Manifest, Summary};
 pub use reader::{Pair, Reader, verify};
 pub use restorable::{check_restorable, verify_restorable};

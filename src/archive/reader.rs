@@ -4,10 +4,12 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
+use flate2::bufread::DeflateDecoder;
+
 use crate::error::ArchiveError;
 use crate::format::{
-    BLOCK, BLOCK_BYTES_MAX, Checksums, END, FORMAT, KEY_BYTES_MAX, MAGIC, MANIFEST_BYTES_MAX,
-    PAIR_HEAD_BYTES, VALUE_BYTES_MAX,
+    BLOCK, BLOCK_BYTES_MAX, COMPRESSED_FORMAT, Checksums, END, FORMAT, KEY_BYTES_MAX, MAGIC,
+    MANIFEST_BYTES_MAX, PAIR_HEAD_BYTES, VALUE_BYTES_MAX,
 };
 use crate::manifest::{Manifest, Summary};
 
@@ -29,6 +31,7 @@ pub struct Pair<'a> {
 pub struct Reader<R: Read> {
     source: Source<R>,
     manifest: Manifest,
+    format: u32,
     block: Vec<u8>,
     /// The offset of the next pair in `block`.
     position: usize,
@@ -62,8 +65,9 @@ impl<R: Read> Reader<R> {
     pub fn open(input: R) -> Result<(Manifest, Self), ArchiveError> {
         let mut source = Source { input, sums: Checksums::new() };
         source.magic()?;
-        match source.u32()? {
-            FORMAT => {}
+        let format = source.u32()?;
+        match format {
+            FORMAT | COMPRESSED_FORMAT => {}
             0 => return Err(source.corrupt("invalid format version 0")),
             format => return Err(ArchiveError::Newer { format }),
         }
@@ -79,6 +83,7 @@ impl<R: Read> Reader<R> {
         let reader = Self {
             source,
             manifest: manifest.clone(),
+            format,
             block: Vec::new(),
             position: 0,
             last_key: None,
@@ -135,7 +140,10 @@ impl<R: Read> Reader<R> {
             _ => return Err(self.source.corrupt("invalid block tag")),
         }
         let length = self.source.u32()? as usize;
-        if length == 0 || length > BLOCK_BYTES_MAX {
+        let is_compressed = self.format == COMPRESSED_FORMAT;
+        // Compression makes random data slightly larger.
+        let overhead = if is_compressed { BLOCK_BYTES_MAX / 8 } else { 0 };
+        if length == 0 || length > BLOCK_BYTES_MAX + overhead {
             return Err(self.source.corrupt("invalid block length"));
         }
         self.position = 0;
@@ -143,6 +151,10 @@ impl<R: Read> Reader<R> {
         self.block.shrink_to(2 * crate::format::BLOCK_BYTES);
         self.source.append(&mut self.block, length)?;
         self.source.check_crc("block")?;
+        if is_compressed {
+            let pairs = decompress(&self.block);
+            self.block = pairs.ok_or_else(|| self.source.corrupt("invalid compressed block"))?;
+        }
         Ok(true)
     }
 
@@ -162,13 +174,22 @@ impl<R: Read> Reader<R> {
         }
         self.summary = Some(Summary {
             manifest: self.manifest.clone(),
-            format: FORMAT,
+            format: self.format,
             pairs,
             file_bytes: self.source.sums.bytes,
             digest,
         });
         Ok(())
     }
+}
+
+fn decompress(mut block: &[u8]) -> Option<Vec<u8>> {
+    let mut pairs = Vec::new();
+    DeflateDecoder::new(&mut block)
+        .take(BLOCK_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut pairs)
+        .ok()?;
+    (block.is_empty() && pairs.len() <= BLOCK_BYTES_MAX).then_some(pairs)
 }
 
 /// Decodes the pair at the start of `rest` and returns it with its encoded length.
@@ -268,5 +289,20 @@ impl<R: Read> Source<R> {
 
     fn corrupt(&self, what: &str) -> ArchiveError {
         ArchiveError::Corrupt { offset: self.sums.bytes, what: what.to_owned() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::writer::compress;
+
+    #[test]
+    fn decompression_rejects_oversized_and_malformed_blocks() {
+        let zeros = |length| compress(&vec![0; length]).unwrap();
+        assert_eq!(decompress(&zeros(BLOCK_BYTES_MAX)).unwrap().len(), BLOCK_BYTES_MAX);
+        for block in [zeros(BLOCK_BYTES_MAX + 1), zeros(9).repeat(2), vec![0xff; 9]] {
+            assert!(decompress(&block).is_none());
+        }
     }
 }

@@ -1,11 +1,14 @@
 //! A streaming backup writer that keeps one block in memory at a time.
 
-use std::io::Write;
+use std::io::{self, Write};
+
+use flate2::Compression;
+use flate2::write::DeflateEncoder;
 
 use crate::error::ArchiveError;
 use crate::format::{
-    BLOCK, BLOCK_BYTES, Checksums, END, FORMAT, KEY_BYTES_MAX, MAGIC, MANIFEST_BYTES_MAX,
-    PAIR_HEAD_BYTES, VALUE_BYTES_MAX,
+    BLOCK, BLOCK_BYTES, COMPRESSED_FORMAT, Checksums, END, FORMAT, KEY_BYTES_MAX, MAGIC,
+    MANIFEST_BYTES_MAX, PAIR_HEAD_BYTES, VALUE_BYTES_MAX,
 };
 use crate::manifest::{Manifest, Summary};
 
@@ -14,6 +17,7 @@ pub struct Writer<W: Write> {
     out: W,
     sums: Checksums,
     manifest: Manifest,
+    format: u32,
     block: Vec<u8>,
     last_key: Option<Vec<u8>>,
     pairs: u64,
@@ -33,6 +37,18 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// Returns an error if the write fails or the manifest is too large.
     pub fn new(out: W, manifest: &Manifest) -> Result<Self, ArchiveError> {
+        Self::start(out, manifest, FORMAT)
+    }
+
+    /// Like [`Self::new`], but writes [`COMPRESSED_FORMAT`], which 0.3.0 and earlier can't read.
+    ///
+    /// # Errors
+    /// See [`Self::new`].
+    pub fn compressed(out: W, manifest: &Manifest) -> Result<Self, ArchiveError> {
+        Self::start(out, manifest, COMPRESSED_FORMAT)
+    }
+
+    fn start(out: W, manifest: &Manifest, format: u32) -> Result<Self, ArchiveError> {
         let text = serde_json::to_vec(manifest).map_err(|error| {
             ArchiveError::InvalidInput(format!("failed to encode manifest: {error}"))
         })?;
@@ -41,6 +57,7 @@ impl<W: Write> Writer<W> {
             out,
             sums: Checksums::new(),
             manifest: manifest.clone(),
+            format,
             block: Vec::with_capacity(BLOCK_BYTES + 1024),
             last_key: None,
             pairs: 0,
@@ -48,7 +65,7 @@ impl<W: Write> Writer<W> {
         };
         let mut head = Vec::with_capacity(MAGIC.len() + 12 + text.len());
         head.extend_from_slice(MAGIC);
-        head.extend_from_slice(&FORMAT.to_le_bytes());
+        head.extend_from_slice(&format.to_le_bytes());
         head.extend_from_slice(&length.to_le_bytes());
         head.extend_from_slice(&text);
         writer.put(&head)?;
@@ -93,7 +110,7 @@ impl<W: Write> Writer<W> {
         self.out.flush()?;
         Ok(Summary {
             manifest: self.manifest,
-            format: FORMAT,
+            format: self.format,
             pairs: self.pairs,
             file_bytes: self.sums.bytes,
             digest,
@@ -105,12 +122,15 @@ impl<W: Write> Writer<W> {
             return Ok(());
         }
         let block = std::mem::take(&mut self.block);
-        let length = u32::try_from(block.len())
+        let stored = if self.format == COMPRESSED_FORMAT { &compress(&block)? } else { &block };
+        let length = u32::try_from(stored.len())
             .map_err(|_| ArchiveError::InvalidInput("block is too large".into()))?;
         self.put(&[BLOCK])?;
         self.put(&length.to_le_bytes())?;
-        self.put(&block)?;
+        self.put(stored)?;
         self.put_crc()?;
+        // Compressed blocks can be so small that a client would time out before a buffer fills.
+        self.out.flush()?;
         self.block = block;
         self.block.clear();
         // Release the extra capacity left behind by an unusually large pair.
@@ -131,6 +151,12 @@ impl<W: Write> Writer<W> {
         self.sums.take_crc();
         Ok(())
     }
+}
+
+pub(crate) fn compress(block: &[u8]) -> io::Result<Vec<u8>> {
+    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(block)?;
+    encoder.finish()
 }
 
 fn checked_length(what: &str, length: usize, max: usize) -> Result<u32, ArchiveError> {

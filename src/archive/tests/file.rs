@@ -92,6 +92,27 @@ fn multiple_blocks_and_largest_pair_round_trip() {
 }
 
 #[test]
+fn compressed_file_round_trips_and_detects_corruption() {
+    let write = |pairs: &Pairs| {
+        let mut file = Vec::new();
+        let mut writer = Writer::compressed(&mut file, &manifest()).unwrap();
+        pairs.iter().for_each(|(key, value)| writer.pair(key, value).unwrap());
+        (writer.finish().unwrap(), file)
+    };
+    let pairs: Pairs = (0..3).map(|key| (vec![key], b"Be brief. ".repeat(60_000))).collect();
+    let (summary, file) = write(&pairs);
+    assert!(summary.format == 2 && file.len() < 20_000, "{summary:?}");
+    assert!(read(&file).unwrap() == (manifest(), pairs, summary));
+
+    let (_, file) = write(&Pairs::from([(vec![1], vec![2; 40])]));
+    for at in 0..file.len() {
+        let mut copy = file.clone();
+        copy[at] ^= 3;
+        assert!(read(&copy).is_err() && read(&file[..at]).is_err(), "byte {at}");
+    }
+}
+
+#[test]
 fn rejects_truncated_file() {
     let (file, _) = small();
     assert!(matches!(read(&[]), Err(ArchiveError::NotABackup)));
@@ -143,9 +164,9 @@ fn rejects_unknown_magic_and_newer_format() {
     let foreign = read(b"PK\x03\x04 a zip file, or anything").unwrap_err();
     assert!(matches!(foreign, ArchiveError::NotABackup), "{foreign}");
     let (mut file, _) = small();
-    file[15] = 2;
+    file[15] = 3;
     let newer = read(&file).unwrap_err();
-    assert!(matches!(newer, ArchiveError::Newer { format: 2 }), "{newer}");
+    assert!(matches!(newer, ArchiveError::Newer { format: 3 }), "{newer}");
     assert!(newer.to_string().contains("use the release that wrote it"), "{newer}");
 }
 
