@@ -5,7 +5,9 @@ use tonic::Streaming;
 
 use crate::client::{Client, Effect};
 use crate::error::Error;
+use crate::newer_calls::newer_calls;
 use crate::retry::next_message;
+use crate::services::backup_copies;
 use crate::v1;
 use crate::v1::backup_service_client::BackupServiceClient;
 
@@ -29,6 +31,31 @@ impl Client {
         };
         let response = self.call(&Effect::Stream, request, attempt).await?;
         Ok(Backup { stream: response.into_inner(), ended: false })
+    }
+
+    /// Like [`Self::backup`], but compresses the backup if the cluster supports it. Call
+    /// [`Self::confirm_backup`] after verifying the stored copy.
+    ///
+    /// # Errors
+    /// See [`Self::backup`].
+    pub async fn compressed_backup(&self, consistency: v1::Consistency) -> Result<Backup, Error> {
+        let request = v1::CreateBackupRequest { consistency: consistency.into() };
+        let attempt =
+            |link, request| async move { backup_copies(link).stream_backup(request).await };
+        match self.call(&Effect::Stream, request, attempt).await {
+            Err(Error::Rejected(rejection)) if rejection.code == "UNIMPLEMENTED" => {
+                self.backup(consistency).await
+            }
+            response => Ok(Backup { stream: response?.into_inner(), ended: false }),
+        }
+    }
+
+    newer_calls! {
+        backup_copies, "backup confirmation";
+        /// Returns the state to confirm later. Call this before starting a linearizable backup.
+        call(Effect::Read) get_backup_state(GetBackupStateRequest) -> BackupState;
+        /// Records that a backup was verified at its destination.
+        call(Effect::Change) confirm_backup(ConfirmBackupRequest) -> ConfirmBackupResponse;
     }
 
     /// Lists the backups in the responding node's data directory, newest first.

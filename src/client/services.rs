@@ -13,6 +13,7 @@ macro_rules! services {
 }
 
 services! {
+    backup_copies: backup_copy_service_client::BackupCopyServiceClient,
     changes: change_service_client::ChangeServiceClient,
     clients: client_service_client::ClientServiceClient,
     cluster: cluster_service_client::ClusterServiceClient,

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use crate::access::{Action, Credential};
 use crate::approvals;
 use crate::audit;
+use crate::backups;
 use crate::bans;
 use crate::basis::{self, Basis};
 use crate::change_log;
@@ -231,6 +232,7 @@ fn execute<R: Reader + ?Sized>(
     let outcome = execute_operation(&mut writer, &command.operation)?;
     append_audit(&mut writer, command, &outcome)?;
     let (mut meta, changes) = writer.finish();
+    backups::count_change(&mut meta, &command.operation, !changes.is_empty());
 
     if let Some(request) = &command.request {
         requests::remember(overlay, &mut meta, requester, request, stale_ms, &outcome)?;
@@ -294,6 +296,7 @@ fn execute_operation<R: Reader + ?Sized>(
         Operation::SetPolicy(set) => approvals::table::set(writer, set),
         Operation::Txn(txn) => transact(writer, txn),
         Operation::Compact(compact) => Ok(compact_history(&mut writer.meta, *compact)?),
+        Operation::ConfirmBackup(confirm) => Ok(confirm.apply(&mut writer.meta)?),
         Operation::AdvanceNotifications(revision) => {
             let meta = &mut writer.meta;
             meta.notify_from = meta.notify_from.max((*revision).min(meta.revision + 1));
@@ -408,7 +411,7 @@ fn audit_event(
             let kind = if is_rollback { AuditKind::ConfigRollback } else { AuditKind::ConfigTxn };
             (kind, format!("{sets} set, {deletes} deleted"))
         }
-        Operation::AdvanceNotifications(_) => return None,
+        Operation::AdvanceNotifications(_) | Operation::ConfirmBackup(_) => return None,
         Operation::Compact(compact) => {
             (AuditKind::AdminCompact, format!("changes before revision {}", compact.revision))
         }

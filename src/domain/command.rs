@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 
 use crate::access::{Action, Need, Role, Token};
 use crate::approvals::{Clearance, SetPolicy};
+use crate::backups::ConfirmBackup;
 use crate::basis::Basis;
 use crate::details::Details;
 use crate::event::AuditEvent;
@@ -142,6 +143,8 @@ pub enum Operation {
     Compact(Compact),
     /// Records that the notifications for all earlier revisions have been handled.
     AdvanceNotifications(u64),
+    /// Records that a backup was verified at its destination.
+    ConfirmBackup(ConfirmBackup),
     /// Bootstraps the cluster by assigning its ID. Succeeds only once.
     BootstrapCluster(BootstrapCluster),
     /// Registers a node and its addresses.
@@ -590,6 +593,7 @@ impl Operation {
             Self::Upgrade(format) if Feature::Finalization.is_in(*format) => {
                 vec![Need::Everywhere(Action::Cluster)]
             }
+            Self::ConfirmBackup(_) => vec![Need::Everywhere(Action::Backup)],
             Self::AdvanceNotifications(_) | Self::Sweep => Vec::new(),
             Self::Identity(operation) => operation.needs(),
             // A personal token never exceeds its owner's permissions.

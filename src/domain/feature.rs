@@ -81,6 +81,12 @@ features! {
     7:
     /// Activating a format requires the `cluster` permission and is audited.
     Finalization,
+    /// The first command after a restore raises the revision, and version numbers can have gaps.
+    RestoreJumps,
+    /// The cluster stores its target size and its read replicas.
+    TargetSize,
+    /// Backups are compressed, and the state tracks which changes have a verified copy.
+    BackupCopies,
     /// A command can have a [`crate::Basis`]. Only an explicit secret rotation is exempt from
     /// approval, and a string that overrides a secret must be a secret.
     Effects;

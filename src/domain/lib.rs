@@ -16,6 +16,7 @@ pub mod access_index;
 pub mod apply;
 pub mod approvals;
 pub mod audit;
+pub mod backups;
 pub mod bans;
 mod basis;
 mod change_log;

@@ -1,5 +1,6 @@
 //! State machine metadata.
 
+use crate::backups::BackupMeta;
 use crate::limits;
 use crate::sealed::KeyRotation;
 
@@ -34,6 +35,8 @@ pub struct Meta {
     pub requests_since_ms: u64,
     /// The audit log metadata.
     pub audit: AuditMeta,
+    /// Which changes have a verified backup.
+    pub backups: BackupMeta,
     /// A counter incremented whenever a token, role, binding, block or user profile changes.
     pub policy_revision: u64,
     /// Whether the bootstrap token has been created.

@@ -393,6 +393,8 @@ pub(crate) struct MetaRecord {
     oldest_revision: u64,
     #[prost(uint64, tag = "61")]
     notify_from: u64,
+    #[prost(message, optional, tag = "95")]
+    backups: Option<crate::backups::BackupMeta>,
     #[prost(uint64, tag = "5")]
     last_time_ms: u64,
     #[prost(uint64, repeated, tag = "6")]
@@ -476,6 +478,7 @@ impl Meta {
             history_limit: record.history_limit,
             oldest_revision: record.oldest_revision,
             notify_from: record.notify_from,
+            backups: record.backups.unwrap_or_default(),
             last_time_ms: record.last_time_ms,
             active: active
                 .map_err(|_| corrupt::<MetaRecord>("wrong number of environment counts"))?,
@@ -511,6 +514,7 @@ impl Meta {
             history_limit: self.history_limit,
             oldest_revision: self.oldest_revision,
             notify_from: self.notify_from,
+            backups: (self.backups.changes > 0).then(|| self.backups.clone()),
             last_time_ms: self.last_time_ms,
             active: self.active.to_vec(),
             change_log_start: self.change_log_start,

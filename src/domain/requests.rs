@@ -327,6 +327,7 @@ pub(crate) fn replay<R: Reader + ?Sized>(
         | Operation::Identity(_)
         | Operation::LiftBan(_)
         | Operation::Sweep
+        | Operation::ConfirmBackup(_)
         | Operation::StartKeyRotation(_)
         | Operation::AddDataKey(_)
         | Operation::RewrapDataKeys(_)

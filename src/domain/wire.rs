@@ -10,6 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
 use crate::approvals::table::PolicyMessage;
+use crate::backups::ConfirmBackup;
 use crate::command::{
     self, AuditRetention, BanOrder, BootstrapCluster, Compact, DecodeError, DropDataKey, Node,
     Operation, Origin, TxnOp,
@@ -91,8 +92,10 @@ impl command::Command {
                 formats.max().unwrap_or(COMMAND_FORMAT_OLDEST)
             }
             Operation::AdvanceNotifications(_) => Feature::Notifications.format(),
+            Operation::ConfirmBackup(_) => Feature::BackupCopies.format(),
             Operation::StartKeyRotation(_) => Feature::KeyRotation.format(),
             Operation::Sweep => Feature::AuditIndex.format(),
+            Operation::UpdateMembership(_) => Feature::TargetSize.format(),
             Operation::Delete(_)
             | Operation::Compact(_)
             | Operation::BootstrapCluster(_)
@@ -417,7 +420,7 @@ pub(crate) struct Command {
     schemas: Vec<CheckedSchema>,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76, 80, 95"
     )]
     kind: Option<CommandKind>,
 }
@@ -436,6 +439,8 @@ pub(crate) enum CommandKind {
     Compact(Compact),
     #[prost(uint64, tag = "50")]
     AdvanceNotifications(u64),
+    #[prost(message, tag = "95")]
+    ConfirmBackup(ConfirmBackup),
     #[prost(message, tag = "15")]
     BootstrapCluster(BootstrapCluster),
     #[prost(message, tag = "16")]
@@ -517,6 +522,7 @@ impl From<&Operation> for CommandKind {
             Operation::Txn(txn) => Self::Txn(txn.into()),
             Operation::Compact(compact) => Self::Compact(*compact),
             Operation::AdvanceNotifications(revision) => Self::AdvanceNotifications(*revision),
+            Operation::ConfirmBackup(confirm) => Self::ConfirmBackup(confirm.clone()),
             Operation::BootstrapCluster(found) => Self::BootstrapCluster(found.clone()),
             Operation::RegisterNode(node) => Self::RegisterNode(node.clone()),
             Operation::AddNode(add) => Self::AddNode(add.node.clone()),
@@ -591,6 +597,7 @@ impl TryFrom<CommandKind> for Operation {
             CommandKind::SetPolicy(set) => Self::SetPolicy(set.try_into()?),
             CommandKind::Compact(compact) => Self::Compact(compact),
             CommandKind::AdvanceNotifications(revision) => Self::AdvanceNotifications(revision),
+            CommandKind::ConfirmBackup(confirm) => Self::ConfirmBackup(confirm),
             CommandKind::BootstrapCluster(found) => Self::BootstrapCluster(found),
             CommandKind::RegisterNode(node) => Self::RegisterNode(node),
             CommandKind::AddNode(node) => Self::AddNode(command::AddNode { node }),

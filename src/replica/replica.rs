@@ -727,10 +727,22 @@ impl Replica {
     /// # Errors
     /// See [`BackupError`]. A partial backup is unusable and is rejected by all readers.
     pub fn backup(&self, out: &mut dyn std::io::Write) -> Result<Summary, BackupError> {
-        if !self.recovered() {
+        self.backup_with(false, out)
+    }
+
+    /// Like [`Self::backup`], but can compress the backup if the cluster's format allows it.
+    ///
+    /// # Errors
+    /// See [`BackupError`].
+    pub fn backup_with(
+        &self,
+        compress: bool,
+        out: &mut dyn std::io::Write,
+    ) -> Result<Summary, BackupError> {
+        if self.replay() == Replay::Running {
             return Err(BackupError::NotReady);
         }
-        backup::backup(&self.inner.node, out)
+        backup::write(&self.view(), self.node_id(), compress, out)
     }
 
     /// Returns the estimated size of a backup of the current state.

@@ -56,6 +56,7 @@ services! {
     config_service_server::ConfigServiceServer(REQUEST_BYTES_MAX),
     cluster_service_server::ClusterServiceServer(REQUEST_BYTES_MAX),
     backup_service_server::BackupServiceServer(REQUEST_BYTES_MAX),
+    backup_copy_service_server::BackupCopyServiceServer(REQUEST_BYTES_MAX),
     security_service_server::SecurityServiceServer(REQUEST_BYTES_MAX),
     identity_service_server::IdentityServiceServer(REQUEST_BYTES_MAX),
     schema_service_server::SchemaServiceServer(REQUEST_BYTES_MAX),

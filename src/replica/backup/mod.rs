@@ -13,11 +13,10 @@ use std::ops::ControlFlow;
 
 use llm_config_archive::{ArchiveError, Manifest, Summary, Writer};
 use llm_config_domain::store::DOMAIN_FIRST;
-use llm_config_domain::{Reader, StoreError, key_ring, query};
+use llm_config_domain::{Feature, Reader, StoreError, key_ring, query};
 use thiserror::Error;
 
 use crate::format::codec::log_id_to_proto;
-use crate::node::Node;
 use crate::platform::wall_clock_ms;
 use crate::storage::snapshot;
 use crate::storage::view::View;
@@ -41,11 +40,6 @@ impl From<StoreError> for BackupError {
     fn from(error: StoreError) -> Self {
         Self::Storage(error.to_string())
     }
-}
-
-/// Writes a backup of a running node. This function blocks.
-pub(crate) fn backup(node: &Node, out: &mut dyn Write) -> Result<Summary, BackupError> {
-    write(&node.local.state.view(), node.local.node_id(), out)
 }
 
 /// Builds the backup manifest for `view`.
@@ -84,13 +78,18 @@ pub(crate) fn voters(position: &SnapshotMeta) -> BTreeMap<u64, String> {
     membership.voter_ids().map(|id| (id, address(&id))).collect()
 }
 
-/// Writes all records in `view` to `out`. This function blocks.
+/// Writes all records in `view` to `out`. `compress` has no effect while the cluster can still be
+/// downgraded. This function blocks.
 pub(crate) fn write(
     view: &View,
     node_id: u64,
+    compress: bool,
     out: &mut dyn Write,
 ) -> Result<Summary, BackupError> {
-    let mut writer = Writer::new(out, &manifest(view, node_id)?).map_err(BackupError::Output)?;
+    let meta = query::meta(view).map_err(|error| BackupError::Storage(error.to_string()))?;
+    let compress = compress && meta.supports(Feature::BackupCopies);
+    let start = if compress { Writer::compressed } else { Writer::new };
+    let mut writer = start(out, &manifest(view, node_id)?).map_err(BackupError::Output)?;
     let mut output_error = None;
     view.scan_domain(&[DOMAIN_FIRST], &mut |key, value| match writer.pair(key, value) {
         Ok(()) => Ok(ControlFlow::Continue(())),

@@ -305,14 +305,15 @@ fn save(
     replay(engine, &state, base).map_err(data_dir_error)?;
     let partial = work_dir.path.join("backup");
     let mut file = owner_only().open(&partial).map_err(output_error)?;
-    let summary = backup::write(&View::new(state), identity.node_id, &mut file).map_err(
-        |error| match error {
-            BackupError::Output(_) => output_error(io::Error::other(error)),
-            BackupError::NotReady | BackupError::Storage(_) => {
-                data_dir_error(io::Error::other(error))
+    let summary =
+        backup::write(&View::new(state), identity.node_id, true, &mut file).map_err(|error| {
+            match error {
+                BackupError::Output(_) => output_error(io::Error::other(error)),
+                BackupError::NotReady | BackupError::Storage(_) => {
+                    data_dir_error(io::Error::other(error))
+                }
             }
-        },
-    )?;
+        })?;
     file.sync_all().map_err(output_error)?;
     publish(&partial, output).map_err(output_error)?;
     sync_dir(parent(output)).map_err(output_error)?;

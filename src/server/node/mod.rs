@@ -415,7 +415,11 @@ async fn measure(service: Service, latest: Arc<Mutex<Sample>>, closing: Cancella
     loop {
         let source = service.clone();
         let task = tokio::task::spawn_blocking(move || {
-            let active = query::meta(&source.replica().view()).ok().map(|meta| meta.active);
+            let meta = query::meta(&source.replica().view()).ok();
+            if let Some(meta) = &meta {
+                source.metrics().sample_backups(&meta.backups);
+            }
+            let active = meta.map(|meta| meta.active);
             let audit = audit::usage(&source.replica().view()).ok();
             let (health, problems) = health::look(&source);
             (Sample { active, audit, health: Some(health) }, problems)

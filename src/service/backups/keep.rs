@@ -14,7 +14,7 @@ use super::files::{self, Kept, TEMPORARY};
 use super::{Backups, at, failed};
 use crate::error::{Result, ServiceError};
 
-/// Number of bytes to write between checks for low disk space and shutdown.
+/// Number of bytes to write between checks for low disk space.
 const CHECK_INTERVAL_BYTES: u64 = 8 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 /// Backups contain the entire data set, so they are readable only by the owner.
@@ -109,7 +109,7 @@ impl Backups {
             .map_err(file_error)?;
         let writer = GuardedWriter { file, backups: self, path, bytes_until_check: 0 };
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, writer);
-        let summary = self.inner.replica.backup(&mut out).map_err(failed)?;
+        let summary = self.inner.replica.backup_with(true, &mut out).map_err(failed)?;
         out.flush().map_err(file_error)?;
         out.get_ref().file.sync_all().map_err(file_error)?;
         let read = llm_config_archive::verify(path).map_err(|error| at(path, error))?;
@@ -130,13 +130,13 @@ struct GuardedWriter<'a> {
 
 impl GuardedWriter<'_> {
     fn check_limits(&mut self, bytes: u64) -> io::Result<()> {
-        if self.bytes_until_check >= bytes {
-            self.bytes_until_check -= bytes;
-            return Ok(());
-        }
         if self.backups.stopping() {
             // Don't use `ErrorKind::Interrupted`, which `write_all` would retry.
             return Err(io::Error::other("the node is shutting down"));
+        }
+        if self.bytes_until_check >= bytes {
+            self.bytes_until_check -= bytes;
+            return Ok(());
         }
         if free_bytes(self.path)? < self.backups.inner.limits.disk_reserve_bytes {
             return Err(io::Error::new(

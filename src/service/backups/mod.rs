@@ -1,6 +1,7 @@
 //! Creates backups of this node's state and either streams them to a client or saves them in the
 //! data directory.
 
+mod copies;
 mod files;
 mod keep;
 mod schedule;
@@ -19,8 +20,9 @@ use tokio::sync::Semaphore;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 
+pub use copies::VerifiedCopy;
 pub use files::{Kept, UPLOAD_FILE, stamp};
-pub use stream::{BackupChunks, BackupStream};
+pub use stream::{BackupChunks, BackupStream, Download};
 
 const BACKUP_DIR: &str = "backups";
 

@@ -32,6 +32,14 @@ enum Part {
     End,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Download {
+    /// For clients of any release. The backup is uncompressed, and counts as taken once it is sent.
+    Plain,
+    /// The backup is compressed, and counts as taken once the client confirms it.
+    Confirmed,
+}
+
 pub struct BackupStream {
     pub manifest: Manifest,
     pub chunks: BackupChunks,
@@ -47,6 +55,14 @@ impl Backups {
     /// Starts a backup and waits for the first chunk, so that early failures produce a regular
     /// error response.
     pub async fn stream(&self, deadline: Instant) -> Result<BackupStream> {
+        self.stream_as(Download::Plain, deadline).await
+    }
+
+    pub(super) async fn stream_as(
+        &self,
+        download: Download,
+        deadline: Instant,
+    ) -> Result<BackupStream> {
         let inner = &self.inner;
         let Ok(permit) = inner.streams.clone().try_acquire_owned() else {
             inner.metrics.overloaded("backups");
@@ -65,8 +81,11 @@ impl Backups {
         let metrics = Arc::clone(&inner.metrics);
         // The task is detached. It exits when the channel closes or the stream times out.
         tokio::task::spawn_blocking(move || {
-            let outcome = replica.backup(&mut out).map_err(failed);
-            if let Some(backup) = out.finish(outcome) {
+            let outcome =
+                replica.backup_with(download == Download::Confirmed, &mut out).map_err(failed);
+            if let Some(backup) = out.finish(outcome)
+                && download == Download::Plain
+            {
                 metrics.backup_taken(backup.manifest.created_at_ms / 1000);
             }
             drop(permit);
@@ -184,6 +203,6 @@ impl Write for Chunks {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        self.send_buffer()
     }
 }

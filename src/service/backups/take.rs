@@ -2,12 +2,12 @@
 
 use llm_config_domain::{Action, AuditKind, Need};
 
-use super::{BackupStream, Backups, Kept};
+use super::{BackupStream, Backups, Download, Kept};
 use crate::error::Result;
 use crate::request::{Consistency, ReadOptions};
 use crate::{Context, Service};
 
-const NEED: Need = Need::Everywhere(Action::Backup);
+pub(super) const NEED: Need = Need::Everywhere(Action::Backup);
 
 impl Service {
     pub fn backups(&self) -> &Backups {
@@ -21,11 +21,20 @@ impl Service {
         context: &Context,
         consistency: Consistency,
     ) -> Result<BackupStream> {
+        self.download_backup(context, consistency, Download::Plain).await
+    }
+
+    pub async fn download_backup(
+        &self,
+        context: &Context,
+        consistency: Consistency,
+        download: Download,
+    ) -> Result<BackupStream> {
         let work = async {
             let read = ReadOptions { consistency, ..ReadOptions::default() };
             self.fresh(context, &read, &[NEED]).await?;
             self.record_audit_event(context, AuditKind::AdminBackup, "streamed".into()).await;
-            self.backups().stream(context.deadline).await
+            self.backups().stream_as(download, context.deadline).await
         };
         self.counted(context, "backup", work).await
     }

@@ -3,7 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use llm_config_domain::backups::BackupMeta;
 use llm_config_proto::internal::BackupReport;
+use llm_config_replica::wall_clock_ms;
 use parking_lot::Mutex;
 use prometheus::proto::MetricFamily;
 
@@ -16,6 +18,8 @@ pub(super) struct BackupMetrics {
     size_bytes: AtomicU64,
     failures: AtomicU64,
     last_taken_s: AtomicU64,
+    last_job_s: AtomicU64,
+    off_site_lag_s: Mutex<Option<f64>>,
     node_started_s: AtomicU64,
     last_error: Mutex<String>,
 }
@@ -29,6 +33,8 @@ impl BackupMetrics {
             gauge("backup_size_bytes", load(&self.size_bytes)),
             counter("backup_failures_total", load(&self.failures)),
             gauge("backup_last_taken_timestamp_seconds", load(&self.last_taken_s)),
+            gauge("backup_off_site_attempt_timestamp_seconds", load(&self.last_job_s)),
+            gauge("backup_off_site_lag_seconds", self.off_site_lag_s.lock().unwrap_or(-1.0)),
         ]
     }
 }
@@ -68,6 +74,17 @@ impl super::Metrics {
 
     pub fn backup_taken(&self, at_s: u64) {
         self.backup.last_taken_s.store(at_s, Ordering::Relaxed);
+    }
+
+    pub(crate) fn backup_job_ran(&self, at_s: u64) {
+        self.backup.last_job_s.store(at_s, Ordering::Relaxed);
+    }
+
+    pub fn sample_backups(&self, state: &BackupMeta) {
+        // A time far in the future comes from a wrong clock, and must not hide the change.
+        let lag_ms =
+            state.pending_since_ms.map_or(0, |since_ms| wall_clock_ms().abs_diff(since_ms));
+        *self.backup.off_site_lag_s.lock() = (state.changes > 0).then_some(lag_ms as f64 / 1e3);
     }
 
     pub fn backup_failed(&self) {

@@ -8,7 +8,8 @@ use tonic::Request;
 use crate::support::grpc::*;
 use crate::support::*;
 
-const SERVICES: [&str; 15] = [
+const SERVICES: [&str; 17] = [
+    "llmconfig.v1.BackupCopyService",
     "llmconfig.v1.BackupService",
     "llmconfig.v1.ChangeService",
     "llmconfig.v1.ClientService",

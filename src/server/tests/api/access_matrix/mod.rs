@@ -257,6 +257,9 @@ fn grpc_probes() -> Vec<Probe> {
         "BackupService/Create": CreateBackupRequest();
         "BackupService/List": ListBackupsRequest();
         "BackupService/Keep": KeepBackupRequest();
+        "BackupCopyService/GetBackupState": GetBackupStateRequest();
+        "BackupCopyService/StreamBackup": CreateBackupRequest();
+        "BackupCopyService/ConfirmBackup": ConfirmBackupRequest();
         "IdentityService/CreateBinding":
             CreateBindingRequest(name: "created", group: "g".to_owned(), roles: ["viewer".into()]);
         "IdentityService/ListBindings": ListBindingsRequest();

@@ -1,0 +1,65 @@
+//! Records the backups that clients have verified. See [`llm_config_domain::backups`].
+
+use llm_config_domain::backups::ConfirmBackup;
+use llm_config_domain::{Operation, query};
+use llm_config_proto::v1;
+use llm_config_replica::wall_clock_ms;
+
+use super::take::NEED;
+use crate::error::{Result, ServiceError};
+use crate::{Context, Service};
+
+/// A backup that a client has verified at its destination.
+pub struct VerifiedCopy {
+    pub cluster_id: String,
+    pub confirmation: ConfirmBackup,
+}
+
+impl Service {
+    /// Returns the linearizable backup state. Jobs poll it, so it isn't audited.
+    pub async fn backup_state(
+        &self,
+        context: &Context,
+        is_frequent: bool,
+    ) -> Result<v1::BackupState> {
+        let work = async {
+            self.authorize(context, &[NEED]).await?;
+            let read_at_ms = wall_clock_ms();
+            if is_frequent {
+                self.metrics.backup_job_ran(read_at_ms / 1_000);
+            }
+            self.catch_up(context.deadline).await?;
+            let meta = query::meta(&self.replica().view())?;
+            Ok(v1::BackupState {
+                cluster_id: meta.cluster_id.unwrap_or_default(),
+                changes: meta.backups.changes,
+                read_at_ms,
+                copies: meta.backups.copies,
+                revision: meta.revision,
+            })
+        };
+        self.counted(context, "backups", work).await
+    }
+
+    /// Counts a backup as taken. Only recording a `copy` needs a leader.
+    pub async fn confirm_backup(
+        &self,
+        context: &Context,
+        copy: Option<VerifiedCopy>,
+    ) -> Result<()> {
+        let work = async {
+            self.authorize(context, &[NEED]).await?;
+            // A cluster counts no changes until its format supports the command.
+            if let Some(copy) = copy.filter(|copy| copy.confirmation.changes > 0) {
+                if self.replica().status().cluster_id != Some(copy.cluster_id) {
+                    return Err(ServiceError::invalid("state", "belongs to another cluster"));
+                }
+                let operation = Operation::ConfirmBackup(copy.confirmation);
+                self.execute(context, operation, None, String::new()).await?;
+            }
+            self.metrics.backup_taken(wall_clock_ms() / 1_000);
+            Ok(())
+        };
+        self.counted(context, "backups", work).await
+    }
+}
