@@ -88,6 +88,34 @@ fn retention_deletes_only_this_clusters_scheduled_backups() {
 }
 
 #[test]
+fn wrong_dates_neither_delete_nor_hide_backups() {
+    let cli = Cli::start();
+    let [first, cluster_id] = create(&cli, "");
+    let postdated = format!("0999999999-22550314T160000Z-{cluster_id}-r0.backup");
+    let store = cli.dir().join("store");
+    fs::rename(store.join(first), store.join(&postdated)).unwrap();
+    write_backup(&cli, CHART_NAME, &cluster_id);
+    write_backup(&cli, TIMER_NAME, &cluster_id);
+    let [second, _] = create(&cli, "--max-age 1d");
+    assert_eq!(files(&cli), [&postdated, &second, CHART_NAME, TIMER_NAME]);
+    cli.ok("backup download --from store latest copy").says(&second);
+}
+
+#[test]
+fn restarted_survivor_creates_backup() {
+    let mut cli = Cli::offline(3);
+    cli.cluster.serve();
+    cli.cluster.nodes[0].stop();
+    for node in &mut cli.cluster.nodes[1..] {
+        node.kill();
+    }
+    cli.cluster.nodes[0].start();
+    cli.cluster.nodes[0].wait_for_log("no leader since startup");
+    cli.ok("backup create saved --consistency cached").omits("warning");
+    cli.ok("backup verify saved");
+}
+
+#[test]
 fn failed_backup_changes_nothing() {
     let cli = Cli::offline(1);
     write_backup(&cli, CHART_NAME, OTHER_CLUSTER);

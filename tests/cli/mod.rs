@@ -1,6 +1,7 @@
 //! Tests that run `llm-config` against real nodes and check its output, exit code and writes.
 
 mod backups;
+mod backups_off_site;
 mod commands;
 mod consistency;
 mod contexts;

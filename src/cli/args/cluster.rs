@@ -32,7 +32,7 @@ Examples:
 const CREATE_EXAMPLES: &str = "\
 Examples:
   llm-config backup create store.backup
-  llm-config backup create --to s3://backups/production --keep 14";
+  llm-config backup create --to s3://backups/production --if-changed --keep-days 14";
 
 const DOWNLOAD_EXAMPLES: &str = "\
 Examples:
@@ -187,9 +187,20 @@ pub(crate) struct CreateBackup {
     #[arg(long, value_name = "N", conflicts_with = "file", value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     pub(crate) keep: Option<usize>,
     /// After a successful backup, delete this cluster's backups in --to that are older than AGE,
-    /// such as 30d.
+    /// such as 30d. The newest three are always kept.
     #[arg(long, value_name = "AGE", conflicts_with_all = ["file", "keep"], value_parser = age)]
     pub(crate) max_age: Option<Duration>,
+    /// After a successful backup, thin out this cluster's backups in --to. Keeps the newest 30, one
+    /// an hour for a day, and one a day for at least N days.
+    #[arg(long, value_name = "N", conflicts_with_all = ["file", "keep", "max_age"], value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
+    pub(crate) keep_days: Option<usize>,
+    /// Skip the backup if --to has a verified backup of the current state from the last 12 hours.
+    /// For jobs that run every few minutes.
+    #[arg(long, conflicts_with_all = ["file", "consistency"])]
+    pub(crate) if_changed: bool,
+    /// Count the directory in --to as off-site storage. S3 always counts.
+    #[arg(long, conflicts_with_all = ["file", "consistency"])]
+    pub(crate) off_site: bool,
     /// Read consistency. Use `cached` if the cluster has no leader.
     #[arg(long, value_enum, default_value_t = Consistency::Linearizable)]
     pub(crate) consistency: Consistency,

@@ -1,11 +1,10 @@
-//! Backup names, retention, and the choice of the latest backup.
+//! Backup names and the choice of the latest backup.
 //!
 //! Backups are named `{9999999999 − seconds}-{YYYYMMDDTHHMMSSZ}-{cluster ID}-r{revision}.backup`,
 //! so the newest sorts first. For any other `*.backup` file, the manifest identifies the cluster.
 //! The systemd timer links or copies each backup to `llm-config-{YYYYMMDDTHHMMSSZ}.backup`, its alias.
 
 use std::collections::{HashMap, HashSet};
-use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -17,6 +16,7 @@ use crate::output::{display_or_dash, sanitize, table};
 
 /// The largest ten-digit Unix timestamp (in the year 2286).
 const SECONDS_MAX: u64 = 9_999_999_999;
+pub(super) const DAY_SECONDS: u64 = 86_400;
 const STAMP: &str = "%Y%m%dT%H%M%SZ";
 const TIMER_PREFIX: &str = "llm-config-";
 pub(super) const EXTENSION: &str = ".backup";
@@ -27,7 +27,7 @@ pub(super) struct Stored {
     pub(super) name: String,
     cluster_id: Option<String>,
     revision: Option<u64>,
-    bytes: u64,
+    pub(super) bytes: u64,
     #[serde(rename = "created_at", serialize_with = "rfc3339")]
     pub(super) created_at_s: u64,
     /// False for files that a user named. Retention ignores those.
@@ -39,10 +39,10 @@ pub(super) struct Stored {
 
 impl Stored {
     /// Names a new backup. It sorts before the cluster's `existing` backups, even if the clock moved
-    /// backward or the previous backup has the same timestamp.
+    /// backward by up to a day or the previous backup has the same timestamp.
     pub(super) fn new(manifest: &Manifest, bytes: u64, existing: &[Self]) -> Self {
         let Manifest { cluster_id, revision, .. } = manifest;
-        let created_at_s = managed(existing, cluster_id)
+        let created_at_s = managed(existing, cluster_id, manifest.created_at_ms / 1_000)
             .map(|backup| backup.created_at_s + 1)
             .fold(manifest.created_at_ms / 1_000, u64::max);
         Self {
@@ -92,6 +92,11 @@ impl Stored {
             expires: scheduled_at_s.is_some(),
             alias: None,
         })
+    }
+
+    /// Returns true if a wrong clock dated the backup in the future.
+    fn is_postdated(&self, now_s: u64) -> bool {
+        self.created_at_s > now_s + DAY_SECONDS
     }
 
     /// Returns the names of the backup's files.
@@ -153,27 +158,19 @@ fn legacy_time(name: &str) -> Option<u64> {
 }
 
 /// Returns the backups that are subject to a cluster's retention.
-fn managed<'a>(backups: &'a [Stored], cluster_id: &str) -> impl Iterator<Item = &'a Stored> {
+pub(super) fn managed<'a>(
+    backups: &'a [Stored],
+    cluster_id: &str,
+    now_s: u64,
+) -> impl Iterator<Item = &'a Stored> {
     backups
         .iter()
         .filter(move |backup| backup.expires && backup.cluster_id.as_deref() == Some(cluster_id))
+        .filter(move |backup| !backup.is_postdated(now_s))
 }
 
-/// Returns the backups to delete after the backup with `manifest` is complete. `earlier` is sorted
-/// newest first and excludes that backup.
-pub(super) fn expired<'a>(
-    earlier: &'a [Stored],
-    manifest: &Manifest,
-    keep: Option<usize>,
-    max_age: Option<Duration>,
-) -> Vec<&'a Stored> {
-    let now_s = manifest.created_at_ms / 1_000;
-    let is_expired = |(index, backup): &(usize, &Stored)| {
-        keep.is_some_and(|keep| index + 1 >= keep)
-            || max_age.is_some_and(|age| now_s.saturating_sub(backup.created_at_s) > age.as_secs())
-    };
-    let candidates = managed(earlier, &manifest.cluster_id).enumerate();
-    candidates.filter(is_expired).map(|(_, backup)| backup).collect()
+pub(super) fn now_s() -> u64 {
+    Timestamp::now().as_second().try_into().unwrap_or_default()
 }
 
 /// Returns the newest backup, unless there are backups of several clusters. A backup doesn't record
@@ -184,7 +181,11 @@ pub(super) fn latest(backups: &[Stored]) -> anyhow::Result<&Stored> {
         backups.iter().filter(|backup| clusters.insert(&backup.cluster_id)).collect();
     match newest[..] {
         [] => anyhow::bail!("no backups found; check the location"),
-        [backup] => Ok(backup),
+        [first] => {
+            // A postdated backup sorts first, even if it is older.
+            let dated = backups.iter().find(|backup| !backup.is_postdated(now_s()));
+            Ok(dated.filter(|backup| backup.revision >= first.revision).unwrap_or(first))
+        }
         _ => anyhow::bail!(
             "`latest` is ambiguous because the backups are from more than one cluster; specify one of these names instead. \
              They are the newest backup of each cluster:\n{}\n\

@@ -2,23 +2,18 @@
 
 use std::cmp::Reverse;
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use bytes::Bytes;
-use futures::{FutureExt as _, StreamExt as _, stream};
 use llm_config_archive::{Manifest, Reader, Summary};
-use tokio::task::yield_now;
 
 use super::catalog::{EXTENSION, Stored, merge_aliases};
 use super::s3::Bucket;
-use super::transfer::{self, Source, TEMPORARY_PREFIX};
+use super::transfer::{self, CHUNK_BYTES, Source, TEMPORARY_PREFIX, read_chunk};
 use crate::error::Usage;
 
-/// The size of each read. A manifest fits in the first one.
-const CHUNK_BYTES: u64 = 256 << 10;
 /// A temporary file that hasn't been written to for this long was left behind by a killed process.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
 
@@ -80,12 +75,7 @@ impl Location {
         };
         let file =
             File::open(&path).map_err(|error| transfer::archive_error(&path, error.into()))?;
-        let chunks = std::iter::from_fn(move || match read_chunk(&file) {
-            Ok(chunk) if chunk.is_empty() => None,
-            result => Some(result.with_context(|| format!("cannot read {}", path.display()))),
-        });
-        // Reading a file never waits, so yield to let the caller handle signals.
-        Ok(stream::iter(chunks).then(|chunk| yield_now().map(|()| chunk)).boxed_local())
+        Ok(transfer::from_file(file))
     }
 
     /// Stores a backup, and verifies the stored copy. An incomplete backup never gets a name.
@@ -130,12 +120,6 @@ fn files(directory: &Path) -> io::Result<Vec<(String, u64)>> {
         }
     }
     Ok(files)
-}
-
-fn read_chunk(file: &File) -> io::Result<Bytes> {
-    let mut chunk = Vec::new();
-    file.take(CHUNK_BYTES).read_to_end(&mut chunk)?;
-    Ok(chunk.into())
 }
 
 /// Matches the prefix followed by the six random characters that `tempfile` appends.

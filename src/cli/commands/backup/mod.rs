@@ -1,7 +1,9 @@
 //! The `backup` command.
 
 mod catalog;
+mod create;
 mod location;
+mod retention;
 mod s3;
 mod transfer;
 
@@ -11,21 +13,20 @@ use std::path::Path;
 use anyhow::Context as _;
 use futures::future::join_all;
 use llm_config_api_types::BackupView;
-use llm_config_archive::{Manifest, Summary};
+use llm_config_archive::Summary;
 use serde::Serialize;
 
-use self::catalog::Stored;
 use self::location::Location;
-use self::transfer::{PIPE, archive_error};
+use self::transfer::{PIPE, archive_error, describe};
 use crate::args::names::quoted;
-use crate::args::{Backup, CreateBackup, DownloadBackup, RestoreBackup};
+use crate::args::{Backup, DownloadBackup, RestoreBackup};
 use crate::error::Usage;
 use crate::output::{self, Output, cell, or_dash, table};
 use crate::session::{Session, credentials, endpoints};
 
 pub(crate) async fn run(session: &Session, command: Backup) -> anyhow::Result<()> {
     match command {
-        Backup::Create(args) => create(session, &args).await,
+        Backup::Create(args) => create::run(session, &args).await,
         Backup::List { from: None } => list(session).await,
         Backup::List { from: Some(location) } => {
             let backups = Location::open(&location)?.list().await?;
@@ -45,31 +46,6 @@ pub(crate) async fn run(session: &Session, command: Backup) -> anyhow::Result<()
     }
 }
 
-async fn create(session: &Session, args: &CreateBackup) -> anyhow::Result<()> {
-    let source = transfer::from_cluster(&session.client, args.consistency.into());
-    if let Some(file) = &args.file {
-        if file.starts_with("s3:") {
-            return Err(Usage("to upload to S3, use `--to s3://BUCKET/PREFIX`".to_owned()).into());
-        }
-        output::say_if_terminal(&describe(&transfer::into_file(source, file).await?));
-        return Ok(());
-    }
-    let location = Location::open(args.to.as_deref().unwrap_or_default())?;
-    // Listing first reports a misconfigured location before the cluster does any work. It also
-    // prevents concurrent runs from deleting each other's new backups.
-    let earlier = location.list().await?;
-    let name = |manifest: &Manifest| Stored::new(manifest, 0, &earlier).name;
-    let Summary { manifest, file_bytes, .. } = location.write(source, &name).await?;
-    let backup = Stored::new(&manifest, file_bytes, &earlier);
-    let expired = catalog::expired(&earlier, &manifest, args.keep, args.max_age);
-    for name in expired.into_iter().flat_map(Stored::names) {
-        let result = location.delete(name).await;
-        result.with_context(|| format!("created {}, but cannot delete {name}", backup.name))?;
-        say!("deleted {name}");
-    }
-    session.output.print(&backup, |backup| catalog::to_table([backup]))
-}
-
 async fn download(args: &DownloadBackup) -> anyhow::Result<()> {
     if args.name.is_empty() || args.name.contains('/') {
         let reason = "invalid backup name; expected `latest` or a name from `backup list --from`";
@@ -84,11 +60,6 @@ async fn download(args: &DownloadBackup) -> anyhow::Result<()> {
     let summary = result.with_context(|| format!("cannot download {name}"))?;
     say!("downloaded {name}: {}", describe(&summary));
     Ok(())
-}
-
-fn describe(Summary { manifest, file_bytes, .. }: &Summary) -> String {
-    let (cluster, revision) = (cell(&manifest.cluster_id), manifest.revision);
-    format!("backup of cluster {cluster} at revision {revision}, {file_bytes} bytes")
 }
 
 #[derive(Debug, Serialize)]

@@ -9,13 +9,17 @@ use std::thread;
 use anyhow::Context as _;
 use bytes::{Buf as _, Bytes};
 use futures::stream::{self, LocalBoxStream};
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use llm_config_archive::{ArchiveError, Reader, Summary};
-use llm_config_client::{Client, v1};
+use llm_config_client::{Client, Error, v1};
+use tokio::task::yield_now;
 
 use crate::error::Usage;
+use crate::output::cell;
 use crate::session::signals::Signals;
 
+/// The size of each read. A manifest fits in the first one.
+pub(super) const CHUNK_BYTES: u64 = 256 << 10;
 /// The maximum number of chunks buffered between the download and the verifier.
 const CHUNKS_MAX: usize = 4;
 /// The file name that selects stdin or stdout.
@@ -28,19 +32,40 @@ pub(super) type Source<'a> = LocalBoxStream<'a, anyhow::Result<Bytes>>;
 /// Returns a new backup of the cluster. The request is sent when the stream is first polled.
 pub(super) fn from_cluster(client: &Client, consistency: v1::Consistency) -> Source<'_> {
     let start = async move {
-        let backup = client.backup(consistency).await.map_err(|error| {
-            if error.is_outage() && consistency != v1::Consistency::Cached {
-                let hint =
-                    "if there is no leader, use `--consistency cached` to back up a single node";
-                return anyhow::anyhow!("{error}; {hint}");
-            }
-            error.into()
-        })?;
+        let backup = match client.compressed_backup(consistency).await {
+            result if consistency == v1::Consistency::Cached => result?,
+            result => result.map_err(suggest_cached)?,
+        };
         anyhow::Ok(stream::try_unfold(backup, |mut backup| async move {
             anyhow::Ok(backup.next().await?.map(|chunk| (chunk, backup)))
         }))
     };
     stream::once(start).try_flatten().boxed_local()
+}
+
+pub(super) fn suggest_cached(error: Error) -> anyhow::Error {
+    let hint = "if there is no leader, use `--consistency cached` to back up a single node";
+    if error.is_outage() { anyhow::anyhow!("{error}; {hint}") } else { error.into() }
+}
+
+pub(super) fn from_file(file: File) -> Source<'static> {
+    let chunks = std::iter::from_fn(move || match read_chunk(&file) {
+        Ok(chunk) if chunk.is_empty() => None,
+        result => Some(result.context("cannot read the backup")),
+    });
+    // Reading a file never waits, so yield to let the caller handle signals.
+    stream::iter(chunks).then(|chunk| yield_now().map(|()| chunk)).boxed_local()
+}
+
+pub(super) fn read_chunk(file: &File) -> io::Result<Bytes> {
+    let mut chunk = Vec::new();
+    file.take(CHUNK_BYTES).read_to_end(&mut chunk)?;
+    Ok(chunk.into())
+}
+
+pub(super) fn describe(Summary { manifest, file_bytes, .. }: &Summary) -> String {
+    let (cluster, revision) = (cell(&manifest.cluster_id), manifest.revision);
+    format!("backup of cluster {cluster} at revision {revision}, {file_bytes} bytes")
 }
 
 /// Writes a backup to `file`, or to stdout if `file` is `-`.

@@ -4,14 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use llm_config_client::TlsOptions;
-use object_store::RetryConfig;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::{BackoffConfig, RetryConfig};
 
 use super::transport::Transport;
 use crate::error::Usage;
 use crate::session::http::{self, Address};
 
-/// A request is not retried after this long, so an unreachable endpoint fails quickly.
+/// The retry period of a transfer. It includes the transfer itself, so it must exceed the timeouts in
+/// `transport.rs`. `object_store` advises less than five minutes, because signatures expire.
+const TRANSFER_RETRY_TIMEOUT: Duration = Duration::from_secs(280);
+/// A listing is not retried after this long, so an unreachable endpoint fails quickly.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRIES_MAX: usize = 5;
 const WEB_IDENTITY: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
@@ -26,8 +29,15 @@ const CREDENTIAL_SOURCES: [&[&str]; 5] = [
     &[INSTANCE_METADATA],
 ];
 
-/// Returns a client for `bucket`, and a description of its endpoint.
-pub(super) fn store(bucket: &str) -> Result<(AmazonS3, String), Usage> {
+pub(super) struct Stores {
+    /// Retries for minutes, and sends the checksums that Object Lock requires.
+    pub(super) transfers: AmazonS3,
+    /// Fails quickly, and sends no checksums.
+    pub(super) basic: AmazonS3,
+}
+
+/// Returns the clients for `bucket`, and a description of its endpoint.
+pub(super) fn stores(bucket: &str) -> Result<(Stores, String), Usage> {
     let variables = variables()?;
     let is_set = |name: &&str| variables.contains_key(*name);
     if !CREDENTIAL_SOURCES.iter().any(|names| names.iter().all(is_set)) {
@@ -54,15 +64,21 @@ pub(super) fn store(bucket: &str) -> Result<(AmazonS3, String), Usage> {
         retry_timeout: RETRY_TIMEOUT,
         ..RetryConfig::default()
     };
-    let store = builder
+    let transfer_retry = RetryConfig {
+        backoff: BackoffConfig { init_backoff: Duration::from_secs(1), ..BackoffConfig::default() },
+        retry_timeout: TRANSFER_RETRY_TIMEOUT,
+        ..RetryConfig::default()
+    };
+    let builder = builder
         .with_bucket_name(bucket)
         .with_http_connector(Transport::new(tls))
-        .with_retry(retry)
         // Not every S3-compatible store implements DeleteObjects.
-        .with_disable_bulk_delete(true)
-        .build()
-        .map_err(|error| Usage(format!("invalid AWS_* variables: {error}")))?;
-    Ok((store, endpoint.unwrap_or_else(|| "Amazon S3".to_owned())))
+        .with_disable_bulk_delete(true);
+    let invalid = |error| Usage(format!("invalid AWS_* variables: {error}"));
+    let basic = builder.clone().with_retry(retry).build().map_err(invalid)?;
+    let builder = builder.with_retry(transfer_retry).with_checksum_algorithm(Checksum::SHA256);
+    let stores = Stores { transfers: builder.build().map_err(invalid)?, basic };
+    Ok((stores, endpoint.unwrap_or_else(|| "Amazon S3".to_owned())))
 }
 
 /// Returns the non-empty `AWS_*` variables. Validates them, because `object_store` panics on a value

@@ -3,6 +3,7 @@
 mod config;
 mod transport;
 
+use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -23,9 +24,11 @@ use crate::session::signals::Signals;
 const PART_BYTES: usize = 8 << 20;
 const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 
+type Multipart = Option<Box<dyn MultipartUpload>>;
+
 /// The objects directly under a prefix.
 pub(super) struct Bucket {
-    store: AmazonS3,
+    stores: config::Stores,
     prefix: Path,
     /// The location and the endpoint, for error messages.
     label: String,
@@ -39,13 +42,13 @@ impl Bucket {
         let (true, Ok(prefix)) = (config::is_name(bucket), Path::parse(prefix)) else {
             return Err(Usage("invalid S3 location; expected s3://BUCKET/PREFIX".to_owned()));
         };
-        let (store, endpoint) = config::store(bucket)?;
-        Ok(Self { store, prefix, label: format!("s3://{path} at {endpoint}") })
+        let (stores, endpoint) = config::stores(bucket)?;
+        Ok(Self { stores, prefix, label: format!("s3://{path} at {endpoint}") })
     }
 
     /// Returns the name and size of each object.
     pub(super) async fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
-        let listing = self.store.list_with_delimiter(Some(&self.prefix)).await;
+        let listing = self.stores.basic.list_with_delimiter(Some(&self.prefix)).await;
         let objects = listing.map_err(self.failed("list"))?.objects.into_iter();
         Ok(objects
             .filter_map(|object| Some((object.location.filename()?.to_owned(), object.size)))
@@ -54,16 +57,20 @@ impl Bucket {
 
     pub(super) async fn read(&self, name: &str) -> anyhow::Result<Source<'static>> {
         let failed = self.failed(&format!("read {name} from"));
-        let object = self.store.get(&self.key(name)?).await.map_err(&failed)?;
+        let object = self.stores.transfers.get(&self.key(name)?).await.map_err(&failed)?;
         Ok(object.into_stream().map_err(failed).boxed_local())
     }
 
     pub(super) async fn read_start(&self, name: &str, bytes: u64) -> anyhow::Result<Bytes> {
-        self.store.get_range(&self.key(name)?, 0..bytes).await.map_err(self.failed("read from"))
+        self.stores
+            .transfers
+            .get_range(&self.key(name)?, 0..bytes)
+            .await
+            .map_err(self.failed("read from"))
     }
 
     pub(super) async fn delete(&self, name: &str) -> anyhow::Result<()> {
-        match self.store.delete(&self.key(name)?).await {
+        match self.stores.transfers.delete(&self.key(name)?).await {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
             result => result.map_err(self.failed("delete from")),
         }
@@ -76,25 +83,50 @@ impl Bucket {
     ) -> anyhow::Result<Summary> {
         let mut signals = Signals::new()?;
         let mut multipart = None;
+        let work = async {
+            let summary = self.stage_and_upload(source, name, &mut multipart).await?;
+            self.verify(&name(&summary.manifest), &summary).await.map(|()| summary)
+        };
         let result = tokio::select! {
-            result = self.upload(source, name, &mut multipart) => result,
+            result = work => result,
             () = signals.any() => Err(anyhow!("interrupted; the backup was not completed")),
         };
-        if let Some(mut multipart) = multipart
-            && !matches!(tokio::time::timeout(ABORT_TIMEOUT, multipart.abort()).await, Ok(Ok(())))
-        {
-            say!("warning: cannot abort the multipart upload; its parts remain in the bucket");
-        }
+        abort(multipart).await;
         result
+    }
+
+    /// Saves the backup in a temporary file first, because a node disconnects a slow reader.
+    async fn stage_and_upload(
+        &self,
+        mut source: Source<'_>,
+        name: &dyn Fn(&Manifest) -> String,
+        multipart: &mut Multipart,
+    ) -> anyhow::Result<Summary> {
+        let config::Stores { transfers, basic } = &self.stores;
+        let Ok(mut file) = tempfile::tempfile() else {
+            say!("warning: TMPDIR is not writable, so a slow upload can fail");
+            return self.upload(transfers, source, name, multipart).await;
+        };
+        while let Some(chunk) = source.try_next().await? {
+            file.write_all(&chunk)
+                .context("cannot stage the backup; set TMPDIR to a larger disk")?;
+        }
+        let mut staged = || file.rewind().and_then(|()| file.try_clone()).map(transfer::from_file);
+        let result = self.upload(transfers, staged()?, name, multipart).await;
+        let Err(error) = result else { return result };
+        // Some S3-compatible stores reject checksums, each with a different error.
+        abort(multipart.take()).await;
+        self.upload(basic, staged()?, name, multipart).await.or(Err(error))
     }
 
     /// Uploads a backup. The object appears only after the whole source is verified. On failure,
     /// `multipart` contains the upload to abort, if there is one.
     async fn upload(
         &self,
+        store: &AmazonS3,
         source: Source<'_>,
         name: &dyn Fn(&Manifest) -> String,
-        multipart: &mut Option<Box<dyn MultipartUpload>>,
+        multipart: &mut Multipart,
     ) -> anyhow::Result<Summary> {
         let failed = self.failed("write to");
         let mut buffer = BytesMut::new();
@@ -105,7 +137,7 @@ impl Bucket {
                 let part = buffer.split_to(PART_BYTES).freeze();
                 if multipart.is_none() {
                     let key = self.key(&name(&Reader::open(&part[..])?.0))?;
-                    *multipart = Some(self.store.put_multipart(&key).await.map_err(&failed)?);
+                    *multipart = Some(store.put_multipart(&key).await.map_err(&failed)?);
                 }
                 if let Some(upload) = multipart.as_mut() {
                     upload.put_part(part.into()).await.map_err(&failed)?;
@@ -120,17 +152,18 @@ impl Bucket {
             upload.complete().await.map_err(&failed)?;
             *multipart = None;
         } else {
-            self.store.put(&self.key(&name)?, rest).await.map_err(&failed)?;
+            store.put(&self.key(&name)?, rest).await.map_err(&failed)?;
         }
-        self.verify(&name, &summary).await?;
         Ok(summary)
     }
 
-    /// Reads an object back, and deletes it if it differs from the backup that was uploaded.
+    /// Reads an object back, and deletes it unless it is an intact backup of the same revision. A
+    /// concurrent job can store its own backup under the same name.
     async fn verify(&self, name: &str, expected: &Summary) -> anyhow::Result<()> {
         let read = async { transfer::copy(self.read(name).await?, async |_| Ok(())).await };
+        let id = |backup: &Summary| (backup.manifest.cluster_id.clone(), backup.manifest.revision);
         match read.await {
-            Ok(summary) if summary == *expected => Ok(()),
+            Ok(summary) if id(&summary) == id(expected) => Ok(()),
             Err(error) if !error.is::<ArchiveError>() => {
                 Err(error.context("the backup was uploaded but could not be verified"))
             }
@@ -152,6 +185,14 @@ impl Bucket {
     fn failed(&self, action: &str) -> impl Fn(object_store::Error) -> anyhow::Error + use<> {
         let context = format!("cannot {action} {}", self.label);
         move |error| anyhow!("{context}: {}", reason(error.into()))
+    }
+}
+
+async fn abort(multipart: Multipart) {
+    if let Some(mut multipart) = multipart
+        && !matches!(tokio::time::timeout(ABORT_TIMEOUT, multipart.abort()).await, Ok(Ok(())))
+    {
+        say!("warning: cannot abort the multipart upload; its parts remain in the bucket");
     }
 }
 

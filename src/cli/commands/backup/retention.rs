@@ -1,0 +1,76 @@
+//! Decides which backups to delete.
+
+use llm_config_archive::Manifest;
+
+use super::catalog::{DAY_SECONDS, Stored, managed, now_s};
+use crate::args::CreateBackup;
+
+/// The number of backups that `--max-age` keeps at any age, including the new one.
+const MINIMUM_COUNT: usize = 3;
+const RECENT_COUNT: usize = 30;
+
+/// Returns the backups to delete after the backup with `manifest` is complete. `earlier` is sorted
+/// newest first and excludes that backup.
+pub(super) fn expired<'a>(
+    earlier: &'a [Stored],
+    manifest: &Manifest,
+    args: &CreateBackup,
+) -> Vec<&'a Stored> {
+    let created_at_s = manifest.created_at_ms / 1_000;
+    let backups = managed(earlier, &manifest.cluster_id, created_at_s);
+    if let Some(days) = args.keep_days {
+        let mut keeps = thinning(days);
+        keeps(created_at_s);
+        backups.filter(|backup| !keeps(backup.created_at_s)).collect()
+    } else if let Some(age) = args.max_age {
+        // A backup must be old by both the node's clock and this machine's.
+        let oldest_s = created_at_s.min(now_s()).saturating_sub(age.as_secs());
+        backups.skip(MINIMUM_COUNT - 1).filter(|backup| backup.created_at_s < oldest_s).collect()
+    } else {
+        backups.skip(args.keep.map_or(usize::MAX, |keep| keep - 1)).collect()
+    }
+}
+
+/// Returns a function that takes creation times, newest first, and tells whether to keep each backup.
+/// Only periods that have a backup count, so neither an outage nor a wrong clock expires the history.
+fn thinning(days: usize) -> impl FnMut(u64) -> bool {
+    // Today is incomplete, and the oldest day is only represented by its last backup.
+    let tiers = [(1, RECENT_COUNT), (3_600, 25), (DAY_SECONDS, days.saturating_add(2))];
+    let mut tiers = tiers.map(|(seconds, count)| (seconds, count, None));
+    move |time_s| {
+        let mut is_kept = false;
+        for (seconds, remaining, last_period) in &mut tiers {
+            let period = time_s / *seconds;
+            if *remaining > 0 && last_period.replace(period) != Some(period) {
+                *remaining -= 1;
+                is_kept = true;
+            }
+        }
+        is_kept
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frequent_backups_cover_the_whole_period() {
+        let mut times = Vec::from_iter((0..15).rev().map(|day| day * DAY_SECONDS));
+        let mut add = |now_s| {
+            let mut keeps = thinning(14);
+            times.insert(0, now_s);
+            times.retain(|time_s| keeps(*time_s));
+            times.clone()
+        };
+        for now_s in (15 * DAY_SECONDS..35 * DAY_SECONDS).step_by(120) {
+            let times = add(now_s);
+            assert!(times.len() <= 70 && now_s - times.last().unwrap() >= 14 * DAY_SECONDS);
+            assert!(times.windows(2).all(|pair| pair[0] - pair[1] < 2 * DAY_SECONDS));
+        }
+        let after_clock_jump = add(400 * DAY_SECONDS);
+        assert!(
+            after_clock_jump.len() > 60 && *after_clock_jump.last().unwrap() < 21 * DAY_SECONDS
+        );
+    }
+}
