@@ -103,7 +103,7 @@ x-environment: &environment
   LLM_CONFIG_MASTER_KEY_FILE: /run/secrets/master-key
   # Used by `docker compose exec llm-config-manager llm-config …`.
   LLM_CONFIG_TOKEN_FILE: /run/secrets/bootstrap-token
-  LLM_CONFIG_ENDPOINTS: llm-config-manager:50051,llm-config-manager-2:50051,llm-config-manager-3:50051
+  LLM_CONFIG_ENDPOINTS: &endpoints llm-config-manager:50051,llm-config-manager-2:50051,llm-config-manager-3:50051
 
 services:
   # Generates the admin token and the master key for a new cluster, and exits. Existing files are
@@ -220,6 +220,31 @@ services:
       LLM_CONFIG_ADVERTISE_RAFT: llm-config-manager-3:50061
     ports: ["${PUBLISH_ADDRESS:-127.0.0.1}:8082:8080", "${PUBLISH_ADDRESS:-127.0.0.1}:50053:50051"]
     volumes: ["node-3:/var/lib/llm-config", "bootstrap:/run/bootstrap:ro", *bootstrap-token, *master-key]
+
+  # Uploads new changes to S3 every two minutes. To enable it, set COMPOSE_PROFILES=backup,
+  # BACKUP_LOCATION and the AWS_* variables in cluster/.env.
+  backup:
+    <<: *container
+    profiles: [backup]
+    entrypoint:
+      - sh
+      - -c
+      - while :; do sleep 120 & llm-config backup create "$$@"; wait; done
+      - backup
+    command: ["--to=${BACKUP_LOCATION:-}", --if-changed, "--keep-days=${BACKUP_KEEP_DAYS:-30}"]
+    init: true
+    restart: unless-stopped
+    environment:
+      LLM_CONFIG_ENDPOINTS: *endpoints
+      LLM_CONFIG_TOKEN_FILE: /run/secrets/bootstrap-token
+      AWS_ACCESS_KEY_ID:
+      AWS_SECRET_ACCESS_KEY:
+      AWS_REGION:
+      AWS_ENDPOINT_URL:
+    depends_on:
+      bootstrap: {condition: service_completed_successfully}
+    volumes: [*bootstrap-token]
+    healthcheck: {disable: true}
 
   prometheus:
     image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}

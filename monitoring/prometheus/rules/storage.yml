@@ -96,3 +96,25 @@ groups:
           summary: "{{ if $labels.name }}The last run of {{ $labels.name }} failed on {{ $labels.instance }}{{ else if $labels.cronjob }}CronJob {{ $labels.cronjob }} has not succeeded in the last 26 hours{{ else }}No backup in the last 26 hours for cluster {{ $labels.cluster }}{{ end }}."
           description: "The latest on-node backup is missing or more than 26 hours old, or the nightly off-node backup has failed or stopped running. Impact: if all nodes are lost, changes since the last backup cannot be recovered. Causes: insufficient disk space, a revoked token, an unmounted volume, invalid S3 credentials, or disabled backups. Check: backup_failures_total, backup_last_success_timestamp_seconds and backup_last_taken_timestamp_seconds by instance, and the job or node logs. Fix: free up space or lower --backup-keep. Take an on-node backup with `llm-config backup keep` or download one with `llm-config backup create store.backup`, then verify it with `llm-config backup verify FILE`. Escalate: if no backup succeeds by the end of the day."
           runbook_url: docs/operations/runbooks/alerts.md#backuptooold
+      # The limit is 26 hours, or five minutes if a frequent job ran in the last week. Only the leader
+      # counts, because a follower can be out of date. While an upgrade from 0.3.0 is pending, the lag
+      # is unknown and every run uploads, so the age of the last backup applies instead.
+      - alert: OffSiteBackupBehind
+        expr: |
+          max by (job, cluster) (backup_off_site_lag_seconds{job="llm-config-manager"} and llm_config_raft_is_leader{job="llm-config-manager"} == 1) > 26 * 3600
+          or
+          (
+            max by (job, cluster) (backup_off_site_lag_seconds{job="llm-config-manager"} >= 0 and llm_config_raft_is_leader{job="llm-config-manager"} == 1)
+            or
+            time() - max by (job, cluster) (backup_last_taken_timestamp_seconds{job="llm-config-manager"})
+            and
+            max by (job, cluster) (backup_off_site_lag_seconds{job="llm-config-manager"}) < 0
+          ) > 300
+          and
+          time() - max by (job, cluster) (max_over_time(backup_off_site_attempt_timestamp_seconds{job="llm-config-manager"}[1w]) > 0) < 7 * 86400
+        for: 5m
+        labels: {severity: warning, component: backup, product: llm-config-manager}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has changes without an off-site backup."
+          description: "A change has had no verified off-site backup for five minutes, or for 26 hours if no frequent backup job is running. Impact: if all nodes are lost, that change and all later ones cannot be recovered. Causes: no off-site location, a stopped job, a revoked token, or invalid S3 credentials or permissions. Check: backup_off_site_lag_seconds and the backup job's log. Fix: correct the error in the log, or set up off-site backups. Escalate: if no upload succeeds within an hour."
+          runbook_url: docs/operations/runbooks/alerts.md#offsitebackupbehind
