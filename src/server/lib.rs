@@ -4,6 +4,8 @@
 
 pub mod bootstrap;
 pub mod dev;
+#[doc(hidden)]
+pub mod kubernetes;
 pub mod logging;
 pub mod node;
 mod node_client;
