@@ -35,8 +35,12 @@ spec:
           restartPolicy: Always
           command: [llm-config, export, --namespace, app, --env, production, --resolve, --follow, /config/app.json]
           env:
+            # Unlike the Service, the pods keep serving cached reads without a leader.
             - name: LLM_CONFIG_ENDPOINTS
-              value: http://llm-config-manager.llm-config.svc.cluster.local:50051
+              value: "\
+                http://llm-config-manager-0.llm-config-manager-headless.llm-config.svc.cluster.local:8080,\
+                http://llm-config-manager-1.llm-config-manager-headless.llm-config.svc.cluster.local:8080,\
+                http://llm-config-manager-2.llm-config-manager-headless.llm-config.svc.cluster.local:8080"
             - name: LLM_CONFIG_TOKEN_FILE
               value: /var/run/secrets/llm-config/token
           # The application starts only after the file has been written.

@@ -12,6 +12,7 @@ metadata:
   annotations:
     # Keep the backups when the release is uninstalled.
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
 spec:
   accessModes: [ReadWriteOnce]
   resources:
@@ -58,7 +59,7 @@ spec:
         spec:
           restartPolicy: Never
           serviceAccountName: llm-config-manager
-          automountServiceAccountToken: false
+          # Service link variables could collide with the LLM_CONFIG_* options.
           enableServiceLinks: false
           securityContext:
             fsGroup: 10001
@@ -68,6 +69,7 @@ spec:
             runAsUser: 10001
             seccompProfile:
               type: RuntimeDefault
+          automountServiceAccountToken: false
           containers:
             - name: backup
               image: llm-config-manager:0.3.0

@@ -58,7 +58,7 @@ data:
   # The remaining keys are not part of the pods' checksum, so changing them restarts no pod.
   # Every pod must be running and empty before the cluster is bootstrapped.
   bootstrap-urls: http://llm-config-manager-0.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager-1.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager-2.llm-config-manager-headless.llm-config.svc.cluster.local:8080
-  # The Raft addresses that have no pod. The leader removes stopped members at these addresses.
+  # The Raft addresses that have no pod. Only for servers that don't use the Kubernetes API.
   retired-members: |
     llm-config-manager-3.llm-config-manager-headless.llm-config.svc.cluster.local:50061
     llm-config-manager-4.llm-config-manager-headless.llm-config.svc.cluster.local:50061

@@ -7,6 +7,7 @@ resources:
   - namespace.yaml
   - networkpolicy.yaml
   - poddisruptionbudget.yaml
+  - rbac.yaml
   - service.yaml
   - serviceaccount.yaml
   - statefulset.yaml

@@ -83,3 +83,5 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
+    # Policies apply to the API server's own port, not to the port of its Service.
+    - ports: [{port: 443}, {port: 6443}, {port: 8443}]

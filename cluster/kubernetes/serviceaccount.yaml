@@ -9,5 +9,5 @@ metadata:
     app.kubernetes.io/instance: llm-config-manager
     app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/managed-by: kubectl
-# Only auth.serviceAccounts needs the Kubernetes API, and the StatefulSet then overrides this.
+# Pods that use the Kubernetes API override this.
 automountServiceAccountToken: false

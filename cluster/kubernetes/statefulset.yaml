@@ -35,21 +35,17 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: llm-config-manager
         app.kubernetes.io/instance: llm-config-manager
-        app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: kubectl
+        app.kubernetes.io/name: llm-config-manager
+        app.kubernetes.io/version: 0.3.0
         app.kubernetes.io/component: node
       annotations:
         checksum/config: 3661d15b50176898961e0257fd3db40ba73ddb900f3809d16e296a2015ef465a
     spec:
       serviceAccountName: llm-config-manager
-      automountServiceAccountToken: false
       # Service link variables could collide with the LLM_CONFIG_* options.
       enableServiceLinks: false
-      # Rollouts ignore the PodDisruptionBudget, so the server itself delays its shutdown while the
-      # quorum depends on it.
-      terminationGracePeriodSeconds: 86440
       securityContext:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
@@ -58,6 +54,10 @@ spec:
         runAsUser: 10001
         seccompProfile:
           type: RuntimeDefault
+      automountServiceAccountToken: true
+      # Rollouts ignore the PodDisruptionBudget, so the server itself delays its shutdown while the
+      # quorum depends on it.
+      terminationGracePeriodSeconds: 86440
       topologySpreadConstraints:
         # Cordoned machines still count, so a drained pod waits instead of joining another voter.
         - maxSkew: 1
@@ -93,6 +93,8 @@ spec:
               value: http://llm-config-manager-0.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager-1.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager-2.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager.llm-config.svc.cluster.local:8080
             - name: LLM_CONFIG_JOIN_TOKEN_FILE
               value: /var/run/secrets/llm-config-join/token
+            - name: LLM_CONFIG_KUBERNETES_STATEFULSET
+              value: llm-config-manager
             - name: LLM_CONFIG_RETIRED_MEMBERS_FILE
               value: /etc/llm-config/retired-members
             - name: LLM_CONFIG_SHUTDOWN_QUORUM_WAIT

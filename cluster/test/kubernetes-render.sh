@@ -14,7 +14,7 @@ mkdir -p "$out"
 rendered=$(mktemp -d)
 trap 'rm -rf "$rendered"' EXIT
 
-# The manifests are committed, so they contain no token.
+# Existing installations of these manifests have their join token in this Secret.
 "$helm" template llm-config-manager "$root/cluster/helm/llm-config-manager" --namespace llm-config --no-hooks \
     --set monitoring.serviceMonitor.enabled=true --set monitoring.prometheusRule.enabled=true \
     --set auth.joinTokenSecret=llm-config-join-token \

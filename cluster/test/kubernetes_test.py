@@ -59,6 +59,13 @@ FULL = {
                   "tolerations": [{"key": "dedicated", "operator": "Exists"}], "priorityClassName": "high"},
     "podAnnotations": {"a": "b"},
     "podLabels": {"team": "platform"},
+    "commonLabels": {"team": "all", "cost-center": "7"},
+    "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": {}}]},
+                 "podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "rack"}]}},
+    "extraVolumes": [{"name": "extra", "emptyDir": {}}],
+    "extraVolumeMounts": [{"name": "extra", "mountPath": "/extra"}],
+    "ingress": {"enabled": True, "className": "nginx", "annotations": {"a": "b"}, "hosts": ["config.example"],
+                "tls": [{"hosts": ["config.example"], "secretName": "ingress"}]},
     "serviceAccount": {"annotations": {"a": "b"}},
 }
 OPEN = {"auth": {"enabled": False}, "secrets": {"masterKeySecret": ""}}
@@ -66,10 +73,12 @@ RESTORE = {"restore": {"file": "a.backup", "token": "t"}}
 S3 = {"backup": {"s3": {"url": "s3://bucket/prefix", "endpoint": "https://s3.example", "region": "north",
                         "credentialsSecret": "s3"}}}
 LATEST = {"restore": {"from": "latest"}}
+NO_RBAC = {"rbac": {"create": False}, "auth": {"joinTokenSecret": "join"}}
 # `helm upgrade --reuse-values` doesn't add defaults for values introduced after 0.2.
 VALUES_0_2 = {"enabled": None, "bootstrap": None, "podSecurityContext": None, "containerSecurityContext": None,
               "auth": {"joinTokenSecret": None, "serviceAccounts": None, "extraIssuers": None},
-              "extraEnv": None, "webhookSecret": None, "networkPolicy": {"automaticEgress": None},
+              "extraEnv": None, "webhookSecret": None, "networkPolicy": {"automaticEgress": None, "apiServer": None},
+              **dict.fromkeys(["rbac", "ingress", "commonLabels", "affinity", "extraVolumes", "extraVolumeMounts"]),
               "shutdown": {"quorumWaitSeconds": None}, "backup": {"s3": None},
               "restore": {"from": None}, "monitoring": {"dashboards": None}}
 
@@ -213,7 +222,7 @@ def consistency_errors(documents):
 class Manifests(unittest.TestCase):
     def test_manifests_are_valid_and_consistent(self):
         cases = {"defaults": {}, "all": ALL, "full": FULL, "restore": {**FULL, **RESTORE},
-                 "maintenance": {"maintenance": True}, "one": {"replicas": 1},
+                 "maintenance": {"maintenance": True, **LATEST}, "one": {"replicas": 1}, "no RBAC": {**NO_RBAC, **LATEST},
                  "bare": {"backup": {"enabled": False}, "networkPolicy": {"enabled": False}}, "open": OPEN,
                  "restore from volume": LATEST, "restore from S3": {**FULL, **S3, **LATEST}, "0.2 values": VALUES_0_2}
         for name, values in cases.items():
@@ -287,7 +296,8 @@ class Manifests(unittest.TestCase):
 
         install = build("kubernetes-install")
         self.assertEqual([d for d in install if d["kind"] != "Job"], build("kubernetes"))
-        self.assertEqual(pod_specs(install)["bootstrap"], pod_specs(render({}))["bootstrap"])
+        chart = render({"auth": {"joinTokenSecret": "llm-config-join-token"}})
+        self.assertEqual(pod_specs(install)["bootstrap"], pod_specs(chart)["bootstrap"])
         # The finished Job must remain under the same name, or the next apply would run it again.
         job = find_one(install, "Job", "llm-config-manager-bootstrap")
         self.assertNotIn("ttlSecondsAfterFinished", job["spec"])
@@ -384,13 +394,45 @@ class Guarantees(unittest.TestCase):
         policies = [d for d in render({"networkPolicy": {"egress": [rule]}}) if d["kind"] == "NetworkPolicy"]
         self.assertEqual([schema_errors(policy) for policy in policies if rule in policy["spec"]["egress"]], [[]])
 
-    def test_api_server_access_is_opt_in(self):
-        enabled = {"auth": {"serviceAccounts": True}}
-        manual = {**enabled, "networkPolicy": {"automaticEgress": False}}
-        for values, mounted, is_open in ({}, [], False), (enabled, ["node"], True), (manual, ["node"], False):
+    def test_api_server_access_is_optional(self) -> None:
+        manual = {"networkPolicy": {"automaticEgress": False}}
+        narrow = {"networkPolicy": {"apiServer": [{"ports": [{"port": 7443}]}]}}
+        accounts = {**NO_RBAC, "auth": FULL["auth"]}
+        for values, mounted, ports in [({}, {"node", "bootstrap"}, ["443", "6443", "8443"]), (NO_RBAC, set(), []),
+                                       (manual, {"bootstrap"}, []), (narrow, {"node", "bootstrap"}, ["7443"]),
+                                       (accounts, {"node"}, ["443", "6443", "8443"])]:
             documents = render(values)
-            self.assertEqual([name for name, pod in pod_specs(documents).items() if pod["automountServiceAccountToken"]], mounted)
-            self.assertEqual("6443" in str(find_one(documents, "NetworkPolicy", "llm-config-manager")), is_open)
+            self.assertEqual({name for name, pod in pod_specs(documents).items() if pod["automountServiceAccountToken"]}, mounted)
+            self.assertEqual(re.findall(r"\d?443", str(find_one(documents, "NetworkPolicy"))), ports)
+        self.assertNotIn("bootstrap", pod_specs(render(NO_RBAC)))
+        self.assertTrue(all(rule["resourceNames"] for rule in find_one(self.documents, "Role")["rules"]))
+
+    def test_manifests_depend_only_on_values(self) -> None:
+        for values in {}, LATEST, {**FULL, **S3}:
+            documents = render(values)
+            self.assertEqual(documents, render(values, "--is-upgrade"))
+            self.assertEqual([d for d in documents if d["kind"] != "Pod"], render(values, "--no-hooks"))
+
+    def test_immutable_resources_are_renamed_when_they_change(self) -> None:
+        specs = {}
+        for values in {}, FULL, LATEST, {"replicas": 5}, {"commonLabels": {"a": "b"}}:
+            for d in render(values):
+                if d["kind"] in ("Job", "Pod"):
+                    self.assertEqual(specs.setdefault(d["metadata"]["name"], d["spec"]), d["spec"])
+
+    def test_all_pods_share_placement(self) -> None:
+        specs, placement = pod_specs(render(FULL)), FULL["placement"]
+        for spec in specs.values():
+            self.assertEqual((spec["nodeSelector"], spec["priorityClassName"]), (placement["nodeSelector"], "high"))
+            self.assertIn(placement["tolerations"][0], spec["tolerations"])
+            self.assertEqual(spec["affinity"]["nodeAffinity"], FULL["affinity"]["nodeAffinity"])
+        (rules,) = specs["node"]["affinity"]["podAntiAffinity"].values()
+        self.assertEqual([rule["topologyKey"] for rule in rules], ["rack", "kubernetes.io/hostname"])
+
+    def test_common_labels_apply_to_every_resource(self) -> None:
+        for d in render(FULL):
+            for metadata in d["metadata"], *(metadata for metadata, _ in pods(d)):
+                self.assertEqual(metadata["labels"]["cost-center"], "7", d["kind"])
 
     def test_only_config_changes_restart_pods(self):
         template = lambda values: find_one(render(values), "StatefulSet")["spec"]["template"]
@@ -419,24 +461,21 @@ class Guarantees(unittest.TestCase):
 
 
 class Upgrades(unittest.TestCase):
-    def upgrade(self, values=None, **objects):
+    def upgrade(self, values=None, is_upgrade=True, **objects):
         """Renders an upgrade in which each `lookup` returns the argument named after its kind."""
         with tempfile.TemporaryDirectory() as chart:
             shutil.copytree(CHART, chart, dirs_exist_ok=True)
             for path in Path(chart, "templates").glob("*.*"):
-                path.write_text(re.sub(r'lookup "\S+" "(\w+)"', r'coalesce .Values.global.\1 (dict "empty" 1)', path.read_text()))
-            return render({"global": objects, **(values or {})}, "--is-upgrade", chart=chart)
+                path.write_text(re.sub(r'lookup "\S+" "(\w+)"', r'coalesce $.Values.global.\1 (dict "empty" 1)', path.read_text()))
+            return render({"global": objects, **(values or {})}, f"--is-upgrade={is_upgrade}", chart=chart)
 
-    def test_bootstraps_only_after_failed_installation(self):
-        job = lambda status: {"items": [{"metadata": {"name": "llm-config-manager-bootstrap-0a0a0a"}, "status": status}]}
-        failed = {"ConfigMap": {"data": {"allowed": "true"}}, "StatefulSet": {"status": {}}, "Job": job({"active": 1})}
-        self.assertIn("bootstrap", pod_specs(self.upgrade(**failed)))
-        cases = {"succeeded": {"Job": job({"succeeded": 1})}, "upgraded before": {"Job": {"items": []}},
-                 "running": {"StatefulSet": {"status": {"readyReplicas": 2}}},
-                 "rolled back": {"ConfigMap": {"data": {"allowed": "false"}}}}
-        for name, objects in cases.items():
-            with self.subTest(name):
-                self.assertNotIn("bootstrap", pod_specs(self.upgrade(**failed | objects)))
+    def test_rejects_restore_over_existing_data(self) -> None:
+        running = {"StatefulSet": {"status": {"readyReplicas": 3}}, "ConfigMap": {"data": {"restored-from": ""}}}
+        for objects in running, {"is_upgrade": False, "PersistentVolumeClaim": {"metadata": {"labels": NODE}}}:
+            with self.assertRaisesRegex(AssertionError, "would restore nothing"):
+                self.upgrade(LATEST, **objects)
+        for changes in {"StatefulSet": {}}, {"ConfigMap": {}}, {"ConfigMap": {"data": {"restored-from": "latest"}}}:
+            self.upgrade(LATEST, **running | changes)
 
     def test_rejects_scaling_that_pods_cannot_complete(self):
         live = find_one(render({}), "StatefulSet") | {"status": {"readyReplicas": 3}}
@@ -450,27 +489,18 @@ class Upgrades(unittest.TestCase):
             with self.subTest(values), self.assertRaisesRegex(AssertionError, reason):
                 self.upgrade(values, StatefulSet=live | changes)
 
-    def test_keeps_placement_unless_it_is_set(self):
-        def placement(documents):
-            return [pod_specs(documents)["node"].get(field) for field in ("affinity", "topologySpreadConstraints")]
-
-        spread = {"placement": {"antiAffinity": "spread"}}
-        expected = placement(render(spread))
-        self.assertEqual(placement(self.upgrade()), expected)
-        for mode in "preferred", "required", "none", "spread":
-            with self.subTest(mode):
-                live = find_one(render({"placement": {"antiAffinity": mode}}), "StatefulSet")
-                self.assertEqual(placement(self.upgrade(StatefulSet=live)), placement([live]))
-                self.assertEqual(placement(self.upgrade(Pod=live["spec"]["template"])), placement([live]))
-                self.assertEqual(placement(self.upgrade(spread, StatefulSet=live)), expected)
+    def test_rejects_default_placement_if_it_could_strand_a_pod(self) -> None:
+        with self.assertRaisesRegex(AssertionError, "pods share a machine"):
+            self.upgrade(Pod={"spec": {"nodeName": "a"}})
+        self.upgrade({"placement": {"antiAffinity": "preferred"}}, Pod={"spec": {"nodeName": "a"}})
+        self.upgrade(Pod={"spec": {**pod_specs(render({}))["node"], "nodeName": "a"}})
 
     def test_keeps_join_token(self):
         self.assertEqual(find_one(self.upgrade(Secret={"data": {"token": "b2xk"}}), "Secret")["data"], {"token": "b2xk"})
 
-    def test_binds_pending_backup_volume(self):
-        for phase in "Pending", "Bound":
-            documents = self.upgrade(PersistentVolumeClaim={"status": {"phase": phase}})
-            self.assertEqual("backup-binder" in pod_specs(documents), phase == "Pending")
+    def test_never_renders_generated_join_token(self) -> None:
+        secret = {"metadata": {"annotations": {"llm-config/generated": "true"}}, "data": {"token": "bmV3"}}
+        self.assertNotIn("data", find_one(self.upgrade(Secret=secret), "Secret"))
 
 
 class Values(unittest.TestCase):
@@ -522,6 +552,9 @@ class Values(unittest.TestCase):
             "authentication without a token": ({"auth": {"bootstrapTokenSecret": ""}}, "auth.bootstrapTokenSecret"),
             "client certificates without TLS": ({"tls": {"clientCertificates": True}}, "tls.secret"),
             "option controlled by another value": ({"config": {"auth": "off"}}, "config"),
+            "no way to store a join token": ({"rbac": {"create": False}}, "auth.joinTokenSecret"),
+            "Ingress without hosts": ({"ingress": {"enabled": True}}, "ingress.hosts"),
+            "selector label": ({"commonLabels": {"app.kubernetes.io/name": "a"}}, "app.kubernetes.io/name"),
             "invalid schedule": ({"backup": {"schedule": "daily"}}, "schedule"),
             "invalid anti-affinity": ({"placement": {"antiAffinity": "hard"}}, "antiAffinity"),
         }
@@ -556,7 +589,7 @@ class Scripts(unittest.TestCase):
             (self.tmp / name).write_text(text)
         container = pod_specs(documents)[component]["initContainers" if init else "containers"][0]
         references = {"POD_NAME": f"llm-config-manager-{ordinal}", "LLM_CONFIG_JOIN": files["bootstrap-urls"],
-                      "BOOTSTRAP_ALLOWED": "true"}
+                      "JOB_NAME": "manual"}
         environment = {e["name"]: e["value"] if "value" in e else references[e["name"]] for e in container["env"]}
         if "RAFT_TLS_DIR" in environment:
             environment["RAFT_TLS_DIR"] = str(self.tmp)
@@ -602,7 +635,7 @@ class Scripts(unittest.TestCase):
                 self.assertEqual(printed["http-addr"], values.get("listenAddress", "0.0.0.0") + ":8080")
                 self.assertFalse(printed.get("initial-cluster"))
                 self.assertIn("://llm-config-manager.llm-config.svc.cluster.local:8080", str(printed["join"]))
-                for option in "join-token-file", "retired-members-file", "shutdown-quorum-wait":
+                for option in "join-token-file", "kubernetes-statefulset", "shutdown-quorum-wait":
                     self.assertTrue(printed.get(option), option)
                 self.assertEqual((printed["auth"] in ("on", True), bool(printed["master-key-file"])), (values != OPEN,) * 2)
                 self.assertEqual(bool(printed["tls-cert"]) and bool(printed["tls-client-ca"]), "tls" in values)
@@ -616,16 +649,40 @@ class Scripts(unittest.TestCase):
                          {"ci": ("a", False), "kubernetes": ("b", True)})
         self.assertIn("requires issuer and audience", helm({"auth": {"extraIssuers": {"ci": {"issuer": "a"}}}}).stderr)
 
-    def test_rollback_does_not_bootstrap(self):
-        hooks = {d["metadata"]["annotations"]["helm.sh/hook"]: d["data"]["allowed"]
-                 for d in render({}) if d["metadata"]["name"] == "llm-config-manager-bootstrap"}
-        self.assertEqual(self.run_pod("bootstrap", {}, BOOTSTRAP_ALLOWED=hooks["pre-install"]).stdout, "bootstrap\n")
-        self.stub("llm-config-manager", "exit 1")
-        self.assertEqual(self.run_pod("bootstrap", {}, BOOTSTRAP_ALLOWED=hooks["pre-rollback"]).returncode, 0)
+    def stub_prepare(self, body: str) -> None:
+        self.stub("llm-config-manager", f'case "$2" in prepare) {body} ;; record) echo record ;; *) echo "$@" ;; esac')
+
+    def test_bootstraps_only_if_the_record_allows_it(self) -> None:
+        for prepare, code, output in ("echo bootstrap", 0, "^bootstrap\nrecord$"), ("echo skip", 0, "^skipping.*$"), ("exit 1", 1, "^$"):
+            self.stub_prepare(prepare)
+            result = self.run_pod("bootstrap", {})
+            self.assertEqual(result.returncode, code)
+            self.assertRegex(result.stdout, output)
+
+    def test_skipped_restore_fails_without_a_cluster(self) -> None:
+        self.stub_prepare("echo skip")
+        self.assertEqual(self.run_pod("bootstrap", LATEST).returncode, 0)
+        self.stub("sleep", "true")
+        self.stub("llm-config", "exit 1")
+        self.assertEqual(self.run_pod("bootstrap", LATEST).returncode, 1)
+
+    def test_older_image_never_bootstraps(self) -> None:
+        self.stub("llm-config-manager", '[ "$1" != kubernetes ] && echo "$@"')
+        self.assertEqual(self.run_pod("bootstrap", {}).stdout, "cluster list\n")
+
+    def test_frequent_backups_never_shorten_retention(self) -> None:
+        self.assertEqual(find_one(render(S3), "CronJob")["spec"]["schedule"], "*/2 * * * *")
+        for job, output in ("a-backup-28800136", "--keep 14"), ("a-backup-28800138", "skipping"), ("manual", "--keep 14"):
+            self.assertIn(output, self.run_pod("backup", S3, JOB_NAME=job).stdout)
+        self.stub("llm-config", 'echo "$@" --if-changed')
+        self.assertIn("--if-changed --keep-days 14", self.run_pod("backup", S3).stdout)
+        self.assertIn("--keep 14", self.run_pod("backup", {"backup": {**S3["backup"], "schedule": "@weekly"}}).stdout)
 
     def test_bootstraps_from_backup_or_not_at_all(self):
+        self.stub_prepare("echo bootstrap")
         self.assertEqual(self.run_pod("bootstrap", LATEST).stdout.splitlines(), [
-            "backup download --from /backups latest /tmp/restore.backup", "bootstrap --from /tmp/restore.backup --timeout 1h"])
+            "backup download --from /backups latest /tmp/restore.backup", "bootstrap --from /tmp/restore.backup --timeout 1h",
+            "record"])
         self.stub("llm-config", "exit 1")
         failed = self.run_pod("bootstrap", LATEST)
         self.assertEqual((failed.returncode, failed.stdout), (1, ""))

@@ -12,6 +12,9 @@ nameOverride: ""
 ## @param fullnameOverride String to fully override the generated resource name
 ##
 fullnameOverride: ""
+## @param commonLabels Additional labels for all resources and pods, except the data volumes
+##
+commonLabels: {}
 
 image:
   ## @param image.repository Image repository. Build the image from cluster/Dockerfile and push it to your registry
@@ -45,9 +48,8 @@ replicas: 3
 founders: 3
 
 bootstrap:
-  ## @param bootstrap.enabled Run a Job at installation that creates the cluster
-  ## Disable this with Argo CD or `helm template`, where every render counts as an installation. Then create the cluster
-  ## once with `kubectl exec POD -- llm-config-manager bootstrap`.
+  ## @param bootstrap.enabled Run a Job that creates the cluster, unless this installation has created one before
+  ## If disabled, create the cluster with `kubectl exec POD -- llm-config-manager bootstrap`.
   ##
   enabled: true
 
@@ -81,7 +83,7 @@ auth:
   ##
   jobTokenSecret: ""
   ## @param auth.joinTokenSecret Name of an existing Secret with the token that lets pods join the cluster (key: `token`)
-  ## The token must have at least 32 characters. If empty, the chart generates one.
+  ## The token must have at least 32 characters. If empty, the first pod to start generates one.
   ##
   joinTokenSecret: ""
   ## @param auth.serviceAccounts Accept this Kubernetes cluster's service account tokens for the audience `llm-config`
@@ -168,6 +170,25 @@ service:
   ##
   annotations: {}
 
+## Ingress for the console and the HTTP API. With tls.secret, use your controller's annotation for HTTPS backends.
+##
+ingress:
+  ## @param ingress.enabled Create an Ingress
+  ##
+  enabled: false
+  ## @param ingress.className Ingress class. If empty, the default class is used
+  ##
+  className: ""
+  ## @param ingress.annotations Additional annotations for the Ingress
+  ##
+  annotations: {}
+  ## @param ingress.hosts Host names, e.g. [config.example]
+  ##
+  hosts: []
+  ## @param ingress.tls TLS configuration, e.g. [{hosts: [config.example], secretName: config-example-tls}]
+  ##
+  tls: []
+
 ## @section Persistence parameters
 
 storage:
@@ -213,23 +234,32 @@ placement:
   ## @param placement.antiAffinity How pods are placed on machines: `spread`, `required`, `preferred` or `none`
   ## With `spread`, pods share a machine only if every machine already has one. Cordoned and tainted machines count too,
   ## unless placement.nodeSelector excludes them. With `required`, pods never share a machine.
-  ## If empty, an installation uses `spread`, and `helm upgrade` keeps the running StatefulSet's placement. With Argo CD
-  ## or `helm template`, every render counts as an installation.
+  ## If empty, `spread` is used, and `helm upgrade` fails if switching to it could leave a pod Pending.
   ##
   antiAffinity: ""
   ## @param placement.zoneSpread Policy when pods cannot be spread evenly across zones: `DoNotSchedule` or `ScheduleAnyway`
   ##
   zoneSpread: ScheduleAnyway
-  ## @param placement.nodeSelector Node labels for pod assignment
+  ## @param placement.nodeSelector Node labels for all pods
   ##
   nodeSelector: {}
-  ## @param placement.tolerations Tolerations for pod assignment
+  ## @param placement.tolerations Tolerations for all pods
   ##
   tolerations: []
-  ## @param placement.priorityClassName Priority class name for the pods
+  ## @param placement.priorityClassName Priority class name for all pods
   ##
   priorityClassName: ""
 
+## @param affinity Affinity for the server pods, in addition to placement.antiAffinity. `nodeAffinity` applies to all pods
+##
+affinity: {}
+
+## @param extraVolumes Additional volumes for the server pods
+##
+extraVolumes: []
+## @param extraVolumeMounts Additional volume mounts for the server container
+##
+extraVolumeMounts: []
 ## @param extraEnv Additional environment variables for the server, such as HTTPS_PROXY and NO_PROXY
 ## Allow the proxy's port in networkPolicy.egress.
 ##
@@ -245,6 +275,13 @@ serviceAccount:
   ## @param serviceAccount.annotations Additional annotations for the ServiceAccount
   ##
   annotations: {}
+
+rbac:
+  ## @param rbac.create Create a Role that gives the pods access to a few of this release's own resources
+  ## If disabled, set auth.joinTokenSecret, create the cluster as described for bootstrap.enabled, scale only with
+  ## `replicas`, and clear restore.from after a restore.
+  ##
+  create: true
 
 ## @section Network policy parameters
 
@@ -269,9 +306,14 @@ networkPolicy:
         matchLabels:
           kubernetes.io/metadata.name: monitoring
   ## @param networkPolicy.automaticEgress Allow egress to the HTTPS ports that other values need
-  ## Extra issuers and the webhook need port 443. auth.serviceAccounts also needs 6443 and 8443, for the API server.
+  ## Extra issuers and the webhook need port 443. The Kubernetes API server needs 443, 6443 and 8443.
   ##
   automaticEgress: true
+  ## @param networkPolicy.apiServer Egress rules for the Kubernetes API server, which replace the automatic rule
+  ## Without either rule, membership follows `replicas`, but not `kubectl scale`. For example:
+  ## apiServer: [{to: [{ipBlock: {cidr: 10.0.0.1/32}}], ports: [{port: 6443}]}]
+  ##
+  apiServer: []
   ## @param networkPolicy.egress Additional egress rules
   ## For example, to allow access to an OpenID Connect issuer:
   ## egress: [{ports: [{port: 443}]}]
@@ -286,9 +328,11 @@ backup:
   ##
   enabled: true
   ## @param backup.schedule Backup schedule in cron format (UTC)
+  ## With S3 and the default value, a backup is instead uploaded every two minutes if anything has changed.
   ##
   schedule: "17 2 * * *"
-  ## @param backup.keep Number of backups to retain. Backups of other clusters are never deleted
+  ## @param backup.keep Number of backups to retain, or the number of days with S3 and the default schedule
+  ## Backups of other clusters are never deleted
   ##
   keep: 14
   s3:
@@ -321,7 +365,8 @@ backup:
       memory: 256Mi
 
 restore:
-  ## @param restore.from Name of a backup to create the cluster from, or `latest`. Only used at installation
+  ## @param restore.from Name of a backup to create the cluster from, or `latest`. Requires empty data volumes
+  ## The restore runs once, so you can leave this value set.
   ## The backup is read from backup.s3.url if that is set, and from the backup volume otherwise.
   ##
   from: ""

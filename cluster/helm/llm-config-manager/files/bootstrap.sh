@@ -1,13 +1,40 @@
 #!/bin/sh
-# Creates the cluster, from the backup RESTORE_FROM if it is set.
+# Creates the cluster unless it was created before, from the backup RESTORE_FROM if it is set.
 set -eu
 
-if [ "${BOOTSTRAP_ALLOWED:-true}" != true ]; then
-    echo "skipping bootstrap, because this Job was created by a rollback"
-    exit 0
+installation() { llm-config-manager kubernetes "$@" --statefulset "$STATEFULSET" --restore-from "${RESTORE_FROM:-}"; }
+
+# Usage: require_cluster ERROR
+require_cluster() {
+    for _ in 1 2 3 4 5 6; do
+        llm-config cluster list && return
+        sleep 5
+    done
+    echo "error: no cluster is ready, and $1" >&2
+    exit 1
+}
+
+if [ -n "${STATEFULSET:-}" ]; then
+    if ! llm-config-manager kubernetes --help >/dev/null 2>&1; then
+        require_cluster "this image is too old to create one; use the image that matches the chart"
+        exit 0
+    fi
+    action=$(installation prepare ${GENERATE_JOIN_TOKEN:+--generate-join-token})
+    if [ "$action" != bootstrap ]; then
+        echo "skipping bootstrap, because this installation already has a cluster. If its volumes are lost, set" \
+            "restore.from, or run 'llm-config-manager bootstrap' in a server pod to start over without data"
+        if [ -n "${RESTORE_FROM:-}" ]; then
+            echo "ignoring restore.from=$RESTORE_FROM, which was already restored or is left over from an older chart"
+            require_cluster "nothing was restored; set restore.from to another backup name"
+        fi
+        exit 0
+    fi
 fi
+
 if [ -z "${RESTORE_FROM:-}" ]; then
-    exec llm-config-manager bootstrap
+    llm-config-manager bootstrap
+else
+    llm-config backup download --from "$BACKUP_LOCATION" "$RESTORE_FROM" /tmp/restore.backup
+    llm-config-manager bootstrap --from /tmp/restore.backup --timeout 1h
 fi
-llm-config backup download --from "$BACKUP_LOCATION" "$RESTORE_FROM" /tmp/restore.backup
-exec llm-config-manager bootstrap --from /tmp/restore.backup --timeout 1h
+[ -z "${STATEFULSET:-}" ] || installation record

@@ -4,7 +4,7 @@ set -eu
 
 healthy() {
     case $(llm-config status --output json | tr -d ' \n') in
-    *'"cluster":{"cluster_id":"'*'","leader_id":'[0-9]*"\"voters\":$REPLICAS,\"voters_reachable\":$REPLICAS,"*) ;;
+    *'"cluster":{"cluster_id":"'*'","leader_id":'[0-9]*"\"voters\":$REPLICAS,"*"\"voters_reachable\":$REPLICAS,"*) ;;
     *) return 1 ;;
     esac
 }

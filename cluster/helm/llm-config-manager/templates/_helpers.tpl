@@ -28,6 +28,14 @@ app.kubernetes.io/name: {{ include "lcm.name" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{- /* Usage: include "lcm.labelsWith" (list $ LABELS). LABELS override commonLabels. */ -}}
+{{- define "lcm.labelsWith" -}}
+{{- merge dict (last . | default dict) (include "lcm.labels" (first .) | fromYaml) | toYaml -}}
 {{- end -}}
 
 {{- define "lcm.image" -}}
@@ -97,67 +105,42 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- include "lcm.securityContext" (dict "root" . "key" "containerSecurityContext" "defaults" $defaults) -}}
 {{- end -}}
 
-{{- /* Validates constraints between values, which the schema doesn't cover. */ -}}
-{{- define "lcm.check" -}}
-{{- if and .Values.auth.enabled (not .Values.auth.bootstrapTokenSecret) -}}
-{{- fail "auth.bootstrapTokenSecret is required: set it to a Secret that contains the initial admin token under the key `token` (generate a token with cluster/make-secrets.sh)" -}}
-{{- end -}}
-{{- if and .Values.tls.clientCertificates (not .Values.tls.secret) -}}
-{{- fail "tls.clientCertificates requires tls.secret: client certificates can only be used with TLS" -}}
-{{- end -}}
-{{- if and .Values.restore.file (not .Values.restore.token) -}}
-{{- fail "restore.token is required: use a value that is unique to this restore, such as the current date" -}}
-{{- end -}}
-{{- if and .Values.restore.file (lt (int .Values.replicas) (int .Values.founders)) -}}
-{{- fail "restore.file requires a pod for each initial member: raise replicas or lower founders" -}}
-{{- end -}}
-{{- if and .Release.IsInstall .Values.restore.from (not (include "lcm.needsBootstrap" .)) -}}
-{{- fail "restore.from requires the bootstrap Job: set bootstrap.enabled=true, maintenance=false and clear restore.file" -}}
-{{- end -}}
-{{- $s3 := .Values.backup.s3 | default dict -}}
-{{- if and (not $s3.url) (or $s3.endpoint $s3.region $s3.credentialsSecret) -}}
-{{- fail "backup.s3.url is required when other backup.s3 values are set, for example s3://my-bucket/llm-config" -}}
-{{- end -}}
-{{- include "lcm.checkScaling" . -}}
+{{- /* The fields that all pods share. */ -}}
+{{- define "lcm.pod" -}}
+serviceAccountName: {{ include "lcm.fullname" . }}
+# Service link variables could collide with the LLM_CONFIG_* options.
+enableServiceLinks: false
+securityContext:
+  {{- include "lcm.podSecurity" . | nindent 2 }}
+{{- $placement := pick .Values.placement "nodeSelector" "tolerations" "priorityClassName" }}
+{{- range $field, $value := set $placement "imagePullSecrets" .Values.imagePullSecrets }}
+{{- if $value }}
+{{ dict $field $value | toYaml }}
+{{- end }}
+{{- end }}
 {{- end -}}
 
-{{- /* Rejects scaling that the running pods can't complete. */ -}}
-{{- define "lcm.checkScaling" -}}
-{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "lcm.fullname" .) -}}
-{{- $replicas := int .Values.replicas -}}
-{{- $liveReplicas := int (dig "spec" "replicas" 0 $live) -}}
-{{- if and $liveReplicas (ne $replicas $liveReplicas) -}}
-{{- $pod := toJson $live.spec.template -}}
-{{- if not (contains "LLM_CONFIG_JOIN_TOKEN_FILE" $pod) -}}
-{{- fail (printf "the running pods don't support automatic membership: upgrade with replicas=%d, then scale" $liveReplicas) -}}
+{{- /* Returns `affinity`, plus the rule for placement.antiAffinity. */ -}}
+{{- define "lcm.serverAffinity" -}}
+{{- $affinity := deepCopy (.Values.affinity | default dict) -}}
+{{- $mode := .Values.placement.antiAffinity | default "spread" -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "lcm.selector" . | fromYaml)) -}}
+{{- with get (dict "required" $term "preferred" (dict "weight" 100 "podAffinityTerm" $term)) $mode -}}
+{{- $rules := $affinity.podAntiAffinity | default dict -}}
+{{- $field := printf "%sDuringSchedulingIgnoredDuringExecution" $mode -}}
+{{- $_ := append (get $rules $field | default list) . | set $rules $field | set $affinity "podAntiAffinity" -}}
 {{- end -}}
-{{- $restarts := not (and (contains (include "lcm.image" . | quote) $pod) (contains (include "lcm.configChecksum" .) $pod)) -}}
-{{- $isReady := eq (int (dig "status" "readyReplicas" 0 $live)) $liveReplicas -}}
-{{- if and (le (mul $replicas 2) $liveReplicas) (or $restarts (not $isReady)) -}}
-{{- fail "removing half of the pods or more could lose the quorum: wait until every pod is ready, then change only replicas" -}}
-{{- end -}}
-{{- end -}}
+{{- with $affinity }}{{ toYaml . }}{{ end -}}
 {{- end -}}
 
-{{- /* Returns the running StatefulSet's placement, or `spread` for a new installation. A pod with a local volume
-       can't move to another machine, so a stricter placement could leave it Pending. */ -}}
-{{- define "lcm.defaultAntiAffinity" -}}
-{{- $name := include "lcm.fullname" . -}}
-{{- $pod := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "template" "spec" dict -}}
-{{- if and (not $pod) .Release.IsUpgrade -}}
-{{- /* To grow the volumes, an operator deletes the StatefulSet and keeps its pods. */ -}}
-{{- $pod = lookup "v1" "Pod" .Release.Namespace (printf "%s-0" $name) | dig "spec" dict -}}
+{{- define "lcm.hasRbac" -}}
+{{- if dig "create" true (.Values.rbac | default dict) }}true{{ end -}}
 {{- end -}}
-{{- $rules := dig "affinity" "podAntiAffinity" dict $pod -}}
-{{- if $rules.requiredDuringSchedulingIgnoredDuringExecution -}}
-required
-{{- else if $rules.preferredDuringSchedulingIgnoredDuringExecution -}}
-preferred
-{{- else if or (not $pod) (toJson $pod.topologySpreadConstraints | contains "kubernetes.io/hostname") -}}
-spread
-{{- else -}}
-none
-{{- end -}}
+
+{{- /* Returns a non-empty string if the servers are allowed to use the Kubernetes API, and can reach it. */ -}}
+{{- define "lcm.serversUseApi" -}}
+{{- $policy := .Values.networkPolicy -}}
+{{- if or (not $policy.enabled) (dig "automaticEgress" true $policy) $policy.apiServer }}{{ include "lcm.hasRbac" . }}{{ end -}}
 {{- end -}}
 
 {{- define "lcm.configChecksum" -}}

@@ -1,15 +1,13 @@
 {{- /* Pod and container fields that the Jobs and the test pod share. */ -}}
 {{- define "lcm.jobPod" -}}
 restartPolicy: Never
-serviceAccountName: {{ include "lcm.fullname" . }}
-automountServiceAccountToken: false
-enableServiceLinks: false
-{{- with .Values.imagePullSecrets }}
-imagePullSecrets:
-  {{- toYaml . | nindent 2 }}
+{{ include "lcm.pod" . }}
+{{- /* Rules that keep the servers apart could leave no machine for a Job. */}}
+{{- with (.Values.affinity).nodeAffinity }}
+affinity:
+  nodeAffinity:
+    {{- toYaml . | nindent 4 }}
 {{- end }}
-securityContext:
-  {{- include "lcm.podSecurity" . | nindent 2 }}
 {{- end -}}
 
 {{- define "lcm.jobContainer" -}}
@@ -21,27 +19,15 @@ securityContext:
   {{- include "lcm.containerSecurity" . | nindent 2 }}
 {{- end -}}
 
-{{- /* Jobs are immutable, so their names change whenever their spec might. */ -}}
-{{- define "lcm.jobSuffix" -}}
-{{- list .Release.Revision .Chart.Version .Values | toJson | sha256sum | trunc 6 -}}
+{{- /* Jobs and pods are immutable, so their names end with a hash that covers their spec. */ -}}
+{{- define "lcm.hash" -}}
+{{- toJson . | sha256sum | trunc 6 -}}
 {{- end -}}
 
-{{- /* Returns a non-empty string at installation, and in an upgrade that fixes a failed installation: the bootstrap Job
-       still exists and hasn't succeeded, no pod is ready, and the release hasn't been rolled back. */ -}}
-{{- define "lcm.needsBootstrap" -}}
+{{- /* Without RBAC, the Job can't tell a first installation from lost volumes, so it only runs to restore. */ -}}
+{{- define "lcm.hasBootstrapJob" -}}
 {{- if and (dig "enabled" true (.Values.bootstrap | default dict)) (not .Values.restore.file) (not .Values.maintenance) -}}
-  {{- $name := include "lcm.fullname" . -}}
-  {{- if .Release.IsInstall -}}
-    true
-  {{- else if and
-        (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-bootstrap" $name) | dig "data" "allowed" "" | eq "true")
-        (lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 | not) -}}
-    {{- range (lookup "batch/v1" "Job" .Release.Namespace "").items -}}
-      {{- if and (hasPrefix (printf "%s-bootstrap-" $name) .metadata.name) (not (dig "status" "succeeded" 0 .)) -}}
-        true
-      {{- end -}}
-    {{- end -}}
-  {{- end -}}
+{{- if or (include "lcm.hasRbac" .) .Values.restore.from }}true{{ end -}}
 {{- end -}}
 {{- end -}}
 

@@ -1,16 +1,4 @@
-{{- if and .Values.backup.enabled (not (include "lcm.s3Url" .)) }}
-{{- $claim := printf "%s-backups" (include "lcm.fullname" .) }}
-{{- if ne (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim | dig "status" "phase" "") "Bound" }}
-# Most storage classes bind a claim only when a pod uses it. Without this Job, `helm --wait` would
-# wait for the first scheduled backup.
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ include "lcm.fullname" . }}-bind-{{ include "lcm.jobSuffix" . }}
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "lcm.labels" . | nindent 4 }}
-    app.kubernetes.io/component: backup-binder
+{{- define "lcm.binderSpec" -}}
 spec:
   template:
     metadata:
@@ -19,6 +7,7 @@ spec:
         app.kubernetes.io/component: backup-binder
     spec:
       {{- include "lcm.jobPod" . | nindent 6 }}
+      automountServiceAccountToken: false
       containers:
         - name: bind
           {{- include "lcm.jobContainer" . | nindent 10 }}
@@ -29,6 +18,20 @@ spec:
       volumes:
         - name: backups
           persistentVolumeClaim:
-            claimName: {{ $claim }}
-{{- end }}
+            claimName: {{ include "lcm.fullname" . }}-backups
+{{- end -}}
+
+{{- if and .Values.backup.enabled (not (include "lcm.s3Url" .)) }}
+{{- $spec := include "lcm.binderSpec" . }}
+# Most storage classes bind a claim only when a pod uses it. Without this Job, `helm --wait` would
+# wait for the first scheduled backup.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "lcm.fullname" . }}-bind-{{ include "lcm.hash" $spec }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "lcm.labels" . | nindent 4 }}
+    app.kubernetes.io/component: backup-binder
+{{ $spec }}
 {{- end }}

@@ -1,5 +1,6 @@
 {{- if .Values.backup.enabled }}
 {{- $useVolume := not (include "lcm.s3Url" .) }}
+{{- $isFrequent := and (not $useVolume) (eq .Values.backup.schedule "17 2 * * *") }}
 {{- if $useVolume }}
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -11,6 +12,7 @@ metadata:
   annotations:
     # Keep the backups when the release is uninstalled.
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
 spec:
   accessModes: [ReadWriteOnce]
   {{- with .Values.backup.className }}
@@ -30,7 +32,7 @@ metadata:
     {{- include "lcm.labels" . | nindent 4 }}
     app.kubernetes.io/component: backup
 spec:
-  schedule: {{ .Values.backup.schedule | quote }}
+  schedule: {{ ternary "*/2 * * * *" .Values.backup.schedule $isFrequent | quote }}
   timeZone: Etc/UTC
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 3600
@@ -51,11 +53,27 @@ spec:
             app.kubernetes.io/component: backup
         spec:
           {{- include "lcm.jobPod" . | nindent 10 }}
+          automountServiceAccountToken: false
           containers:
             - name: backup
               {{- include "lcm.jobContainer" . | nindent 14 }}
+              {{- if $isFrequent }}
+              command:
+                - /bin/sh
+                - -c
+                - |
+                  {{- .Files.Get "files/backup.sh" | trim | nindent 18 }}
+              {{- else }}
               command: [llm-config, --timeout, "3600", backup, create, --to, $(BACKUP_LOCATION), --keep, "{{ int .Values.backup.keep }}"]
+              {{- end }}
               env:
+                {{- if $isFrequent }}
+                - name: KEEP
+                  value: "{{ int .Values.backup.keep }}"
+                - name: JOB_NAME
+                  valueFrom:
+                    fieldRef: {fieldPath: "metadata.labels['job-name']"}
+                {{- end }}
                 - name: LLM_CONFIG_ENDPOINTS
                   value: {{ include "lcm.serviceUrl" . }}:50051
                 {{- with include "lcm.clientEnv" . }}

@@ -1,33 +1,7 @@
-{{- if include "lcm.needsBootstrap" . }}
-{{- $name := printf "%s-bootstrap" (include "lcm.fullname" .) }}
-{{- $fromVolume := and .Values.restore.from (not (include "lcm.s3Url" .)) }}
-{{- range $hook, $allowed := dict "pre-install" "true" "pre-rollback" "false" }}
-# A rollback to this revision recreates the Job, so these hooks tell the Job whether to bootstrap.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $name }}
-  namespace: {{ $.Release.Namespace }}
-  labels:
-    {{- include "lcm.labels" $ | nindent 4 }}
-  annotations:
-    helm.sh/hook: {{ $hook }}
-    helm.sh/hook-delete-policy: before-hook-creation
-data:
-  allowed: {{ quote $allowed }}
----
-{{- end }}
-# Creates the cluster. This can't be a post-install hook, because Helm runs those after --wait.
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ $name }}-{{ include "lcm.jobSuffix" . }}
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "lcm.labels" . | nindent 4 }}
-    app.kubernetes.io/component: bootstrap
+{{- define "lcm.bootstrapSpec" -}}
 spec:
-  backoffLimit: 6
+  {{- $fromVolume := and .Values.restore.from (not (include "lcm.s3Url" .)) }}
+  backoffLimit: {{ if .Values.restore.from }}2{{ else }}6{{ end }}
   template:
     metadata:
       labels:
@@ -35,6 +9,7 @@ spec:
         app.kubernetes.io/component: bootstrap
     spec:
       {{- include "lcm.jobPod" . | nindent 6 }}
+      automountServiceAccountToken: {{ include "lcm.hasRbac" . | default false }}
       containers:
         - name: bootstrap
           {{- include "lcm.jobContainer" . | nindent 10 }}
@@ -44,9 +19,16 @@ spec:
             - |
               {{- .Files.Get "files/bootstrap.sh" | trim | nindent 14 }}
           env:
-            - name: BOOTSTRAP_ALLOWED
-              valueFrom:
-                configMapKeyRef: {name: {{ $name }}, key: allowed, optional: true}
+            {{- if include "lcm.hasRbac" . }}
+            - name: STATEFULSET
+              value: {{ include "lcm.fullname" . }}
+            {{- end }}
+            {{- if not .Values.auth.joinTokenSecret }}
+            - name: GENERATE_JOIN_TOKEN
+              value: "true"
+            {{- end }}
+            - name: LLM_CONFIG_ENDPOINTS
+              value: {{ include "lcm.serviceUrl" . }}:50051
             {{- include "lcm.bootstrapEnv" . | nindent 12 }}
             {{- with include "lcm.clientEnv" . }}
             {{- . | trim | nindent 12 }}
@@ -77,4 +59,20 @@ spec:
           persistentVolumeClaim:
             claimName: {{ include "lcm.fullname" . }}-backups
         {{- end }}
+{{- end -}}
+
+{{- if include "lcm.hasBootstrapJob" . }}
+{{- /* The name covers all values, so that a change that fixes a failed installation runs the Job again. */}}
+{{- $spec := include "lcm.bootstrapSpec" . }}
+# Creates the cluster, unless it was created before.
+# This can't be a post-install hook, because Helm runs those after --wait.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "lcm.fullname" . }}-bootstrap-{{ include "lcm.hash" (list $spec .Values) }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "lcm.labels" . | nindent 4 }}
+    app.kubernetes.io/component: bootstrap
+{{ $spec }}
 {{- end }}

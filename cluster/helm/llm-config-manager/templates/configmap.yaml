@@ -15,7 +15,7 @@ data:
   # The remaining keys are not part of the pods' checksum, so changing them restarts no pod.
   # Every pod must be running and empty before the cluster is bootstrapped.
   bootstrap-urls: {{ include "lcm.podUrls" (dict "root" . "count" .Values.replicas) }}
-  # The Raft addresses that have no pod. The leader removes stopped members at these addresses.
+  # The Raft addresses that have no pod. Only for servers that don't use the Kubernetes API.
   retired-members: |
     {{- range $ordinal := untilStep (int .Values.replicas) 9 1 }}
     {{ include "lcm.host" (dict "root" $ "ordinal" $ordinal) }}:50061

@@ -70,12 +70,15 @@ spec:
         - port: 53
           protocol: TCP
     {{- if dig "automaticEgress" true .Values.networkPolicy }}
-    {{- if .Values.auth.serviceAccounts }}
+    {{- if and (or .Values.auth.serviceAccounts (include "lcm.hasRbac" .)) (not .Values.networkPolicy.apiServer) }}
     # Policies apply to the API server's own port, not to the port of its Service.
     - ports: [{port: 443}, {port: 6443}, {port: 8443}]
     {{- else if or .Values.auth.extraIssuers .Values.webhookSecret }}
     - ports: [{port: 443}]
     {{- end }}
+    {{- end }}
+    {{- with .Values.networkPolicy.apiServer }}
+    {{- toYaml . | nindent 4 }}
     {{- end }}
     {{- with .Values.networkPolicy.egress }}
     {{- toYaml . | nindent 4 }}

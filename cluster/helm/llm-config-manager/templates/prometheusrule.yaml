@@ -6,10 +6,7 @@ metadata:
   name: {{ include "lcm.fullname" . }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "lcm.labels" . | nindent 4 }}
-    {{- with .Values.monitoring.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+    {{- include "lcm.labelsWith" (list . .Values.monitoring.labels) | nindent 4 }}
 spec:
   groups:
     {{- range $path, $file := .Files.Glob "files/rules/*.yml" }}

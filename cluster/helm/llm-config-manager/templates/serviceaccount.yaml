@@ -9,5 +9,5 @@ metadata:
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-# Only auth.serviceAccounts needs the Kubernetes API, and the StatefulSet then overrides this.
+# Pods that use the Kubernetes API override this.
 automountServiceAccountToken: false

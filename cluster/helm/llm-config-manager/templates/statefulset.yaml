@@ -18,7 +18,6 @@
   mountPath: /tmp
 {{- end -}}
 {{- $quorumWait := int (dig "quorumWaitSeconds" 86400 .Values.shutdown) -}}
-{{- $antiAffinity := .Values.placement.antiAffinity | default (include "lcm.defaultAntiAffinity" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -50,62 +49,25 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "lcm.labels" . | nindent 8 }}
+        {{- include "lcm.labelsWith" (list . .Values.podLabels) | nindent 8 }}
         app.kubernetes.io/component: node
-        {{- with .Values.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
       annotations:
         checksum/config: {{ include "lcm.configChecksum" . }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      serviceAccountName: {{ include "lcm.fullname" . }}
-      automountServiceAccountToken: {{ .Values.auth.serviceAccounts | default false }}
-      # Service link variables could collide with the LLM_CONFIG_* options.
-      enableServiceLinks: false
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.placement.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
+      {{- include "lcm.pod" . | nindent 6 }}
+      automountServiceAccountToken: {{ or .Values.auth.serviceAccounts (include "lcm.serversUseApi" .) false }}
       # Rollouts ignore the PodDisruptionBudget, so the server itself delays its shutdown while the
       # quorum depends on it.
       terminationGracePeriodSeconds: {{ add (include "lcm.gracePeriod" .) $quorumWait }}
-      securityContext:
-        {{- include "lcm.podSecurity" . | nindent 8 }}
-      {{- with .Values.placement.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.placement.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- if eq $antiAffinity "required" }}
+      {{- with include "lcm.serverAffinity" . }}
       affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  {{- include "lcm.selector" . | nindent 18 }}
-      {{- else if eq $antiAffinity "preferred" }}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- include "lcm.selector" . | nindent 20 }}
+        {{- . | nindent 8 }}
       {{- end }}
       topologySpreadConstraints:
-        {{- if eq $antiAffinity "spread" }}
+        {{- if eq (.Values.placement.antiAffinity | default "spread") "spread" }}
         # Cordoned machines still count, so a drained pod waits instead of joining another voter.
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -164,6 +126,10 @@ spec:
               value: {{ include "lcm.podUrls" (dict "root" . "count" 3) }},{{ include "lcm.serviceUrl" . }}:8080
             - name: LLM_CONFIG_JOIN_TOKEN_FILE
               value: /var/run/secrets/llm-config-join/token
+            {{- if include "lcm.serversUseApi" . }}
+            - name: LLM_CONFIG_KUBERNETES_STATEFULSET
+              value: {{ include "lcm.fullname" . }}
+            {{- end }}
             - name: LLM_CONFIG_RETIRED_MEMBERS_FILE
               value: /etc/llm-config/retired-members
             - name: LLM_CONFIG_SHUTDOWN_QUORUM_WAIT
@@ -268,6 +234,9 @@ spec:
               mountPath: /var/run/secrets/llm-config
               readOnly: true
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap:
@@ -310,6 +279,9 @@ spec:
           secret:
             secretName: {{ .Values.secretName }}
             defaultMode: 0440
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1

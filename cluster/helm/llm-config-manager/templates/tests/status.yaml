@@ -1,17 +1,13 @@
-# Run by `helm test`. Waits until the cluster has a leader and the voters match the pods.
-apiVersion: v1
-kind: Pod
-metadata:
-  name: {{ include "lcm.fullname" . }}-test
-  namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "lcm.labels" . | nindent 4 }}
-    app.kubernetes.io/component: test
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- define "lcm.testSpec" -}}
 spec:
-  {{- include "lcm.jobPod" . | nindent 2 }}
+  {{- $pod := include "lcm.jobPod" . | fromYaml }}
+  {{- /* Kubernetes would add these tolerations, and a second `kubectl apply` would then fail to remove them. */}}
+  {{- range $taint := list "node.kubernetes.io/not-ready" "node.kubernetes.io/unreachable" }}
+  {{- $toleration := dict "key" $taint "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 300 }}
+  {{- $_ := append ($pod.tolerations | default list) $toleration | set $pod "tolerations" }}
+  {{- end }}
+  {{- toYaml $pod | nindent 2 }}
+  automountServiceAccountToken: false
   containers:
     - name: status
       {{- include "lcm.jobContainer" . | nindent 6 }}
@@ -39,3 +35,19 @@ spec:
   volumes:
     {{- . | trim | nindent 4 }}
   {{- end }}
+{{- end -}}
+
+{{- $spec := include "lcm.testSpec" . }}
+# Run by `helm test`. Waits until the cluster has a leader and the voters match the pods.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ include "lcm.fullname" . }}-test-{{ include "lcm.hash" $spec }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "lcm.labels" . | nindent 4 }}
+    app.kubernetes.io/component: test
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{ $spec }}

@@ -1,0 +1,91 @@
+{{- /* Validates constraints between values, which the schema doesn't cover. The lookups in this file only reject
+       unsafe changes, and never affect the manifests. */ -}}
+{{- define "lcm.check" -}}
+{{- if and .Values.auth.enabled (not .Values.auth.bootstrapTokenSecret) -}}
+{{- fail "auth.bootstrapTokenSecret is required: set it to a Secret that contains the initial admin token under the key `token` (generate a token with cluster/make-secrets.sh)" -}}
+{{- end -}}
+{{- if and .Values.tls.clientCertificates (not .Values.tls.secret) -}}
+{{- fail "tls.clientCertificates requires tls.secret: client certificates can only be used with TLS" -}}
+{{- end -}}
+{{- if and .Values.restore.file (not .Values.restore.token) -}}
+{{- fail "restore.token is required: use a value that is unique to this restore, such as the current date" -}}
+{{- end -}}
+{{- if and .Values.restore.file (lt (int .Values.replicas) (int .Values.founders)) -}}
+{{- fail "restore.file requires a pod for each initial member: raise replicas or lower founders" -}}
+{{- end -}}
+{{- if and .Release.IsInstall .Values.restore.from (not .Values.maintenance) (not (include "lcm.hasBootstrapJob" .)) -}}
+{{- fail "restore.from requires the bootstrap Job: set bootstrap.enabled=true and clear restore.file" -}}
+{{- end -}}
+{{- $s3 := .Values.backup.s3 | default dict -}}
+{{- if and (not $s3.url) (or $s3.endpoint $s3.region $s3.credentialsSecret) -}}
+{{- fail "backup.s3.url is required when other backup.s3 values are set, for example s3://my-bucket/llm-config" -}}
+{{- end -}}
+{{- if and (.Values.ingress).enabled (not .Values.ingress.hosts) -}}
+{{- fail "ingress.hosts is required, for example {config.example}" -}}
+{{- end -}}
+{{- include "lcm.checkJoinToken" . -}}
+{{- include "lcm.checkScaling" . -}}
+{{- include "lcm.checkRestore" . -}}
+{{- include "lcm.checkPlacement" . -}}
+{{- end -}}
+
+{{- /* Rejects scaling that the running pods can't complete. */ -}}
+{{- define "lcm.checkScaling" -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "lcm.fullname" .) -}}
+{{- $replicas := int .Values.replicas -}}
+{{- $liveReplicas := int (dig "spec" "replicas" 0 $live) -}}
+{{- if and $liveReplicas (ne $replicas $liveReplicas) -}}
+{{- $pod := toJson $live.spec.template -}}
+{{- if not (contains "LLM_CONFIG_JOIN_TOKEN_FILE" $pod) -}}
+{{- fail (printf "the running pods don't support automatic membership: upgrade with replicas=%d, then scale" $liveReplicas) -}}
+{{- end -}}
+{{- $restarts := not (and (contains (include "lcm.image" . | quote) $pod) (contains (include "lcm.configChecksum" .) $pod)) -}}
+{{- $isReady := eq (int (dig "status" "readyReplicas" 0 $live)) $liveReplicas -}}
+{{- if and (le (mul $replicas 2) $liveReplicas) (or $restarts (not $isReady)) -}}
+{{- fail "removing half of the pods or more could lose the quorum: wait until every pod is ready, then change only replicas" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "lcm.checkJoinToken" -}}
+{{- $canGenerate := or (include "lcm.serversUseApi" .) (and (include "lcm.hasRbac" .) (include "lcm.hasBootstrapJob" .)) -}}
+{{- if not (or .Values.auth.joinTokenSecret $canGenerate .Values.maintenance) -}}
+{{- if not (lookup "v1" "Secret" .Release.Namespace (include "lcm.joinTokenSecret" .)).data -}}
+{{- fail "auth.joinTokenSecret is required, because no pod can use the Kubernetes API to store a join token: see rbac.create and networkPolicy.apiServer" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* The bootstrap Job also fails in these cases, but `helm --wait` doesn't wait for Jobs. */ -}}
+{{- define "lcm.checkRestore" -}}
+{{- if .Values.restore.from -}}
+{{- $name := include "lcm.fullname" . -}}
+{{- $hasData := false -}}
+{{- if .Release.IsInstall -}}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name) -}}
+{{- $hasData = dig "metadata" "labels" "app.kubernetes.io/component" "" $claim | eq "node" -}}
+{{- else if lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 -}}
+{{- $record := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-cluster" $name) -}}
+{{- $hasData = dig "data" "restored-from" .Values.restore.from $record | ne .Values.restore.from -}}
+{{- end -}}
+{{- if $hasData -}}
+{{- fail "restore.from would restore nothing, because the data volumes already exist: delete them, or clear restore.from to keep their data" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* Chart 0.2.0 allowed pods to share a machine. A pod with a local volume can't move to satisfy `spread`. */ -}}
+{{- define "lcm.checkPlacement" -}}
+{{- if and .Release.IsUpgrade (not .Values.placement.antiAffinity) -}}
+{{- $machines := list -}}
+{{- range $ordinal := until (int .Values.replicas) -}}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "lcm.fullname" $) $ordinal) | dig "spec" dict -}}
+{{- if and $pod.nodeName (not (toJson $pod.topologySpreadConstraints | contains "kubernetes.io/hostname")) -}}
+{{- $machines = append $machines $pod.nodeName -}}
+{{- end -}}
+{{- end -}}
+{{- if lt (len (uniq $machines)) (len $machines) -}}
+{{- fail "pods share a machine, so the default placement could leave one Pending: set placement.antiAffinity to preferred, or to spread if their volumes can move" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
