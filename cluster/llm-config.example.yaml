@@ -104,7 +104,7 @@ initial-cluster: 1=127.0.0.1:50061
 # 64MiB). 0 disables the quota. See docs/operations/storage.md.
 #storage-quota: 8GiB
 
-# Reject writes when free disk space drops below this size.
+# Treat the disk as full when its free space drops below this size.
 #disk-reserve: 256MiB
 
 # File containing the initial admin token. Must be identical on every initial member. If unset, the

@@ -133,7 +133,7 @@ pub fn checks(service: &Service, status: &Status) -> [(&'static str, Health); 5]
         ),
         ("storage", storage(replica, &space)),
         ("cache", cache(service)),
-        ("disk", disk(&space)),
+        ("disk", if replica.is_paused() { paused(&space) } else { disk(&space) }),
         ("secrets", secrets(service)),
     ]
 }
@@ -308,6 +308,14 @@ fn cache(service: &Service) -> Health {
     }
 }
 
+fn paused(space: &SpaceStats) -> Health {
+    Health::Unhealthy(format!(
+        "disk is full, replication to this node is paused: {} bytes free, {} bytes needed; free \
+         up disk space",
+        space.disk_free_bytes, space.disk_reserve_bytes
+    ))
+}
+
 fn disk(space: &SpaceStats) -> Health {
     let free = space.disk_free_bytes;
     if space.disk_full {
@@ -345,7 +353,9 @@ async fn ready(State(service): State<Service>) -> Response {
     if service.ready() {
         return Json(Probe { status: "ready", reason: None }).into_response();
     }
-    let reason = if service.joining().is_some() {
+    let reason = if service.replica().is_paused() {
+        "disk is full; free up disk space"
+    } else if service.joining().is_some() {
         "joining the cluster; see /health for the progress"
     } else if service.replica().awaits_cluster() {
         "waiting to be added to the cluster; run `llm-config cluster add`"

@@ -86,7 +86,7 @@ pub struct Tuning {
     /// The number of bytes this node can store before the cluster rejects writes. 0 means
     /// unlimited.
     pub storage_quota_bytes: u64,
-    /// The minimum free disk space, in bytes. Writes are rejected below this threshold.
+    /// The minimum free disk space, in bytes. Below this threshold, the disk counts as full.
     pub disk_reserve_bytes: u64,
     /// The log size that triggers a snapshot and a log purge.
     pub log_bytes_max: u64,

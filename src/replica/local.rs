@@ -1,7 +1,7 @@
 //! Node-local shared state, including what this node knows about its peers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -56,6 +56,8 @@ pub(crate) struct Local {
     pub(crate) comparison: Comparison,
     /// Follower acknowledgments. Only used while this node is the leader.
     pub(crate) followers: QuorumContact,
+    /// Whether the leader can commit entries without the nodes whose disks are full.
+    pub(crate) majority_has_space: AtomicBool,
     pub(crate) peers: Peers,
     pub(crate) snapshots_sent: SnapshotTimings,
     last_vote_micros: AtomicU64,
@@ -118,6 +120,7 @@ impl Local {
             addresses,
             comparison: Comparison::default(),
             followers: QuorumContact::default(),
+            majority_has_space: AtomicBool::new(false),
             peers: Peers::default(),
             snapshots_sent: SnapshotTimings::default(),
             last_vote_micros: AtomicU64::new(0),

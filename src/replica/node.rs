@@ -178,33 +178,68 @@ impl Node {
         leader_of(&self.raft.server_metrics().borrow_watched())
     }
 
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.log.stats().bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns the reason this node is out of space, if it is.
     pub(crate) fn full(&self) -> Option<String> {
-        let appended_bytes = self.log.stats().bytes.load(Ordering::Relaxed);
-        self.space
-            .full(appended_bytes)
-            .map(|reason| format!("node {} {reason}", self.local.node_id()))
+        let reason = self.space.full(self.appended_bytes())?;
+        Some(format!("node {} {reason}", self.local.node_id()))
     }
 
-    /// Returns the ID of another voter that has reported being out of space, if any.
-    pub(crate) fn full_peer(&self) -> Option<u64> {
-        let full = self.space.full_peers();
-        if full.is_empty() {
-            // This runs before every write, so avoid loading the voter set in the common case.
-            return None;
+    fn is_disk_full(&self, id: u64) -> bool {
+        let is_local = id == self.local.node_id();
+        if is_local { self.space.is_disk_full() } else { self.space.is_peer_disk_full(id) }
+    }
+
+    /// Returns whether the leader reaches a majority of voters whose disks are not full.
+    pub(crate) fn majority_has_space(&self) -> bool {
+        if !self.leads() {
+            return self.local.majority_has_space.load(Ordering::Relaxed);
         }
-        let voters = self.voters();
-        full.into_iter().find(|id| voters.contains(*id))
+        let (voters, own_id) = (self.voters(), self.local.node_id());
+        let has_space =
+            |id: &u64| (*id == own_id || self.local.reachable(*id)) && !self.is_disk_full(*id);
+        voters.is_majority(&voters.0.iter().flatten().copied().filter(has_space).collect())
     }
 
-    /// Rejects operations that consume space if any voter is out of space. The leader enforces this
+    /// Returns whether the disk of node `id` is full, and the cluster can continue without it.
+    pub(crate) fn must_pause(&self, id: u64) -> bool {
+        self.is_disk_full(id) && self.majority_has_space()
+    }
+
+    /// Returns whether a leader is currently committing entries without this node.
+    pub(crate) fn is_paused(&self) -> bool {
+        let lease = self.local.tuning.election_timeout_max;
+        self.must_pause(self.local.node_id())
+            && !self.leads()
+            && self.local.contacts.leader_age().is_some_and(|age| age <= lease)
+    }
+
+    /// Returns whether this node is out of space and cannot pause instead of blocking writes.
+    pub(crate) fn blocks_writes(&self) -> bool {
+        self.full().is_some() && !self.must_pause(self.local.node_id())
+    }
+
+    /// Returns the ID of another voter that blocks writes, if any.
+    pub(crate) fn full_peer(&self) -> Option<u64> {
+        let blocks_writes = |id: &u64| self.voters().contains(*id) && !self.must_pause(*id);
+        self.space.full_peers().into_iter().find(blocks_writes)
+    }
+
+    /// Rejects operations that consume space if any voter blocks writes. The leader enforces this
     /// for all voters based on their reports. Learners are ignored because they can't delay a
     /// commit.
     pub(crate) fn check_space(&self, operation: &Operation) -> Result<(), ProposeError> {
         if !grows(operation) {
             return Ok(());
         }
-        let local_reason = self.full().filter(|_| self.voters().contains(self.local.node_id()));
+        // A leader that is about to pause uses its reserve until another voter has taken over.
+        let local_reason = self.full().filter(|_| {
+            self.voters().contains(self.local.node_id())
+                && (self.blocks_writes() || self.space.is_exhausted(self.appended_bytes()))
+        });
         let reason = local_reason.or_else(|| {
             let peer = self.full_peer().filter(|_| self.leads())?;
             Some(format!("node {peer} is out of space"))

@@ -36,7 +36,7 @@ use crate::node::Node;
 use crate::observer::Observer;
 use crate::peers::addresses::Addresses;
 use crate::requests::{propose, read};
-use crate::status::{Member, Probe, Readings, Replay, Role, Stats, Status};
+use crate::status::{Member, Probe, Readings, Replay, Role, SpaceStats, Stats, Status};
 use crate::storage::directory::{Directory, Identity};
 use crate::storage::stall;
 use crate::storage::state::Shared;
@@ -498,10 +498,17 @@ impl Replica {
     }
 
     /// Returns whether all entries committed before this process started have been reapplied. Until
-    /// then, a missing entry may still appear.
+    /// then, or while the node [is paused](Self::is_paused), a missing entry may still appear.
     #[must_use]
     pub fn recovered(&self) -> bool {
-        self.replay() == Replay::Complete
+        self.replay() == Replay::Complete && !self.is_paused()
+    }
+
+    /// Returns whether this node has stopped replicating because its disk is full, while the rest
+    /// of the cluster accepts writes.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.inner.node.is_paused()
     }
 
     /// Returns the status of the startup log replay.
@@ -634,7 +641,7 @@ impl Replica {
                 .map_or(0, |secure| secure.inbound.count()),
             snapshots_built: state.built.durations.count(),
             snapshots_installed: state.installed.durations.count(),
-            space: node.space.stats(),
+            space: SpaceStats { full_peer: node.full_peer(), ..node.space.stats() },
             block_cache_hits: current.options().get_ticker_count(Ticker::BlockCacheHit),
             block_cache_misses: current.options().get_ticker_count(Ticker::BlockCacheMiss),
             block_cache_evictions: evicted_blocks(insertions, inserted_bytes, cache_bytes),

@@ -239,9 +239,9 @@ pub struct SpaceStats {
     pub quota_near: bool,
     /// Whether the quota has been reached. If so, the cluster rejects writes.
     pub quota_full: bool,
-    /// Whether the disk is nearly full. If so, the cluster rejects writes.
+    /// Whether the disk is nearly full. If so, this node rejects writes.
     pub disk_full: bool,
-    /// The ID of a peer that reports being out of space, if any.
+    /// The ID of a peer that blocks writes because it is out of space, if any.
     pub full_peer: Option<u64>,
     /// The number of writes rejected due to insufficient space.
     pub rejected: u64,

@@ -122,7 +122,7 @@ pub struct Settings {
     pub auto_finalize_after: Option<Duration>,
     /// The storage limit in bytes, above which the cluster rejects writes. 0 means unlimited.
     pub storage_quota: u64,
-    /// The minimum free disk space in bytes, below which the cluster rejects writes.
+    /// The minimum free disk space in bytes, below which the disk counts as full.
     pub disk_reserve: u64,
     pub membership: MembershipSettings,
     pub security: SecuritySettings,

@@ -233,7 +233,7 @@ options! {
         storage_quota "storage-quota" "LLM_CONFIG_STORAGE_QUOTA" "SIZE"
             "Reject writes when this node's storage exceeds this size. 0 disables the quota [default: 8GiB]" []
         disk_reserve "disk-reserve" "LLM_CONFIG_DISK_RESERVE" "SIZE"
-            "Reject writes when free disk space drops below this size [default: 256MiB]" []
+            "Treat the disk as full when its free space drops below this size [default: 256MiB]" []
         rate_limit "rate-limit" "LLM_CONFIG_RATE_LIMIT" "N"
             "Maximum requests per second from each principal to this node, with bursts of up to twice the rate. 0 disables the limit [default: 20000, or 0 with --auth off]" []
         rate_limit_address "rate-limit-address" "LLM_CONFIG_RATE_LIMIT_ADDRESS" "N"

@@ -82,6 +82,35 @@ fn applies_quota_and_reserve_flags() {
 }
 
 #[test]
+fn paused_node_sends_clients_elsewhere() {
+    let mut cluster = Cluster::started(3);
+    cluster.nodes[0].put_with_retry("key", "1");
+    cluster.nodes[0].wait_for_value("key", 1.into());
+    cluster.nodes[0].stop();
+    cluster.nodes[0].extra_args.push("--disk-reserve=1000000GiB".to_owned());
+    cluster.nodes[0].start();
+    let (full, entry) = (&cluster.nodes[0], "/api/v1/configs/test/key");
+    cluster.nodes[1].put_with_retry("key", "2");
+    let is_rejected = |status, body: &str| status == 503 && body.contains("disk is full");
+    for path in ["/health", "/health/ready", entry] {
+        wait_until(path, || {
+            full.get(path).is_some_and(|reply| is_rejected(reply.status, &reply.body))
+        });
+    }
+    assert_eq!(full.put("key", "3").unwrap().json()["code"], "NOT_READY");
+    let cli = |args: &[&str]| {
+        String::from_utf8(cluster.cli().args(args).output().unwrap().stdout).unwrap()
+    };
+    assert_eq!(cli(&["get", "test", "key", "--consistency=cached"]).trim(), "2");
+    wait_until("status counts the paused node", || {
+        cli(&["status"]).contains("3 of 3 voters reachable, 2 needed: failure tolerance 0")
+    });
+
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    wait_until("the last node serves cached reads", || cluster.nodes[0].get_ok(entry).is_some());
+}
+
+#[test]
 #[ignore = "requires root; run `make root-test`"]
 fn full_disk_stops_node_without_data_loss() {
     let mut cluster = Cluster::new(1);

@@ -49,6 +49,8 @@ pub(crate) struct ClusterView {
     pub(crate) quorum: usize,
     pub(crate) has_quorum: bool,
     pub(crate) survives_one_more_loss: bool,
+    pub(crate) failure_tolerance: usize,
+    pub(crate) target_voters: Option<u32>,
 }
 
 /// A node's self-reported state, or the most up-to-date node's view of it if it did not respond.
@@ -350,6 +352,10 @@ fn cluster(best: &v1::StatusResponse, nodes: &[NodeRow]) -> ClusterView {
     let voters: Vec<&NodeRow> = nodes.iter().filter(|node| node.role != "learner").collect();
     let reachable = voters.iter().filter(|node| node.reachable).count();
     let quorum = voters.len() / 2 + 1;
+    let disks = voters.iter().filter(|node| node.reachable);
+    let disks = disks.filter_map(|node| node.health.as_ref()?.checks.get("disk"));
+    let paused = disks.filter(|check| check.starts_with("unhealthy")).count();
+    let failure_tolerance = best.leader_id.map_or(0, |_| reachable.saturating_sub(quorum + paused));
     ClusterView {
         cluster_id: best.cluster_id.clone(),
         leader_id: best.leader_id,
@@ -360,7 +366,8 @@ fn cluster(best: &v1::StatusResponse, nodes: &[NodeRow]) -> ClusterView {
         voters_reachable: reachable,
         quorum,
         has_quorum: reachable >= quorum,
-        survives_one_more_loss: best.leader_id.is_some() && reachable > quorum,
+        survives_one_more_loss: failure_tolerance > 0,
+        failure_tolerance,
     }
 }
 
@@ -410,7 +417,7 @@ fn quorum(cluster: &ClusterView, paint: Paint) -> String {
         return summary + &paint.bad("no leader, writes will fail");
     }
     if cluster.survives_one_more_loss {
-        let spare = voters_reachable - quorum;
+        let spare = cluster.failure_tolerance;
         return summary + &paint.good(&format!("failure tolerance {spare}"));
     }
     if cluster.has_quorum {

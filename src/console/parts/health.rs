@@ -37,11 +37,16 @@ impl Health {
     /// Returns a banner for each problem, critical problems first.
     pub(crate) fn problems(&self) -> Vec<Banner> {
         let availability = self.availability();
-        let disk = self.space("Disk", |node| node.disk, "Free up space or expand the volume.");
+        let disk = self.space(
+            "Disk",
+            |node| node.disk,
+            "Writes need a majority of voters with free space. Free up space or expand the volume.",
+        );
         let quota = self.space(
             "Storage quota",
             |node| node.quota,
-            "Delete entries, compact the store or raise --storage-quota.",
+            "At the quota, the cluster rejects writes, including rollbacks. Delete entries, \
+             compact the store or raise --storage-quota.",
         );
         // Omit the local checks that would repeat another banner.
         let unhealthy = self.components.iter().filter(|(component, state)| match *component {
@@ -102,11 +107,11 @@ impl Health {
     fn availability(&self) -> Option<Banner> {
         let (status, down) = (&self.cluster.status, self.nodes(|node| !node.member.reachable));
         if status.has_quorum {
-            let meaning = html! { (tolerance(status)) " Check the process and the network, and leave the other nodes running." };
+            let meaning = html! { (tolerance(status, &self.cluster.nodes)) " Check the process and the network, and leave the other nodes running." };
             return Some(warning(format!("Cannot reach {}", down?), meaning, "NodeDown"));
         }
         let meaning = html! {
-            "Writes fail, and applications keep their current values. " (tolerance(status))
+            "Writes fail, and applications keep their current values. " (tolerance(status, &self.cluster.nodes))
             @if let Some(down) = down { " Start or reconnect " (down) "." }
         };
         Some(Banner { is_critical: true, ..warning("No quorum".into(), meaning, "QuorumLost") })
@@ -116,7 +121,7 @@ impl Health {
         &self,
         name: &str,
         usage: fn(&NodeHealth) -> Option<Usage>,
-        fix: &str,
+        advice: &str,
     ) -> Option<Banner> {
         let high = |node: &NodeHealth| usage(node).filter(|usage| usage.level > UsageLevel::Normal);
         let worst = self
@@ -128,11 +133,9 @@ impl Health {
         let is_full = worst.level == UsageLevel::Full;
         let nodes = self
             .nodes(|node| high(node).is_some_and(|usage| !is_full || usage.level == worst.level))?;
-        let (state, effect) = match is_full {
-            true => ("full", "The cluster is rejecting writes, including rollbacks."),
-            false => ("filling up", "The cluster rejects writes when a node runs out of space."),
-        };
-        let meaning = html! { (worst.percent()) "% of " (size(worst.total_bytes)) " is used. " (effect) " " (fix) };
+        let state = if is_full { "full" } else { "filling up" };
+        let meaning =
+            html! { (worst.percent()) "% of " (size(worst.total_bytes)) " is used. " (advice) };
         let banner =
             warning(format!("{name} is {state} on {nodes}"), meaning, "StorageNearCapacity");
         Some(Banner { is_critical: worst.level >= UsageLevel::Critical, ..banner })
@@ -175,11 +178,15 @@ fn warning(title: String, explanation: Markup, alert: &str) -> Banner {
     }
 }
 
-pub(crate) fn tolerance(status: &Status) -> String {
+pub(crate) fn tolerance(status: &Status, nodes: &[NodeHealth]) -> String {
     let voters = || status.members.iter().filter(|member| member.role != Role::Learner);
     let (all, reachable) = (voters().count(), voters().filter(|member| member.reachable).count());
     match reachable.checked_sub(all / 2 + 1).filter(|_| status.has_quorum) {
         Some(spare) => {
+            let disks = nodes.iter().filter(|node| node.member.role != Role::Learner);
+            let full =
+                disks.filter_map(|node| node.disk).filter(|disk| disk.level == UsageLevel::Full);
+            let spare = spare.saturating_sub(full.count());
             format!("Voters reachable: {reachable} of {all}. Failure tolerance: {spare}.")
         }
         None => format!("Voters reachable: {reachable} of {all}. Quorum requires {}.", all / 2 + 1),
@@ -207,7 +214,7 @@ mod tests {
             (3, 1, "Quorum requires 2"),
             (1, 1, "tolerance: 0"),
         ] {
-            let text = tolerance(&cluster(voters, reached));
+            let text = tolerance(&cluster(voters, reached), &[]);
             assert!(text.contains(expected), "{voters} {reached}: {text}");
         }
     }

@@ -17,8 +17,8 @@ use uuid::Uuid;
 
 use crate::cluster::ping::ping_node;
 use crate::cluster::{
-    bootstrap, comparison, confirmed, disk_stall, election, leader_failure, leader_transfer,
-    lineage, log_retention, membership, sweep, upgrade,
+    bootstrap, comparison, confirmed, disk_stall, election, full_disk, leader_failure,
+    leader_transfer, lineage, log_retention, membership, sweep, upgrade,
 };
 use crate::error::StartError;
 use crate::node::{Counters, Node};
@@ -84,6 +84,7 @@ impl BackgroundTasks {
             () = comparison::watch(&self.node) => {}
             () = confirmed::watch(&self.node) => {}
             () = election::watch(&self.node) => {}
+            () = full_disk::watch(&self.node) => {}
             () = leader_failure::watch_silence(&self.node) => {}
             () = self.watch_recovery() => {}
             () = self.watch_leader() => {}
@@ -175,6 +176,8 @@ impl BackgroundTasks {
             || state.registered(own_id).is_some_and(|existing| existing == self.registration)
             // The node is being removed, so its registration would be rejected.
             || state.registry().removed.contains_key(&own_id)
+            // The node would never see its registration, and would propose it on every tick.
+            || full_disk::rejects_entries(&self.node)
         {
             return;
         }
@@ -327,7 +330,11 @@ impl BackgroundTasks {
                 break;
             }
             // The Raft core may still report the leader from before the restart.
-            let has_leader = self.node.leads() || self.node.local.contacts.leader_age().is_some();
+            // A node with a full disk may never have caught up with a leader that is now gone.
+            let lease = self.node.local.tuning.election_timeout_max;
+            let counts = |age| age <= lease || !self.node.space.is_disk_full();
+            let has_leader =
+                self.node.leads() || self.node.local.contacts.leader_age().is_some_and(counts);
             if !has_leader && self.replay.send_replace(Replay::WithoutLeader) == Replay::Running {
                 if self.node.local.state.cluster_id().is_some() {
                     tracing::warn!("no leader since startup; serving cached reads from local data");

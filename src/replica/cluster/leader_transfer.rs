@@ -117,6 +117,11 @@ pub(crate) fn has_responsive_voter(node: &Node) -> bool {
     best_voter(node, &BTreeSet::new()).is_some_and(|best| best.recent)
 }
 
+/// Like [`has_responsive_voter`], but also requires that the voter's log is nearly complete.
+pub(crate) fn has_caught_up_voter(node: &Node) -> bool {
+    best_voter(node, &BTreeSet::new()).is_some_and(|best| best.recent && best.lag <= LAG_MAX)
+}
+
 /// Waits for writes forwarded by other nodes to complete.
 pub(crate) async fn finish_writes(node: &Node) {
     let deadline = Instant::now() + FINISH_TIMEOUT;
@@ -199,6 +204,7 @@ impl Rank {
 
 /// Returns the highest-ranked voter that responded recently, excluding this node.
 fn best_voter(node: &Node, previous_targets: &BTreeSet<u64>) -> Option<Target> {
+    let avoids_full_disks = node.majority_has_space();
     let metrics = node.raft.metrics();
     let metrics = metrics.borrow_watched();
     let own_id = node.local.node_id();
@@ -210,6 +216,7 @@ fn best_voter(node: &Node, previous_targets: &BTreeSet<u64>) -> Option<Target> {
         .voter_ids()
         .filter(|id| *id != own_id && !previous_targets.contains(id))
         .filter(|id| !node.local.comparison.has_diverged(*id))
+        .filter(|id| !(avoids_full_disks && node.space.is_peer_disk_full(*id)))
         .filter_map(|id| {
             let age = node.local.followers.accepted(id, metrics.current_term)?.elapsed();
             let match_index = replication.get(&id)?.map_or(0, |id| id.index);

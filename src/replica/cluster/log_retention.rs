@@ -5,7 +5,7 @@
 //! commands proposed by the leader.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{Command, Compact, Operation, query};
@@ -47,7 +47,7 @@ pub(crate) async fn measure(node: &Arc<Node>) {
     let (root, log) = (node.directory.root().to_owned(), node.directory.log());
     // Read the counter first, so that bytes appended during the measurement are counted twice
     // rather than missed.
-    let appended_bytes = node.log.stats().bytes.load(Ordering::Relaxed);
+    let appended_bytes = node.appended_bytes();
     let this = Arc::clone(node);
     let task = platform::spawn_blocking(move || {
         let engines = [this.log.engine_stats(), rocks::stats(this.local.state.current().db())];
@@ -118,7 +118,7 @@ impl Cleanup {
         let peer_full = node.full_peer().is_some();
         let any_full = full || peer_full;
         self.peer_full_rounds = if peer_full { self.peer_full_rounds.saturating_add(1) } else { 0 };
-        let stays_full = full || self.peer_full_rounds >= PEER_FULL_ROUNDS;
+        let stays_full = node.blocks_writes() || self.peer_full_rounds >= PEER_FULL_ROUNDS;
         self.compacting_changes |= stays_full;
         self.cleanup_due |= any_full;
         let applied_index = node.local.state.progress().index;

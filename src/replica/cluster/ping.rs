@@ -153,8 +153,8 @@ fn record(
         confirmed::check(node, id, &reply);
         confirmed::learn(node, reply.disks.take().unwrap_or_default());
     }
-    reports::record(node, id, sent_at, reply.report.take());
-    node.space.record_peer(id, reply.storage_full);
+    reports::record(node, id, sent_at, reply.report.clone());
+    node.space.record_peer(id, reply.storage_full, reply.disk_full);
     node.local.comparison.record(id, std::mem::take(&mut reply.checksums));
     reply
 }

@@ -79,7 +79,8 @@ pub(crate) async fn wait(node: &Node, has_quorum: impl Fn() -> bool) {
 /// Returns whether this node is too far behind the leader to acknowledge writes promptly.
 pub(crate) fn is_lagging(node: &Node) -> bool {
     let staleness = node.local.contacts.staleness(node.local.state.progress().index);
-    !node.leads() && staleness.is_none_or(|age| age > node.local.tuning.election_timeout_max * 2)
+    let is_stale = staleness.is_none_or(|age| age > node.local.tuning.election_timeout_max * 2);
+    !node.leads() && (is_stale || node.is_paused())
 }
 
 /// Returns the members that have not responded to this node recently.

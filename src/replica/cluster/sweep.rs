@@ -39,7 +39,7 @@ pub(crate) async fn watch(node: &Arc<Node>) {
     let (mut had_space, mut full_rounds) = (false, 0_u32);
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let is_full = node.full().is_some() || node.full_peer().is_some();
+        let is_full = node.blocks_writes() || node.full_peer().is_some();
         had_space |= !is_full;
         full_rounds = if is_full { full_rounds.saturating_add(1) } else { 0 };
         if !node.leads() || !Feature::AuditIndex.is_in(node.local.state.active_format()) {

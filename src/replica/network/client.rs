@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -342,6 +343,7 @@ fn append_to_proto(
         sent_ms,
         sent_applied,
         unconfirmed_ms: age_ms.unwrap_or(u64::MAX),
+        majority_has_space: local.majority_has_space.load(Ordering::Relaxed),
     }
 }
 
@@ -390,8 +392,13 @@ pub(crate) fn rpc_error(status: &Status) -> RPCError<Types> {
 
 impl NetBackoff<Types> for Peer {
     fn backoff(&self) -> Option<Backoff> {
-        let steps = [20, 40, 80].map(Duration::from_millis);
-        Some(Backoff::new(steps.into_iter().chain(std::iter::repeat(Duration::from_millis(150)))))
+        let (local, target) = (Arc::clone(&self.local), self.target);
+        // Each attempt reads entries or a snapshot, and a disk can stay full for days.
+        let steady = std::iter::repeat_with(move || match local.reports.lock().get(&target) {
+            Some((_, report)) if report.disk_full => 1_000,
+            _ => 150,
+        });
+        Some(Backoff::new([20, 40, 80].into_iter().chain(steady).map(Duration::from_millis)))
     }
 }
 

@@ -4,6 +4,7 @@
 pub(crate) mod peer_listener;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::stream::{BoxStream, FuturesOrdered};
@@ -21,7 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::cluster::confirmed;
 use crate::cluster::leader_failure::StreamEnd;
-use crate::cluster::{membership, reports, safe_stop};
+use crate::cluster::{full_disk, membership, reports, safe_stop};
 use crate::error::is_corruption;
 use crate::failpoint::crash_point;
 use crate::format::codec::{
@@ -149,6 +150,11 @@ impl Service {
         else {
             return Err(Status::invalid_argument("missing snapshot header"));
         };
+        let bytes = header.files.iter().map(|file| file.size).fold(0, u64::saturating_add);
+        let fits = self.node.space.admit_snapshot(bytes, self.node.appended_bytes());
+        if !fits || full_disk::rejects_entries(&self.node) {
+            return Err(Status::resource_exhausted("disk is full"));
+        }
         let mut receiver = self
             .to_status(platform::block_in_place(|| Receiver::new(&self.node.directory, header)))?;
         while let Some(chunk) = next_chunk(chunks).await? {
@@ -245,6 +251,7 @@ fn decode_append(
     node: &Node,
     message: pb::AppendRequest,
 ) -> Result<AppendEntriesRequest<Types>, Status> {
+    let majority_has_space = message.majority_has_space;
     let message = append_from_proto(message).inspect_err(|error| {
         if let CodecError::Newer(newer) = error {
             node.local.fail(newer.into());
@@ -255,6 +262,7 @@ fn decode_append(
     check_history(node, &message.vote, log_ids)?;
     if node.log.position().vote.is_none_or(|own| own.leader_id <= message.vote.leader_id) {
         node.local.leader_silence.message_arrived();
+        node.local.majority_has_space.store(majority_has_space, Ordering::Relaxed);
     }
     Ok(message)
 }
@@ -315,6 +323,7 @@ fn decode_all(
         };
         let proof = proof(&message);
         match decode_append(&node, message) {
+            Ok(_) if full_disk::rejects_entries(&node) => None,
             Ok(message) => {
                 *newest.lock() = proof;
                 end.sent_by(*message.vote.leader_id.node_id());
@@ -357,6 +366,9 @@ impl Replication for Service {
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.check_leader(&request).await?;
+        if full_disk::rejects_entries(&self.node) {
+            return Err(Status::resource_exhausted("disk is full"));
+        }
         let node = Arc::clone(&self.node);
         // The proof from the latest request. When used for the response to an older request, it may
         // be weaker than necessary, but is never too strong.
@@ -574,6 +586,7 @@ impl Replication for Service {
             release: local.release.clone(),
             command_format: COMMAND_FORMAT.into(),
             storage_full: self.node.full().is_some(),
+            disk_full: self.node.space.is_disk_full(),
             quota_bytes: local.tuning.storage_quota_bytes,
             quota_full: self.node.space.stats().quota_full,
             awaits: local.awaits_cluster(),

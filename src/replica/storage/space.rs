@@ -23,6 +23,9 @@ const MARGIN_DIVISOR: u64 = 16;
 const COPIES: u64 = 2;
 /// How long a peer's out-of-space report remains valid. Peers are pinged every second.
 const PEER_TTL: Duration = Duration::from_secs(5);
+/// The part of the disk reserve that is kept for flushing the state, even if the quorum needs this
+/// node. It is limited to half of the reserve.
+const FLOOR_BYTES: u64 = 32 << 20;
 
 /// A disk usage measurement.
 #[derive(Debug, Clone, Copy, Default)]
@@ -37,6 +40,18 @@ pub(crate) struct Measurement {
     pub(crate) appended_bytes: u64,
 }
 
+impl Measurement {
+    /// Estimates the used and free bytes, given the total appended since the process started.
+    fn estimate(&self, appended_bytes: u64) -> (u64, u64) {
+        let since = appended_bytes.saturating_sub(self.appended_bytes).saturating_mul(COPIES);
+        let free = match self.disk_capacity_bytes {
+            0 => u64::MAX,
+            _ => self.disk_free_bytes.saturating_sub(since),
+        };
+        (self.used_bytes.saturating_add(since), free)
+    }
+}
+
 /// Disk space accounting for a node.
 pub(crate) struct Space {
     quota_bytes: u64,
@@ -45,10 +60,14 @@ pub(crate) struct Space {
     /// The results of the previous check, used to apply the hysteresis margin.
     quota_full: AtomicBool,
     disk_full: AtomicBool,
+    /// The free space needed for a snapshot that didn't fit, or 0.
+    snapshot_bytes: AtomicU64,
+    /// Set while this node transfers leadership because its disk is full.
+    pub(crate) is_handing_over: AtomicBool,
     rejected: AtomicU64,
-    /// The peers that are out of space, by node ID. Read before every write, and updated at most
-    /// once per second.
-    peers: ArcSwap<BTreeMap<u64, Instant>>,
+    /// When each peer last reported being out of space, and whether the cause was its disk. Read
+    /// before every write, and updated at most once per second.
+    peers: ArcSwap<BTreeMap<u64, (Instant, bool)>>,
 }
 
 /// Returns whether an operation consumes space. Operations that free space or keep the cluster
@@ -71,6 +90,8 @@ impl Space {
             measured: ArcSwap::default(),
             quota_full: AtomicBool::new(false),
             disk_full: AtomicBool::new(false),
+            snapshot_bytes: AtomicU64::new(0),
+            is_handing_over: AtomicBool::new(false),
             rejected: AtomicU64::new(0),
             peers: ArcSwap::default(),
         }
@@ -79,7 +100,9 @@ impl Space {
     pub(crate) fn record(&self, measurement: Measurement) {
         self.measured.store(Arc::new(measurement));
         // Refresh both flags, even if there are no writes.
-        let _reason = self.full(measurement.appended_bytes);
+        if self.full(measurement.appended_bytes).is_none() {
+            self.snapshot_bytes.store(0, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn measured(&self) -> Measurement {
@@ -89,16 +112,11 @@ impl Space {
     /// Returns the reason this node is full, or `None` if it is not. `appended_bytes` is the total
     /// appended since the process started.
     pub(crate) fn full(&self, appended_bytes: u64) -> Option<String> {
-        let measurement = self.measured();
-        let since =
-            appended_bytes.saturating_sub(measurement.appended_bytes).saturating_mul(COPIES);
-        let used_bytes = measurement.used_bytes.saturating_add(since);
-        let free = measurement.disk_free_bytes.saturating_sub(since);
+        let (used_bytes, free) = self.measured().estimate(appended_bytes);
         let quota = self.quota_bytes;
         let quota_full = quota > 0 && used_bytes >= quota - margin(&self.quota_full, quota);
-        let reserve = self.reserve_bytes;
-        let has_size = measurement.disk_capacity_bytes > 0;
-        let disk_full = has_size && free < reserve.saturating_add(margin(&self.disk_full, reserve));
+        let reserve = self.reserve();
+        let disk_full = free < reserve.saturating_add(margin(&self.disk_full, reserve));
         self.quota_full.store(quota_full, Ordering::Relaxed);
         self.disk_full.store(disk_full, Ordering::Relaxed);
         if disk_full {
@@ -108,6 +126,32 @@ impl Space {
         } else {
             None
         }
+    }
+
+    fn reserve(&self) -> u64 {
+        self.reserve_bytes.max(self.snapshot_bytes.load(Ordering::Relaxed))
+    }
+
+    fn floor(&self) -> u64 {
+        FLOOR_BYTES.min(self.reserve_bytes / 2)
+    }
+
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.disk_full.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the reserve is nearly used up, so that more entries could stop the node.
+    pub(crate) fn is_exhausted(&self, appended_bytes: u64) -> bool {
+        self.measured().estimate(appended_bytes).1 < self.floor()
+    }
+
+    /// Returns whether a snapshot fits next to the current state. If not, the disk counts as full
+    /// until the snapshot fits, because the node can't catch up without it.
+    pub(crate) fn admit_snapshot(&self, bytes: u64, appended_bytes: u64) -> bool {
+        let needed = bytes.saturating_add(self.floor());
+        let fits = self.measured().estimate(appended_bytes).1 >= needed;
+        self.snapshot_bytes.store(if fits { 0 } else { needed }, Ordering::Relaxed);
+        fits
     }
 
     /// Returns whether usage is close enough to a limit to justify reclaiming space.
@@ -125,14 +169,14 @@ impl Space {
     }
 
     /// Records whether a peer reports being out of space.
-    pub(crate) fn record_peer(&self, id: u64, full: bool) {
+    pub(crate) fn record_peer(&self, id: u64, full: bool, disk_full: bool) {
         if !full && !self.peers.load().contains_key(&id) {
             return;
         }
         self.peers.rcu(|peers| {
             let mut peers = BTreeMap::clone(peers);
             if full {
-                peers.insert(id, Instant::now());
+                peers.insert(id, (Instant::now(), disk_full));
             } else {
                 peers.remove(&id);
             }
@@ -144,7 +188,11 @@ impl Space {
     /// unreachable peer doesn't block writes.
     pub(crate) fn full_peers(&self) -> Vec<u64> {
         let peers = self.peers.load();
-        peers.iter().filter(|(_, at)| at.elapsed() <= PEER_TTL).map(|(id, _)| *id).collect()
+        peers.iter().filter(|(_, (at, _))| at.elapsed() <= PEER_TTL).map(|(id, _)| *id).collect()
+    }
+
+    pub(crate) fn is_peer_disk_full(&self, id: u64) -> bool {
+        self.peers.load().get(&id).is_some_and(|(_, disk_full)| *disk_full)
     }
 
     /// Records a rejected write.
@@ -160,10 +208,10 @@ impl Space {
             quota_bytes: self.quota_bytes,
             disk_capacity_bytes: measurement.disk_capacity_bytes,
             disk_free_bytes: measurement.disk_free_bytes,
-            disk_reserve_bytes: self.reserve_bytes,
+            disk_reserve_bytes: self.reserve(),
             quota_near: quota_full || self.quota_near(&measurement),
             quota_full,
-            disk_full: self.disk_full.load(Ordering::Relaxed),
+            disk_full: self.is_disk_full(),
             full_peer: self.full_peers().first().copied(),
             rejected: self.rejected.load(Ordering::Relaxed),
         }
@@ -227,6 +275,25 @@ mod tests {
     }
 
     #[test]
+    fn catching_up_leaves_part_of_the_reserve() {
+        let space = space();
+        space.record(measured(0, 100));
+        assert!(space.is_disk_full() && !space.is_exhausted(10) && space.is_exhausted(11));
+    }
+
+    #[test]
+    fn disk_is_full_until_snapshot_fits() {
+        let space = space();
+        space.record(measured(0, 1000));
+        assert!(space.admit_snapshot(920, 0) && !space.admit_snapshot(921, 0));
+        assert!(space.full(0).is_some_and(|reason| reason.contains("reserves 1001 bytes")));
+        for free_bytes in [1100, 200] {
+            space.record(measured(0, free_bytes));
+            assert!(!space.is_disk_full());
+        }
+    }
+
+    #[test]
     fn oversized_reserve_rejects_writes() {
         let space = Space::new(&Tuning { disk_reserve_bytes: u64::MAX, ..Tuning::default() });
         space.record(measured(0, 9000));
@@ -263,9 +330,9 @@ mod tests {
     #[test]
     fn peer_recovery_takes_effect_immediately() {
         let space = space();
-        space.record_peer(3, true);
+        space.record_peer(3, true, false);
         assert_eq!(space.full_peers(), [3]);
-        space.record_peer(3, false);
+        space.record_peer(3, false, false);
         assert!(space.full_peers().is_empty());
     }
 }

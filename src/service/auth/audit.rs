@@ -101,7 +101,7 @@ impl Service {
     pub async fn audit_retention(&self, context: &Context) -> Result<AuditRetention> {
         let work = async {
             self.authorize(context, &[NEED]).await?;
-            self.try_catch_up(context).await;
+            self.try_catch_up(context).await?;
             let meta = query::meta(&self.replica().view())?;
             Ok(AuditRetention {
                 max_age_ms: meta.audit.max_age_ms,

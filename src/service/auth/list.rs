@@ -27,7 +27,7 @@ impl Service {
     /// Lists all tokens that the caller manages, sorted by ID.
     pub async fn tokens(&self, context: &Context) -> Result<Vec<Token>> {
         let work = async {
-            self.try_catch_up(context).await;
+            self.try_catch_up(context).await?;
             let Some(user) = self.authorize_tokens(context).await? else {
                 return self.on_view(context, |view, _| Ok(policy::tokens(view)?)).await;
             };
@@ -46,7 +46,7 @@ impl Service {
         prefix: &str,
         page: PageOptions,
     ) -> Result<Listed<Token>> {
-        self.try_catch_up(context).await;
+        self.try_catch_up(context).await?;
         let result = self.authorize_tokens(context).await.and_then(|user| {
             self.index_page("tokens", prefix, &page, |index, at| index.token_page(user, prefix, at))
         });
@@ -95,7 +95,7 @@ impl Service {
         prefix: &str,
         page: PageOptions,
     ) -> Result<Listed<Role>> {
-        self.try_catch_up(context).await;
+        self.try_catch_up(context).await?;
         self.admin_page(context, "roles", prefix, page, |index, at| index.role_page(prefix, at))
             .await
     }
@@ -175,7 +175,7 @@ impl Service {
     ) -> Result<Vec<T>> {
         let work = async {
             self.authorize(context, &[AUTH]).await?;
-            self.try_catch_up(context).await;
+            self.try_catch_up(context).await?;
             self.on_view(context, move |view, _| read(view)).await
         };
         self.counted(context, operation, work).await

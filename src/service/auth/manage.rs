@@ -101,7 +101,7 @@ impl Service {
     }
 
     pub async fn role(&self, context: &Context, name: &str) -> Result<Role> {
-        self.try_catch_up(context).await;
+        self.try_catch_up(context).await?;
         let authorization = self.authorize(context, &[AUTH]).await;
         let result = authorization.and_then(|()| {
             self.access.policy().index.role(name).ok_or_else(|| ServiceError::NotFound {

@@ -70,7 +70,7 @@ impl Service {
     ) -> Result<Listed<UserStatus>> {
         let work = async {
             self.authorize(context, &[AUTH]).await?;
-            self.try_catch_up(context).await;
+            self.try_catch_up(context).await?;
             let after = hex::decode(cursor).ok().and_then(|key| UserKey::try_from(key).ok());
             if after.is_none() && !cursor.is_empty() {
                 return Err(ServiceError::invalid("cursor", "must come from the previous page"));

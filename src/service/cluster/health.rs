@@ -46,7 +46,7 @@ pub enum UsageLevel {
     Normal,
     High,
     Critical,
-    /// The cluster rejects writes.
+    /// The node rejects writes.
     Full,
 }
 

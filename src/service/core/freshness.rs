@@ -28,24 +28,35 @@ impl Core {
         Ok(())
     }
 
+    /// Sends clients to another node while this node's state falls behind the cluster's.
+    pub(crate) fn check_not_paused(&self) -> Result<()> {
+        if self.replica.is_paused() {
+            return Err(ServiceError::not_ready("its disk is full; use another node"));
+        }
+        Ok(())
+    }
+
     /// Waits until this node has applied everything that was committed before the call.
     pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<()> {
+        self.check_not_paused()?;
         self.replica.linearizable(deadline).await.map_err(read_error)?;
         Ok(())
     }
 
     /// Catches up before a read that has no consistency option, so that a script sees its own writes.
     /// Without a leader, the read uses the local state.
-    pub(crate) async fn try_catch_up(&self, context: &Context) {
+    pub(crate) async fn try_catch_up(&self, context: &Context) -> Result<()> {
         if self.replica.leader_id().is_some() {
             // Leave time for the read itself.
             let timeout = context.deadline.saturating_duration_since(Instant::now()) / 2;
             drop(self.catch_up(Instant::now() + timeout).await);
         }
+        self.check_not_paused()
     }
 
     /// Waits until the applied state meets the freshness requirements, or returns an error.
     async fn await_freshness(&self, context: &Context, read: &ReadOptions) -> Result<()> {
+        self.check_not_paused()?;
         let replica = &self.replica;
         if read.consistency == Consistency::Linearizable {
             self.catch_up(context.deadline).await?;

@@ -68,6 +68,7 @@ impl Core {
         context: &Context,
         command: Command,
     ) -> Result<Result<Commit, Rejection>> {
+        self.check_not_paused()?;
         let idempotent = command.request.is_some();
         let next_audit_record = match context.clearance {
             Some(Clearance::Bypass(_)) => Some(query::meta(&self.replica.view())?.audit.next),

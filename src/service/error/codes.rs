@@ -121,6 +121,6 @@ codes! {
         "The request timed out and may have been applied."
         "Retry with the same idempotency key. Membership changes don't need a key.";
     STORAGE_FULL INSUFFICIENT_STORAGE ResourceExhausted false "wm" "Storage full"
-        "A node has reached its storage quota or is low on disk space. One full voter blocks writes on every node."
+        "A voter has reached its storage quota, or too few voters have free disk space."
         "[Free up space](../operations/storage.md). Reads and deletes still work.";
 }

@@ -218,6 +218,11 @@ impl ActiveChange {
         if self.node.local.comparison.has_diverged(id) {
             return conflict(format!("node {id} has diverged from the majority; replace the node"));
         }
+        if self.node.must_pause(id) {
+            return conflict(format!(
+                "the disk of node {id} is full; free up space, then try again"
+            ));
+        }
         Ok(view.check_caught_up(id)?)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use llm_config_domain::{
     AuditEvent, AuditKind, AuditQuery, Command, Compact, Operation, audit, query,
 };
-use llm_config_replica::{ProposeError, Replica, Tuning};
+use llm_config_replica::{MemberChange, ProposeError, Replica, Tuning};
 
 use crate::support::{Cluster, address, delete, eventually, set, set_large, test_deadline};
 
@@ -172,5 +172,55 @@ async fn shrinks_audit_log_that_fills_the_quota() {
     assert_eq!(usage().retention.max_bytes, QUOTA / 4);
     let query = AuditQuery { kind: Some(AuditKind::AdminAuditRetention), ..AuditQuery::default() };
     assert_eq!(audit::records(&node.view(), &query).unwrap().page.items[0].event.actor, "system");
+    cluster.stop().await;
+}
+
+async fn restart_with_full_disk(cluster: &mut Cluster, id: u64) {
+    cluster.stop_node(id).await;
+    let full = Tuning { disk_reserve_bytes: u64::MAX, ..tuning() };
+    cluster.start_node_tuned(id, full).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disk_pauses_until_the_quorum_needs_it() {
+    let mut cluster = Cluster::start_tuned(3, &tuning()).await;
+    restart_with_full_disk(&mut cluster, 3).await;
+    eventually("node 3 is paused", || cluster.node(3).is_paused()).await;
+    let last_log_index = cluster.node(3).status().last_log_index;
+    for number in 0..200 {
+        propose(cluster.node(1), set(&key(number), number)).await.unwrap();
+    }
+    let leader = cluster.node(cluster.leader().await);
+    eventually("the log is purged", || leader.status().purged_index > last_log_index).await;
+    assert_eq!(leader.stats().space.full_peer, None);
+    assert_eq!(cluster.node(3).status().last_log_index, last_log_index);
+    assert!(!cluster.node(3).ready());
+    leader.probe(3, cluster.raft_address(3)).await.unwrap();
+    let transfer =
+        crate::support::retry(leader, MemberChange::TransferLeader { to: Some(3) }).await;
+    assert!(transfer.unwrap_err().to_string().contains("disk of node 3 is full"));
+
+    cluster.stop_node(2).await;
+    cluster.converged().await;
+    let error = propose(cluster.node(1), set("small", 1)).await.unwrap_err();
+    assert!(matches!(error, ProposeError::StorageFull(_)), "{error}");
+    propose(cluster.node(1), delete(&key(0))).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_node_with_the_latest_entries_hands_them_over() {
+    let mut cluster = Cluster::start_tuned(3, &tuning()).await;
+    cluster.all_registered().await;
+    cluster.stop_node(1).await;
+    propose(cluster.node(3), set("latest", 1)).await.unwrap();
+    cluster.stop_node(2).await;
+    restart_with_full_disk(&mut cluster, 3).await;
+    cluster.start_node(1).await.unwrap();
+    cluster.converged().await;
+    cluster.start_node(2).await.unwrap();
+    eventually("node 3 is paused", || cluster.node(3).is_paused()).await;
+    wait_until_writable(cluster.node(1)).await;
+    query::get(&cluster.node(1).view(), &address("latest")).unwrap();
     cluster.stop().await;
 }
