@@ -152,7 +152,12 @@ pub fn run(config: &Config) -> anyhow::Result<Report> {
 /// Returns whether nodes may discard the change log and the history of deleted entries, which
 /// happens when storage is full.
 fn may_compact(config: &Config) -> bool {
-    config.faults.iter().any(|class| matches!(class, Class::DiskFull | Class::DiskFullStart))
+    config.faults.iter().any(|class| match class {
+        Class::DiskFull | Class::DiskFullStart => true,
+        // Another fault can leave the cluster without a majority that has space.
+        Class::FullMinority => config.faults.len() > 1,
+        _ => false,
+    })
 }
 
 fn names(config: &Config) -> String {

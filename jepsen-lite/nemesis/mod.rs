@@ -9,6 +9,7 @@ mod damage;
 mod delay;
 mod diverged;
 mod dns;
+mod full_minority;
 mod member;
 mod outage;
 mod partition;
@@ -75,6 +76,8 @@ pub enum Class {
     DiskFull,
     /// Start nodes on full disks, then free up space.
     DiskFullStart,
+    /// Fill the disk of the leader or a follower to below its reserve.
+    FullMinority,
     /// Slow down disks.
     DiskSlow,
     /// Make syncs fail.
@@ -121,7 +124,7 @@ pub enum Class {
 
 impl Class {
     /// The faults that the store must tolerate.
-    pub const TOLERATED: [Self; 31] = [
+    pub const TOLERATED: [Self; 33] = [
         Self::Kill,
         Self::Power,
         Self::Pause,
@@ -135,6 +138,7 @@ impl Class {
         Self::ClockRate,
         Self::DiskFull,
         Self::DiskFullStart,
+        Self::FullMinority,
         Self::DiskSlow,
         Self::DiskError,
         Self::Hang,
@@ -303,6 +307,7 @@ pub fn install(
         Class::ClockRate => clock::rate(&mut nemesis),
         Class::DiskFull => storage::full(&mut nemesis),
         Class::DiskFullStart => storage::full_start(&mut nemesis),
+        Class::FullMinority => full_minority::install(&mut nemesis),
         Class::DiskSlow => storage::slow(&mut nemesis),
         Class::DiskError => storage::error(&mut nemesis),
         Class::Hang => stall::hang(&mut nemesis),

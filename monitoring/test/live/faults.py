@@ -179,8 +179,9 @@ class Denials(Fault):
 
 
 class Disk(Fault):
-    """Fills one follower's disk."""
+    """Fills followers' disks."""
 
+    disks = 1
     free_ratio = 0.0
     mix = Mix()
 
@@ -188,18 +189,18 @@ class Disk(Fault):
         return None if self.cluster.has_volumes else "a dedicated file system (root)"
 
     def begin(self) -> None:
-        self.node = self.cluster.followers()[-1]
+        self.volumes = [node.volume for node in self.cluster.followers()[-self.disks :] if node.volume]
         self.load.mix = self.mix
         self.tick()
 
     def tick(self) -> None:
-        assert self.node.volume is not None
-        # Readjust the free space, since the node keeps writing.
-        self.node.volume.set_free_space(int(self.free_ratio * VOLUME_MIB * MIB))
+        # Readjust the free space, since the nodes keep writing.
+        for volume in self.volumes:
+            volume.set_free_space(int(self.free_ratio * VOLUME_MIB * MIB))
 
     def end(self) -> None:
-        assert self.node.volume is not None
-        self.node.volume.remove_ballast()
+        for volume in self.volumes:
+            volume.remove_ballast()
         self.load.mix = Mix()
 
 
@@ -219,7 +220,8 @@ class DiskAlmostFull(Disk):
 class DiskFull(Disk):
     """Makes all writes fail under a read-heavy workload."""
 
-    description = "disk full, 3% of requests are writes"
+    description = "two disks full, 3% of requests are writes"
+    disks = 2
     expected = (Expected("HighErrorRate", "critical", {"group": "writes"}), Expected("StorageFailure", "critical"))
     inhibited = frozenset({"StorageNearCapacity"})
     forbidden = frozenset({"NodeDown", "ServiceDown"})
