@@ -264,6 +264,10 @@ kubernetes-e2e: build ## run the Kubernetes guide on a private cluster, under lo
 kubernetes-e2e-short: build
 	@cluster/test/e2e/run install replace-volume
 
+.PHONY: backup-drill
+backup-drill: build ## restore a destroyed cluster from S3, and measure a week of backups (7 min; requires micromamba)
+	@tests/drill/run $(DRILL_ARGS)
+
 .PHONY: debian-test
 debian-test: build ## test the documented systemd install, backup and restore procedures (requires root)
 	@cluster/test/debian.sh
