@@ -82,8 +82,8 @@ pub(crate) fn rollout_link(address: &Address, id: Option<u64>) -> String {
 }
 
 /// Returns the URL of the diff between this version of an entry and the previous version.
-pub(crate) fn version_diff_link(entry: &Entry) -> String {
-    let [from, to] = [entry.version - 1, entry.version].map(|version| version.to_string());
+pub(crate) fn version_diff_link(entry: &Entry, previous: u64) -> String {
+    let [from, to] = [previous, entry.version].map(|version| version.to_string());
     entry_link("difference", &Target::of(&entry.address), &[("from", &from), ("to", &to)])
 }
 

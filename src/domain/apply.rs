@@ -215,6 +215,9 @@ fn execute<R: Reader + ?Sized>(
     command.validate().map_err(Rejection::from)?;
     let mut meta = before.clone();
     meta.last_time_ms = log_time(before, time_ms);
+    if meta.is_restore_pending {
+        meta.jump(time_ms);
+    }
     requests::evict_expired(overlay, &mut meta)?;
     policy::reauthorize(&*overlay, &meta, time_ms, command)?;
     let requester = command.requester();

@@ -40,24 +40,25 @@ pub(crate) fn append<R: Reader + ?Sized>(
     Ok(())
 }
 
-/// Removes the version that dropped out of history when `latest` was written, unless the log still
+/// Removes the version that dropped out of history when `head` was written, unless the log still
 /// references it.
 pub(crate) fn trim_history<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &Meta,
     address: &Address,
-    latest: u64,
+    head: &Head,
 ) -> Result<(), StoreError> {
+    let dropped = head.numbering().before(head.latest_version, meta.history_limit);
     // If the log has never been compacted, it references every version.
-    if latest <= meta.history_limit || meta.oldest_revision == 1 {
+    if dropped == 0 || meta.oldest_revision == 1 {
         return Ok(());
     }
-    let key = keys::version(address, latest - meta.history_limit);
+    let key = keys::version(address, dropped);
     if let Some(bytes) = store.get(&key)? {
         let record = Version::from_bytes(bytes)?;
         if record.revision < meta.oldest_revision {
             if let Some(key_version) = record.key_version() {
-                key_ring::unlink(store, address, key_version, latest - meta.history_limit);
+                key_ring::unlink(store, address, key_version, dropped);
             }
             store.delete(key);
         }
@@ -122,7 +123,7 @@ pub(crate) fn evict<R: Reader + ?Sized>(
         let (version, bytes) = (row.record.version, row.record.bytes);
         let address = row.record.address()?;
         let head = query::head(store, &address)?.unwrap_or_default();
-        if version + meta.history_limit <= head.latest_version {
+        if version <= head.numbering().before(head.latest_version, meta.history_limit) {
             remove_version(store, &address, version, head.had_secrets)?;
         } else if version == head.latest_version && !head.live {
             if !purge_history(store, meta, &address, head, &mut budget)? {
@@ -152,10 +153,10 @@ fn purge_history<R: Reader + ?Sized>(
     head: Head,
     budget: &mut usize,
 ) -> Result<bool, StoreError> {
-    let mut version = head.oldest_shown(meta.history_limit);
+    let (mut version, numbering) = (head.oldest_shown(meta.history_limit), head.numbering());
     while version < head.latest_version && *budget > 0 {
         remove_version(store, address, version, head.had_secrets)?;
-        version += 1;
+        version = numbering.version(numbering.position(version) + 1);
         *budget -= 1;
     }
     let is_complete = version == head.latest_version;

@@ -36,6 +36,7 @@ mod layers;
 pub mod limits;
 mod meta;
 pub mod names;
+mod numbering;
 pub mod outcome;
 pub mod overlay;
 pub mod policy;
@@ -77,6 +78,7 @@ pub use feature::{Feature, LAST_AUTOMATIC_FORMAT};
 pub use layers::Layers;
 pub use meta::Meta;
 pub use names::{Address, Environment, InvalidArgument, Key, Namespace};
+pub use numbering::Numbering;
 pub use outcome::{Applied, Outcome, Rejection, TxnResult};
 pub use overlay::Overlay;
 pub use query::{

@@ -68,8 +68,10 @@ pub struct Meta {
     /// The active command format, which determines how commands are applied. 0 for formats before
     /// 3.
     pub active_format: u8,
-    /// The revision of the backup that the cluster was restored from, or 0.
+    /// The revision at which the cluster started after a restore, or 0.
     pub restored_revision: u64,
+    /// Whether the next command performs the [jump](crate::restore). Nodes serve no reads until then.
+    pub is_restore_pending: bool,
 }
 
 /// Audit log metadata.

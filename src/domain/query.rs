@@ -15,6 +15,7 @@ use crate::keys;
 use crate::limits;
 use crate::meta::Meta;
 use crate::names::{Address, Environment, Key, Namespace};
+use crate::numbering::Numbering;
 use crate::outcome::Rejection;
 use crate::record::{self, ChangeRecord, Forgotten, Head, NamespaceCount, Record, Version};
 use crate::sealed::Value;
@@ -174,6 +175,14 @@ pub fn latest_version<R: Reader + ?Sized>(reader: &R, address: &Address) -> Quer
     }
 }
 
+/// Returns the numbering of an entry's versions. Use it instead of adding or subtracting versions.
+pub fn numbering<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+) -> Result<Numbering, StoreError> {
+    Ok(head(reader, address)?.unwrap_or_default().numbering())
+}
+
 /// Returns the current version of an entry, or 0 if it does not exist.
 pub fn current_version<R: Reader + ?Sized>(
     reader: &R,
@@ -196,7 +205,8 @@ pub fn own_secrecy<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryRe
         return Ok(head.live.then_some(head.secret));
     }
     // If the version before the tombstone is no longer stored, assume that it was a secret.
-    let last_value = stored_version(reader, address, head.latest_version - 1)?;
+    let last_value =
+        stored_version(reader, address, head.numbering().before(head.latest_version, 1))?;
     Ok(last_value.is_none_or(|entry| entry.is_secret()).then_some(true))
 }
 
@@ -263,6 +273,7 @@ pub(crate) fn shown_version<R: Reader + ?Sized>(
     history_limit: u64,
 ) -> QueryResult<Entry> {
     let head = head(reader, address)?.unwrap_or_default();
+    let version = head.numbering().resolve(version);
     if version == 0 || version > head.latest_version {
         return Err(Rejection::NotFound.into());
     }

@@ -13,6 +13,7 @@ use crate::event::AuditRecord;
 use crate::feature::Feature;
 use crate::meta::{AuditMeta, Meta};
 use crate::names::Address;
+use crate::numbering::{Gap, Numbering};
 use crate::sealed::{DataKey, KeyRotation};
 use crate::store::StoreError;
 use crate::wire;
@@ -104,13 +105,23 @@ pub(crate) struct Head {
     /// are removed.
     #[prost(bool, tag = "7")]
     pub(crate) had_secrets: bool,
+    #[prost(message, repeated, tag = "8")]
+    pub(crate) gaps: Vec<Gap>,
 }
 
 impl Record for Head {
     const TABLE: &'static str = "heads";
+
+    fn format(&self) -> u8 {
+        if self.gaps.is_empty() { Self::FORMAT } else { Feature::RestoreJumps.format() }
+    }
 }
 
 impl Head {
+    pub(crate) fn numbering(&self) -> Numbering {
+        Numbering(self.gaps.clone())
+    }
+
     /// Returns the version used for `expected_version` checks and comparisons, or 0 if the entry
     /// does not exist.
     pub(crate) fn current_version(&self) -> u64 {
@@ -119,7 +130,9 @@ impl Head {
 
     /// Returns the oldest version that is visible in history.
     pub(crate) fn oldest_shown(&self, history_limit: u64) -> u64 {
-        (self.latest_version.saturating_sub(history_limit) + 1).max(self.oldest_version)
+        let numbering = self.numbering();
+        let hidden = numbering.position(self.latest_version).saturating_sub(history_limit);
+        numbering.version(hidden + 1).max(self.oldest_version)
     }
 }
 
@@ -437,6 +450,8 @@ pub(crate) struct MetaRecord {
     active_format: u32,
     #[prost(uint64, tag = "24")]
     restored_revision: u64,
+    #[prost(bool, tag = "90")]
+    is_restore_pending: bool,
     #[prost(uint64, tag = "25")]
     bindings: u64,
     #[prost(uint64, tag = "26")]
@@ -504,6 +519,7 @@ impl Meta {
             approval_policies: record.approval_policies,
             active_format: u8::try_from(record.active_format).map_err(corrupt::<MetaRecord>)?,
             restored_revision: record.restored_revision,
+            is_restore_pending: record.is_restore_pending,
         })
     }
 
@@ -539,6 +555,7 @@ impl Meta {
             approval_policies: self.approval_policies,
             active_format: self.active_format.into(),
             restored_revision: self.restored_revision,
+            is_restore_pending: self.is_restore_pending,
         }
         .to_bytes()
     }

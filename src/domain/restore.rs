@@ -1,12 +1,66 @@
 //! Restores state into a new cluster. The new cluster has its own ID and node records, and
 //! remembers the restored revision, which pauses the rollouts in the backup.
+//!
+//! Clients still have revisions and versions from the writes that the backup is missing. To avoid
+//! reusing them, the new cluster's revision *jumps* to the current time in microseconds, and later
+//! versions start above that revision. No cluster sustains a write per microsecond, so the jump also
+//! passes every number that an earlier restore has issued.
+//!
+//! The first command performs the jump, which gives all members the same time. The change log is
+//! kept, because compacting it would purge deleted entries and prevent reverts.
 
 use bytes::Bytes;
 
+use crate::entry::Entry;
+use crate::feature::Feature;
 use crate::keys;
 use crate::meta::Meta;
 use crate::record::check_format;
 use crate::store::StoreError;
+
+/// Only a jump reaches this revision. As a time, it is in 2001.
+const LOWEST_JUMP: u64 = 1_000_000_000_000_000;
+/// A clock past this time, in 2223, is wrong. Numbers must stay below 2^53 for JavaScript.
+const LATEST_TIME_MS: u64 = 8_000_000_000_000;
+
+impl Meta {
+    /// Returns the revision that the latest restore jumped to, or 0. Earlier releases didn't jump.
+    pub fn jump_revision(&self) -> u64 {
+        if self.restored_revision >= LOWEST_JUMP { self.restored_revision } else { 0 }
+    }
+
+    /// Returns the number that all new versions must exceed.
+    pub fn version_floor(&self) -> u64 {
+        if self.supports(Feature::RestoreJumps) { self.jump_revision() } else { 0 }
+    }
+
+    pub(crate) fn jump(&mut self, time_ms: u64) {
+        let highest = self.revision.max(self.schemas_version).max(LOWEST_JUMP);
+        self.revision = if time_ms < LATEST_TIME_MS && time_ms * 1_000 > highest {
+            time_ms * 1_000
+        } else {
+            // This clock or an earlier one is wrong, but a later restore still jumps further.
+            highest + 1 + time_ms % LATEST_TIME_MS
+        };
+        (self.restored_revision, self.schemas_version) = (self.revision, self.revision);
+        self.is_restore_pending = false;
+    }
+}
+
+impl Entry {
+    /// Returns whether a write that was lost in a restore may have had the same version. That is
+    /// only possible if this version was written before the upgrade was finalized.
+    pub fn may_reuse_version(&self) -> bool {
+        self.revision > LOWEST_JUMP && self.version < LOWEST_JUMP
+    }
+}
+
+/// Performs the jump for an adopted state whose format doesn't allow a command to do so. Returns the
+/// record to store, which the previous release can read. All members must pass the same time.
+pub fn jump_offline(meta: &mut Meta, time_ms: u64) -> (Bytes, Bytes) {
+    meta.jump(time_ms);
+    (keys::meta().into(), meta.to_record())
+}
 
 /// Returns the value to store for a record in the new cluster. Returns `None` for the old cluster's
 /// node records, which are dropped.
@@ -23,6 +77,7 @@ pub fn adopt(key: &[u8], value: &[u8], cluster_id: &str) -> Result<Option<Bytes>
             let mut meta = Meta::from_record(Some(value))?;
             meta.cluster_id = Some(cluster_id.to_owned());
             meta.restored_revision = meta.revision;
+            meta.is_restore_pending = meta.supports(Feature::RestoreJumps);
             Ok(Some(meta.to_record()))
         }
     }

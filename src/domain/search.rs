@@ -241,7 +241,8 @@ fn scoped_revisions<R: Reader + ?Sized>(
         if revisions.last() != Some(&revision) {
             revisions.push(revision);
         }
-        unread.extend((version > 1).then(|| (address, version - 1)));
+        let previous = crate::query::numbering(reader, &address)?.before(version, 1);
+        unread.extend((previous > 0).then_some((address, previous)));
     }
     Ok(Some(revisions))
 }

@@ -17,6 +17,7 @@ use crate::key_ring;
 use crate::keys;
 use crate::meta::Meta;
 use crate::names::{Address, InvalidArgument};
+use crate::numbering::Gap;
 use crate::outcome::Rejection;
 use crate::overlay::Overlay;
 use crate::query::{self, QueryResult};
@@ -150,7 +151,8 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
                 Some(Value::Sealed(sealed.clone()))
             }
             (Some(Value::Sealed(_)), None) => {
-                return Err(Rejection::NeedsReseal { version: head.latest_version + 1 }.into());
+                let version = self.next_version(&rollback.address, Some(&head))?;
+                return Err(Rejection::NeedsReseal { version }.into());
             }
             (value, _) => value,
         };
@@ -214,7 +216,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             }
             None => 0,
         };
-        Ok(latest + 1)
+        Ok(latest.max(self.meta.version_floor()) + 1)
     }
 
     fn write(
@@ -235,6 +237,11 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             None => 0,
         };
         let had_secrets = head.as_ref().is_some_and(|head| head.had_secrets);
+        let (after, mut gaps) =
+            head.as_ref().map(|head| (head.latest_version, head.gaps.clone())).unwrap_or_default();
+        if after < self.meta.version_floor() {
+            gaps.push(Gap { after, length: version - after - 1 });
+        }
         let now_ms = self.meta.last_time_ms;
         let (created_at_ms, created_by) = match head {
             Some(head) if head.live => (head.created_at_ms, head.created_by),
@@ -259,9 +266,9 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             comment: content.comment,
             rollout,
         });
-        self.store_entry(&entry, oldest_version, had_secrets)?;
+        let head = self.store_entry(&entry, oldest_version, had_secrets, gaps)?;
         self.update_counts(address, was_live, !entry.deleted())?;
-        change_log::trim_history(self.store, &self.meta, address, version)?;
+        change_log::trim_history(self.store, &self.meta, address, &head)?;
         self.changes.push(Change::of(Arc::clone(&entry)));
         Ok(entry)
     }
@@ -271,7 +278,8 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         entry: &Entry,
         oldest_version: u64,
         had_secrets: bool,
-    ) -> Result<(), StoreError> {
+        gaps: Vec<Gap>,
+    ) -> Result<Head, StoreError> {
         let secret = entry.value.as_ref().and_then(Value::sealed);
         if let Some(sealed) = secret {
             key_ring::link(self.store, &entry.address, sealed);
@@ -284,6 +292,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             oldest_version,
             secret: secret.is_some(),
             had_secrets: had_secrets || secret.is_some(),
+            gaps,
         };
         let record = Version::of(entry).to_bytes();
         // The limit on operations per transaction is far below `u32::MAX`.
@@ -291,7 +300,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         change_log::append(self.store, &mut self.meta, entry, sequence, record.len())?;
         self.store.put(keys::version(&entry.address, entry.version), record);
         self.store.put(keys::head(&entry.address), head.to_bytes());
-        Ok(())
+        Ok(head)
     }
 
     /// Updates the entry counters after a create or delete. Empty namespaces are removed from the

@@ -515,7 +515,8 @@ impl Replica {
     #[must_use]
     pub fn replay(&self) -> Replay {
         // A node has no state until it belongs to a cluster.
-        let has_state = self.inner.node.local.state.cluster_id().is_some();
+        let state = &self.inner.node.local.state;
+        let has_state = state.cluster_id().is_some() && !state.progress().is_restore_pending;
         if has_state { *self.inner.replay.borrow() } else { Replay::Running }
     }
 

@@ -7,8 +7,13 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use llm_config_archive::{ArchiveError, Summary};
+use llm_config_domain::Feature;
 use llm_config_replica::{Recovery, RestoreTarget, Restored, StartError};
 use llm_config_service::settings;
+
+const OLDER_FORMAT: &str = "warning: this backup has an older format, so the cluster reuses version \
+    numbers until you run `llm-config cluster finalize`. If you have restored this file on several \
+    members before, restore it with a new --cluster-token.\n";
 
 /// The `backup` subcommands.
 #[derive(Debug, Subcommand)]
@@ -81,15 +86,16 @@ pub fn restore(command: &Restore) -> Result<String, StartError> {
         initial_cluster: command.initial_cluster.clone(),
         token: command.cluster_token.clone(),
     };
-    let Restored { cluster_id, node_id, revision, source } =
+    let Restored { cluster_id, node_id, revision, source, record_format } =
         llm_config_replica::restore(&command.file, &target)?;
+    let warning = if Feature::RestoreJumps.is_in(record_format) { "" } else { OLDER_FORMAT };
     Ok(format!(
         "restored {} into {}\n\
          new cluster   {cluster_id} (restored from cluster {})\n\
          node          {node_id}\n\
          revision      {revision}\n\
          master keys   {}\n\
-         Restore the same file on every other member, then start all nodes with the same --initial-cluster.\n",
+         Restore the same file on every other member, then start all nodes with the same --initial-cluster.\n{warning}",
         command.file.display(),
         command.data_dir.display(),
         source.manifest.cluster_id,

@@ -20,11 +20,12 @@ pub(crate) fn wrote<R: Reader + ?Sized>(
     }
     // Binary search for the last version at or before `revision`. Versions are pruned oldest first,
     // so a missing version is treated as earlier.
-    let (mut low, mut high) = (1, query::latest_version(state, address)?);
+    let numbering = query::numbering(state, address)?;
+    let (mut low, mut high) = (1, numbering.position(query::latest_version(state, address)?));
     let mut result = Some(false);
     while low <= high {
         let middle = low.midpoint(high);
-        match query::get_version(state, address, middle) {
+        match query::get_version(state, address, numbering.version(middle)) {
             Ok(entry) if entry.revision > revision => high = middle - 1,
             Ok(entry) => {
                 let stored = entry.value.as_ref().and_then(Value::json).map(|json| json.as_str());

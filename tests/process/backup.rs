@@ -183,17 +183,11 @@ fn backup_under_load_restores_every_version() {
         assert!(!expected.is_empty());
         assert_eq!(history(&new.nodes[2], key), expected, "{key}");
     }
-    let versions = history(&new.nodes[0], "w0-0")[0]["version"].as_u64().unwrap();
     let reply = new.nodes[1].put("w0-0", "\"after\"").filter(|reply| reply.status == 200).unwrap();
     let entry = reply.json();
-    assert_eq!(entry["version"], versions + 1, "versions should continue from the backup");
-    assert!(entry["revision"].as_u64().unwrap() > revision, "revisions should continue");
-    let first_revision = writes.iter().map(|(_, _, rev, _)| *rev).min().unwrap();
-    assert_eq!(
-        first_event_id(&new.nodes[0], first_revision),
-        first_revision,
-        "watch should resume"
-    );
+    let [version, revision] = ["version", "revision"].map(|name| entry[name].as_u64().unwrap());
+    assert!(writes.iter().all(|old| old.1 < version && old.2 < revision), "a number was reused");
+    assert_eq!(first_event_id(&new.nodes[0], revision), revision, "watch should resume");
     // The old cluster is unaffected.
     assert_eq!(old.nodes[0].put("w0-0", "0").unwrap().status, 200);
 }

@@ -26,6 +26,7 @@ mod members_crash;
 mod outbound;
 mod proposals;
 mod replay;
+mod restore;
 mod rolling_restart;
 mod rollout_clock;
 mod rollout_safety;

@@ -68,7 +68,8 @@ pub(super) async fn get(call: Call<GetParameters>, headers: Headers) -> HandlerR
     let response = entry_response(StatusCode::OK, result.revision, &result.entry, plaintext);
     // The ETag is ambiguous when resolving, since different environments can have the same version
     // number.
-    Ok(if is_resolve { response } else { headers.or_not_modified(response) })
+    let is_ambiguous = is_resolve || result.entry.may_reuse_version();
+    Ok(if is_ambiguous { response } else { headers.or_not_modified(response) })
 }
 
 /// Create or update an entry

@@ -184,15 +184,23 @@ impl Write<'_> {
             }
         };
         let value = raw(&self.request.value)?;
-        let (mut bases, mut newest_seconds) = (Vec::new(), None);
+        let (mut bases, mut newest_seconds, mut is_base) = (Vec::<Base>::new(), None, false);
         pagination::each(fetch, |versions: Vec<v1::Entry>| {
-            for entry in versions.into_iter().filter(|entry| !entry.deleted) {
+            for entry in versions {
+                // After a restore, the previous version can have a much lower number.
+                if let Some(base) = bases.last_mut().filter(|_| std::mem::take(&mut is_base)) {
+                    base.version = entry.version;
+                }
+                if entry.deleted {
+                    continue;
+                }
                 let seconds = entry.updated_at.map_or(0, |time| time.seconds);
                 if self.proposal_reason.is_some() {
                     bases.push(entry.into());
                 } else if entry.secret || json::same(&raw(&entry.value)?, &value) {
                     // The written version has the kept metadata, even if its base was compacted.
                     bases.push(Base { version: entry.version.saturating_sub(1), ..entry.into() });
+                    is_base = true;
                 }
                 if *newest_seconds.get_or_insert(seconds) - seconds > IDEMPOTENCY_WINDOW_SECONDS {
                     return Ok(false);

@@ -65,7 +65,8 @@ async fn render_page(
     // Rolling back the first version of an override returns to the inherited value.
     let has_previous = match entry {
         Some(entry) => {
-            entry.version > 1 || call.inherited(&Target::of(&entry.address)).await?.is_some()
+            call.service.previous_version(entry)? > 0
+                || call.inherited(&Target::of(&entry.address)).await?.is_some()
         }
         None => false,
     };
@@ -149,7 +150,7 @@ async fn render_page(
                 @if !versions.is_empty() {
                     div.card #versions {
                         h2 { "History" }
-                        (history::list(call, &versions))
+                        (history::list(call, &versions)?)
                         (next_page("Older versions", older.map(|cursor| entry_link("e", &target, &[("cursor", &cursor)]) + "#versions")))
                     }
                 }

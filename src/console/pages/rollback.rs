@@ -19,7 +19,7 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
     let target = call.target()?;
     let versions = history::versions(&call, &target.parse()?).await?.0;
     let Some(latest) = versions.first() else { return redirect(&entry_link("e", &target, &[])) };
-    let version = call.query.number("version")?.unwrap_or(latest.version - 1);
+    let version = call.query.number("version")?.unwrap_or(call.service.previous_version(latest)?);
     if version == 0 || versions.iter().any(|old| old.version == version && old.deleted()) {
         return deletion_page(&call, true).await;
     }
@@ -45,7 +45,7 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
     };
     let main = html! {
         (form.render(&call, &plan::preview(&call, intent).await?).await)
-        div.columns { div.card { h2 { "History" } (history::list(&call, &versions)) } }
+        div.columns { div.card { h2 { "History" } (history::list(&call, &versions)?) } }
     };
     Ok(Page::new(title).for_entry(&target).preserve_input(true).render(&call, &main))
 }

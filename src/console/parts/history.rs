@@ -48,8 +48,8 @@ pub(crate) fn rollback_link(entry: &Entry) -> String {
 }
 
 /// Renders a page of an entry's versions, newest first.
-pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Markup {
-    html! {
+pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Markup> {
+    Ok(html! {
         ol.timeline {
             @for (index, entry) in versions.iter().enumerate() {
                 @let (version, is_current) = (entry.version.to_string(), index == 0 && !call.query.has("cursor"));
@@ -63,7 +63,7 @@ pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Markup {
                             @if !is_current && !entry.deleted() && can_roll_back(call, &entry.address) {
                                 a href=(rollback_link(entry)) aria-label={ "Roll back: version " (version) } { "Roll back" }
                             }
-                            a href=(version_diff_link(entry)) aria-label={ "Diff for version " (version) } { "Diff" }
+                            a href=(version_diff_link(entry, call.service.previous_version(entry)?)) aria-label={ "Diff for version " (version) } { "Diff" }
                         }
                     }
                     (text(&entry.comment))
@@ -74,5 +74,5 @@ pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Markup {
                 }
             }
         }
-    }
+    })
 }

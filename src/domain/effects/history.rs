@@ -45,10 +45,10 @@ pub fn version_at<R: Reader + ?Sized>(
         return Ok(Some(later));
     }
     // Versions are removed oldest first, so the binary search treats a missing version as earlier.
-    let (mut low, mut found) = (0, None);
-    while low + 1 < later.version {
-        let middle = later.version.midpoint(low);
-        match query::stored_version(reader, address, middle)? {
+    let (mut low, mut found, numbering) = (0, None, head.numbering());
+    while low + 1 < numbering.position(later.version) {
+        let middle = numbering.position(later.version).midpoint(low);
+        match query::stored_version(reader, address, numbering.version(middle))? {
             Some(entry) if !point.includes(&entry) => later = entry,
             entry => (low, found) = (middle, entry),
         }
@@ -143,7 +143,8 @@ impl<'r, R: Reader + ?Sized> RevisionWalk<'r, R> {
             && let Some((_, address, version)) = self.next.pop()
         {
             versions.push(Arc::new(query::referenced_version(self.reader, &address, version)?));
-            self.push(query::stored_version(self.reader, &address, version - 1)?);
+            let previous = query::numbering(self.reader, &address)?.before(version, 1);
+            self.push(query::stored_version(self.reader, &address, previous)?);
         }
         versions.reverse();
         Ok(versions)

@@ -215,6 +215,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
     /// Returns the versions that these operations would write.
     pub fn versions(&self, operations: &[TxnOp]) -> QueryResult<Vec<Arc<Entry>>> {
         let (mut versions, mut counts) = (Vec::new(), BTreeMap::new());
+        let floor = query::meta(self.reader)?.version_floor();
         for operation in operations {
             let (value, details, comment) = match operation.clone() {
                 TxnOp::Set(set) => (Some(set.value), set.details, set.comment),
@@ -229,7 +230,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
             };
             versions.push(Arc::new(Entry {
                 address: address.clone(),
-                version: latest + *count,
+                version: latest.max(floor) + *count,
                 revision: 0,
                 value,
                 created_at_ms: 0,

@@ -82,7 +82,8 @@ impl Ended {
             return Ok(Self::from_bytes(bytes)?);
         }
         let (mut ended, latest) = (Self::default(), query::latest_version(reader, address)?);
-        for version in latest.saturating_sub(LOOKBACK_VERSIONS) + 1..=latest {
+        let versions = query::numbering(reader, address)?.down_from(latest);
+        for version in Vec::from_iter(versions.take(LOOKBACK_VERSIONS as usize)).into_iter().rev() {
             let entry = query::stored_version(reader, address, version)?;
             if let Some(fingerprint) = entry.as_ref().and_then(fingerprint_of) {
                 ended.add(fingerprint, version);

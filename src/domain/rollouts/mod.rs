@@ -106,7 +106,8 @@ pub fn lifecycle<R: Reader + ?Sized>(reader: &R, entry: &Entry) -> Result<Lifecy
         return Ok(Lifecycle::clone(lifecycle));
     }
     let (fingerprint, mut revision) = (ended::fingerprint_of(entry), entry.revision);
-    for version in (1..entry.version).rev().take(LOOKBACK_VERSIONS as usize) {
+    let versions = query::numbering(reader, &entry.address)?.down_from(entry.version);
+    for version in versions.skip(1).take(LOOKBACK_VERSIONS as usize) {
         match query::stored_version(reader, &entry.address, version)? {
             Some(step) if ended::fingerprint_of(&step) == fingerprint => revision = step.revision,
             _ => break,
@@ -137,8 +138,8 @@ pub fn find<R: Reader + ?Sized>(
     address: &Address,
     id: Option<u64>,
 ) -> QueryResult<Option<Found>> {
-    let mut end = None;
-    for version in (1..=query::latest_version(reader, address)?).rev() {
+    let (mut end, latest) = (None, query::latest_version(reader, address)?);
+    for version in query::numbering(reader, address)?.down_from(latest) {
         let Some(entry) = query::stored_version(reader, address, version)? else { break };
         let entry_id = entry.rollout_id().unwrap_or(version);
         if rollout(&entry).is_some() && id.is_none_or(|id| id == entry_id) {

@@ -23,6 +23,7 @@ use crate::store::Reader;
 pub(crate) struct Lifecycles<'c> {
     operation: &'c Operation,
     is_active: bool,
+    version_floor: u64,
     /// The rollouts that the command promotes, under both their own and their stable address.
     promotions: BTreeMap<Address, Lifecycle>,
 }
@@ -38,7 +39,8 @@ pub(crate) struct Write<'w> {
 impl<'c> Lifecycles<'c> {
     pub(crate) fn new(command: &'c Command, meta: &Meta) -> Self {
         let is_active = meta.supports(Feature::RolloutLifecycles);
-        Self { operation: &command.operation, is_active, promotions: BTreeMap::new() }
+        let (operation, version_floor) = (&command.operation, meta.version_floor());
+        Self { operation, is_active, version_floor, promotions: BTreeMap::new() }
     }
 
     fn transition(&self) -> Option<&'c Transition> {
@@ -68,8 +70,9 @@ impl<'c> Lifecycles<'c> {
             if let Some((rollout, written)) = rollout(&entry).zip(written)
                 && canonical(rollout.value.get()) == canonical(written.as_str())
             {
+                let latest = query::latest_version(reader, &stable)?;
                 let promoted = Lifecycle {
-                    promoted_version: query::latest_version(reader, &stable)? + 1,
+                    promoted_version: latest.max(self.version_floor) + 1,
                     ..ended_lifecycle(&lifecycle(reader, &entry)?)
                 };
                 self.promotions.insert(stable, promoted.clone());

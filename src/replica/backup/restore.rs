@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use llm_config_archive::{ArchiveError, Reader, Summary, verify_restorable};
 use llm_config_domain::query;
-use llm_config_domain::restore::adopt;
+use llm_config_domain::restore::{adopt, jump_offline};
 use openraft::impls::BasicNode;
 use openraft::vote::RaftLeaderId as _;
 use rocksdb::Cache;
@@ -66,10 +66,12 @@ pub struct Restored {
     pub cluster_id: String,
     /// The ID of the node that owns the directory.
     pub node_id: u64,
-    /// The revision at which the new cluster starts.
+    /// The backup's revision. The new cluster starts at a higher one.
     pub revision: u64,
     /// A summary of the restored backup.
     pub source: Summary,
+    /// The backup's record format.
+    pub record_format: u8,
 }
 
 /// The initial term of a restored cluster.
@@ -94,7 +96,8 @@ const IDENTITY: &str = "identity";
 pub fn restore(archive: &Path, target: &RestoreTarget) -> Result<Restored, StartError> {
     check(target)?;
     check_empty(&target.data_dir, archive)?;
-    let (source, _) = verify_restorable(archive).map_err(|error| archive_error(archive, &error))?;
+    let (source, record_format) =
+        verify_restorable(archive).map_err(|error| archive_error(archive, &error))?;
     let plan = Plan::new(archive, source, target)?;
     let directory = Directory::lock(&target.data_dir)?;
     // Check again now that the lock keeps other processes from writing to the directory.
@@ -120,6 +123,7 @@ pub fn restore(archive: &Path, target: &RestoreTarget) -> Result<Restored, Start
         node_id: target.node_id,
         revision: plan.source.manifest.revision,
         source: plan.source,
+        record_format,
     })
 }
 
@@ -348,7 +352,16 @@ fn populate_state(state: &StateDb, plan: &Plan<'_>) -> Result<(), RestoreError> 
         return Err(mismatch("the file changed while it was being read".into()).into());
     }
     batch.write()?;
-    let meta = query::meta(state).map_err(|error| mismatch(error.to_string()))?;
+    let mut meta = query::meta(state).map_err(|error| mismatch(error.to_string()))?;
+    if !meta.is_restore_pending {
+        // Several members can only agree on the time in the backup.
+        let time_ms = match plan.position.last_membership.nodes().count() {
+            1 => crate::wall_clock_ms(),
+            _ => plan.source.manifest.created_at_ms,
+        };
+        let (key, record) = jump_offline(&mut meta, time_ms);
+        batch.put(key, record)?;
+    }
     let record = applied_record(&plan.position, meta.record_format());
     batch.put(Bytes::from_static(APPLIED_KEY), record)?;
     batch.write()?;

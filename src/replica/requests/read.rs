@@ -95,7 +95,8 @@ async fn confirm_once(node: &Node) -> Option<u64> {
 }
 
 async fn wait_applied(node: &Node, index: u64, deadline: Instant) -> Result<(), ReadError> {
-    wait(node, deadline, 0, |progress| progress.index >= index).await
+    wait(node, deadline, 0, |progress| progress.index >= index && !progress.is_restore_pending)
+        .await
 }
 
 /// Waits until this node has applied a store revision.

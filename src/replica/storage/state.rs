@@ -60,6 +60,8 @@ const COMPACTED_BYTES_MAX: u64 = 128 << 20;
 pub(crate) struct Progress {
     pub(crate) index: u64,
     pub(crate) revision: u64,
+    /// See [`llm_config_domain::Meta::is_restore_pending`].
+    pub(crate) is_restore_pending: bool,
 }
 
 /// An in-memory copy of the state metadata that the replica itself needs.
@@ -216,8 +218,9 @@ impl Shared {
     }
 
     fn publish(&self, state: &impl Reader, index: u64) -> io::Result<u64> {
-        let revision = query::revision(state).map_err(query_error)?;
-        self.progress.send_replace(Progress { index, revision });
+        let meta = query::meta(state).map_err(query_error)?;
+        let (revision, is_restore_pending) = (meta.revision, meta.is_restore_pending);
+        self.progress.send_replace(Progress { index, revision, is_restore_pending });
         Ok(revision)
     }
 }
@@ -451,6 +454,11 @@ impl StateMachine {
         // Notify the observer before any change in this batch becomes visible.
         if access_changed {
             self.shared.observer.access_changed(state.as_ref(), Some(&ops));
+        }
+        if self.shared.progress().is_restore_pending {
+            // The revision jumps without a change to any entry.
+            let meta = query::meta(state.as_ref()).map_err(query_error)?;
+            self.shared.observer.reset(meta.restored_revision);
         }
         for (revision, changes) in &revisions {
             self.shared.observer.applied(*revision, changes);

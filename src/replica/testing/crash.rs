@@ -123,7 +123,9 @@ pub(super) async fn check_written(root: &Path, acks: &[String], context: &str) {
         (ack_count..=ack_count + 1).contains(&total),
         "{context}: {ack_count} acknowledged, {total} stored"
     );
-    assert_eq!(query::revision(&view).unwrap(), total, "{context}");
+    let meta = query::meta(&view).unwrap();
+    let expected = (total, total.max(meta.jump_revision()));
+    assert_eq!((meta.change_log_entries, meta.revision), expected, "{context}");
     drop(view);
     replica.shutdown().await;
 }

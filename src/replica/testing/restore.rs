@@ -92,7 +92,7 @@ async fn interrupted_restore_blocks_startup_and_can_be_retried() {
             let value = entry.and_then(|entry| entry.value);
             assert_eq!(value.unwrap().json().unwrap().as_str(), number.to_string(), "{point}");
         }
-        assert_eq!(view.revision().unwrap(), KEYS, "{point}");
+        assert!(view.revision().unwrap() > KEYS, "{point}");
         drop(view);
         replica.shutdown().await;
         let names = std::fs::read_dir(root.path().join(NODE)).unwrap().flatten();

@@ -179,10 +179,11 @@ impl<'v> CauseFinder<'v> {
         }
         cause.is_superseded = is_after_report(report, latest.revision);
         // Binary search for the first newer version. Versions are pruned oldest first.
-        let (mut low, mut high, mut accepted) = (1, latest.version, None);
+        let numbering = query::numbering(self.view, &latest.address)?;
+        let (mut low, mut high, mut accepted) = (1, numbering.position(latest.version), None);
         while low < high {
             let middle = u64::midpoint(low, high);
-            match self.version(&latest.address, middle)? {
+            match self.version(&latest.address, numbering.version(middle))? {
                 Some(entry) if entry.revision > report.revision => {
                     (high, cause.first_revision) = (middle, entry.revision);
                 }
@@ -192,7 +193,7 @@ impl<'v> CauseFinder<'v> {
         if accepted.is_none() && high > 1 {
             // The accepted version was pruned, unless the next version created the entry. A new
             // entry starts above version 1 if its namespace has purged entries.
-            let first = self.version(&latest.address, high)?;
+            let first = self.version(&latest.address, numbering.version(high))?;
             if first
                 .is_none_or(|first| first.deleted() || first.created_at_ms != first.updated_at_ms)
             {

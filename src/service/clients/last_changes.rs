@@ -88,6 +88,9 @@ impl LastChanges {
                     Kind::Layer => query::last_changes(&view(), namespace)?,
                     Kind::Parent => tenants::last_changes(&view(), namespace)?,
                 };
+                // A restore can change any namespace.
+                let restored = query::meta(&view())?.jump_revision();
+                revisions = revisions.map(|revision| revision.max(restored));
                 if let Some(state) = self.0.lock()[kind as usize].get_mut(namespace.as_str()) {
                     revisions = std::array::from_fn(|at| revisions[at].max(state.revisions[at]));
                     (state.revisions, state.is_loaded) = (revisions, true);

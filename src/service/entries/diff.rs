@@ -15,6 +15,11 @@ enum Sides {
 }
 
 impl Service {
+    /// Returns the number of the version before `entry`, or 0 if `entry` is the first.
+    pub fn previous_version(&self, entry: &Entry) -> Result<u64> {
+        Ok(query::numbering(&self.replica().view(), &entry.address)?.before(entry.version, 1))
+    }
+
     pub async fn diff(&self, context: &Context, request: DiffRequest) -> Result<DiffAnswer> {
         let work = async {
             let address = request.target.parse()?;

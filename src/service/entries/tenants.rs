@@ -12,7 +12,7 @@ use crate::request::cursor::Listing;
 use crate::request::paging::page_limit;
 use crate::request::{Listed, PageOptions, environment, named};
 use crate::secrets::Plaintext;
-use crate::watch::open::staleness;
+use crate::watch::open::{check_restore, staleness};
 use crate::{Context, Service};
 
 /// The fields are documented in `tenant.proto`.
@@ -67,6 +67,9 @@ impl Service {
             let is_first = position.is_none();
             let permissions = self.rights(context)?;
             let reading = self.on_view(context, move |view, revision| {
+                if let Some(position) = &position {
+                    check_restore(view, position.revision.saturating_add(1))?;
+                }
                 let (entries, next) = pattern.page(view, environment, position, limit)?;
                 let mut entries = match request.reveal {
                     true => select_secrets(view, &permissions, entries)?,

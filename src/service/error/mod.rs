@@ -60,6 +60,8 @@ pub enum ServiceError {
          different cluster, so reload the current state"
     )]
     RevisionAhead { revision: u64, newest: u64, oldest_revision: u64 },
+    #[error("the cluster was restored from a backup after this revision; reload the current state")]
+    RevisionBeforeRestore { oldest_revision: u64 },
     /// A plan has changed since it was reviewed, or has conflicts.
     #[error("{reason}")]
     PlanConflict { reason: String },
@@ -211,6 +213,7 @@ impl ServiceError {
             E::QuorumAtRisk { .. }         => &codes::QUORUM_AT_RISK,
             E::AccessAtRisk { .. }         => &codes::ACCESS_AT_RISK,
             E::RevisionCompacted { .. }
+            | E::RevisionBeforeRestore { .. }
             | E::RevisionAhead { .. }      => &codes::REVISION_COMPACTED,
             E::PayloadTooLarge { .. }
             | E::LimitReached { .. }       => &codes::PAYLOAD_TOO_LARGE,
@@ -384,6 +387,7 @@ impl ServiceError {
                 vec![("current_version", *current_version)]
             }
             ServiceError::RevisionCompacted { oldest_revision }
+            | ServiceError::RevisionBeforeRestore { oldest_revision }
             | ServiceError::RevisionAhead { oldest_revision, .. } => {
                 vec![("oldest_revision", *oldest_revision)]
             }

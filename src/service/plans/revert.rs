@@ -69,7 +69,7 @@ pub(super) fn version(
     if expected_version.is_some_and(|expected| expected != current) {
         return Err(ServiceError::conflict(current).expecting(expected_version));
     }
-    let Some((old, version)) = old.zip(version) else {
+    let Some(old @ Entry { version, .. }) = old else {
         let mut undo = Undo::new(view, Point::NOW, "rollback of the new entry".into());
         undo.write(address, None)?;
         return undo.finish(permissions);
@@ -147,6 +147,13 @@ pub(super) fn revision(
     undo.finish(permissions)
 }
 
+/// Returns whether the change log shows that a restore jumped over this revision.
+fn is_lost(view: &View, revision: u64) -> Result<bool> {
+    let meta = query::meta(view)?;
+    Ok((meta.oldest_revision..meta.jump_revision()).contains(&revision)
+        && query::changes(view, revision, 1)?.pop().is_none_or(|next| next.revision > revision + 1))
+}
+
 /// `scope` is any address in the namespace and environment.
 pub(super) fn to(
     view: &View,
@@ -157,6 +164,10 @@ pub(super) fn to(
 ) -> Result<Draft> {
     let Address { namespace, environment, .. } = scope;
     let name = match point {
+        Point::Revision(at) if is_lost(view, at)? => {
+            let what = format!("revision {at} is not in the backup that was restored");
+            return Err(ServiceError::NotFound { what, revision: None });
+        }
         Point::Revision(at) if at <= query::revision(view)? => format!("revision {at}"),
         Point::Time(at) if at <= wall_clock_ms() + limits::TIME_STEP_BACK_MS => {
             crate::error::format_timestamp(at)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use llm_config_domain::tenants::TenantPattern;
 use llm_config_domain::{Action, Environment, Layers, limits, query};
-use llm_config_replica::{Replica, wall_clock_ms};
+use llm_config_replica::{Replica, View, wall_clock_ms};
 
 use super::{ChangeLog, Filter, PULL_BYTES, WatchBatch, WatchFrom, Watcher};
 use crate::access::WatchScope;
@@ -26,6 +26,16 @@ pub(crate) fn staleness(replica: &Replica) -> Result<Duration> {
     Ok(Duration::from_millis(wall_clock_ms().saturating_sub(last_time_ms)))
 }
 
+/// Rejects a client that resumes from before a restore, because it may have values that were lost.
+pub(crate) fn check_restore(view: &View, from_revision: u64) -> Result<()> {
+    let meta = query::meta(view)?;
+    if from_revision > meta.jump_revision() {
+        return Ok(());
+    }
+    let oldest_revision = meta.oldest_revision.max(meta.jump_revision() + 1);
+    Err(ServiceError::RevisionBeforeRestore { oldest_revision })
+}
+
 struct ReplicatedLog(Replica);
 
 impl ChangeLog for ReplicatedLog {
@@ -39,6 +49,7 @@ impl ChangeLog for ReplicatedLog {
 
     fn changes(&self, from: u64, limit: usize) -> Result<Vec<WatchBatch>> {
         let view = self.0.view();
+        check_restore(&view, from)?;
         let batches = query::changes_within(&view, from, limit, PULL_BYTES)?;
         Ok(batches
             .into_iter()
@@ -91,7 +102,7 @@ impl Service {
         }
         let (view, newest) = self.view()?;
         let meta = query::meta(&view)?;
-        let oldest_revision = meta.oldest_revision;
+        let oldest_revision = meta.oldest_revision.max(meta.jump_revision() + 1);
         Err(ServiceError::RevisionAhead { revision: last, newest, oldest_revision })
     }
 }

@@ -296,7 +296,7 @@ async fn restore_preserves_data_and_revisions() {
     for replica in new.running() {
         assert_eq!(replica.status().cluster_id.as_ref(), Some(&restores[0].cluster_id));
         let view = replica.view();
-        assert_eq!(query::changes(&view, 1, 1000).unwrap(), changes, "a watch can resume");
+        assert_eq!(query::changes(&view, 1, 1000).unwrap(), changes, "a revert needs the changes");
         for (key, expected) in histories.iter().enumerate() {
             assert_eq!(history(&view, &format!("key-{key}")), *expected);
         }
@@ -307,10 +307,10 @@ async fn restore_preserves_data_and_revisions() {
     let response = new.node(3).propose(command, test_deadline()).await.unwrap();
     assert_eq!(response.result.unwrap_err(), Rejection::IdempotencyKeyReused);
     let next = new.node(1).propose(set("key-3", 7), test_deadline()).await.unwrap();
-    assert_eq!(next.revision, first.revision + 1);
+    let jump = query::meta(&new.node(1).view()).unwrap().jump_revision();
+    assert_eq!(next.revision, jump + 1);
     match next.result {
-        // The entry already had five values and one deletion.
-        Ok(Outcome::Set { entry, .. }) => assert_eq!(entry.version, 7),
+        Ok(Outcome::Set { entry, .. }) => assert_eq!(entry.version, jump + 1),
         other => panic!("{other:?}"),
     }
 
@@ -322,7 +322,7 @@ async fn restore_preserves_data_and_revisions() {
     new.stop_all().await;
     new.start_all(&tuning()).await;
     eventually("all nodes have applied every write", || {
-        new.running().all(|node| node.applied_revision() == first.revision + 301)
+        new.running().all(|node| node.applied_revision() == jump + 301)
     })
     .await;
     new.converged().await;
