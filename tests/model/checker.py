@@ -14,7 +14,7 @@ import actions as a
 import observe
 import previews
 from deployment import Deployment
-from interfaces import commands, has_plans, plan, review
+from interfaces import commands, has_plans, numbered, plan, review
 from state import State
 from world import API_KEY, ENVIRONMENTS, PRODUCTION
 
@@ -119,7 +119,7 @@ class Checker(ExitStack):
             plain = commands(replace(action, propose="", bypass=False), self.state, {})["cli"]
             wanted[previews.check_dry_run] = f"{plain} --dry-run --output json"
             if has_plans() and not isinstance(action, a.Import):
-                wanted[previews.check_plan] = plan(action)
+                wanted[previews.check_plan] = plan(numbered(action, self.state))
         if isinstance(action, a.Approve) and has_plans():
             wanted[previews.check_saved_plan] = review(action, self.proposal_scopes[action.title])
         return {check: self.run(command) for check, command in wanted.items()}
@@ -130,8 +130,11 @@ class Checker(ExitStack):
             yield from self.check_store(self.state, "a preview changed")
         reviewed = self.resolved(action.title, is_preview=True) if isinstance(action, a.Approve) else None
         bypasses = self.bypass_records() if expected.needs_bypass else None
+        last_revision = self.deployment.latest_revision() if isinstance(action, a.Restore) else None
 
         response = self.run(offered.pop(action.via))
+        if last_revision is not None:
+            yield from self.check_jump(last_revision)
         succeeded = response.returncode == 0
         if succeeded and isinstance(action, a.Plan | a.History):
             shown[previews.check_saved_plan if isinstance(action, a.Plan) else previews.check_history] = response
@@ -173,6 +176,14 @@ class Checker(ExitStack):
                 result = self.resolved(action.title)
                 if reviewed != result:
                     yield self.violation(4, "the review showed something else", f"showed {reviewed}, found {result}")
+
+    def check_jump(self, last_revision: int) -> Iterator[Violation]:
+        """The jump depends on the clock, so the model checks it and then predicts all later versions from it."""
+        state, jump = self.expected.after, self.deployment.oldest_watchable_revision() - 1
+        if last_revision < jump < 2**53:
+            state.jumps += ((jump, {place: len(versions) for place, versions in state.history.items()}),)
+        else:
+            yield self.violation(8, "reuses revisions", f"watches resume after {jump}, but {last_revision} was issued")
 
     def store_differences(self, state: State) -> observe.Differences:
         return observe.differences(observe.expected_store(state), observe.actual_store(self.deployment))

@@ -148,6 +148,16 @@ class Deployment:
         field, wanted = ("rollout_id", items[0]["rollout_id"]) if version == "start" else ("version", int(version))
         return str(min(item["revision"] for item in items if item.get(field) == wanted))
 
+    def latest_revision(self) -> int:
+        return int(self.call("GET", "resolve/shop")["revision"])
+
+    def oldest_watchable_revision(self) -> int:
+        with closing(self.connection) as connection:
+            headers = {"Authorization": f"Bearer {self.cluster.token}"}
+            connection.request("GET", "/api/v1/watch?from_revision=1", headers=headers)
+            response = connection.getresponse()
+            return 1 if response.status == 200 else int(json.load(response)["oldest_revision"])
+
     def wait(self) -> None:
         """Advances the node's clock by one step, and returns after the scheduler has acted on the new time."""
         # The scheduler delays a step until each rejecting application has reported on the latest change.

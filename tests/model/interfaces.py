@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 import subprocess
+from dataclasses import replace
 from functools import cache, partial
 from typing import Any
 
@@ -22,8 +23,18 @@ def has_plans() -> bool:
     return subprocess.run([launcher.cli(), "promote", "--help"], capture_output=True).returncode == 0
 
 
+def numbered(action: Any, state: State) -> Any:
+    """Replaces the position of a version with its number, which differs after a restore."""
+    if isinstance(action, a.Plan):
+        return replace(action, write=numbered(action.write, state))
+    if isinstance(action, a.Rollback | a.Revert | a.RevertTo) and action.version:
+        return replace(action, version=state.number(action.place, action.version))
+    return action
+
+
 def commands(action: a.Action, state: State, scopes: dict[str, tuple[str, str]]) -> dict[str, str]:
     """`scopes` has the namespace and environment of each proposal."""
+    action = numbered(action, state)
     match action:
         case a.Wait() | a.Restart() | a.Restore():
             return {"operator": f"operate {verb(action)}"}
@@ -39,7 +50,7 @@ def commands(action: a.Action, state: State, scopes: dict[str, tuple[str, str]])
             return {"http": f"{plan(write)} | save_fingerprint"}
         case a.EntryWrite() | a.BulkWrite() if action.planned:
             return {"http": apply_plan(action)}
-    offered = {"cli": cli(action), "http": http(action), "console": console(action, state)}
+    offered = {"cli": cli(action, state), "http": http(action, state), "console": console(action, state)}
     return {interface: command for interface, command in offered.items() if command}
 
 
@@ -68,7 +79,7 @@ def steps(start: a.Start) -> list[int]:
     return sorted({start.percent, 100})
 
 
-def cli(action: a.Action) -> str | None:
+def cli(action: a.Action, state: State) -> str | None:
     run = f"cli {action.by}"
     match action:
         # In the CLI, `--propose` confirms a promotion, so an unconfirmed proposal can't be expressed.
@@ -92,8 +103,9 @@ def cli(action: a.Action) -> str | None:
             return f"{run} user {verb(action)} {user}@example.com"
         case a.Reveal(Place(namespace, environment, key)):
             return f"{run} get {namespace} {key} --env {environment} --reveal"
-        case a.Browse(Place(namespace, environment, key)):
-            reads = [f"{name} {namespace} {key}" for name in ("get", "history", "diff --from 1 --to 1")]
+        case a.Browse(Place(namespace, environment, key) as place):
+            first = state.number(place, 1)
+            reads = [f"{name} {namespace} {key}" for name in ("get", "history", f"diff --from {first} --to {first}")]
             reads += [f"{name} {namespace}" for name in ("list", "export --resolve", "resolve")]
             return " && ".join(f"{run} {read} --env {environment}" for read in reads)
         case a.Backup():
@@ -187,7 +199,7 @@ def apply_plan(write: a.EntryWrite | a.BulkWrite) -> str:
     return request(write, "POST", "plan/apply", plan=intent(write), **options)
 
 
-def http(action: a.Action) -> str | None:
+def http(action: a.Action, state: State) -> str | None:
     call = partial(request, action)
     match action:
         case a.Set(secret=None) | a.Delete() | a.Txn() if action.propose:
@@ -224,7 +236,8 @@ def http(action: a.Action) -> str | None:
         case a.Reveal(place):
             return call("GET", url("configs", place) + "&reveal=true")
         case a.Browse(place):
-            paths = [url("configs", place, "/history"), url("configs", place, "/diff") + "&from=1", "audit"]
+            diff = url("configs", place, "/diff") + f"&from={state.number(place, 1)}"
+            paths = [url("configs", place, "/history"), diff, "audit"]
             return " && ".join(call("GET", path) for path in paths)
     return None
 
@@ -240,7 +253,7 @@ def console(action: a.Action, state: State) -> str | None:
         return shlex.join(["form", action.by, path, *pairs])
 
     def version(place: Place) -> int:
-        return len(state.versions(place)) if state.stored(place) else 0
+        return state.number(place) if state.stored(place) else 0
 
     match action:
         case a.Set(place, value, True, propose=""):

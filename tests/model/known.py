@@ -7,9 +7,8 @@ fault, so that it can't hide another one.
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from actions import Action, Backup, Restore, Set
+from actions import Action
 from checker import Violation
-from world import LIMIT, Place
 
 from model import Expectation
 
@@ -31,17 +30,7 @@ class KnownFailure:
 
 
 KNOWN: list[KnownFailure] = []
-limit = Place("shop", "base", LIMIT)
 
 
 def known(*sequence: Action, issue: int) -> Callable[[Matcher], None]:
     return lambda matcher: KNOWN.append(KnownFailure(matcher, list(sequence), issue))
-
-
-@known(Set(limit, 1), Backup(), Restore(), Set(limit, 2), Restore(), issue=79)
-def applications_miss_the_second_restore_of_a_backup(violation: Violation, expected: Expectation) -> object:
-    restores = [
-        action for action in (*violation.earlier_actions, expected.action) if isinstance(action, Backup | Restore)
-    ]
-    is_repeated = [type(action) for action in restores[-2:]] == [Restore, Restore]
-    return is_repeated and violation.symptom == "application serves the wrong value"

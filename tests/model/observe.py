@@ -22,7 +22,7 @@ def expected_store(state: State) -> Facts:
     facts: Facts = {}
     for place in PLACES:
         if value := state.stored(place):
-            facts[("value", *place)] = value.data, len(state.versions(place))
+            facts[("value", *place)] = value.data, state.number(place)
             facts[("secrecy", *place)] = value.is_secret or None
     for place, rollout in state.rollouts.items():
         facts[("rollout", *place)] = rollout.candidate, rollout.percent

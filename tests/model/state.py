@@ -96,6 +96,8 @@ class State:
     revisions: tuple["State", ...] = ()
     # The revisions that the timer wrote concurrently, in an unknown order.
     unordered: set[int] = field(default_factory=set)
+    # For each restore, the revision that it jumped to and the number of versions that each entry had.
+    jumps: tuple[tuple[int, dict[Place, int]], ...] = ()
 
     def copy(self) -> "State":
         # Earlier states never change, so copies can share them.
@@ -103,7 +105,8 @@ class State:
         return deepcopy(self, {id(state): state for state in earlier})
 
     def commit(self) -> None:
-        self.revisions += (State(deepcopy(self.history), deepcopy(self.rollouts), dict(self.rollout_updates)),)
+        history, rollouts = deepcopy(self.history), deepcopy(self.rollouts)
+        self.revisions += (State(history, rollouts, dict(self.rollout_updates), jumps=self.jumps),)
 
     def at(self, revision: int) -> "State":
         return self.revisions[revision - 1] if revision else State()
@@ -127,6 +130,14 @@ class State:
 
     def versions(self, place: Place) -> list[Value | None]:
         return self.history.get(place, [])
+
+    def number(self, place: Place, position: int | None = None) -> int:
+        """Returns the number of the latest version, or of the version at a position. Actions use positions."""
+        position = len(self.versions(place)) if position is None else position
+        for revision, counts in reversed(self.jumps):
+            if position > counts.get(place, 0):
+                return revision + position - counts.get(place, 0)
+        return position
 
     def stored(self, place: Place) -> Value | None:
         return [None, *self.versions(place)][-1]
@@ -159,7 +170,7 @@ class State:
 
     def describe(self, place: Place) -> Served:
         origin, value = self.path(place)[-1], self.stable(place)
-        entry = value and (origin.environment, len(self.versions(origin)), MASK if value.is_secret else value.data)
+        entry = value and (origin.environment, self.number(origin), MASK if value.is_secret else value.data)
         rollouts = (self.rollouts[other] for other in self.rollouts_at(place))
         return Served(entry, next(((rollout.candidate, rollout.percent) for rollout in rollouts), None))
 
