@@ -309,6 +309,7 @@ fn execute_operation<R: Reader + ?Sized>(
             store_node(writer, &add.node)?;
             Ok(Outcome::NodeAdded)
         }
+        Operation::UpdateMembership(update) => Ok(update.apply(writer.store)?),
         Operation::RemoveNode(remove) => remove_node(writer, remove.id),
         Operation::Bootstrap(token) => policy::bootstrap(writer, token),
         Operation::CreateToken(token) => policy::create_token(writer, token),
@@ -448,6 +449,9 @@ fn audit_event(
         }
         Operation::DeleteSchema(DeleteSchema { namespace, key, .. }) => {
             (AuditKind::SchemaDelete, format!("schema of {key} in {namespace}"))
+        }
+        Operation::UpdateMembership(update) => {
+            (AuditKind::ClusterMembershipUpdate, update.audit_detail())
         }
         Operation::Upgrade(format) if Feature::Finalization.is_in(*format) => {
             (AuditKind::ClusterFinalize, format!("format {format}"))

@@ -191,6 +191,8 @@ pub enum Operation {
     Sweep,
     /// Activates a command format. All members must support the format.
     Upgrade(u8),
+    /// Changes the target size or the read replicas.
+    UpdateMembership(crate::UpdateMembership),
 }
 
 /// Writes an entry.
@@ -589,7 +591,7 @@ impl Operation {
             Self::SetPolicy(set) => {
                 [Action::Bypass, Action::Write].map(|action| set.scope.need(action)).into()
             }
-            Self::Compact(_) => vec![Need::Everywhere(Action::Cluster)],
+            Self::Compact(_) | Self::UpdateMembership(_) => vec![Need::Everywhere(Action::Cluster)],
             Self::Upgrade(format) if Feature::Finalization.is_in(*format) => {
                 vec![Need::Everywhere(Action::Cluster)]
             }

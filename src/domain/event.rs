@@ -84,11 +84,13 @@ pub enum AuditKind {
     PolicyBypass,
     /// An upgrade was finalized.
     ClusterFinalize,
+    /// The target size or the read replicas changed.
+    ClusterMembershipUpdate,
 }
 
 impl AuditKind {
     /// All kinds, ordered by code.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 39] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -127,6 +129,7 @@ impl AuditKind {
         Self::PolicyDelete,
         Self::PolicyBypass,
         Self::ClusterFinalize,
+        Self::ClusterMembershipUpdate,
     ];
 
     /// Returns the name used in the API.
@@ -170,6 +173,7 @@ impl AuditKind {
             Self::PolicyDelete => "policy.delete",
             Self::PolicyBypass => "policy.bypass",
             Self::ClusterFinalize => "cluster.finalize",
+            Self::ClusterMembershipUpdate => "cluster.membership_update",
         }
     }
 
@@ -197,6 +201,7 @@ impl AuditKind {
     pub(crate) fn format(self) -> u8 {
         match self {
             Self::ClusterFinalize => Feature::Finalization.format(),
+            Self::ClusterMembershipUpdate => Feature::TargetSize.format(),
             Self::AuthSignIn => Feature::Users.format(),
             _ => 2,
         }

@@ -30,6 +30,7 @@
 //! | ban expiry     | `28` time, network address                            | (empty)        |
 //! | subject tokens | `29` term hash, key of a token                        | Reference      |
 //! | audit index    | `2c` level block                                      | Summary        |
+//! | membership     | `2d`                                                  | IntendedMembership |
 //!
 //! Integers are big-endian so that keys sort numerically. Names cannot contain control characters,
 //! so `00` is a safe terminator.
@@ -64,6 +65,7 @@ pub(crate) const USER_INDEX: u8 = 0x27;
 const BAN_EXPIRY: u8 = 0x28;
 pub(crate) const SUBJECT_TOKENS: u8 = 0x29;
 const AUDIT_INDEX: u8 = 0x2c;
+pub(crate) const MEMBERSHIP: u8 = 0x2d;
 
 const END: u8 = 0;
 
@@ -77,6 +79,7 @@ pub(crate) fn table(key: &[u8]) -> Option<&'static str> {
         REQUESTS => "requests",
         REQUEST_EXPIRY => "request expiry",
         NODES => "nodes",
+        MEMBERSHIP => "membership",
         META => "meta",
         TOKENS => "tokens",
         ROLES => "roles",
@@ -503,7 +506,7 @@ pub(crate) fn owner(key: &[u8]) -> Result<Owner, StoreError> {
         Some(&(BINDINGS | GRANT_INDEX | BLOCKS | USERS | USER_INDEX)) => Ok(Owner::Store),
         Some(&(BAN_EXPIRY | SUBJECT_TOKENS)) => Ok(Owner::Store),
         Some(&AUDIT_INDEX) => Ok(Owner::Store),
-        Some(&NODES) => Ok(Owner::Nodes),
+        Some(&(NODES | MEMBERSHIP)) => Ok(Owner::Nodes),
         Some(&META) => Ok(Owner::Meta),
         table => Err(StoreError::Corrupt(format!(
             "unknown table {table:02x?}; upgrade to the release that wrote this data, or later"

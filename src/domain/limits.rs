@@ -38,6 +38,8 @@ pub const NODE_TEXT_BYTES_MAX: usize = 512;
 /// The maximum number of nodes. Removed nodes count toward the limit because their IDs are never
 /// reused.
 pub const NODES_MAX: u64 = 4096;
+/// The maximum target size of a cluster.
+pub const TARGET_VOTERS_MAX: u32 = 15;
 
 /// The maximum length of the reason that a rollout is paused.
 pub const PAUSE_REASON_BYTES_MAX: usize = 1024;

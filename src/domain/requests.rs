@@ -334,6 +334,7 @@ pub(crate) fn replay<R: Reader + ?Sized>(
         | Operation::Reseal(_)
         | Operation::DropDataKey(_)
         | Operation::Record(_)
+        | Operation::UpdateMembership(_)
         | Operation::SetAuditRetention(_)
         | Operation::Upgrade(_) => Outcome::Done,
     })

@@ -53,7 +53,7 @@ impl Command {
             | Operation::LiftBan(text) => text.len(),
             Operation::Identity(operation) => wire::Identity::from(operation).encoded_len(),
             Operation::Ban(order) => order.address.len() + order.reason.len(),
-            Operation::Sweep => 0,
+            Operation::Sweep | Operation::UpdateMembership(_) => 0,
             Operation::StartKeyRotation(rotation) => rotation.encoded_len(),
             Operation::AddDataKey(key) => data_key_size(key),
             Operation::RewrapDataKeys(keys) => keys.iter().map(data_key_size).sum(),
@@ -130,6 +130,7 @@ impl Command {
             Operation::Upgrade(format) => {
                 Err(InvalidArgument::new("format", format!("unsupported format version {format}")))
             }
+            Operation::UpdateMembership(update) => update.validate(),
             Operation::Record(events) => validate_events(events),
             Operation::SetAuditRetention(retention) => validate_retention(*retention),
             Operation::PutSchema(put) => validate_put_schema(put),

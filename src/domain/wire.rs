@@ -489,6 +489,8 @@ pub(crate) enum CommandKind {
     StartKeyRotation(KeyRotation),
     #[prost(message, tag = "76")]
     Sweep(()),
+    #[prost(message, tag = "80")]
+    UpdateMembership(crate::UpdateMembership),
 }
 
 impl From<&command::Command> for Command {
@@ -536,6 +538,7 @@ impl From<&Operation> for CommandKind {
             Operation::Ban(order) => Self::Ban(order.clone()),
             Operation::LiftBan(address) => Self::LiftBan(address.clone()),
             Operation::Sweep => Self::Sweep(()),
+            Operation::UpdateMembership(update) => Self::UpdateMembership(*update),
             Operation::StartKeyRotation(rotation) => Self::StartKeyRotation(rotation.clone()),
             Operation::AddDataKey(key) => Self::AddDataKey(key.clone()),
             Operation::RewrapDataKeys(keys) => {
@@ -611,6 +614,7 @@ impl TryFrom<CommandKind> for Operation {
             CommandKind::Ban(order) => Self::Ban(order),
             CommandKind::LiftBan(address) => Self::LiftBan(address),
             CommandKind::Sweep(()) => Self::Sweep,
+            CommandKind::UpdateMembership(update) => Self::UpdateMembership(update),
             CommandKind::StartKeyRotation(rotation) => Self::StartKeyRotation(rotation),
             CommandKind::AddDataKey(key) => Self::AddDataKey(key),
             CommandKind::RewrapDataKeys(rewrapped) => Self::RewrapDataKeys(rewrapped.keys),

@@ -1,0 +1,79 @@
+//! The intended membership: the target size and the read replicas. A restore drops this record,
+//! because the new cluster has its own members.
+
+use prost::Message;
+
+use crate::limits::TARGET_VOTERS_MAX;
+use crate::record::Record;
+use crate::{Feature, InvalidArgument, Outcome, Overlay, Reader, StoreError, keys};
+
+/// The membership that operators have declared.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct IntendedMembership {
+    /// The intended number of voters, or 0 if there is no target.
+    #[prost(uint32, tag = "1")]
+    pub target_voters: u32,
+    /// The learners that are not meant to vote.
+    #[prost(uint64, repeated, tag = "2")]
+    pub read_replicas: Vec<u64>,
+}
+
+impl Record for IntendedMembership {
+    const TABLE: &'static str = "membership";
+    const FORMAT: u8 = Feature::TargetSize.format();
+}
+
+impl IntendedMembership {
+    /// Reads the record, which is empty until the first update.
+    pub fn load<R: Reader + ?Sized>(reader: &R) -> Result<Self, StoreError> {
+        reader.get(&[keys::MEMBERSHIP])?.map_or_else(|| Ok(Self::default()), Self::from_bytes)
+    }
+}
+
+/// A change to the [`IntendedMembership`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct UpdateMembership {
+    /// The new target size, or 0 to clear it.
+    #[prost(uint32, optional, tag = "1")]
+    pub target_voters: Option<u32>,
+    /// A node to mark as a read replica.
+    #[prost(uint64, optional, tag = "2")]
+    pub mark: Option<u64>,
+    /// A node that is no longer a read replica.
+    #[prost(uint64, optional, tag = "3")]
+    pub unmark: Option<u64>,
+}
+
+impl UpdateMembership {
+    pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
+        let reason = match self.target_voters {
+            Some(voters) if voters > TARGET_VOTERS_MAX => {
+                format!("must be at most {TARGET_VOTERS_MAX}")
+            }
+            None if *self == Self::default() => "is required unless read_replica is set".into(),
+            _ => return Ok(()),
+        };
+        Err(InvalidArgument::new("target_voters", reason))
+    }
+
+    pub(crate) fn apply<R: Reader + ?Sized>(
+        &self,
+        store: &mut Overlay<'_, R>,
+    ) -> Result<Outcome, StoreError> {
+        let mut record = IntendedMembership::load(&*store)?;
+        record.target_voters = self.target_voters.unwrap_or(record.target_voters);
+        record.read_replicas.retain(|id| ![self.mark, self.unmark].contains(&Some(*id)));
+        record.read_replicas.extend(self.mark);
+        store.put(vec![keys::MEMBERSHIP], record.to_bytes());
+        Ok(Outcome::Done)
+    }
+
+    pub(crate) fn audit_detail(&self) -> String {
+        let parts = [
+            self.target_voters.map(|voters| format!("target size {voters}")),
+            self.mark.map(|id| format!("node {id} is a read replica")),
+            self.unmark.map(|id| format!("node {id} is no longer a read replica")),
+        ];
+        Vec::from_iter(parts.into_iter().flatten()).join(", ")
+    }
+}
