@@ -31,6 +31,12 @@ initial-cluster: 1=127.0.0.1:50061
 # member once it is stopping or down.
 #retired-members-file: null
 
+# StatefulSet whose replica count sets the cluster's size. Set by the Helm chart.
+#kubernetes-statefulset: null
+
+# How long a voter must be unreachable before the leader replaces it with a standby.
+#dead-voter-timeout: 5m
+
 # How long a voter keeps serving after SIGTERM while stopping would cost the cluster its quorum.
 # With systemd, raise TimeoutStopSec by the same amount.
 #shutdown-quorum-wait: 0

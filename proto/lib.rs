@@ -30,3 +30,10 @@ pub mod internal {
 
 /// The encoded `FileDescriptorSet` for all services, used for server reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
+impl internal::LearnerState {
+    /// Returns the name that users see, such as `read_replica`.
+    pub fn name(self) -> String {
+        self.as_str_name().trim_start_matches("LEARNER_STATE_").to_lowercase()
+    }
+}

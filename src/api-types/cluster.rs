@@ -30,6 +30,9 @@ pub struct ClusterView {
     pub has_quorum: Option<bool>,
     pub version: String,
     pub members: Vec<MemberView>,
+    /// The intended number of voters. Omitted if the cluster has no target size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target_voters: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeView>,
 }
@@ -54,6 +57,10 @@ pub struct MemberView {
     pub matched_index: Option<u64>,
     /// The member's release version. Empty until the member has registered.
     pub version: String,
+    /// Why a learner doesn't vote: `read_replica`, `standby`, `manual`, `promoting`, `catching_up`,
+    /// `unavailable`, `disk_full` or `wrong_master_key`. Only set in the cluster status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub learner_state: Option<String>,
 }
 
 impl From<v1::Member> for MemberView {
@@ -65,6 +72,7 @@ impl From<v1::Member> for MemberView {
             reachable: member.reachable,
             matched_index: member.matched_index,
             version: member.version,
+            learner_state: member.learner_state,
         }
     }
 }
@@ -88,6 +96,7 @@ impl From<v1::StatusResponse> for ClusterView {
             has_quorum: None,
             version: status.version,
             members,
+            target_voters: status.target_voters,
             upgrade: None,
         }
     }

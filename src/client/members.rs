@@ -3,7 +3,7 @@
 use crate::client::{Client, Effect, calls};
 use crate::error::Error;
 use crate::newer_calls::newer_calls;
-use crate::services::{cluster, upgrades};
+use crate::services::{cluster, membership, upgrades};
 use crate::v1;
 
 impl Client {
@@ -53,6 +53,12 @@ impl Client {
         /// Clears the in-memory entry cache on every member. The response lists any members that
         /// didn't respond.
         clear_cache(ClearCacheRequest) -> ClearCacheResponse;
+    }
+
+    newer_calls! {
+        membership, "target sizes and read replicas";
+        /// Sets the intended number of voters, or marks a learner as a read replica.
+        call(Effect::Change) update_membership(UpdateMembershipRequest) -> StatusResponse;
     }
 
     newer_calls! {

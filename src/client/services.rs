@@ -18,6 +18,7 @@ services! {
     clients: client_service_client::ClientServiceClient,
     cluster: cluster_service_client::ClusterServiceClient,
     identity: identity_service_client::IdentityServiceClient,
+    membership: membership_service_client::MembershipServiceClient,
     plans: plan_service_client::PlanServiceClient,
     policies: policy_service_client::PolicyServiceClient,
     reports: report_service_client::ReportServiceClient,

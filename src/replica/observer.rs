@@ -1,7 +1,7 @@
 //! Notifies the server of applied changes.
 
 use llm_config_domain::{Change, Reader};
-use llm_config_proto::internal::BackupReport;
+use llm_config_proto::internal::{BackupReport, MembershipReport};
 
 use crate::storage::engine::Op;
 
@@ -37,6 +37,11 @@ pub trait Observer: Send + Sync + 'static {
 
     /// Returns the status of this node's backups, for reporting to other members.
     fn backups(&self) -> Option<BackupReport> {
+        None
+    }
+
+    /// Returns this node's part in automatic membership, for reporting to other members.
+    fn membership(&self) -> Option<MembershipReport> {
         None
     }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use llm_config_archive::Summary;
-use llm_config_domain::{Applied, Command, Node as Registration};
+use llm_config_domain::{Applied, Command, IntendedMembership, Node as Registration};
 use llm_config_proto::internal::identify_reply::StopState;
 use llm_config_proto::internal::{IdentifyReply, NodeReport};
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -271,6 +271,21 @@ impl Replica {
         (registry.nodes, registry.removed)
     }
 
+    /// Returns the stored target size and read replicas.
+    #[must_use]
+    pub fn intended_membership(&self) -> IntendedMembership {
+        self.inner.node.local.state.registry().intended
+    }
+
+    /// Returns whether this node is a voter in a membership that a new leader can no longer undo.
+    #[must_use]
+    pub fn is_committed_voter(&self) -> bool {
+        let metrics = self.inner.node.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        *metrics.membership_config.log_id() <= metrics.last_applied
+            && metrics.membership_config.voter_ids().any(|id| id == self.node_id())
+    }
+
     /// Returns the random ID of this node's data directory.
     #[must_use]
     pub fn incarnation(&self) -> &str {
@@ -366,7 +381,8 @@ impl Replica {
         upgrade::blockers(&replies.iter().map(|(id, reply)| (*id, reply.as_ref())).collect())
     }
 
-    async fn ping_others(&self) -> Vec<(u64, Option<IdentifyReply>)> {
+    /// Pings every other member. Returns `None` for a member that did not respond.
+    pub async fn ping_others(&self) -> Vec<(u64, Option<IdentifyReply>)> {
         let node = &self.inner.node;
         let replies = self.others().map(|Member { id, addresses, .. }| async move {
             (id, ping::ping_node(node, id, &addresses.raft).await.ok())

@@ -7,6 +7,7 @@ use axum::body::Body;
 use clap::Args;
 use futures::future::try_join_all;
 use http::{Method, StatusCode};
+use llm_config_domain::limits::TARGET_VOTERS_MAX;
 use llm_config_replica::StartError;
 use llm_config_service::auth::access::read_token_file;
 use llm_config_service::settings;
@@ -33,6 +34,9 @@ pub struct Bootstrap {
     /// Restore this backup instead of creating an empty cluster
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
+    /// Target size of the new cluster. Additional nodes become standbys [default: no target]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(TARGET_VOTERS_MAX)))]
+    voters: Option<u32>,
     /// File containing the nodes' bootstrap token. Not needed if authentication is disabled
     #[arg(
         long,
@@ -82,7 +86,11 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
     let first = &nodes.urls[0];
     // Keep load balancers from sending writes that only one disk would store.
     let voters_min = nodes.urls.len().min(2);
-    let url = format!("{first}{BOOTSTRAP_ROUTE}?voters_min={voters_min}&restore={restore}");
+    // An older node requires `voters_min`, so it rejects a target instead of ignoring it.
+    let size = command
+        .voters
+        .map_or(format!("voters_min={voters_min}"), |voters| format!("voters={voters}"));
+    let url = format!("{first}{BOOTSTRAP_ROUTE}?{size}&restore={restore}");
     let call = Call {
         method: Method::POST,
         token: nodes.token.as_deref(),

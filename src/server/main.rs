@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::io::{self, Write};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use llm_config_replica::{Disk, StartError};
 use llm_config_server::bootstrap::{Bootstrap, bootstrap};
 use llm_config_server::dev::{self, Cluster, Ports};
+use llm_config_server::kubernetes::JobStep;
 use llm_config_server::logging::{self, Format};
 use llm_config_server::node::{Node, NodeError, Sockets};
 use llm_config_server::offline;
@@ -72,6 +74,9 @@ enum Command {
     ///
     /// Without --yes, this is a dry run that reports what would be recovered and what may be lost.
     Recover(offline::Recover),
+    /// Run a step of the Helm chart's bootstrap Job
+    #[command(hide = true)]
+    Kubernetes(JobStep),
 }
 
 #[derive(Debug, clap::Args)]
@@ -145,6 +150,7 @@ fn main() -> ExitCode {
             (Command::Bootstrap(command), _) => {
                 on_runtime(async { print(bootstrap(&command).await) })
             }
+            (Command::Kubernetes(step), _) => on_runtime(async { print(step.run().await) }),
             (Command::Backup(command), _) => print(offline::backup(&command)),
             (Command::Restore(command), _) => print(offline::restore(&command)),
             (Command::Recover(command), _) => print(offline::recover(&command)),
@@ -190,11 +196,27 @@ fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
             () = node.wait_until_dispensable(settings.membership.shutdown_quorum_wait) => {}
             name = signals.next() => tracing::warn!("received {name}; no longer delaying shutdown"),
         }
+        let should_rejoin = match &result {
+            Err(Failure::Node(NodeError::Replica(StartError::DataDir(_)))) => tokio::select! {
+                should_rejoin = node.should_rejoin(&settings) => should_rejoin,
+                _ = signals.next() => false,
+            },
+            _ => false,
+        };
         exit_at_deadline(
             node.stop_timeout(),
             result.as_ref().map_or_else(Failure::exit_code, |()| FAULT),
         );
         signals.stop_unless_interrupted(node.stop()).await?;
+        if should_rejoin {
+            tracing::warn!("another disk has replaced this one; restarting to rejoin the cluster");
+            logging::flush();
+            let restart = |binary| {
+                std::process::Command::new(binary).args(std::env::args_os().skip(1)).exec()
+            };
+            let error = std::env::current_exe().map_or_else(|error| error, restart);
+            return Err(Failure::Fault(format!("failed to restart: {error}")));
+        }
         result
     })
 }

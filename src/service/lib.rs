@@ -72,6 +72,9 @@ pub use cluster::health::{ClusterHealth, NodeHealth, Usage, UsageLevel};
 pub use cluster::join::{JOIN_ROUTE, JoinRequest, JoinResponse, JoinStep};
 pub use cluster::maintenance::{CacheCleared, CompactAnswer, CompactRequest, OtherCacheCleared};
 pub use cluster::members::AddMemberRequest;
+pub use cluster::size::{
+    INITIAL_TARGET_FILE, LearnerState, OrchestratedSize, UpdateMembershipRequest,
+};
 pub use entries::export::Export;
 pub use entries::flags::{Choice, Flag, FlagAnswer, Flags, FlagsAnswer};
 pub use entries::requests::*;
@@ -165,6 +168,7 @@ struct Inner {
     join_token_file: OnceLock<PathBuf>,
     /// The reason that this node has not finished joining automatically.
     joining: parking_lot::Mutex<Option<String>>,
+    orchestrated_size: parking_lot::Mutex<Option<OrchestratedSize>>,
 }
 
 impl Service {
@@ -207,6 +211,7 @@ impl Service {
             legacy_rotation: parking_lot::Mutex::default(),
             join_token_file: OnceLock::new(),
             joining: parking_lot::Mutex::default(),
+            orchestrated_size: parking_lot::Mutex::default(),
         };
         Service { inner: Arc::new(inner) }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use llm_config_domain::{Change, Reader};
-use llm_config_proto::internal::BackupReport;
+use llm_config_proto::internal::{BackupReport, MembershipReport};
 use llm_config_replica::{Observer, Op};
 use parking_lot::Mutex;
 
@@ -33,6 +33,7 @@ pub struct Shared {
     pub(crate) rollout_writes: RolloutWrites,
     pub(crate) rollout_urgencies: RolloutUrgencies,
     pub(crate) key_index: Mutex<KeyIndex>,
+    pub(crate) membership: Mutex<MembershipReport>,
     /// `started` is the revision being published and `published` is the last completed revision.
     /// They are equal when idle.
     started: AtomicU64,
@@ -58,6 +59,7 @@ impl Shared {
             rollout_writes: RolloutWrites::default(),
             rollout_urgencies: RolloutUrgencies::default(),
             key_index: Mutex::default(),
+            membership: Mutex::default(),
             started: AtomicU64::new(0),
             published: AtomicU64::new(0),
         })
@@ -146,6 +148,10 @@ impl Observer for Shared {
 
     fn backups(&self) -> Option<BackupReport> {
         Some(self.metrics.backup_report())
+    }
+
+    fn membership(&self) -> Option<MembershipReport> {
+        Some(self.membership.lock().clone())
     }
 
     fn master_keys(&self) -> Vec<String> {

@@ -10,17 +10,33 @@ use super::security::file;
 use super::{SettingsError, optional, parse};
 
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+const DEAD_VOTER_TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);
 
 /// Returns the node ID that a data directory contains.
 pub(super) type ReadNodeId = fn(&Path) -> Result<Option<u64>, String>;
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipSettings {
     /// The file containing the join token. Setting it enables automatic joins.
     pub join_token_file: Option<PathBuf>,
     pub retired_members_file: Option<PathBuf>,
+    pub kubernetes_statefulset: Option<String>,
     /// The maximum time to delay a shutdown that would cost the cluster its quorum.
     pub shutdown_quorum_wait: Duration,
+    /// How long a voter must be unreachable before a standby replaces it.
+    pub dead_voter_timeout: Duration,
+}
+
+impl Default for MembershipSettings {
+    fn default() -> Self {
+        Self {
+            join_token_file: None,
+            retired_members_file: None,
+            kubernetes_statefulset: None,
+            shutdown_quorum_wait: Duration::ZERO,
+            dead_voter_timeout: DEAD_VOTER_TIMEOUT_DEFAULT,
+        }
+    }
 }
 
 impl MembershipSettings {
@@ -29,20 +45,36 @@ impl MembershipSettings {
             "0" => Ok(Duration::ZERO),
             _ => parse::duration(text, Duration::ZERO, QUORUM_WAIT_MAX),
         })?;
+        let timeout = optional(&raw.dead_voter_timeout, |text| {
+            parse::duration(text, Duration::from_secs(1), QUORUM_WAIT_MAX)
+        })?;
+        let statefulset = optional(&raw.kubernetes_statefulset, resource_name)?;
         Ok(Self {
             join_token_file: optional(&raw.join_token_file, file)?,
-            retired_members_file: optional(&raw.retired_members_file, file)?,
+            retired_members_file: optional(&raw.retired_members_file, file)?
+                .filter(|_| statefulset.is_none()),
+            kubernetes_statefulset: statefulset,
             shutdown_quorum_wait: wait.unwrap_or_default(),
+            dead_voter_timeout: timeout.unwrap_or(DEAD_VOTER_TIMEOUT_DEFAULT),
         })
     }
 
-    pub(super) fn fields(&self) -> [(&'static str, Value); 3] {
+    pub(super) fn fields(&self) -> [(&'static str, Value); 5] {
         [
             ("join-token-file", json!(self.join_token_file)),
             ("retired-members-file", json!(self.retired_members_file)),
+            ("dead-voter-timeout", json!(format!("{}ms", self.dead_voter_timeout.as_millis()))),
+            ("kubernetes-statefulset", json!(self.kubernetes_statefulset)),
             ("shutdown-quorum-wait", json!(format!("{}ms", self.shutdown_quorum_wait.as_millis()))),
         ]
     }
+}
+
+fn resource_name(text: &str) -> Result<String, String> {
+    let is_valid = text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or_else(|| "expected lowercase letters, digits and hyphens".to_owned())
 }
 
 /// Returns `--node-id`, or the ID on the disk if the option is missing. A node that joins

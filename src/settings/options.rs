@@ -127,6 +127,10 @@ options! {
             "File containing the join token, which must be the same on every node. A node with --join and an empty data directory uses it to become a voter automatically, and members accept such joins" []
         retired_members_file "retired-members-file" "LLM_CONFIG_RETIRED_MEMBERS_FILE" "FILE"
             "File listing Raft addresses, one per line. The leader removes a member at such an address once it is stopping or down. Reloaded every second" []
+        dead_voter_timeout "dead-voter-timeout" "LLM_CONFIG_DEAD_VOTER_TIMEOUT" "TIME"
+            "How long a voter must be unreachable before the leader replaces it with a standby [default: 5m]" []
+        kubernetes_statefulset "kubernetes-statefulset" "LLM_CONFIG_KUBERNETES_STATEFULSET" "NAME"
+            "StatefulSet whose replica count sets the cluster's size. Overrides --retired-members-file. Set by the Helm chart" []
         shutdown_quorum_wait "shutdown-quorum-wait" "LLM_CONFIG_SHUTDOWN_QUORUM_WAIT" "TIME"
             "Maximum time to keep running after SIGTERM while the cluster needs this node for its quorum, e.g. 24h [default: 0]" []
         peer_addresses "peer-addresses" "LLM_CONFIG_PEER_ADDRESSES" "ID=HOST:RAFTPORT,…"

@@ -27,7 +27,7 @@ fn restored(backup: &Path, delays: &[&str]) -> Cluster {
 }
 
 /// Starts a cluster with the data of an earlier release, and one node for each delay.
-fn upgraded(delays: &[&str]) -> Cluster {
+pub(super) fn upgraded(delays: &[&str]) -> Cluster {
     let mut old = Cluster::new(1);
     copy_dir(&Path::new(FIXTURES).join("format-4/data"), &old.nodes[0].data_dir);
     old.serve();

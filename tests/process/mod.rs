@@ -34,5 +34,6 @@ mod rollouts;
 mod sdk;
 mod secrets;
 mod stored_formats;
+mod target_size;
 mod tenants;
 mod tls;

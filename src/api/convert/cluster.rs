@@ -2,11 +2,17 @@
 
 use llm_config_proto::v1;
 use llm_config_replica::{Member, Status};
+use llm_config_service::Service;
 use llm_config_service::backups::Kept;
 
 use super::timestamp;
 
-pub(crate) fn status(status: Status) -> v1::StatusResponse {
+pub(crate) fn status(service: &Service, status: Status) -> v1::StatusResponse {
+    let states = service.learner_states(&status);
+    let with_state = |member: v1::Member| v1::Member {
+        learner_state: states.get(&member.id).map(|state| state.name()),
+        ..member
+    };
     v1::StatusResponse {
         cluster_id: status.cluster_id.unwrap_or_default(),
         node_id: status.node_id,
@@ -17,7 +23,8 @@ pub(crate) fn status(status: Status) -> v1::StatusResponse {
         committed_index: status.committed_index,
         applied_index: status.applied_index,
         revision: status.revision,
-        members: status.members.into_iter().map(member).collect(),
+        members: status.members.into_iter().map(member).map(with_state).collect(),
+        target_voters: service.target_voters(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     }
 }
@@ -32,6 +39,7 @@ pub(crate) fn member(member: Member) -> v1::Member {
         reachable: member.reachable,
         matched_index: member.matched_index,
         version: member.version,
+        learner_state: None,
     }
 }
 

@@ -1,8 +1,9 @@
-//! `llmconfig.v1.ClusterService`.
+//! `llmconfig.v1.ClusterService` and `llmconfig.v1.MembershipService`.
 
 use llm_config_proto::v1;
 use llm_config_proto::v1::cluster_service_server::ClusterService;
-use llm_config_service::AddMemberRequest;
+use llm_config_proto::v1::membership_service_server::MembershipService;
+use llm_config_service::{AddMemberRequest, UpdateMembershipRequest};
 use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply};
@@ -20,7 +21,7 @@ impl ClusterService for Handlers {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Reply<v1::StatusResponse> {
         let (context, _) = self.open(request)?;
         let status = self.ok(self.0.cluster(&context).await)?;
-        Ok(Response::new(convert::status(status)))
+        Ok(Response::new(convert::status(&self.0, status)))
     }
 
     async fn member_add(
@@ -99,5 +100,19 @@ impl ClusterService for Handlers {
             error: other.error,
         }));
         Ok(Response::new(v1::ClearCacheResponse { nodes }))
+    }
+}
+
+#[tonic::async_trait]
+impl MembershipService for Handlers {
+    async fn update_membership(
+        &self,
+        request: Request<v1::UpdateMembershipRequest>,
+    ) -> Reply<v1::StatusResponse> {
+        let (context, v1::UpdateMembershipRequest { target_voters, read_replica }) =
+            self.open(request)?;
+        let request = UpdateMembershipRequest { target_voters, read_replica };
+        let status = self.ok(self.0.update_membership(&context, request).await)?;
+        Ok(Response::new(convert::status(&self.0, status)))
     }
 }

@@ -2,15 +2,15 @@
 
 use http::StatusCode;
 use llm_config_api_types::{Addresses, ClusterView, UpgradeView};
-use llm_config_replica::Advertise;
-use llm_config_service::{CacheCleared, CompactAnswer, CompactRequest};
+use llm_config_replica::{Advertise, Status};
+use llm_config_service::{CacheCleared, CompactAnswer, CompactRequest, UpdateMembershipRequest};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::body::JsonBody;
 use super::call::Call;
 use super::params::{ALL_NODES, parameters};
-use super::problem::{ReadErrors, WriteErrors};
+use super::problem::{MemberErrors, ReadErrors, WriteErrors};
 use super::{HandlerResult, render};
 use crate::convert::cluster as convert;
 
@@ -20,12 +20,33 @@ use crate::convert::cluster as convert;
     responses((status = 200, description = "The cluster members, leader and replication progress", body = ClusterView), ReadErrors)
 )]
 pub(super) async fn cluster(call: Call) -> HandlerResult {
-    let status = call.service.cluster(&call.context()).await?;
+    respond_with_status(&call, call.service.cluster(&call.context()).await?)
+}
+
+/// Set the target size or mark a read replica
+///
+/// The leader promotes nodes that joined automatically until the cluster has the target size.
+#[utoipa::path(
+    post, path = "/api/v1/cluster/membership", tag = "cluster", operation_id = "updateMembership",
+    request_body = UpdateMembershipRequest,
+    responses((status = 200, description = "The cluster status", body = ClusterView), MemberErrors)
+)]
+pub(super) async fn update_membership(call: Call, body: JsonBody) -> HandlerResult {
+    let status = call.service.update_membership(&call.context(), body.required()?).await?;
+    respond_with_status(&call, status)
+}
+
+fn respond_with_status(call: &Call, status: Status) -> HandlerResult {
     let (revision, has_quorum) = (status.revision, Some(status.has_quorum));
     let leader =
         status.leader.clone().map(|Advertise { http, grpc, raft }| Addresses { http, grpc, raft });
     let upgrade = Some(call.service.upgrade_status().into());
-    let view = ClusterView { has_quorum, leader, upgrade, ..convert::status(status).into() };
+    let view = ClusterView {
+        has_quorum,
+        leader,
+        upgrade,
+        ..convert::status(&call.service, status).into()
+    };
     Ok(render::serialized(StatusCode::OK, revision, &view))
 }
 

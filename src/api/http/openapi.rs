@@ -98,6 +98,7 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(members::replace))
         .routes(routes!(members::transfer_leader))
         .routes(routes!(cluster::finalize))
+        .routes(routes!(cluster::update_membership))
         .routes(routes!(backup::backup))
         .routes(routes!(backup::list, backup::keep))
         .routes(routes!(security::create_token, security::tokens))

@@ -46,6 +46,15 @@ Examples:
 pub(crate) enum Cluster {
     /// List the cluster members as reported by the leader.
     List,
+    /// Set the intended number of voters.
+    ///
+    /// The leader promotes nodes that joined automatically up to this size, and keeps the rest as
+    /// standbys. It never removes a running voter.
+    Resize {
+        /// Target size, or 0 to clear the target.
+        #[arg(value_name = "N")]
+        voters: u32,
+    },
     /// Add a node as a non-voting learner.
     ///
     /// Start the node with --join first. It logs the full command to run.
@@ -64,6 +73,9 @@ pub(crate) enum Cluster {
         /// ID of the voter to demote.
         #[arg(value_name = "ID", value_parser = node_id())]
         id: u64,
+        /// Mark the learner as a read replica, which raises no alert.
+        #[arg(long)]
+        read_replica: bool,
         #[command(flatten)]
         force: Force,
     },
@@ -123,6 +135,9 @@ pub(crate) struct AddMember {
     /// gRPC address that clients connect to.
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) grpc: String,
+    /// Mark the learner as a read replica, which raises no alert.
+    #[arg(long)]
+    pub(crate) read_replica: bool,
     #[command(flatten)]
     pub(crate) force: Force,
 }

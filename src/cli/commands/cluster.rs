@@ -1,5 +1,6 @@
 //! The `cluster` command, which manages cluster membership.
 
+use std::cmp::Ordering;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -7,7 +8,7 @@ use llm_config_api_types::{ClusterView, MemberView, UpgradeView};
 use llm_config_client::v1;
 use serde::Serialize;
 
-use crate::args::{AddMember, Cluster, Force, ReplaceMember};
+use crate::args::{AddMember, Cluster, Force, Format, ReplaceMember};
 use crate::output::view::views;
 use crate::output::{cell, confirm, display_or_dash, one_line, or_dash, table, yes_or_no};
 use crate::session::Session;
@@ -49,14 +50,21 @@ pub(crate) async fn run(session: &Session, command: Cluster) -> anyhow::Result<(
 }
 
 async fn execute(session: &Session, command: Cluster) -> anyhow::Result<()> {
-    let (members, message) = match command {
+    let read_replica = match command {
+        Cluster::Add(AddMember { id, read_replica: true, .. })
+        | Cluster::Demote { id, read_replica: true, .. } => Some(id),
+        _ => None,
+    };
+    let (mut members, mut message) = match command {
         Cluster::ClearCache => return clear_cache(session).await,
         Cluster::Finalize { skip_backup, .. } => return finalize(session, skip_backup).await,
-        Cluster::List => {
-            let view = ClusterView::from(session.client.cluster().await?);
-            return session.output.print(&view, |view| members_table(&view.members));
+        Cluster::List => return print_cluster(session, session.client.cluster().await?),
+        Cluster::Resize { voters } => {
+            let request =
+                v1::UpdateMembershipRequest { target_voters: Some(voters), read_replica: None };
+            return print_cluster(session, session.client.update_membership(request).await?);
         }
-        Cluster::Add(AddMember { id, raft, http, grpc, force: Force { force } }) => {
+        Cluster::Add(AddMember { id, raft, http, grpc, force: Force { force }, .. }) => {
             let request = v1::MemberAddRequest { id, raft, http, grpc, force };
             let members = session.client.member_add(request).await?.members;
             let is_learner =
@@ -76,7 +84,7 @@ async fn execute(session: &Session, command: Cluster) -> anyhow::Result<()> {
                 session.client.member_promote(v1::MemberPromoteRequest { id, force }).await?;
             (response.members, format!("node {id} is a voter"))
         }
-        Cluster::Demote { id, force: Force { force } } => {
+        Cluster::Demote { id, force: Force { force }, .. } => {
             let response =
                 session.client.member_demote(v1::MemberDemoteRequest { id, force }).await?;
             let message = format!("node {id} is a learner; run `cluster promote {id}` to undo");
@@ -105,10 +113,44 @@ async fn execute(session: &Session, command: Cluster) -> anyhow::Result<()> {
             (response.members, format!("node {leader} is the leader"))
         }
     };
+    if let Some(id) = read_replica {
+        let request = v1::UpdateMembershipRequest { target_voters: None, read_replica };
+        let status = session.client.update_membership(request).await;
+        members = status.with_context(|| format!("the membership change succeeded, but node {id} was not marked as a read replica"))?.members;
+        message = format!("node {id} is a read replica");
+    }
     let members: Vec<MemberView> = views(members);
     session.output.print(&members, |members| members_table(members))?;
     say!("{message}");
     Ok(())
+}
+
+fn print_cluster(session: &Session, status: v1::StatusResponse) -> anyhow::Result<()> {
+    let view = ClusterView::from(status);
+    session.output.print(&view, |view| members_table(&view.members))?;
+    if session.output.format == Format::Table {
+        for note in membership_notes(view.target_voters, &view.members) {
+            say!("{note}");
+        }
+    }
+    Ok(())
+}
+
+/// Describes the target size and the state of each learner.
+pub(super) fn membership_notes(target: Option<u32>, members: &[MemberView]) -> Vec<String> {
+    let voters = members.iter().filter(|member| member.role != "learner").count();
+    let target = target.map(|target| {
+        let advice = match voters.cmp(&(target as usize)) {
+            Ordering::Less => "; nodes that join automatically are promoted",
+            Ordering::Equal => "",
+            Ordering::Greater => "; remove the surplus with `llm-config cluster remove ID`",
+        };
+        format!("target size {target}, current size {voters}{advice}")
+    });
+    let learners = members.iter().filter_map(|MemberView { id, learner_state, .. }| {
+        Some(format!("node {id} doesn't vote: {}", cell(learner_state.as_ref()?)))
+    });
+    target.into_iter().chain(learners).collect()
 }
 
 async fn finalize(session: &Session, skip_backup: bool) -> anyhow::Result<()> {

@@ -9,6 +9,7 @@ use llm_config_api_types::{MemberView, UpgradeView};
 use llm_config_client::{Client, Error, Options, v1};
 use serde::{Deserialize, Serialize};
 
+use super::cluster::membership_notes;
 use crate::args::{Format, Global, Status};
 use crate::output::view::views;
 use crate::output::{
@@ -45,6 +46,7 @@ pub(crate) struct ClusterView {
     pub(crate) revision: u64,
     pub(crate) committed_index: u64,
     pub(crate) voters: usize,
+    // The 0.3.0 chart's `helm test` expects this field directly after `voters`.
     pub(crate) voters_reachable: usize,
     pub(crate) quorum: usize,
     pub(crate) has_quorum: bool,
@@ -363,6 +365,7 @@ fn cluster(best: &v1::StatusResponse, nodes: &[NodeRow]) -> ClusterView {
         revision: best.revision,
         committed_index: best.committed_index,
         voters: voters.len(),
+        target_voters: best.target_voters,
         voters_reachable: reachable,
         quorum,
         has_quorum: reachable >= quorum,
@@ -392,6 +395,7 @@ fn text(view: &StatusView, paint: Paint) -> String {
                 .map_or_else(String::new, |upgrade| format!(", format {}", upgrade.active_format))
         ));
         line(quorum(cluster, paint));
+        membership_notes(cluster.target_voters, &view.members).into_iter().for_each(&mut line);
         if let Some(upgrade) = view.upgrade.as_ref().filter(|upgrade| !upgrade.is_finalized()) {
             line(paint.warn(&one_line(&upgrade.summary())));
         }

@@ -34,6 +34,7 @@ pub(crate) fn own(node: &Node) -> NodeReport {
         replication_lag: lag.collect(),
         apply_lag: committed.saturating_sub(applied),
         backups,
+        membership: node.local.state.observer().membership(),
     }
 }
 

@@ -605,6 +605,7 @@ impl Replication for Service {
             unreachable: safe_stop::unreachable(&self.node),
             report,
             upgrade_timer,
+            address: local.addresses.own.clone(),
         }))
     }
 }

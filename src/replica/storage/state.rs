@@ -16,8 +16,8 @@ use std::vec::IntoIter;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use llm_config_domain::{
-    Applied, Batch, COMMAND_FORMAT, Change, Command, DecodeError, Node, Operation, QueryError,
-    Reader, query,
+    Applied, Batch, COMMAND_FORMAT, Change, Command, DecodeError, IntendedMembership, Node,
+    Operation, QueryError, Reader, query,
 };
 use llm_config_proto::internal as pb;
 use openraft::RaftSnapshotBuilder;
@@ -75,6 +75,7 @@ pub(crate) struct Registry {
     pub(crate) removed: BTreeMap<u64, String>,
     /// The voters and learners in the applied membership.
     pub(crate) members: BTreeSet<u64>,
+    pub(crate) intended: IntendedMembership,
 }
 
 #[derive(Debug, Default)]
@@ -213,6 +214,7 @@ impl Shared {
             nodes: nodes.into_iter().map(|node| (node.id, node)).collect(),
             removed: removed_nodes.into_iter().map(|node| (node.id, node.incarnation)).collect(),
             members: members.map(|(id, _)| *id).collect(),
+            intended: IntendedMembership::load(state).map_err(|error| query_error(error.into()))?,
         };
         Ok(())
     }
@@ -415,6 +417,7 @@ impl StateMachine {
                             | Operation::RegisterNode(_)
                             | Operation::AddNode(_)
                             | Operation::RemoveNode(_)
+                            | Operation::UpdateMembership(_)
                             | Operation::Upgrade(_)
                     );
                     access_changed |= command.operation.invalidates_caches();

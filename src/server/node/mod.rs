@@ -34,6 +34,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::kubernetes::tasks as kubernetes;
 use certificates::Certificates;
 use health_log::HealthLog;
 use http_or_grpc::HttpOrGrpc;
@@ -159,6 +160,10 @@ impl Node {
         } else {
             None
         };
+        let statefulset = settings.membership.kubernetes_statefulset.as_ref();
+        if let Some((name, file)) = statefulset.zip(settings.membership.join_token_file.clone()) {
+            running.spawn(|closing| kubernetes::provide_join_token(name.clone(), file, closing));
+        }
         let mut joiner = auto_join::Joiner::new(settings, advertise(settings, addresses))?;
         let settings = &match &mut joiner {
             Some(joiner) => auto_join::enroll(joiner, settings, &http).await?,
@@ -205,8 +210,14 @@ impl Node {
             }
             None => running.spawn(|closing| joining::announce(replica.clone(), add, closing)),
         }
-        if let Some(file) = &settings.membership.retired_members_file {
-            running.spawn(|closing| service.clone().run_retirement(file.clone(), closing));
+        running.spawn(|closing| {
+            service.clone().run_reconciliation(settings.membership.clone(), closing)
+        });
+        if let Some(name) = statefulset {
+            running.spawn(|closing| kubernetes::record_cluster(name.clone(), closing));
+            running.spawn(|closing| {
+                kubernetes::follow_replicas(name.clone(), service.clone(), closing)
+            });
         }
         let latest = Arc::new(Mutex::new(Sample::default()));
         metrics.sample_with({
@@ -267,6 +278,15 @@ impl Node {
     /// Resolves when the node has failed and the process must exit.
     pub async fn failure(&self) -> NodeError {
         self.replica.failure().await.into()
+    }
+
+    /// Returns whether this node was removed because another disk joined at its address, as happens
+    /// when a volume fails to mount. The cluster still needs a node here, and a restart rejoins it.
+    pub async fn should_rejoin(&self, settings: &Settings) -> bool {
+        match auto_join::Joiner::new(settings, advertise(settings, self.addresses)) {
+            Ok(Some(joiner)) => auto_join::has_successor(joiner, &self.replica).await,
+            _ => false,
+        }
     }
 
     /// Keeps serving for at most `limit` while the cluster needs this node for its quorum.

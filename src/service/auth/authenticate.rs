@@ -23,6 +23,9 @@ use crate::access::{
 use crate::error::{Result, ServiceError};
 use crate::settings::BAN_DURATION_MAX;
 
+/// The actor that the audit log records for automatic joins.
+pub(crate) const JOIN_ACTOR: &str = "join-token";
+
 const WHO_AM_I: [&str; 2] = ["/api/v1/auth/whoami", "/llmconfig.v1.SecurityService/WhoAmI"];
 const BAN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -160,7 +163,7 @@ impl Service {
             return Err(Denied { error, rate_limit });
         }
         let mut caller = Caller::anyone().on(Some(client.ip()), request.request_id);
-        (caller.name, caller.rights) = ("join-token".into(), Arc::default());
+        (caller.name, caller.rights) = (JOIN_ACTOR.into(), Arc::default());
         Ok(Admitted { caller, rate_limit })
     }
 

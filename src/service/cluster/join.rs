@@ -2,8 +2,8 @@
 //!
 //! The joining node drives the process and repeats each step until it succeeds, so no member keeps
 //! any state about a join. The node first claims an ID for its disk and starts with that ID. It then
-//! asks to be added, which removes the member that it replaces. Once it has caught up, it asks to be
-//! promoted.
+//! asks to be added, which removes the member that it replaces. The leader decides when to
+//! promote it (see `reconcile`).
 
 use std::iter::successors;
 use std::path::PathBuf;
@@ -12,6 +12,8 @@ use llm_config_domain::{AddNode, Command, Node as Registration, Operation};
 use llm_config_replica::{Advertise, MemberChange, Role};
 use serde::{Deserialize, Serialize};
 
+use super::members::conflict;
+use super::size::LearnerState;
 use crate::core::read_error;
 use crate::error::{Result, ServiceError};
 use crate::settings::address::advertised;
@@ -27,6 +29,7 @@ pub enum JoinStep {
     Claim,
     /// Adds the node as a learner.
     Add,
+    /// Only sent if the node or the leader runs release 0.3.
     Promote,
     /// Only checks whether the node was removed.
     Check,
@@ -51,10 +54,9 @@ pub struct JoinResponse {
     pub node_id: u64,
     /// Whether the node is no longer part of the cluster and must claim a new ID.
     pub removed: bool,
-}
-
-fn conflict<T>(reason: String) -> Result<T> {
-    Err(ServiceError::MembershipConflict { reason })
+    /// Whether the node was removed and another member has its Raft address.
+    #[serde(default)]
+    pub has_successor: bool,
 }
 
 /// Returns the first unused ID of `preferred`, `preferred + 100` and so on, or else the lowest one.
@@ -81,6 +83,11 @@ impl Service {
         self.inner.joining.lock().clone()
     }
 
+    /// Sets whether the leader is allowed to promote this node.
+    pub fn set_candidate(&self, is_candidate: bool) {
+        self.inner.shared.membership.lock().is_candidate = is_candidate;
+    }
+
     /// Executes one step of a join. The caller must have passed [`Self::authenticate_join`].
     pub async fn join(&self, context: &Context, request: JoinRequest) -> Result<JoinResponse> {
         for (field, address) in
@@ -99,26 +106,43 @@ impl Service {
         }
         if request.step == JoinStep::Claim {
             let node_id = self.claim_id(context, request).await?;
-            return Ok(JoinResponse { node_id, removed: false });
+            return Ok(JoinResponse { node_id, removed: false, has_successor: false });
         }
         let (id, (registered, removed)) = (request.node_id, replica.registrations());
         if registered.get(&id).is_none_or(|node| node.incarnation != request.incarnation) {
             // A node that is being removed is still needed until it has left the membership.
-            let is_member = replica.status().members.iter().any(|member| member.id == id);
+            let members = replica.status().members;
+            let is_member = members.iter().any(|member| member.id == id);
             let was_removed = removed.get(&id) == Some(&request.incarnation) && !is_member;
             if was_removed || request.cluster_id.is_none() {
-                return Ok(JoinResponse { node_id: id, removed: true });
+                let has_successor =
+                    members.iter().any(|member| member.addresses.raft == request.raft);
+                return Ok(JoinResponse { node_id: id, removed: true, has_successor });
             }
             return conflict(format!("node {id} is not registered with this data directory"));
         }
         match request.step {
             JoinStep::Add => self.add_in_place(context, request).await?,
-            JoinStep::Promote => {
-                self.audited_change(context, MemberChange::Promote { id }, false).await?;
-            }
+            JoinStep::Promote => self.promote_on_request(context, id).await?,
             JoinStep::Claim | JoinStep::Check => {}
         }
-        Ok(JoinResponse { node_id: id, removed: false })
+        Ok(JoinResponse { node_id: id, removed: false, has_successor: false })
+    }
+
+    async fn promote_on_request(&self, context: &Context, id: u64) -> Result<()> {
+        let reply = self.replica().ping_others().await.into_iter().find(|(peer, _)| *peer == id);
+        // A node can't ping itself. It sends the request to the other members too.
+        let state = self.fitness(reply.and_then(|(_, reply)| reply).as_ref());
+        if state != LearnerState::Standby {
+            return conflict(format!("node {id} is not fit to vote: {}", state.name()));
+        }
+        let members = self.replica().status().members;
+        let voters =
+            members.iter().filter(|member| member.id != id && member.role != Role::Learner).count();
+        if self.target_voters().is_some_and(|target| voters >= target as usize) {
+            return conflict("the cluster has reached its target size".into());
+        }
+        self.audited_change(context, MemberChange::Promote { id }, false).await
     }
 
     /// Registers the disk. If two nodes race for an ID, the state machine rejects the second one.

@@ -227,6 +227,10 @@ fn audit_record(change: &MemberChange) -> (AuditKind, String) {
     }
 }
 
+pub(super) fn conflict<T>(reason: String) -> Result<T> {
+    Err(ServiceError::MembershipConflict { reason })
+}
+
 fn find(status: &Status, id: u64) -> Option<Member> {
     status.members.iter().find(|member| member.id == id).cloned()
 }

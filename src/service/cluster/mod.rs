@@ -4,5 +4,7 @@ pub(crate) mod health;
 pub(crate) mod join;
 pub(crate) mod maintenance;
 pub(crate) mod members;
-mod retire;
+mod next_change;
+mod reconcile;
+pub(crate) mod size;
 pub(crate) mod upgrade;

@@ -128,7 +128,7 @@ pub(crate) async fn resume_changes(node: &Arc<Node>) {
             active.remove_learner(*id).await?;
         }
         for (id, address) in new_addresses {
-            active.update_address(id, address).await?;
+            active.update_address(id, &view.nodes[&id], address).await?;
         }
         Ok::<_, Stop>(())
     };
@@ -423,6 +423,10 @@ impl ActiveChange {
             view.check_quorum(&voters, self.force)?;
             self.transfer_if_leader(view, old).await?;
         }
+        // No operator retries an automatic replacement. The mark lets the next leader complete it.
+        if !view.is_live(old) {
+            self.mark_removed(old).await?;
+        }
         self.set_voters(&voters).await?;
         // The voter set has already changed, so a failure here must not be reported as a rejection.
         // Retrying the same change completes the remaining steps.
@@ -522,7 +526,15 @@ impl ActiveChange {
     /// Updates a member's address after verifying that the node at the new address has the member's
     /// data directory. Otherwise, two members could share an address, and one node would count as
     /// two votes.
-    async fn update_address(&self, id: u64, address: String) -> Step {
+    async fn update_address(&self, id: u64, registered: &str, address: String) -> Step {
+        // If the member still advertises its registered address, the other node is a disk clone.
+        if self
+            .identify(id, registered)
+            .await
+            .is_ok_and(|reply| reply.node_id == id && reply.address == registered)
+        {
+            return Ok(());
+        }
         let reply_or_error = self.identify(id, &address).await;
         let incarnation = self.node.local.state.incarnation(id);
         let cluster_id = self.node.local.cluster_id();

@@ -16,7 +16,9 @@ use futures::StreamExt as _;
 use http::{HeaderMap, StatusCode, header};
 use llm_config_api::http::error_response;
 use llm_config_archive::{ArchiveError, Reader};
+use llm_config_domain::limits::TARGET_VOTERS_MAX;
 use llm_config_replica::{Disk, Enrollment, StartError};
+use llm_config_service::INITIAL_TARGET_FILE;
 use llm_config_service::auth::access::{presents_token, read_token_file};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::settings::Settings;
@@ -46,7 +48,9 @@ struct Bootstrapper {
 
 #[derive(Deserialize)]
 struct Plan {
-    voters_min: usize,
+    voters_min: Option<usize>,
+    /// The target size.
+    voters: Option<u32>,
     restore: bool,
 }
 
@@ -132,6 +136,12 @@ impl Bootstrapper {
             let reason = format!("expected {BOOTSTRAP_CONTENT_TYPE}");
             return Err(ServiceError::invalid("content-type", reason));
         }
+        if plan.voters.is_some_and(|voters| voters > TARGET_VOTERS_MAX) {
+            return Err(ServiceError::invalid(
+                "voters",
+                format!("must be at most {TARGET_VOTERS_MAX}"),
+            ));
+        }
         let _guard = self.disk_lock.lock().await;
         self.check_empty()?;
         let (root, node_id) = (&self.settings.data_dir, self.settings.node_id.max(1));
@@ -139,7 +149,7 @@ impl Bootstrapper {
             node_id,
             incarnation: Uuid::new_v4().simple().to_string(),
             initial_cluster: [(node_id, self.raft.clone())].into(),
-            voters_min: plan.voters_min,
+            voters_min: plan.voters_min.unwrap_or(2),
         };
         // Block instead of spawning, so that a disconnect can't release the lock halfway.
         let result = if plan.restore {
@@ -157,6 +167,14 @@ impl Bootstrapper {
         };
         match result {
             Ok(()) => {
+                if let Some(voters) = plan.voters {
+                    block_in_place(|| {
+                        std::fs::write(root.join(INITIAL_TARGET_FILE), voters.to_string())
+                    })
+                    .map_err(|error| {
+                        ServiceError::internal(format!("failed to store --voters: {error}"))
+                    })?;
+                }
                 tracing::info!(node_id, from_backup = plan.restore, "bootstrapping a new cluster");
                 Ok(())
             }

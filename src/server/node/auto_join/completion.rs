@@ -1,13 +1,17 @@
-//! Turns a running node that has a new ID into a voter.
+//! Adds a running node that has a new ID to the cluster, and waits for the leader to promote it.
 
-use llm_config_replica::{Disk, Enrollment, Role};
+use llm_config_domain::LAST_AUTOMATIC_FORMAT;
+use llm_config_replica::{Disk, Enrollment, Replica, Role};
 use llm_config_service::util::ticks::next_round;
-use llm_config_service::{JoinRequest, JoinStep, Service};
+use llm_config_service::{JoinRequest, JoinStep, LearnerState, Service};
 use tokio_util::sync::CancellationToken;
 
 use super::{Joiner, RETRY_INTERVAL};
 
-/// Returns a task that completes the node's join. The node is not ready until the task is done.
+const DISK_FULL: &str =
+    "cannot become a voter: the disk is full; check that the data volume is mounted";
+
+/// Returns a task that completes the node's join. The node is ready once it votes or is a standby.
 ///
 /// A node that joined earlier only checks whether it was removed while it was down. Its peers can't
 /// tell it if they have all been replaced since.
@@ -18,6 +22,7 @@ pub(in crate::node) fn complete(
 ) -> impl Future<Output = ()> {
     let voters_min = Enrollment::pending(service.replica().data_dir());
     service.set_joining(voters_min.map(|_| "joining the cluster".to_owned()));
+    service.set_candidate(voters_min.is_some());
     async move {
         let mut delay = if voters_min.is_some() { RETRY_INTERVAL / 10 } else { RETRY_INTERVAL * 3 };
         while next_round(delay, &closing).await {
@@ -28,11 +33,15 @@ pub(in crate::node) fn complete(
                     service.set_joining(Some(reason.to_owned()));
                     continue;
                 }
+                Next::Standby => {
+                    service.set_joining(None);
+                    continue;
+                }
+                Next::Done if voters_min.is_none() => return,
                 Next::Done => return finish(&service),
             };
             let replica = service.replica();
-            let request = joiner.request(step, replica.node_id(), replica.incarnation());
-            let request = JoinRequest { cluster_id: replica.status().cluster_id, ..request };
+            let request = request(&joiner, step, replica);
             match closing.run_until_cancelled(joiner.send(&request)).await {
                 Some(Ok(response)) if response.removed => return replica.stop_removed(),
                 Some(Ok(_)) if step == JoinStep::Check => return,
@@ -52,9 +61,23 @@ pub(in crate::node) fn complete(
     }
 }
 
+/// Returns whether this node was removed and another member has its address.
+pub(in crate::node) async fn has_successor(mut joiner: Joiner, replica: &Replica) -> bool {
+    let disk = tokio::task::block_in_place(|| Disk::inspect(replica.data_dir()));
+    let request = request(&joiner, JoinStep::Check, replica);
+    matches!(disk, Ok(Disk::Removed { .. }))
+        && joiner.send(&request).await.is_ok_and(|response| response.has_successor)
+}
+
+fn request(joiner: &Joiner, step: JoinStep, replica: &Replica) -> JoinRequest {
+    let request = joiner.request(step, replica.node_id(), replica.incarnation());
+    JoinRequest { cluster_id: replica.status().cluster_id, ..request }
+}
+
 enum Next {
     Send(JoinStep),
     Wait(&'static str),
+    Standby,
     Done,
 }
 
@@ -71,14 +94,29 @@ fn next_step(service: &Service, voters_min: Option<usize>) -> Next {
         let has_leader = replica.leader_contact_age().is_some_and(|age| age < RETRY_INTERVAL * 5);
         let is_first_member = status.members.len() == 1 && voters().count() == 1;
         return match has_leader || is_first_member {
+            true if replica.stats().space.disk_full => Next::Wait(DISK_FULL),
             true => Next::Wait("joining the cluster: catching up with the leader"),
             false => Next::Send(JoinStep::Add),
         };
     }
-    if !voters().any(|member| member.id == status.node_id) {
-        return Next::Send(JoinStep::Promote);
+    let state = service.learner_states(&status).remove(&status.node_id);
+    if !replica.is_committed_voter() && state != Some(LearnerState::ReadReplica) {
+        return match state {
+            Some(LearnerState::Standby) => Next::Standby,
+            Some(LearnerState::DiskFull) => Next::Wait(DISK_FULL),
+            Some(LearnerState::WrongMasterKey) => Next::Wait(
+                "cannot become a voter: --master-key-file is missing the cluster's master key",
+            ),
+            None if status.role == Role::Learner && has_older_leader(replica) => {
+                Next::Send(JoinStep::Promote)
+            }
+            // A standby stays ready during a leader change and during its own promotion.
+            _ if service.joining().is_none() => Next::Standby,
+            _ => Next::Wait("joining the cluster: waiting for the leader to promote this node"),
+        };
     }
-    if voters().count() < voters_min {
+    service.set_candidate(false);
+    if voters().count() < voters_min && service.target_voters() != Some(1) {
         return Next::Wait("the cluster is bootstrapped; waiting for a second node to join");
     }
     // Without the `joining` file, a directory with no cluster ID would count as empty.
@@ -88,14 +126,22 @@ fn next_step(service: &Service, voters_min: Option<usize>) -> Next {
     }
 }
 
-fn finish(service: &Service) {
-    if service.joining().is_none() {
-        return;
+/// Returns whether the leader runs a release that promotes a learner only on request.
+fn has_older_leader(replica: &Replica) -> bool {
+    match replica.leader_id().and_then(|id| replica.node_reports().remove(&id)) {
+        Some(report) => report.membership.is_none(),
+        // Releases before 0.3 send no report.
+        None => replica.upgrade_status().active_format < LAST_AUTOMATIC_FORMAT,
     }
+}
+
+fn finish(service: &Service) {
     let data_dir = service.replica().data_dir();
     if let Err(error) = tokio::task::block_in_place(|| Enrollment::finish(data_dir)) {
         tracing::warn!(%error, "failed to delete the `joining` marker file");
     }
     service.set_joining(None);
-    tracing::info!(node_id = service.replica().node_id(), "joined the cluster as a voter");
+    let status = service.replica().status();
+    let role = if status.role == Role::Learner { "read replica" } else { "voter" };
+    tracing::info!(node_id = status.node_id, "joined the cluster as a {role}");
 }

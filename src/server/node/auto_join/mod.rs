@@ -3,7 +3,7 @@
 //! A node without data has no ID. It waits until the cluster assigns one ([`enroll`]), or until
 //! `llm-config-manager bootstrap` tells it to create the cluster (`bootstrap_route`). It never
 //! creates a cluster by itself, because it can't tell a first install from lost disks. The node then
-//! starts, and asks the cluster to add and promote it ([`complete`]).
+//! starts, and asks the cluster to add it ([`complete`]).
 
 mod bootstrap_route;
 mod completion;
@@ -25,7 +25,7 @@ use crate::node_client::{Call, Failed, NodeClient};
 use crate::survey::Survey;
 
 pub(crate) use bootstrap_route::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE};
-pub(super) use completion::complete;
+pub(super) use completion::{complete, has_successor};
 pub(super) use enrollment::enroll;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

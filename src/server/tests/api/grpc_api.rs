@@ -16,6 +16,7 @@ const SERVICES: [&str; 17] = [
     "llmconfig.v1.ClusterService",
     "llmconfig.v1.ConfigService",
     "llmconfig.v1.IdentityService",
+    "llmconfig.v1.MembershipService",
     "llmconfig.v1.PlanService",
     "llmconfig.v1.PolicyService",
     "llmconfig.v1.ReportService",

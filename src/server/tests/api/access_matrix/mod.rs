@@ -111,6 +111,7 @@ POST /api/v1/cluster/members/{id}/promote
 POST /api/v1/cluster/members/{id}/demote
 POST /api/v1/cluster/members/{id}/replace <- {"with": 78}
 POST /api/v1/cluster/finalize
+POST /api/v1/cluster/membership <- {"target_voters": 0}
 POST /api/v1/cluster/transfer-leader <- {"to": 77}
 POST /api/v1/admin/backup
 GET /api/v1/admin/backups
@@ -252,6 +253,7 @@ fn grpc_probes() -> Vec<Probe> {
         "ClusterService/MemberReplace": MemberReplaceRequest(old_id: UNKNOWN, new_id: 78_u64);
         "UpgradeService/GetUpgrade": GetUpgradeRequest();
         "UpgradeService/FinalizeUpgrade": FinalizeUpgradeRequest();
+        "MembershipService/UpdateMembership": UpdateMembershipRequest(target_voters: Some(0));
         "ClusterService/TransferLeader": TransferLeaderRequest(to: UNKNOWN);
         "ClusterService/ClearCache": ClearCacheRequest();
         "BackupService/Create": CreateBackupRequest();
