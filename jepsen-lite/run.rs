@@ -82,7 +82,10 @@ pub fn run(config: &Config) -> anyhow::Result<Report> {
         groups: needs(lab::doctor::Capability::Groups),
         environment: config.environment.clone(),
         snapshots: config.nodes == 1 || config.faults.iter().any(|class| class.needs_snapshots()),
-        automatic_membership: config.faults.contains(&Class::Wipe),
+        automatic_membership: config
+            .faults
+            .iter()
+            .any(|class| matches!(class, Class::Wipe | Class::Replace)),
     })?;
     net::enter(&lab.namespace(Port::Control))?;
     let runtime = clients_runtime(&lab)?;

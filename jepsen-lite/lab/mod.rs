@@ -367,6 +367,7 @@ impl Lab {
         if self.settings.automatic_membership && node.member && node.binary == self.settings.server
         {
             command.arg("--join-token-file").arg(dir.join(JOIN_TOKEN_FILE));
+            command.args(["--dead-voter-timeout", "5s"]);
         }
         // All clients share one IP address, and some use revoked tokens, so exempt them from
         // limits.

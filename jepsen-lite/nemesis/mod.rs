@@ -102,6 +102,8 @@ pub enum Class {
     Member,
     /// Erase a node's disk and restart the node, which must rejoin automatically.
     Wipe,
+    /// Destroy a node and start an empty one at another address, which must replace it automatically.
+    Replace,
     /// Restart a node with a different IP address.
     Move,
     /// Delay DNS lookups by 450 ms to 5 s during a leader change.
@@ -151,6 +153,7 @@ impl Class {
         Self::ThinLink,
         Self::Member,
         Self::Wipe,
+        Self::Replace,
         Self::Move,
         Self::SlowDns,
         Self::FailingDns,
@@ -161,7 +164,7 @@ impl Class {
 
     pub fn needs(self) -> &'static [Capability] {
         match self {
-            Self::Partition | Self::OneWay | Self::Wipe => &[Capability::Rules],
+            Self::Partition | Self::OneWay | Self::Wipe | Self::Replace => &[Capability::Rules],
             Self::Network => &[Capability::Rules, Capability::Throttle, Capability::Reset],
             Self::Delay => &[Capability::Wire],
             Self::Snapshot => &[Capability::Rules, Capability::Throttle],
@@ -321,6 +324,7 @@ pub fn install(
         Class::ThinLink => thin::install(&mut nemesis),
         Class::Member => member::install(&mut nemesis),
         Class::Wipe => wipe::install(&mut nemesis),
+        Class::Replace => wipe::replace(&mut nemesis),
         Class::Move => relocate::install(&mut nemesis),
         Class::SlowDns => dns::slow(&mut nemesis),
         Class::FailingDns => dns::failing(&mut nemesis),

@@ -1,4 +1,4 @@
-//! Kills a node, erases its disk and restarts it at the same address with the join token. The
+//! Kills a node, erases its disk and starts an empty node with the join token. The
 //! cluster must replace the old member without a command, even if the join is interrupted.
 
 use std::thread;
@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 
+use super::outage::{self, Writes};
 use super::{ActiveFault, Evidence, Nemesis, Outcome, partition, wait_due};
 use crate::lab::control::View;
 use crate::lab::{Expectation, Lab};
@@ -17,6 +18,8 @@ const STAGE_TIMEOUT: Duration = Duration::from_secs(4);
 const STAGE_POLL: Duration = Duration::from_millis(5);
 /// The join timeout once all other faults are healed.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the leader needs to notice a dead voter, wait for `--dead-voter-timeout` and replace it.
+const REPLACEMENT_MS: u64 = 11_000;
 /// A promotion commits two log entries: the joint configuration and the final one.
 const PROMOTION_ENTRIES: u8 = 2;
 
@@ -82,6 +85,45 @@ pub(super) fn install(nemesis: &mut Nemesis<'_>) -> anyhow::Result<Outcome> {
     // Clients can use the node as soon as it has an ID, so they also test it while it catches up.
     rejoin.wait_for(nemesis.lab, Stage::HasId)?;
     Outcome::installed(name, &[slot], rejoin)
+}
+
+/// Starts the empty node at a new address. No other fault runs in the meantime, because the cluster
+/// could then rightly replace a different node.
+pub(super) fn replace(nemesis: &mut Nemesis<'_>) -> anyhow::Result<Outcome> {
+    let unhealthy = (!outage::is_healthy(nemesis)).then_some("the cluster is not healthy");
+    if let Some(reason) = unhealthy.or_else(|| reason_to_skip(nemesis.lab)) {
+        return Ok(Outcome::Skipped(reason.to_owned()));
+    }
+    let spare = nemesis.lab.nodes.iter().find(|node| !node.member && node.server.is_none());
+    let spare = spare.map(|node| node.slot);
+    let Some((slot, old)) = spare.zip(nemesis.pick_one()) else { return Nemesis::skipped() };
+    let role = if nemesis.leader() == Some(old) { "leader" } else { "follower" };
+    let lab = &mut *nemesis.lab;
+    let old_id = lab.node(old)?.id;
+    let mut name = format!("replace node {old_id} ({role}) on {old} with an empty node on {slot}");
+    let rejoin = Rejoin { slot, old_id, awaited_index: None, committed_entries: 0 };
+    lab.kill(old)?;
+    lab.node(old)?.member = false;
+    lab.node(slot)?.member = true;
+    lab.wipe(slot)?;
+    rejoin.start(lab, slot)?;
+
+    let interruption = INTERRUPTIONS.choose(nemesis.rng).filter(|_| nemesis.rng.random_bool(0.5));
+    // Measure across the whole replacement, or interrupt it at a random point.
+    let time_ms =
+        interruption.map_or(REPLACEMENT_MS, |_| nemesis.rng.random_range(0..REPLACEMENT_MS));
+    let (timeout, limit) = (Duration::from_secs(1), Duration::from_secs(5));
+    let writes = Writes { except: slot, large: false, timeout, limit };
+    let gap = writes.longest_gap(nemesis.lab, Duration::from_millis(time_ms))?;
+    if let Some(interruption) = interruption
+        && rejoin.interrupt(nemesis, *interruption)?
+    {
+        name += &format!(", {interruption:?} after {time_ms} ms");
+    }
+    let mut evidence = Box::new(rejoin).heal(nemesis.lab)?;
+    evidence.detail += &format!(", longest write gap {gap:.1?}");
+    evidence.violation = evidence.violation.or_else(|| writes.too_long(gap, &name));
+    Outcome::installed(name, &[], evidence)
 }
 
 /// Returns a reason if losing a disk now could cost the cluster its majority permanently.
