@@ -44,12 +44,17 @@ groups:
           or
           (max by (job, cluster) (llm_config_raft_voters{job="llm-config-manager"}) > 0) % 2 == 0
           or
+          max by (job, cluster) (llm_config_raft_voters{job="llm-config-manager"})
+            != max by (job, cluster) (llm_config_raft_target_voters{job="llm-config-manager"} > 0)
+          or
           max by (job, cluster) (llm_config_raft_learners{job="llm-config-manager"}) > 0
+            unless max by (job, cluster) (llm_config_raft_learners{job="llm-config-manager"})
+            <= max by (job, cluster) (llm_config_raft_intended_learners{job="llm-config-manager"})
         for: 1h
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
           summary: "Cluster {{ $labels.cluster }} has an incomplete membership change."
-          description: "The cluster has had fewer than three voters, an even number of voters, or a learner for an hour. Impact: none yet, but fault tolerance is lower than the node count suggests. Causes: members removed without a replacement, an incomplete replacement, or a learner that is not catching up. Check: `llm-config cluster list` and ReplicationLag. Fix: complete the change with `llm-config cluster promote ID`, `llm-config cluster demote ID` or `llm-config cluster remove ID`, or add a node. Silence the alert if the membership is intentional. Escalate: if the change is rejected (the error explains why), or no replacement host is available within a day."
+          description: "The cluster has had fewer than three voters, an even number of voters, a size other than its target, or a learner that is neither a standby nor a read replica for an hour. Impact: none yet, but fault tolerance is lower than the node count suggests. Causes: members removed without a replacement, an incomplete replacement, or a learner that is not fit to vote. Check: `llm-config cluster list` and ReplicationLag. Fix: complete the change with `llm-config cluster promote ID`, `llm-config cluster demote ID` or `llm-config cluster remove ID`, or add a node. Mark an intended learner with `llm-config cluster demote ID --read-replica`. Escalate: if the change is rejected (the error explains why), or no replacement host is available within a day."
           runbook_url: docs/operations/runbooks/alerts.md#membershipunfinished
 
   - name: llm_config_raft_writes

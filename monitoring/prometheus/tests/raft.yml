@@ -66,6 +66,15 @@ tests:
       - {series: 'llm_config_raft_learners{job="llm-config-manager", cluster="loud-learner", instance="1"}', values: '1x300'}
       - {series: 'llm_config_raft_voters{job="llm-config-manager", cluster="quiet", instance="1"}', values: '3x300'}
       - {series: 'llm_config_raft_learners{job="llm-config-manager", cluster="quiet", instance="1"}', values: '0x300'}
+      - {series: 'llm_config_raft_target_voters{job="llm-config-manager", cluster="quiet", instance="1"}', values: '0x300'}
+      - {series: 'llm_config_raft_voters{job="llm-config-manager", cluster="loud-target", instance="1"}', values: '3x300'}
+      - {series: 'llm_config_raft_target_voters{job="llm-config-manager", cluster="loud-target", instance="1"}', values: '5x300'}
+      - {series: 'llm_config_raft_learners{job="llm-config-manager", cluster="loud-unfit", instance="1"}', values: '2x300'}
+      - {series: 'llm_config_raft_intended_learners{job="llm-config-manager", cluster="loud-unfit", instance="1"}', values: '1x300'}
+      - {series: 'llm_config_raft_voters{job="llm-config-manager", cluster="quiet-standby", instance="1"}', values: '3x300'}
+      - {series: 'llm_config_raft_target_voters{job="llm-config-manager", cluster="quiet-standby", instance="1"}', values: '3x300'}
+      - {series: 'llm_config_raft_learners{job="llm-config-manager", cluster="quiet-standby", instance="1"}', values: '1x300'}
+      - {series: 'llm_config_raft_intended_learners{job="llm-config-manager", cluster="quiet-standby", instance="1"}', values: '1x300'}
       - {series: 'llm_config_raft_voters{job="llm-config-manager", cluster="quiet", instance="2"}', values: '3x300'}
       - {series: 'llm_config_raft_voters{job="llm-config-manager", cluster="quiet", instance="3"}', values: '0x300'}
     promql_expr_test:
@@ -74,7 +83,7 @@ tests:
         exp_samples: []
       - expr: group by (job, cluster, instance) (ALERTS{alertname="MembershipUnfinished", severity="warning", alertstate="firing"})
         eval_time: 1h
-        exp_samples: [{labels: '{job="llm-config-manager", cluster="loud"}', value: 1}, {labels: '{job="llm-config-manager", cluster="loud-few"}', value: 1}, {labels: '{job="llm-config-manager", cluster="loud-learner"}', value: 1}]
+        exp_samples: [{labels: '{job="llm-config-manager", cluster="loud"}', value: 1}, {labels: '{job="llm-config-manager", cluster="loud-few"}', value: 1}, {labels: '{job="llm-config-manager", cluster="loud-learner"}', value: 1}, {labels: '{job="llm-config-manager", cluster="loud-target"}', value: 1}, {labels: '{job="llm-config-manager", cluster="loud-unfit"}', value: 1}]
 
   - name: LogFsyncSlow
     interval: 15s
