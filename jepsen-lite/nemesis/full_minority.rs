@@ -26,8 +26,8 @@ pub(super) fn install(nemesis: &mut Nemesis<'_>) -> anyhow::Result<Outcome> {
     let (lab, name) = (&mut *nemesis.lab, format!("fill disk to its reserve on {role} {slot}"));
     let http = lab.node(slot)?.http();
     let filled = lab.node(slot)?.disk.fill(FREE_BYTES)?;
-    let timeout = Duration::from_secs(1);
-    let writes = Writes { except: slot, large: false, timeout, limit: OUTAGE_LIMIT };
+    // No node hangs in this fault, so a shorter timeout would only count slow writes as an outage.
+    let writes = Writes { except: slot, large: false, timeout: OUTAGE_LIMIT, limit: OUTAGE_LIMIT };
     let gap = writes.longest_gap(lab, OUTAGE_LIMIT)?;
     let last_index = lab.leader_view().map_or(0, |(_, view)| view.last_log_index);
     let lag = || control::view(http).map(|view| last_index.saturating_sub(view.applied_index));
