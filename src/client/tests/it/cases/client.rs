@@ -2,16 +2,21 @@
 
 use std::path::PathBuf;
 
-use llm_config_client::{Client, Error, Operation, Options, Transaction, Watch, v1};
-use serde_json::{Map, Value, json};
+use llm_config_client::{
+    Client, Compare, Error, Operation, OperationResult, Options, Transaction, Watch, v1,
+};
+use serde_json::{Value, json};
 
+use super::calls;
 use super::cluster::Cluster;
+use super::responses::entry;
 use super::syntax::Arguments;
 
 pub(super) struct Session {
     pub client: Client,
     endpoints: Vec<String>,
     options: Options,
+    comparisons: Vec<Compare>,
     operations: Vec<Operation>,
     watch: Option<Watch>,
     shows_bookmarks: bool,
@@ -20,7 +25,10 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn connect(cluster: &Cluster, args: &mut Arguments) -> Self {
         let nodes = 1..=args.option("nodes").unwrap_or(3);
-        let endpoints: Vec<_> = nodes.map(|id| cluster.state().endpoint(id)).collect();
+        Self::connect_to(nodes.map(|id| cluster.state().endpoint(id)).collect(), args)
+    }
+
+    pub(super) fn connect_to(endpoints: Vec<String>, args: &mut Arguments) -> Self {
         let mut options = Options::default();
         for (name, field) in
             [("timeout", &mut options.timeout), ("attempt_timeout", &mut options.attempt_timeout)]
@@ -40,6 +48,7 @@ impl Session {
             client,
             endpoints,
             options,
+            comparisons: Vec::new(),
             operations: Vec::new(),
             watch: None,
             shows_bookmarks: false,
@@ -54,45 +63,32 @@ impl Session {
             }
             None => self.client.clone(),
         };
-        let environment = args.option("env").unwrap_or_default();
-        Ok(match method {
-            "" => json!({"revision": client.revision()}),
-            "get" => {
-                let (namespace, key, read) = (args.text(), args.text(), read_options(args));
-                let request =
-                    v1::GetRequest { namespace, key, environment, read, ..Default::default() };
-                entry(&client.get(request).await?)
-            }
-            "set" => {
-                let (namespace, key) = (args.text(), args.text());
-                let value = args.take::<Value>().to_string().into();
-                let request =
-                    v1::SetRequest { namespace, key, environment, value, ..Default::default() };
-                entry(&client.set(request).await?.entry.unwrap())
-            }
-            "delete" => {
-                let (namespace, key) = (args.text(), args.text());
-                let request =
-                    v1::DeleteRequest { namespace, key, environment, ..Default::default() };
-                json!({"revision": client.delete(request).await?.revision})
-            }
-            "resolve" => {
-                let (namespace, read) = (args.text(), read_options(args));
-                let request = v1::ResolveRequest { namespace, environment, read, reveal: false };
-                resolved(&client.resolve(request).await?)
-            }
-            "commit" => {
-                let operations = self.operations.iter().cloned();
-                let outcome = operations.fold(client.transaction(), Transaction::then).await?;
-                json!({"succeeded": outcome.succeeded})
-            }
-            _ => panic!("unknown command: client.{method}"),
-        })
+        match method {
+            "" => Ok(json!({"revision": client.revision()})),
+            "commit" => self.commit(client.transaction(), args).await,
+            _ => Box::pin(calls::call(&client, method, args)).await,
+        }
+    }
+
+    async fn commit(&self, txn: Transaction, args: &mut Arguments) -> Result<Value, Error> {
+        let txn = self.comparisons.iter().cloned().fold(txn, Transaction::when);
+        let txn = self.operations.iter().cloned().fold(txn, Transaction::then);
+        let outcome = if args.flag("dry_run") { txn.dry_run().await? } else { txn.await? };
+        let results = outcome.results.iter().map(|result| match result {
+            OperationResult::Got(found) => json!({"entry": found.as_deref().map(entry)}),
+            OperationResult::Written(written) => json!({"entry": {"version": written.version}}),
+            other => panic!("unexpected result: {other:?}"),
+        });
+        Ok(json!({"succeeded": outcome.succeeded, "results": Value::from_iter(results)}))
     }
 
     pub(super) fn add_operation(&mut self, method: &str, args: &mut Arguments) {
-        let key = self.client.namespace(args.text()).key(args.text());
+        let environment =
+            args.option::<String>("env").as_deref().unwrap_or("base").parse().unwrap();
+        let key = self.client.namespace(args.text()).environment(environment).key(args.text());
         self.operations.push(match method {
+            "compare" => return self.comparisons.push(key.version_is(args.take())),
+            "success.get" => key.get(),
             "success.set" => key.set(&args.take::<Value>()),
             "success.delete" => key.delete(),
             _ => panic!("unknown command: txn.{method}"),
@@ -100,8 +96,7 @@ impl Session {
     }
 
     pub(super) fn watch(&mut self, args: &mut Arguments) {
-        let watch = self.client.namespace(args.text()).watch().all_environments();
-        self.watch = Some(watch.from_revision(args.option("from_revision").unwrap_or(0)).start());
+        self.watch = Some(self.client.watch(calls::watch_request(args)));
         self.shows_bookmarks = args.flag("bookmarks");
     }
 
@@ -122,71 +117,4 @@ impl Session {
         }
         Ok(lines.into())
     }
-}
-
-fn read_options(args: &mut Arguments) -> Option<v1::ReadOptions> {
-    let mut options =
-        v1::ReadOptions { min_revision: args.option("min_revision"), ..Default::default() };
-    if let Some(name) = args.option::<String>("consistency") {
-        let name = format!("CONSISTENCY_{}", name.to_uppercase());
-        options.set_consistency(v1::Consistency::from_str_name(&name).unwrap());
-    }
-    (options != v1::ReadOptions::default()).then_some(options)
-}
-
-fn entry(entry: &v1::Entry) -> Value {
-    json!({
-        "env": entry.environment,
-        "value": serde_json::from_slice::<Value>(&entry.value).unwrap(),
-        "version": entry.version,
-        "revision": entry.revision,
-        "rollout_id": (entry.rollout_id > 0).then_some(entry.rollout_id),
-    })
-}
-
-pub(super) fn resolved(response: &v1::ResolveResponse) -> Value {
-    let by_key = |field: fn(&v1::ResolvedValue) -> Option<Value>| -> Map<_, _> {
-        response.values.iter().filter_map(|item| Some((item.key.clone(), field(item)?))).collect()
-    };
-    json!({
-        "namespace": response.namespace,
-        "environment": response.environment,
-        "revision": response.revision,
-        "values": by_key(|item| Some(serde_json::from_slice(&item.value).unwrap())),
-        "versions": by_key(|item| Some(json!(item.version))),
-        "sources": by_key(|item| Some(json!(item.source))),
-        "namespaces": by_key(|item| (!item.namespace.is_empty()).then(|| json!(item.namespace))),
-        "rollout_ids": by_key(|item| (item.rollout_id > 0).then(|| json!(item.rollout_id))),
-    })
-}
-
-/// Describes an error with the class and the fields that the other SDKs use.
-pub(super) fn exception(error: &Error) -> Value {
-    let mut fields = match error {
-        Error::Rejected(rejection) => {
-            let has_class = rejection.code != "UNIMPLEMENTED";
-            let words = rejection
-                .code
-                .split('_')
-                .map(|word| word[..1].to_owned() + &word[1..].to_lowercase());
-            json!({
-                "class": if has_class { words.collect() } else { "Rejected".to_owned() },
-                "code": rejection.code,
-                "current_version": rejection.current_version(),
-                "oldest_revision": rejection.oldest_revision(),
-                "action": rejection.details.get("action"),
-                "field": rejection.details.get("field"),
-            })
-        }
-        Error::OutcomeUnknown { idempotency_key, .. } => {
-            json!({"class": "OutcomeUnknown", "idempotency_key": idempotency_key})
-        }
-        Error::NotSent { .. } => json!({"class": "NotSent"}),
-        Error::Deserialize { .. } => json!({"class": "ParseError"}),
-        Error::InvalidArgument { .. } => json!({"class": "InvalidOption"}),
-        Error::CacheFile { .. } => json!({"class": "CacheError"}),
-        other => panic!("unexpected error: {other}"),
-    };
-    fields["message"] = error.to_string().into();
-    fields
 }

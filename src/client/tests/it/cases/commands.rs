@@ -14,10 +14,12 @@ use tempfile::{NamedTempFile, TempDir};
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{sleep, timeout};
 
-use super::client::{Session, exception, resolved};
+use super::calls;
+use super::client::Session;
 use super::cluster::{Cluster, Scope};
 use super::expected::Captures;
 use super::live::{self, Callbacks, Live, Origin};
+use super::responses::{exception, resolved};
 use super::syntax::{Arguments, Step};
 
 /// Shorter than the report interval, so that a periodic report cannot satisfy a step.
@@ -26,6 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) struct Runner {
     cluster: Cluster,
+    real_node: Option<llm_config_tests::Cluster>,
     session: Session,
     /// Commands apply to the last live config, but the earlier ones keep running.
     followed: Vec<Followed>,
@@ -52,6 +55,7 @@ impl Runner {
         Self {
             session: Session::connect(&cluster, &mut Arguments::parse("")),
             cluster,
+            real_node: None,
             followed: Vec::new(),
             callbacks: Arc::default(),
             needs_callbacks: commands.any(|command| matches!(command, "changes" | "errors")),
@@ -105,6 +109,12 @@ impl Runner {
     async fn execute(&mut self, command: &str, args: &mut Arguments) -> Result<Value, Error> {
         match command.split_once('.').unwrap_or((command, "")) {
             ("connect", "") => self.session = Session::connect(&self.cluster, args),
+            ("real_node", "") => {
+                let node = self.real_node.insert(llm_config_tests::Cluster::started(1));
+                let mut options = Arguments::parse("timeout: 60");
+                self.session = Session::connect_to(vec![node.grpc_addresses()], &mut options);
+            }
+            ("clients", "") => return calls::clients(&self.session.client, args.take()).await,
             ("client", method) => return self.session.call(method, args).await,
             ("txn", method) => self.session.add_operation(method, args),
             ("watch", "") => self.session.watch(args),

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tokio::task::JoinHandle;
 
-use super::client::exception;
+use super::responses::exception;
 use super::syntax::Arguments;
 
 /// The type that a `parse` option stands for. It serializes to the values that it was parsed from.

@@ -5,11 +5,13 @@
 //! [`cluster`]. Every command returns JSON in the shape that the other SDKs use, which [`expected`]
 //! compares with the step's expected result.
 
+mod calls;
 mod client;
 mod cluster;
 mod commands;
 mod expected;
 mod live;
+mod responses;
 mod syntax;
 
 use std::sync::Mutex;

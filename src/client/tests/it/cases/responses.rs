@@ -1,0 +1,113 @@
+//! Converts responses and errors to JSON in the shape that the other SDKs use.
+
+use llm_config_client::{Error, v1};
+use serde_json::{Map, Value, json};
+
+pub(super) fn decoded(bytes: &[u8]) -> Value {
+    serde_json::from_slice(bytes).unwrap()
+}
+
+fn optional(text: &str) -> Option<&str> {
+    (!text.is_empty()).then_some(text)
+}
+
+pub(super) fn page<T>(items: &[T], next_cursor: &str, convert: fn(&T) -> Value) -> Value {
+    let items: Value = items.iter().map(convert).collect();
+    json!({"items": items, "next_cursor": optional(next_cursor)})
+}
+
+pub(super) fn entry(entry: &v1::Entry) -> Value {
+    json!({
+        "key": entry.key,
+        "env": entry.environment,
+        "value": decoded(&entry.value),
+        "version": entry.version,
+        "revision": entry.revision,
+        "description": entry.description,
+        "tags": entry.tags,
+        "comment": entry.comment,
+        "rollout_id": (entry.rollout_id > 0).then_some(entry.rollout_id),
+    })
+}
+
+pub(super) fn schema(schema: &v1::Schema) -> Value {
+    json!({"key": schema.key, "schema": decoded(&schema.schema), "version": schema.version})
+}
+
+pub(super) fn rollout(rollout: &v1::Rollout) -> Value {
+    json!({
+        "id": rollout.id,
+        "namespace": rollout.namespace,
+        "state": rollout.state,
+        "reason": rollout.reason,
+        "value": decoded(&rollout.value),
+        "percent": rollout.percent,
+        "steps": rollout.steps,
+        "bake_seconds": rollout.bake_seconds,
+        "abort_on": Vec::from_iter(rollout.abort_on.iter().map(|alert| &alert.labels)),
+        "next_percent": rollout.next_percent,
+        "next_at": rollout.next_at.map(|time| time.to_string()),
+        "comment": rollout.comment,
+        "promoted_version": rollout.promoted_version,
+    })
+}
+
+pub(super) fn client_report(client: &v1::ReportedClient) -> Value {
+    let report = client.report.as_ref().unwrap();
+    json!({
+        "name": report.name,
+        "state": client.state,
+        "problem": optional(&report.problem),
+        "refused_revision": report.refused_revision,
+    })
+}
+
+pub(super) fn resolved(response: &v1::ResolveResponse) -> Value {
+    let by_key = |field: fn(&v1::ResolvedValue) -> Option<Value>| -> Map<_, _> {
+        response.values.iter().filter_map(|item| Some((item.key.clone(), field(item)?))).collect()
+    };
+    json!({
+        "namespace": response.namespace,
+        "environment": response.environment,
+        "revision": response.revision,
+        "values": by_key(|item| Some(decoded(&item.value))),
+        "versions": by_key(|item| Some(json!(item.version))),
+        "sources": by_key(|item| Some(json!(item.source))),
+        "namespaces": by_key(|item| (!item.namespace.is_empty()).then(|| json!(item.namespace))),
+        "rollout_ids": by_key(|item| (item.rollout_id > 0).then(|| json!(item.rollout_id))),
+    })
+}
+
+/// Describes an error with the class and the fields that the other SDKs use.
+pub(super) fn exception(error: &Error) -> Value {
+    let mut fields = match error {
+        Error::Rejected(rejection) => {
+            let has_class = rejection.code != "UNIMPLEMENTED";
+            let words = rejection
+                .code
+                .split('_')
+                .map(|word| word[..1].to_owned() + &word[1..].to_lowercase());
+            json!({
+                "class": if has_class { words.collect() } else { "Rejected".to_owned() },
+                "code": rejection.code,
+                "current_version": rejection.current_version(),
+                "oldest_revision": rejection.oldest_revision(),
+                "action": rejection.details.get("action"),
+                "field": rejection.details.get("field"),
+                "violations": Value::from_iter(
+                    rejection.violations.iter().map(|item| json!({"message": item.message}))
+                ),
+            })
+        }
+        Error::OutcomeUnknown { idempotency_key, .. } => {
+            json!({"class": "OutcomeUnknown", "idempotency_key": idempotency_key})
+        }
+        Error::NotSent { .. } => json!({"class": "NotSent"}),
+        Error::Deserialize { .. } => json!({"class": "ParseError"}),
+        Error::InvalidArgument { .. } => json!({"class": "InvalidOption"}),
+        Error::CacheFile { .. } => json!({"class": "CacheError"}),
+        other => panic!("unexpected error: {other}"),
+    };
+    fields["message"] = error.to_string().into();
+    fields
+}
