@@ -13,6 +13,10 @@ metadata:
     app.kubernetes.io/component: bootstrap
 spec:
   backoffLimit: 6
+  manualSelector: true
+  selector:
+    matchLabels:
+      job-name: llm-config-manager-bootstrap
   template:
     metadata:
       labels:
@@ -21,6 +25,7 @@ spec:
         app.kubernetes.io/version: "0.3.0"
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/component: bootstrap
+        job-name: llm-config-manager-bootstrap
     spec:
       restartPolicy: Never
       serviceAccountName: llm-config-manager

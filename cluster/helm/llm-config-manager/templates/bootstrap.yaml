@@ -2,11 +2,17 @@
 spec:
   {{- $fromVolume := and .Values.restore.from (not (include "lcm.s3Url" .)) }}
   backoffLimit: {{ if .Values.restore.from }}2{{ else }}6{{ end }}
+  {{- /* `helm upgrade --force` fails on a generated selector. */}}
+  manualSelector: true
+  selector:
+    matchLabels:
+      job-name: <name>
   template:
     metadata:
       labels:
         {{- include "lcm.labels" . | nindent 8 }}
         app.kubernetes.io/component: bootstrap
+        job-name: <name>
     spec:
       {{- include "lcm.jobPod" . | nindent 6 }}
       automountServiceAccountToken: {{ include "lcm.hasRbac" . | default false }}
@@ -64,15 +70,16 @@ spec:
 {{- if include "lcm.hasBootstrapJob" . }}
 {{- /* The name covers all values, so that a change that fixes a failed installation runs the Job again. */}}
 {{- $spec := include "lcm.bootstrapSpec" . }}
+{{- $name := printf "%s-bootstrap-%s" (include "lcm.fullname" .) (include "lcm.hash" (list $spec .Values)) }}
 # Creates the cluster, unless it was created before.
 # This can't be a post-install hook, because Helm runs those after --wait.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "lcm.fullname" . }}-bootstrap-{{ include "lcm.hash" (list $spec .Values) }}
+  name: {{ $name }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "lcm.labels" . | nindent 4 }}
     app.kubernetes.io/component: bootstrap
-{{ $spec }}
+{{ replace "<name>" $name $spec }}
 {{- end }}
