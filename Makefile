@@ -257,7 +257,7 @@ kubernetes-test: build ## check the Helm chart and the manifests; no Kubernetes 
 	@cluster/test/kubernetes.sh
 
 .PHONY: kubernetes-e2e
-kubernetes-e2e: build ## run the Kubernetes guide on a private cluster, under load (20 minutes; requires root). SCENARIOS='scale drain'
+kubernetes-e2e: build ## run the Kubernetes guide on a private cluster, under load (30 minutes; requires root). SCENARIOS='scale drain'
 	@cluster/test/e2e/run $(SCENARIOS)
 
 .PHONY: kubernetes-e2e-short

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # Installs, inspects and breaks the LLM Config Manager cluster in the scenario's namespace.
 server_pods=app.kubernetes.io/component=node
+bootstrap_jobs=app.kubernetes.io/component=bootstrap
 
 kube() { kubectl -n "$NAMESPACE" "$@"; }
 
@@ -93,11 +94,36 @@ replace_volume() {
     assert_equal "IDs of pods 0 and 2" "${old_ids[0]} ${old_ids[2]}" "${new_ids[0]} ${new_ids[2]}"
 }
 
-# Installs the chart and image of the previous release.
+join_token() { kube get secret llm-config-manager-join-token -o json | jq -er .data.token; }
+
+newest_bootstrap_job() { kube get jobs -l $bootstrap_jobs --sort-by .metadata.creationTimestamp -o name | tail -n 1; }
+
+# Usage: bootstrap_job_ends CONDITION LOG_TEXT
+bootstrap_job_ends() {
+    local job
+    job=$(newest_bootstrap_job)
+    kube wait "$job" --for "condition=$1" --timeout 4m
+    kube logs -l "job-name=${job#*/}" | grep -F "$2"
+}
+
+# Stops all pods and deletes their volumes. The next upgrade or sync starts the pods again.
+lose_all_volumes() { guide '--replicas 0'; }
+
+assert_no_new_cluster() {
+    local ordinal
+    for ordinal in 0 1 2; do wait_for 90 "pod $ordinal to wait" pod_logged $ordinal "waiting to join"; done
+    bootstrap_job_ends Complete "skipping bootstrap"
+    throughout 15 "no ready pod" no_pod_is_ready
+}
+
+# Installs the chart and image of 0.3.0.
+install_previous() { RELEASE_TREE=${PREVIOUS_TREE:?} release_tag=previous install_release; }
+
+# Installs the chart and image of 0.2.0.
 install_release() {
     create_namespace
     helm install llm-config-manager "${RELEASE_TREE:?}/cluster/helm/llm-config-manager" -n "$NAMESPACE" \
-        --set image.repository=registry.example/llm-config-manager,image.tag=released
+        --set "image.repository=registry.example/llm-config-manager,image.tag=${release_tag:-released}"
     wait_for 180 "the previous release to start" has_voters 3
 }
 

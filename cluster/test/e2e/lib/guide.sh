@@ -17,13 +17,13 @@ guide() {
     eval "$commands"
 }
 
-# Options that are added to every `helm install`. With the default CPU request, the pods of
-# concurrent scenarios wouldn't fit on a two-core host.
+# Options that are added to every `helm install` and `helm template`. With the default CPU request, the
+# pods of concurrent scenarios wouldn't fit on a two-core host.
 install_options=(--set resources.requests.cpu=100m)
 helm() {
-    [[ $1 != install ]] || set -- "$@" "${install_options[@]}"
+    [[ $1 != install && $1 != template ]] || set -- "$@" "${install_options[@]}"
     # Helm logs every symbolic link in the chart.
-    command helm "$@" 2> >(grep -v 'found symbolic link' >&2)
+    command helm "$@" 2> >(sed '/found symbolic link/d' >&2)
 }
 
 # Define the guide's `lcm`, `change` and `healthy` functions.

@@ -17,7 +17,9 @@ secret=$(openssl rand -hex 16)
 lcm set app api-key "$secret" --string --secret
 start_writes
 guide s3.env "s|https://s3.example|$endpoint|"
-change --set backup.keep=1
+has_backup() { [[ -n $(list_backups) ]]; }
+wait_for 200 "a scheduled backup" has_backup
+change --set backup.keep=1,backup.schedule=@yearly
 record_writes
 guide --from=cronjob
 report_writes

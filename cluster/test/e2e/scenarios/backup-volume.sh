@@ -12,6 +12,9 @@ report_writes
 stop_writes
 name=$(find "$(volume_of llm-config-manager-backups)" -maxdepth 1 -type f -printf %f)
 
+! change --set restore.from=latest &>rejected.log || fail "an upgrade accepted a restore over existing data"
+grep "would restore nothing" rejected.log
+
 uninstall
 started=$SECONDS
 guide restore.from=latest "s/=latest/=$name/"

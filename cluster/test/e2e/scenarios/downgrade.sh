@@ -5,21 +5,24 @@ source "$(dirname "$0")/../lib/scenario.sh"
 
 active_format() { lcm status --output json | jq .upgrade.active_format; }
 
-create_namespace
-helm install llm-config-manager "${PREVIOUS_TREE:?}/cluster/helm/llm-config-manager" -n "$NAMESPACE" \
-    --set image.repository=registry.example/llm-config-manager,image.tag=previous
-wait_for 180 "the previous release to start" has_voters 3
+install_previous
+token=$(join_token)
 start_writes
 upgrade
+assert_equal "join token after the upgrade" "$token" "$(join_token)"
+kube get configmap llm-config-manager-cluster
 assert_equal "format after the upgrade" 6 "$(active_format)"
 
 helm rollback llm-config-manager -n "$NAMESPACE" --wait --timeout 10m
 healthy
 assert_equal "format that the previous release reports" null "$(active_format)"
 
+# The new chart also runs the previous image.
+change --wait --wait-for-jobs --timeout 10m
 upgrade
 wait_for 30 "finalization" lcm cluster finalize --yes
 assert_equal "format after finalization" 7 "$(active_format)"
+replace_volume
 finish_writes
 uninstall
 delete_namespace

@@ -20,7 +20,7 @@ grep "disruption budget" second-drain.log
 kubectl uncordon "$other_machine"
 
 ! helm test llm-config-manager -n "$NAMESPACE" --timeout 15s || fail "helm test passed although a voter has no pod"
-assert_equal "phase of the test pod" Running "$(kube get pod llm-config-manager-test -o 'jsonpath={.status.phase}')"
+assert_equal "phase of the test pod" Running "$(kube get pod -l app.kubernetes.io/component=test -o 'jsonpath={.items[*].status.phase}')"
 
 kubectl uncordon "$machine"
 healthy
