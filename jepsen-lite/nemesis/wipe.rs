@@ -9,7 +9,7 @@ use rand::seq::IndexedRandom as _;
 
 use super::outage::{self, Writes};
 use super::{ActiveFault, Evidence, Nemesis, Outcome, partition, wait_due};
-use crate::lab::control::View;
+use crate::lab::control::{self, View};
 use crate::lab::{Expectation, Lab};
 
 /// How long to wait for a stage of the join while other faults may be active.
@@ -99,6 +99,8 @@ pub(super) fn replace(nemesis: &mut Nemesis<'_>) -> anyhow::Result<Outcome> {
     let Some((slot, old)) = spare.zip(nemesis.pick_one()) else { return Nemesis::skipped() };
     let role = if nemesis.leader() == Some(old) { "leader" } else { "follower" };
     let lab = &mut *nemesis.lab;
+    let size = lab.members().len();
+    set_target_size(lab, size)?;
     let old_id = lab.node(old)?.id;
     let mut name = format!("replace node {old_id} ({role}) on {old} with an empty node on {slot}");
     let rejoin = Rejoin { slot, old_id, awaited_index: None, committed_entries: 0 };
@@ -123,7 +125,21 @@ pub(super) fn replace(nemesis: &mut Nemesis<'_>) -> anyhow::Result<Outcome> {
     let mut evidence = Box::new(rejoin).heal(nemesis.lab)?;
     evidence.detail += &format!(", longest write gap {gap:.1?}");
     evidence.violation = evidence.violation.or_else(|| writes.too_long(gap, &name));
+    if evidence.violation.is_none() {
+        // Other faults add a voter before they remove one.
+        set_target_size(nemesis.lab, 0)?;
+    }
     Outcome::installed(name, &[], evidence)
+}
+
+fn set_target_size(lab: &Lab, voters: usize) -> anyhow::Result<()> {
+    let body = serde_json::json!({"target_voters": voters});
+    let mut members = lab.nodes.iter().filter(|node| node.member);
+    let is_set = members.any(|node| {
+        control::change(node.http(), "POST", "/api/v1/cluster/membership", Some(&body)).is_ok()
+    });
+    anyhow::ensure!(is_set, "no node accepted the target size {voters}");
+    Ok(())
 }
 
 /// Returns a reason if losing a disk now could cost the cluster its majority permanently.

@@ -50,9 +50,9 @@ fn standby_replaces_dead_leader() {
 }
 
 #[test]
-fn new_machine_replaces_dead_voter_without_target() {
+fn new_machine_replaces_dead_follower() {
     let mut cluster = waiting_nodes(4);
-    start(&mut cluster, 3, &[]);
+    start(&mut cluster, 3, &["--voters=3"]);
     cluster.nodes[2].kill();
     cluster.nodes[3].serve();
     wait_for_voters(&cluster.nodes[0], &[1, 2, 4]);

@@ -57,8 +57,8 @@ pub(super) fn next_change(
     let new = standbys.min_by_key(|member| member.is_retired)?.id;
     let has_room = match target {
         Some(target) => voters().count() < target as usize,
-        // The new node may be the replacement for a missing voter, so don't enlarge the quorum yet.
-        None => voters().count().is_multiple_of(2) || voters().all(|voter| is_running(&voter)),
+        // Adding to an even number of voters doesn't enlarge the quorum.
+        None => dead.is_none() || voters().count().is_multiple_of(2),
     };
     match has_room {
         true => Some(MemberChange::Promote { id: new }),
@@ -105,9 +105,10 @@ mod tests {
 
     #[test]
     fn replaces_dead_voter_only_with_standby() {
+        assert_eq!(decide("up up late standby", Some(3)), None);
+        assert_eq!(decide("up up down standby standby", Some(3)), None);
+        assert_eq!(decide("up up down standby", None), Some(Promote { id: 4 }));
         for target in [None, Some(3)] {
-            assert_eq!(decide("up up late standby", target), None);
-            assert_eq!(decide("up up down standby standby", target), None);
             assert_eq!(decide("up up dead standby", target), Some(Replace { old: 3, new: 4 }));
             let others = "up up dead manual read_replica catching_up disk_full wrong_master_key";
             assert_eq!(decide(others, target), None);
