@@ -34,6 +34,8 @@ pub(super) struct View {
     /// Raft addresses of all voters and learners.
     pub(super) nodes: BTreeMap<u64, String>,
     live: BTreeSet<u64>,
+    /// The members that are paused because their disks are full. Set by [`Self::confirm_live`].
+    paused: BTreeSet<u64>,
     matched: BTreeMap<u64, u64>,
     last_log_index: u64,
 }
@@ -75,6 +77,7 @@ impl View {
             joint: configs.len() > 1,
             leaving: configs.iter().flatten().filter(|id| !voters.contains(id)).copied().collect(),
             live: nodes.keys().copied().filter(|id| live(*id)).collect(),
+            paused: BTreeSet::new(),
             matched: replication.filter_map(|(id, at)| Some((*id, at.as_ref()?.index))).collect(),
             last_log_index: metrics.last_log_index.unwrap_or(0),
             voters,
@@ -85,6 +88,7 @@ impl View {
     /// Waits for a fresh response from every member that appears to be live, in case one has just
     /// failed.
     pub(super) async fn confirm_live(&mut self, node: &Node, deadline: Instant) {
+        self.paused = self.nodes.keys().copied().filter(|id| node.must_pause(*id)).collect();
         let started_at = Instant::now();
         let wait_until = deadline.min(started_at + node.local.tuning.election_timeout_max);
         // ReadIndex sends heartbeats to all members immediately instead of at the next interval.
@@ -148,8 +152,8 @@ impl View {
         Ok(())
     }
 
-    /// Checks that a majority of `voters` are live. Otherwise, the cluster would stop accepting
-    /// writes.
+    /// Checks that a majority of `voters` are live and not paused. Otherwise, the cluster would stop
+    /// accepting writes.
     pub(super) fn check_quorum(
         &self,
         voters: &BTreeSet<u64>,
@@ -162,8 +166,16 @@ impl View {
         }
         let live = voters.iter().filter(|id| self.is_live(**id)).count();
         let quorum = voters.len() / 2 + 1;
-        if live >= quorum || force {
+        let full: Vec<_> =
+            voters.intersection(&self.paused).filter(|id| self.is_live(**id)).collect();
+        if live - full.len() >= quorum || force {
             return Ok(());
+        }
+        if live >= quorum {
+            return Err(MemberError::QuorumAtRisk(format!(
+                "this change would block writes, because the disks of nodes {full:?} are full; \
+                free up space or replace those nodes first"
+            )));
         }
         let dead: Vec<String> =
             voters.iter().filter(|id| !self.is_live(**id)).map(u64::to_string).collect();
@@ -193,6 +205,7 @@ mod tests {
             leaving: BTreeSet::new(),
             nodes: voters.iter().map(|id| (*id, format!("h:{id}"))).collect(),
             live: live.iter().copied().collect(),
+            paused: BTreeSet::new(),
             matched: BTreeMap::from([(4, 5_000)]),
             last_log_index: 6_000,
         }

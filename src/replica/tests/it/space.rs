@@ -5,7 +5,7 @@ use std::time::Duration;
 use llm_config_domain::{
     AuditEvent, AuditKind, AuditQuery, Command, Compact, Operation, audit, query,
 };
-use llm_config_replica::{MemberChange, ProposeError, Replica, Tuning};
+use llm_config_replica::{MemberChange, MemberError, ProposeError, Replica, Tuning};
 
 use crate::support::{Cluster, address, delete, eventually, set, set_large, test_deadline};
 
@@ -199,6 +199,9 @@ async fn full_disk_pauses_until_the_quorum_needs_it() {
     let transfer =
         crate::support::retry(leader, MemberChange::TransferLeader { to: Some(3) }).await;
     assert!(transfer.unwrap_err().to_string().contains("disk of node 3 is full"));
+    let change = MemberChange::Remove { id: 2 };
+    let removal = leader.change_members(change, false, "operator", test_deadline()).await;
+    assert!(matches!(removal, Err(MemberError::QuorumAtRisk(_))), "{removal:?}");
 
     cluster.stop_node(2).await;
     cluster.converged().await;
