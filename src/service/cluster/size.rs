@@ -47,11 +47,8 @@ impl Service {
             self.inner.orchestrated_size.lock().as_ref().map(|size| size.voters.get());
         let stored = self.replica().intended_membership().target_voters;
         // A cluster that was restored from an older backup can't store a target until it is finalized.
-        let is_finalized = self.replica().upgrade_status().is_finalized();
-        let reports = self.replica().node_reports().into_iter();
-        let initial = reports
-            .filter(|(id, _)| !is_finalized || *id == self.replica().node_id())
-            .filter_map(|(_, report)| Some(report.membership?.initial_target));
+        let reports = self.replica().node_reports().into_values();
+        let initial = reports.filter_map(|report| Some(report.membership?.initial_target));
         orchestrated.into_iter().chain([stored]).chain(initial).find(|voters| *voters > 0)
     }
 
