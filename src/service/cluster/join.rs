@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 
 use super::members::conflict;
 use super::size::LearnerState;
-use crate::core::read_error;
 use crate::error::{Result, ServiceError};
 use crate::settings::address::advertised;
 use crate::{Context, Service};
@@ -96,7 +95,7 @@ impl Service {
             advertised(address).map_err(|reason| ServiceError::invalid(field, reason))?;
         }
         let replica = self.replica();
-        replica.linearizable(context.deadline).await.map_err(read_error)?;
+        self.catch_up(context.deadline).await?;
         let cluster_id = replica.cluster_id().unwrap_or_default();
         if let Some(other) = request.cluster_id.as_ref().filter(|other| **other != cluster_id) {
             return conflict(format!(

@@ -115,7 +115,7 @@ impl Core {
     }
 }
 
-pub(crate) fn read_error(error: ReadError) -> ServiceError {
+fn read_error(error: ReadError) -> ServiceError {
     match error {
         ReadError::NoLeader => ServiceError::NoLeader,
         ReadError::NotReady => ServiceError::starting(),

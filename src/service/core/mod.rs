@@ -20,7 +20,6 @@ use crate::admission::Admission;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 
-pub(crate) use freshness::read_error;
 pub(crate) use simulation::{failed_comparison, simulate, simulate_either_branch};
 pub(crate) use submit::{ATTEMPTS_MAX, Commit};
 
