@@ -108,8 +108,15 @@ impl Bucket {
             return self.upload(transfers, source, name, multipart).await;
         };
         while let Some(chunk) = source.try_next().await? {
-            file.write_all(&chunk)
-                .context("cannot stage the backup; set TMPDIR to a larger disk")?;
+            let staged_bytes = file.stream_position()?;
+            if let Err(error) = file.write_all(&chunk) {
+                say!("warning: cannot write to TMPDIR, so a slow upload can fail: {error}");
+                file.set_len(staged_bytes)?;
+                file.rewind()?;
+                let rest = futures::stream::iter([anyhow::Ok(chunk)]).chain(source);
+                let whole = transfer::from_file(file).chain(rest).boxed_local();
+                return self.upload(transfers, whole, name, multipart).await;
+            }
         }
         let mut staged = || file.rewind().and_then(|()| file.try_clone()).map(transfer::from_file);
         let result = self.upload(transfers, staged()?, name, multipart).await;
