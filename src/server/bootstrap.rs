@@ -16,6 +16,7 @@ use tokio::io::AsyncReadExt as _;
 use crate::logging::say;
 use crate::node::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE};
 use crate::node_client::{Call, Failed, NodeClient};
+use crate::offline::format_warning;
 use crate::survey::Survey;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -102,7 +103,11 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
     result.map_err(|Failed { reason, .. }| StartError::Runtime(format!("{first}: {reason}")))?;
     let started = async || Ok(nodes.client.cluster_id(first).await);
     let cluster_id = poll(command.timeout, started).await?;
-    Ok(format!("created cluster {cluster_id}; the other nodes join it automatically\n"))
+    // A pipe can't be read again.
+    let file = command.from.as_deref().filter(|file| file.is_file());
+    let backup = file.and_then(|file| llm_config_archive::verify_restorable(file).ok());
+    let warning = backup.map_or("", |(_, record_format)| format_warning(record_format));
+    Ok(format!("created cluster {cluster_id}; the other nodes join it automatically\n{warning}"))
 }
 
 struct Nodes {

@@ -12,8 +12,14 @@ use llm_config_replica::{Recovery, RestoreTarget, Restored, StartError};
 use llm_config_service::settings;
 
 const OLDER_FORMAT: &str = "warning: this backup has an older format, so the cluster reuses version \
-    numbers until you run `llm-config cluster finalize`. If you have restored this file on several \
-    members before, restore it with a new --cluster-token.\n";
+    numbers until you run `llm-config cluster finalize`.\n";
+const REPEATED_RESTORE: &str = "If you have restored this file on several members before, restore \
+    it with a new --cluster-token.\n";
+
+/// Returns the warning to print after restoring a backup, or an empty string.
+pub(crate) fn format_warning(record_format: u8) -> &'static str {
+    if Feature::RestoreJumps.is_in(record_format) { "" } else { OLDER_FORMAT }
+}
 
 /// The `backup` subcommands.
 #[derive(Debug, Subcommand)]
@@ -88,14 +94,15 @@ pub fn restore(command: &Restore) -> Result<String, StartError> {
     };
     let Restored { cluster_id, node_id, revision, source, record_format } =
         llm_config_replica::restore(&command.file, &target)?;
-    let warning = if Feature::RestoreJumps.is_in(record_format) { "" } else { OLDER_FORMAT };
+    let warning = format_warning(record_format);
+    let hint = if warning.is_empty() { "" } else { REPEATED_RESTORE };
     Ok(format!(
         "restored {} into {}\n\
          new cluster   {cluster_id} (restored from cluster {})\n\
          node          {node_id}\n\
          revision      {revision}\n\
          master keys   {}\n\
-         Restore the same file on every other member, then start all nodes with the same --initial-cluster.\n{warning}",
+         Restore the same file on every other member, then start all nodes with the same --initial-cluster.\n{warning}{hint}",
         command.file.display(),
         command.data_dir.display(),
         source.manifest.cluster_id,

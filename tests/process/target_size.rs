@@ -10,13 +10,14 @@ use serde_json::json;
 use super::auto_join::{bootstrap, file, started, wait_for_reason, wait_for_voters, waiting_nodes};
 
 /// Bootstraps the first `count` nodes, and leaves the others stopped.
-fn start(cluster: &mut Cluster, count: usize, args: &[&str]) {
+fn start(cluster: &mut Cluster, count: usize, args: &[&str]) -> String {
     for node in &mut cluster.nodes {
         node.extra_args.push("--dead-voter-timeout=1s".into());
     }
     cluster.nodes[..count].iter_mut().for_each(Node::start);
-    succeed(bootstrap(&cluster.nodes[..count]).args(args));
+    let output = succeed(bootstrap(&cluster.nodes[..count]).args(args));
     cluster.nodes[..count].iter_mut().for_each(Node::wait_ready);
+    output
 }
 
 fn wait_for_state(node: &Node, id: u64, state: &str) {
@@ -116,7 +117,8 @@ fn target_applies_to_older_backup_before_finalization() {
     let mut cluster = waiting_nodes(2);
     let backup = file(&cluster, "backup");
     super::backup::create(&super::finalize::upgraded(&["off"]), &backup);
-    start(&mut cluster, 2, &["--voters=1", "--from", backup.to_str().unwrap()]);
+    let output = start(&mut cluster, 2, &["--voters=1", "--from", backup.to_str().unwrap()]);
+    assert_contains(&output, "cluster finalize");
     wait_for_state(&cluster.nodes[0], 2, "standby");
     assert_eq!(cluster.nodes[1].cluster().unwrap()["target_voters"], 1);
     assert_contains(&finish(cluster.cli().args(["cluster", "resize", "2"])).2, "finalize");
