@@ -211,7 +211,10 @@ impl WaitCondition {
         let rejecting: Vec<_> =
             responded.filter_map(|client| Some((client, self.rejection(list, client)?))).collect();
         let applied = list.items.len() - self.late.len() - rejecting.len();
-        if rejecting.iter().any(|(client, _)| !client.rejected_rollouts.is_empty()) {
+        // An older node only passes on the problem's text.
+        if rejecting.iter().any(|(client, problem)| {
+            !client.rejected_rollouts.is_empty() || problem.starts_with(PREFIX)
+        }) {
             say!(
                 "a rollout is paused when a client rejects it; run `llm-config rollout abort` to end it"
             );
