@@ -672,8 +672,7 @@ class Scripts(unittest.TestCase):
 
     def test_frequent_backups_never_shorten_retention(self) -> None:
         self.assertEqual(find_one(render(S3), "CronJob")["spec"]["schedule"], "*/2 * * * *")
-        by_age = "--max-age 14d"
-        for job, output in ("a-backup-28800136", by_age), ("a-backup-28800138", "skipping"), ("manual", by_age):
+        for job, output in ("a-backup-28800136", "--keep 14"), ("a-backup-28800138", "skipping"), ("manual", "--keep 14"):
             self.assertIn(output, self.run_pod("backup", S3, JOB_NAME=job).stdout)
         self.stub("llm-config", 'echo "$@" --if-changed')
         self.assertIn("--if-changed --keep-days 14", self.run_pod("backup", S3).stdout)

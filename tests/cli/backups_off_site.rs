@@ -50,6 +50,13 @@ fn skips_backup_only_if_destination_has_current_state() {
     for to in ["a", "b"] {
         cli.ok(&format!("backup verify {}", create(&cli, to)));
     }
+
+    // After a switch to `--keep`, the history stays until regular backups have replaced it.
+    let count = || fs::read_dir(cli.dir().join("a")).unwrap().count();
+    for expected in [count() + 1, 2] {
+        cli.ok("backup create --to a --keep 2");
+        assert_eq!(count(), expected);
+    }
 }
 
 /// Backs up to an empty bucket that responds to uploads with `statuses`. Also returns whether each

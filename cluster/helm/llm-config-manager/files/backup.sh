@@ -6,11 +6,10 @@ if llm-config backup create --help | grep -q -e --if-changed; then
     exec llm-config --timeout 60 backup create --to "$BACKUP_LOCATION" --if-changed --keep-days "$KEEP"
 fi
 
-# An older image can't skip or thin out backups, so it must only run daily, at 02:16.
-# The name of a scheduled Job ends with its time in minutes.
+# An older image keeps a number of backups instead of days, so it must only run daily, at 02:16. The
+# name of a scheduled Job ends with its time in minutes.
 if echo "$JOB_NAME" | grep -Eq -e '-backup-[0-9]{8}$' && [ "$((${JOB_NAME##*-} % 1440))" != 136 ]; then
     echo "skipping this backup, because the image only supports daily backups"
     exit 0
 fi
-# After a downgrade, the newest backups are minutes apart, so --keep would delete all earlier days.
-exec llm-config --timeout 3600 backup create --to "$BACKUP_LOCATION" --max-age "${KEEP}d"
+exec llm-config --timeout 3600 backup create --to "$BACKUP_LOCATION" --keep "$KEEP"

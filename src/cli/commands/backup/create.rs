@@ -44,9 +44,10 @@ pub(super) async fn run(session: &Session, args: &CreateBackup) -> anyhow::Resul
         say!("nothing has changed since the last backup");
         return session.output.print(backup, |backup| catalog::to_table([backup]));
     }
-    let name = |manifest: &Manifest| Stored::new(manifest, 0, &earlier).name;
+    let is_frequent = args.keep_days.is_some();
+    let name = |manifest: &Manifest| Stored::new(manifest, 0, &earlier, is_frequent).name;
     let Summary { manifest, file_bytes, .. } = location.write(source, &name).await?;
-    let backup = Stored::new(&manifest, file_bytes, &earlier);
+    let backup = Stored::new(&manifest, file_bytes, &earlier, is_frequent);
     let state = state.filter(|state| state.cluster_id == manifest.cluster_id);
     let copy = copy_id(&backup, is_off_site);
     confirm(client, v1::ConfirmBackupRequest { state, copy, is_off_site }).await;

@@ -17,7 +17,7 @@ pub(super) fn expired<'a>(
     args: &CreateBackup,
 ) -> Vec<&'a Stored> {
     let created_at_s = manifest.created_at_ms / 1_000;
-    let backups = managed(earlier, &manifest.cluster_id, created_at_s);
+    let mut backups = managed(earlier, &manifest.cluster_id, created_at_s);
     if let Some(days) = args.keep_days {
         let mut keeps = thinning(days);
         keeps(created_at_s);
@@ -27,7 +27,9 @@ pub(super) fn expired<'a>(
         let oldest_s = created_at_s.min(now_s()).saturating_sub(age.as_secs());
         backups.skip(MINIMUM_COUNT - 1).filter(|backup| backup.created_at_s < oldest_s).collect()
     } else {
-        backups.skip(args.keep.map_or(usize::MAX, |keep| keep - 1)).collect()
+        let kept = args.keep.map_or(usize::MAX, |keep| keep - 1);
+        backups.by_ref().filter(|backup| !backup.is_frequent()).take(kept).for_each(drop);
+        backups.collect()
     }
 }
 
