@@ -73,15 +73,9 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
     let client = NodeClient::new(&urls, command.tls_ca.as_deref())?;
     let nodes = Nodes { client, urls, token };
     let restore = command.from.is_some();
-    match poll(command.timeout, async || nodes.existing_cluster().await).await? {
-        Some(cluster_id) if restore => {
-            return Err(StartError::Runtime(format!(
-                "nothing was restored, because the nodes already belong to cluster {cluster_id}; a \
-                 restore requires empty data directories"
-            )));
-        }
-        Some(cluster_id) => return Ok(format!("cluster {cluster_id} already exists\n")),
-        None => {}
+    let existing = poll(command.timeout, async || nodes.existing_cluster(restore).await).await?;
+    if let Some(cluster_id) = existing {
+        return Ok(format!("cluster {cluster_id} already exists\n"));
     }
     nodes.check_join_lists(restore, command.timeout).await?;
     let first = &nodes.urls[0];
@@ -122,9 +116,17 @@ type Check<T> = Result<Result<T, String>, StartError>;
 impl Nodes {
     /// Returns the cluster that any node belongs to, or `None` if every node is empty. A node that
     /// doesn't respond may have the only copy of the data, so the command must wait for it.
-    async fn existing_cluster(&self) -> Check<Option<String>> {
+    async fn existing_cluster(&self, restore: bool) -> Check<Option<String>> {
         let survey = Survey::run(&self.client, &self.urls).await;
         if let Some(cluster_id) = survey.cluster_id().map_err(StartError::Runtime)? {
+            if restore {
+                let urls = Vec::from_iter(survey.reports.iter().map(|node| &*node.url)).join(", ");
+                return Err(StartError::Runtime(format!(
+                    "nothing was restored, because cluster {cluster_id} has data at {urls}; pass \
+                     only empty nodes to --join. That data may be newer than the backup, so save \
+                     it with `llm-config-manager recover` before you delete it"
+                )));
+            }
             return Ok(Ok(Some(cluster_id)));
         }
         for url in &self.urls {

@@ -36,6 +36,8 @@ fn only_a_restore_replaces_a_surviving_node() {
     cluster.nodes[1..].iter_mut().for_each(Node::start);
     let survivor = format!("{} belongs to cluster", urls(&cluster.nodes[..1]));
     assert_fails(&mut bootstrap(&cluster.nodes[1..2]), &survivor);
+    let survivor = format!("has data at {};", urls(&cluster.nodes[..1]));
+    assert_fails(bootstrap(&cluster.nodes).arg("--from").arg(&backup), &survivor);
 
     succeed(bootstrap(&cluster.nodes[1..]).arg("--from").arg(&backup));
     cluster.nodes[1..].iter_mut().for_each(Node::wait_ready);
