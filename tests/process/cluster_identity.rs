@@ -58,6 +58,17 @@ fn only_a_restore_replaces_a_surviving_node() {
 }
 
 #[test]
+fn status_names_the_endpoint_of_another_cluster() {
+    let clusters = [Cluster::started(1), Cluster::started(1)];
+    let endpoints = clusters.each_ref().map(Cluster::grpc_addresses);
+    let (_, output, error) =
+        finish(llm_config_tests::cli().args(["status", "--endpoints", &endpoints.join(",")]));
+    assert!(!output.contains("different cluster"), "{output}");
+    let other = endpoints.iter().find(|endpoint| !output.contains(*endpoint)).unwrap();
+    assert_contains(&error, &format!("{other}: belongs to a different cluster"));
+}
+
+#[test]
 fn drill_never_affects_its_source() {
     let (mut source, backup) = source_with_backup();
     // The drill has the source's join token, and takes over a failed member's address.

@@ -163,6 +163,11 @@ fn print(view: &StatusView, output: Output) -> anyhow::Result<()> {
     for endpoint in &view.endpoints {
         if let Some(error) = &endpoint.error {
             say!("{}: {error}", endpoint.endpoint);
+        } else if let Some((node, cluster)) = endpoint.node.as_ref().zip(view.cluster.as_ref())
+            && !node.cluster_id.is_empty()
+            && node.cluster_id != cluster.cluster_id
+        {
+            say!("{}: belongs to a different cluster ({})", endpoint.endpoint, node.cluster_id);
         }
     }
     output.print_text(view, |view| text(view, output.paint))
@@ -195,11 +200,7 @@ pub(crate) async fn collect_status(
     let tls = secure.then(|| options.tls.clone().unwrap_or_default());
     let limit = options.timeout.min(MEMBER_TIMEOUT);
     let members = most_up_to_date(&responses).map_or_else(Vec::new, |best| best.members.clone());
-    let node_ids: BTreeSet<u64> = responses
-        .iter()
-        .filter_map(|(_, response)| response.as_ref().ok())
-        .map(|s| s.node_id)
-        .collect();
+    let node_ids: BTreeSet<u64> = in_cluster(&responses).map(|status| status.node_id).collect();
     let scheme = if tls.is_some() { "https" } else { "http" };
     let http = &Http::new(tls.as_ref(), tls.is_some(), limit);
     let details = members.iter().take(MEMBERS_MAX).map(|member| {
@@ -250,9 +251,7 @@ type Detail = (Option<Result<v1::StatusResponse, Error>>, Option<Health>);
 
 fn view(responses: Responses, details: &BTreeMap<u64, Detail>) -> StatusView {
     let statuses = details.values().filter_map(|(status, _)| status.as_ref()?.as_ref().ok());
-    let self_reported: BTreeMap<u64, v1::StatusResponse> = responses
-        .iter()
-        .filter_map(|(_, response)| response.as_ref().ok())
+    let self_reported: BTreeMap<u64, v1::StatusResponse> = in_cluster(&responses)
         .chain(statuses)
         .map(|status| (status.node_id, status.clone()))
         .collect();
@@ -311,6 +310,13 @@ fn most_up_to_date(responses: &Responses) -> Option<&v1::StatusResponse> {
         .iter()
         .filter_map(|(_, response)| response.as_ref().ok())
         .max_by_key(|status| rank(status))
+}
+
+/// Skips the endpoints of other clusters, whose node IDs can be the same as a member's.
+fn in_cluster(responses: &Responses) -> impl Iterator<Item = &v1::StatusResponse> {
+    let cluster_id = most_up_to_date(responses).map(|status| &status.cluster_id);
+    let statuses = responses.iter().filter_map(|(_, response)| response.as_ref().ok());
+    statuses.filter(move |status| Some(&status.cluster_id) == cluster_id)
 }
 
 fn node_row(
