@@ -202,7 +202,7 @@ pub(super) fn latest(backups: &[Stored]) -> anyhow::Result<&Stored> {
         _ => anyhow::bail!(
             "`latest` is ambiguous because the backups are from more than one cluster; specify one of these names instead. \
              They are the newest backup of each cluster:\n{}\n\
-             A restored cluster has a new ID and continues from its backup's revision. \
+             A restored cluster has a new ID and at least its backup's revision. \
              If the newest cluster has a much lower revision, it probably started empty.",
             to_table(newest).trim_fmt(),
         ),

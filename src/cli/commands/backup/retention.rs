@@ -37,10 +37,11 @@ pub(super) fn expired<'a>(
 /// Only periods that have a backup count, so neither an outage nor a wrong clock expires the history.
 fn thinning(days: usize) -> impl FnMut(u64) -> bool {
     // Today is incomplete, and the oldest day is only represented by its last backup.
-    let tiers = [(1, RECENT_COUNT), (3_600, 25), (DAY_SECONDS, days.saturating_add(2))];
+    let tiers = [(3_600, 25), (DAY_SECONDS, days.saturating_add(2))];
     let mut tiers = tiers.map(|(seconds, count)| (seconds, count, None));
+    let mut recent = 0..RECENT_COUNT;
     move |time_s| {
-        let mut is_kept = false;
+        let mut is_kept = recent.next().is_some();
         for (seconds, remaining, last_period) in &mut tiers {
             let period = time_s / *seconds;
             if *remaining > 0 && last_period.replace(period) != Some(period) {
@@ -55,6 +56,11 @@ fn thinning(days: usize) -> impl FnMut(u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keeps_recent_backups_from_the_same_second() {
+        assert!([7; RECENT_COUNT].into_iter().all(thinning(1)));
+    }
 
     #[test]
     fn frequent_backups_cover_the_whole_period() {
