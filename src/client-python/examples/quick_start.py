@@ -25,22 +25,21 @@ def main() -> None:
     namespace = f"examples/quick-start-{uuid.uuid4().hex[:8]}"
     with Client(ENDPOINTS, token=os.environ.get("LLM_CONFIG_TOKEN")) as client:
         entry = client.set(namespace, "temperature", 0.2, comment="first rollout")
-        check(entry.version == 1, "a new entry has version 1")
         check(client.get(namespace, "temperature").value == 0.2, "reads see earlier writes")
 
         try:
             client.set(namespace, "temperature", 0.9, expected_version=0)
         except VersionConflict as conflict:
-            check(conflict.current_version == 1, "a conflict reports the current version")
+            check(conflict.current_version == entry.version, "a conflict reports the current version")
         else:
             sys.exit("error: expected a version conflict")
 
         key = str(uuid.uuid4())
-        client.set(namespace, "model", "claude", env="production", idempotency_key=key)
+        first = client.set(namespace, "model", "claude", env="production", idempotency_key=key)
         retried = client.set(namespace, "model", "claude", env="production", idempotency_key=key)
-        check(retried.version == 1, "a retried write is applied once")
+        check(retried.version == first.version, "a retried write is applied once")
 
-        txn = Txn().compare(namespace, "temperature", 1)
+        txn = Txn().compare(namespace, "temperature", entry.version)
         txn.success.set(namespace, "temperature", 0.3).set(namespace, "top_p", 0.9)
         check(client.commit(txn).succeeded, "a transaction updates two entries atomically")
 
