@@ -30,7 +30,9 @@ def main() -> None:
         try:
             client.set(namespace, "temperature", 0.9, expected_version=0)
         except VersionConflict as conflict:
-            check(conflict.current_version == entry.version, "a conflict reports the current version")
+            check(
+                conflict.current_version == entry.version, "a conflict reports the current version"
+            )
         else:
             sys.exit("error: expected a version conflict")
 
