@@ -30,8 +30,18 @@ impl Meta {
     }
 
     /// Returns the number that all new versions must exceed.
-    pub fn version_floor(&self) -> u64 {
+    pub(crate) fn version_floor(&self) -> u64 {
         if self.supports(Feature::RestoreJumps) { self.jump_revision() } else { 0 }
+    }
+
+    /// Returns the number of the version that follows `latest`.
+    pub fn version_after(&self, latest: u64) -> u64 {
+        latest.max(self.version_floor()) + 1
+    }
+
+    /// Returns the oldest revision that a watch can start from.
+    pub fn oldest_watchable_revision(&self) -> u64 {
+        self.oldest_revision.max(self.jump_revision() + 1)
     }
 
     pub(crate) fn jump(&mut self, time_ms: u64) {

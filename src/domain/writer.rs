@@ -88,7 +88,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
 
     /// Prepares to run a branch of a transaction.
     pub(crate) fn begin_branch(&mut self, operations: &[TxnOp]) -> QueryResult<()> {
-        self.lifecycles.find_promotions(&*self.store, operations)
+        self.lifecycles.find_promotions(&*self.store, &self.meta, operations)
     }
 
     /// Writes an entry. Returns the new version and whether the entry was created.
@@ -216,7 +216,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             }
             None => 0,
         };
-        Ok(latest.max(self.meta.version_floor()) + 1)
+        Ok(self.meta.version_after(latest))
     }
 
     fn write(

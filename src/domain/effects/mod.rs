@@ -215,7 +215,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
     /// Returns the versions that these operations would write.
     pub fn versions(&self, operations: &[TxnOp]) -> QueryResult<Vec<Arc<Entry>>> {
         let (mut versions, mut counts) = (Vec::new(), BTreeMap::new());
-        let floor = query::meta(self.reader)?.version_floor();
+        let meta = query::meta(self.reader)?;
         for operation in operations {
             let (value, details, comment) = match operation.clone() {
                 TxnOp::Set(set) => (Some(set.value), set.details, set.comment),
@@ -223,14 +223,14 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
                 TxnOp::Get(_) => continue,
             };
             let address = operation.address();
-            let count = counts.entry(address).and_modify(|count| *count += 1).or_insert(1);
+            let earlier = counts.entry(address).and_modify(|count| *count += 1).or_insert(0);
             let latest = match self.stored(address)? {
                 Some(stored) => stored.version,
                 None => query::latest_version(self.reader, address)?,
             };
             versions.push(Arc::new(Entry {
                 address: address.clone(),
-                version: latest.max(floor) + *count,
+                version: meta.version_after(latest) + *earlier,
                 revision: 0,
                 value,
                 created_at_ms: 0,

@@ -23,7 +23,6 @@ use crate::store::Reader;
 pub(crate) struct Lifecycles<'c> {
     operation: &'c Operation,
     is_active: bool,
-    version_floor: u64,
     /// The rollouts that the command promotes, under both their own and their stable address.
     promotions: BTreeMap<Address, Lifecycle>,
 }
@@ -39,8 +38,7 @@ pub(crate) struct Write<'w> {
 impl<'c> Lifecycles<'c> {
     pub(crate) fn new(command: &'c Command, meta: &Meta) -> Self {
         let is_active = meta.supports(Feature::RolloutLifecycles);
-        let (operation, version_floor) = (&command.operation, meta.version_floor());
-        Self { operation, is_active, version_floor, promotions: BTreeMap::new() }
+        Self { operation: &command.operation, is_active, promotions: BTreeMap::new() }
     }
 
     fn transition(&self) -> Option<&'c Transition> {
@@ -57,6 +55,7 @@ impl<'c> Lifecycles<'c> {
     pub(crate) fn find_promotions<R: Reader + ?Sized>(
         &mut self,
         reader: &R,
+        meta: &Meta,
         operations: &[TxnOp],
     ) -> QueryResult<()> {
         for operation in operations.iter().filter(|_| self.is_active) {
@@ -72,7 +71,7 @@ impl<'c> Lifecycles<'c> {
             {
                 let latest = query::latest_version(reader, &stable)?;
                 let promoted = Lifecycle {
-                    promoted_version: latest.max(self.version_floor) + 1,
+                    promoted_version: meta.version_after(latest),
                     ..ended_lifecycle(&lifecycle(reader, &entry)?)
                 };
                 self.promotions.insert(stable, promoted.clone());

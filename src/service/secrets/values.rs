@@ -233,7 +233,7 @@ pub(super) fn seal_version(
 pub(crate) fn next_version(service: &Service, address: &Address) -> Result<u64> {
     let view = service.replica().view();
     let latest = query::latest_version(&view, address)?;
-    Ok(latest.max(query::meta(&view)?.version_floor()) + 1)
+    Ok(query::meta(&view)?.version_after(latest))
 }
 
 pub(crate) fn is_mask(json: &JsonValue) -> bool {

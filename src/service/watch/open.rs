@@ -32,8 +32,7 @@ pub(crate) fn check_restore(view: &View, from_revision: u64) -> Result<()> {
     if from_revision > meta.jump_revision() {
         return Ok(());
     }
-    let oldest_revision = meta.oldest_revision.max(meta.jump_revision() + 1);
-    Err(ServiceError::RevisionBeforeRestore { oldest_revision })
+    Err(ServiceError::RevisionBeforeRestore { oldest_revision: meta.oldest_watchable_revision() })
 }
 
 struct ReplicatedLog(Replica);
@@ -101,8 +100,7 @@ impl Service {
             return Ok(());
         }
         let (view, newest) = self.view()?;
-        let meta = query::meta(&view)?;
-        let oldest_revision = meta.oldest_revision.max(meta.jump_revision() + 1);
+        let oldest_revision = query::meta(&view)?.oldest_watchable_revision();
         Err(ServiceError::RevisionAhead { revision: last, newest, oldest_revision })
     }
 }
