@@ -33,6 +33,9 @@ pub struct ClusterView {
     /// The intended number of voters. Omitted if the cluster has no target size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target_voters: Option<u32>,
+    /// How many more voters can fail before writes stop. A voter with a full disk has already failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure_tolerance: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeView>,
 }
@@ -97,6 +100,7 @@ impl From<v1::StatusResponse> for ClusterView {
             version: status.version,
             members,
             target_voters: status.target_voters,
+            failure_tolerance: status.failure_tolerance,
             upgrade: None,
         }
     }

@@ -53,6 +53,7 @@ mod tests {
             role: Role::Follower,
             addresses: Advertise { http: http.to_owned(), ..Advertise::default() },
             reachable: false,
+            disk_full: false,
             matched_index: None,
             version: String::new(),
         };

@@ -188,7 +188,7 @@ impl Node {
         Some(format!("node {} {reason}", self.local.node_id()))
     }
 
-    fn is_disk_full(&self, id: u64) -> bool {
+    pub(crate) fn is_disk_full(&self, id: u64) -> bool {
         let is_local = id == self.local.node_id();
         if is_local { self.space.is_disk_full() } else { self.space.is_peer_disk_full(id) }
     }

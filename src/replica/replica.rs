@@ -589,6 +589,7 @@ impl Replica {
                 } else {
                     node.local.reachable(*id)
                 },
+                disk_full: node.is_disk_full(*id),
                 matched_index: match_index(*id),
                 version: registry.nodes.get(id).map_or_else(
                     || if *id == local_id { node.local.release.clone() } else { String::new() },

@@ -56,6 +56,8 @@ pub struct Member {
     pub addresses: Advertise,
     /// Whether the local node has recently exchanged a message with the member.
     pub reachable: bool,
+    /// Whether the member last reported less free space than its disk reserve.
+    pub disk_full: bool,
     /// The highest log index known to be replicated to the member. Only available on the leader.
     pub matched_index: Option<u64>,
     /// The version the member is running. Empty until it has registered.
@@ -94,6 +96,15 @@ pub struct Status {
 }
 
 impl Status {
+    /// Returns how many more voters can fail before writes stop. A voter with a full disk has
+    /// already failed.
+    #[must_use]
+    pub fn failure_tolerance(&self) -> usize {
+        let voters = || self.members.iter().filter(|member| member.role != Role::Learner);
+        let available = voters().filter(|voter| voter.reachable && !voter.disk_full).count();
+        if self.has_quorum { available.saturating_sub(voters().count() / 2 + 1) } else { 0 }
+    }
+
     /// Returns the leader's ID if the leader is not responding to this node. Messages from the
     /// leader may still be arriving.
     #[must_use]

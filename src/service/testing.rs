@@ -30,6 +30,7 @@ pub fn status() -> Status {
         role: if id == 1 { Role::Leader } else { Role::Follower },
         addresses: Advertise::default(),
         reachable,
+        disk_full: false,
         matched_index: Some(9),
         version: "0.1.0".to_owned(),
     };

@@ -14,6 +14,7 @@ pub(crate) fn status(service: &Service, status: Status) -> v1::StatusResponse {
         ..member
     };
     v1::StatusResponse {
+        failure_tolerance: status.failure_tolerance().try_into().ok(),
         cluster_id: status.cluster_id.unwrap_or_default(),
         node_id: status.node_id,
         role: status.role.as_str().to_owned(),

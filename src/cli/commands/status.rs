@@ -360,10 +360,9 @@ fn cluster(best: &v1::StatusResponse, nodes: &[NodeRow]) -> ClusterView {
     let voters: Vec<&NodeRow> = nodes.iter().filter(|node| node.role != "learner").collect();
     let reachable = voters.iter().filter(|node| node.reachable).count();
     let quorum = voters.len() / 2 + 1;
-    let disks = voters.iter().filter(|node| node.reachable);
-    let disks = disks.filter_map(|node| node.health.as_ref()?.checks.get("disk"));
-    let paused = disks.filter(|check| check.starts_with("unhealthy")).count();
-    let failure_tolerance = best.leader_id.map_or(0, |_| reachable.saturating_sub(quorum + paused));
+    // The CLI can notice a failed node before the leader does.
+    let spare = best.leader_id.map_or(0, |_| reachable.saturating_sub(quorum));
+    let failure_tolerance = best.failure_tolerance.map_or(spare, |count| spare.min(count as usize));
     ClusterView {
         cluster_id: best.cluster_id.clone(),
         leader_id: best.leader_id,

@@ -107,11 +107,11 @@ impl Health {
     fn availability(&self) -> Option<Banner> {
         let (status, down) = (&self.cluster.status, self.nodes(|node| !node.member.reachable));
         if status.has_quorum {
-            let meaning = html! { (tolerance(status, &self.cluster.nodes)) " Check the process and the network, and leave the other nodes running." };
+            let meaning = html! { (tolerance(status)) " Check the process and the network, and leave the other nodes running." };
             return Some(warning(format!("Cannot reach {}", down?), meaning, "NodeDown"));
         }
         let meaning = html! {
-            "Writes fail, and applications keep their current values. " (tolerance(status, &self.cluster.nodes))
+            "Writes fail, and applications keep their current values. " (tolerance(status))
             @if let Some(down) = down { " Start or reconnect " (down) "." }
         };
         Some(Banner { is_critical: true, ..warning("No quorum".into(), meaning, "QuorumLost") })
@@ -178,19 +178,14 @@ fn warning(title: String, explanation: Markup, alert: &str) -> Banner {
     }
 }
 
-pub(crate) fn tolerance(status: &Status, nodes: &[NodeHealth]) -> String {
+pub(crate) fn tolerance(status: &Status) -> String {
     let voters = || status.members.iter().filter(|member| member.role != Role::Learner);
     let (all, reachable) = (voters().count(), voters().filter(|member| member.reachable).count());
-    match reachable.checked_sub(all / 2 + 1).filter(|_| status.has_quorum) {
-        Some(spare) => {
-            let disks = nodes.iter().filter(|node| node.member.role != Role::Learner);
-            let full =
-                disks.filter_map(|node| node.disk).filter(|disk| disk.level == UsageLevel::Full);
-            let spare = spare.saturating_sub(full.count());
-            format!("Voters reachable: {reachable} of {all}. Failure tolerance: {spare}.")
-        }
-        None => format!("Voters reachable: {reachable} of {all}. Quorum requires {}.", all / 2 + 1),
-    }
+    let verdict = match status.has_quorum && reachable > all / 2 {
+        true => format!("Failure tolerance: {}", status.failure_tolerance()),
+        false => format!("Quorum requires {}", all / 2 + 1),
+    };
+    format!("Voters reachable: {reachable} of {all}. {verdict}.")
 }
 
 #[cfg(test)]
@@ -214,8 +209,11 @@ mod tests {
             (3, 1, "Quorum requires 2"),
             (1, 1, "tolerance: 0"),
         ] {
-            let text = tolerance(&cluster(voters, reached), &[]);
+            let text = tolerance(&cluster(voters, reached));
             assert!(text.contains(expected), "{voters} {reached}: {text}");
         }
+        let mut status = cluster(5, 5);
+        status.members[0].disk_full = true;
+        assert_eq!(tolerance(&status), "Voters reachable: 5 of 5. Failure tolerance: 1.");
     }
 }

@@ -184,6 +184,7 @@ impl Service {
                 role: if is_voter { Role::Follower } else { Role::Learner },
                 addresses,
                 reachable: false,
+                disk_full: false,
                 matched_index: None,
                 version: String::new(),
             },

@@ -54,6 +54,7 @@ fn sample(role: Role) -> NodeSample {
         role: Role::Follower,
         addresses: Advertise::default(),
         reachable: true,
+        disk_full: false,
         matched_index: Some(7),
         version: "0.1.0".to_owned(),
     };
