@@ -45,7 +45,8 @@ pub struct UpdateMembership {
 }
 
 impl UpdateMembership {
-    pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
+    /// Checks that the update changes something and is within the limits.
+    pub fn validate(&self) -> Result<(), InvalidArgument> {
         let reason = match self.target_voters {
             Some(voters) if voters > TARGET_VOTERS_MAX => {
                 format!("must be at most {TARGET_VOTERS_MAX}")

@@ -72,9 +72,7 @@ pub use cluster::health::{ClusterHealth, NodeHealth, Usage, UsageLevel};
 pub use cluster::join::{JOIN_ROUTE, JoinRequest, JoinResponse, JoinStep};
 pub use cluster::maintenance::{CacheCleared, CompactAnswer, CompactRequest, OtherCacheCleared};
 pub use cluster::members::AddMemberRequest;
-pub use cluster::size::{
-    INITIAL_TARGET_FILE, LearnerState, OrchestratedSize, UpdateMembershipRequest,
-};
+pub use cluster::size::{LearnerState, OrchestratedSize, UpdateMembershipRequest};
 pub use entries::export::Export;
 pub use entries::flags::{Choice, Flag, FlagAnswer, Flags, FlagsAnswer};
 pub use entries::requests::*;

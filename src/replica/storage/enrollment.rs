@@ -3,6 +3,8 @@
 //! The `joining` file exists from the moment that the node gets its ID until the node is a voter.
 //! It contains the number of voters that the cluster must have before the node reports ready,
 //! followed by the ID of the cluster that assigned the node's ID, if any.
+//!
+//! The `initial-target` file keeps a new cluster's target size until the cluster has replicated it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,6 +21,7 @@ use crate::format::DIRECTORY_FORMAT;
 use crate::platform::fs;
 
 const JOINING: &str = "joining";
+const INITIAL_TARGET: &str = "initial-target";
 const CLUSTER_ID_LINE: &str = "\ncluster_id=";
 
 /// What a data directory contains.
@@ -97,6 +100,8 @@ pub struct Enrollment {
     pub initial_cluster: BTreeMap<u64, String>,
     /// The number of voters that the cluster must have before the node reports ready.
     pub voters_min: usize,
+    /// The target size of the cluster that this node bootstraps.
+    pub target_voters: Option<u32>,
 }
 
 impl Enrollment {
@@ -129,10 +134,17 @@ impl Enrollment {
         let write = || {
             remove_data(root)?;
             directory.write_identity(&identity)?;
-            directory.write_file(JOINING, joining.as_bytes())?;
+            self.write_markers(&directory, joining)?;
             remove(root, REMOVED)
         };
         write().map_err(|error| StartError::storage(root, &error))
+    }
+
+    fn write_markers(&self, directory: &Directory, joining: &str) -> io::Result<()> {
+        if let Some(voters) = self.target_voters {
+            directory.write_file(INITIAL_TARGET, voters.to_string().as_bytes())?;
+        }
+        directory.write_file(JOINING, joining.as_bytes())
     }
 
     /// Creates the directory if necessary and checks that it can be locked and written.
@@ -147,7 +159,7 @@ impl Enrollment {
     ///
     /// # Errors
     /// See [`crate::restore`].
-    pub fn restore(&self, root: &Path, backup: &Path) -> Result<(), StartError> {
+    pub fn restore(&self, root: &Path, backup: &Path) -> Result<crate::Restored, StartError> {
         let storage_error = |error| StartError::storage(root, &error);
         let directory = lock_unless_member(root)?;
         remove_data(root).and_then(|()| remove(root, IDENTITY)).map_err(storage_error)?;
@@ -158,9 +170,10 @@ impl Enrollment {
             initial_cluster: self.initial_cluster.clone(),
             token: self.incarnation.clone(),
         };
-        crate::restore(backup, &target)?;
-        let voters_min = self.voters_min.to_string();
-        Directory::lock(root)?.write_file(JOINING, voters_min.as_bytes()).map_err(storage_error)
+        let restored = crate::restore(backup, &target)?;
+        let joining = self.voters_min.to_string();
+        self.write_markers(&Directory::lock(root)?, &joining).map_err(storage_error)?;
+        Ok(restored)
     }
 
     /// Returns the required number of voters if the directory's node has not finished joining.
@@ -177,6 +190,20 @@ impl Enrollment {
     pub fn finish(root: &Path) -> io::Result<()> {
         remove(root, JOINING)
     }
+
+    /// Returns the target size that the directory's node bootstrapped its cluster with.
+    #[must_use]
+    pub fn initial_target(root: &Path) -> Option<u32> {
+        fs::read_to_string(root.join(INITIAL_TARGET)).ok()?.parse().ok()
+    }
+
+    /// Records that the cluster has replicated its target size.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be written.
+    pub fn clear_initial_target(root: &Path) -> io::Result<()> {
+        remove(root, INITIAL_TARGET)
+    }
 }
 
 fn lock_unless_member(root: &Path) -> Result<Directory, StartError> {
@@ -192,7 +219,7 @@ fn lock_unless_member(root: &Path) -> Result<Directory, StartError> {
 
 /// Deletes the log and the state.
 fn remove_data(root: &Path) -> io::Result<()> {
-    let files = [STATE_POINTER, SNAPSHOT_POINTER, CORRUPTION_MARKER, JOINING];
+    let files = [STATE_POINTER, SNAPSHOT_POINTER, CORRUPTION_MARKER, JOINING, INITIAL_TARGET];
     for name in files.into_iter().chain(["log", "watermark", "confirmed"]) {
         remove(root, name)?;
     }
@@ -221,7 +248,13 @@ mod tests {
 
     fn enrollment(node_id: u64) -> Enrollment {
         let incarnation = format!("disk{node_id}");
-        Enrollment { node_id, incarnation, initial_cluster: BTreeMap::new(), voters_min: 2 }
+        Enrollment {
+            node_id,
+            incarnation,
+            initial_cluster: BTreeMap::new(),
+            voters_min: 2,
+            target_voters: None,
+        }
     }
 
     #[test]
@@ -256,6 +289,16 @@ mod tests {
         enrollment(4).join(dir.path(), "c-1").unwrap();
         assert_eq!(Disk::cluster_id(dir.path()).unwrap().as_deref(), Some("c-1"));
         assert_eq!(Enrollment::pending(dir.path()), Some(2));
+    }
+
+    #[test]
+    fn initial_target_does_not_outlive_the_member() {
+        let dir = tempfile::tempdir().unwrap();
+        Enrollment { target_voters: Some(3), ..enrollment(1) }.write(dir.path()).unwrap();
+        assert_eq!(Enrollment::initial_target(dir.path()), Some(3));
+        Directory::lock(dir.path()).unwrap().mark_removed("removed").unwrap();
+        enrollment(4).join(dir.path(), "c-1").unwrap();
+        assert_eq!(Enrollment::initial_target(dir.path()), None);
     }
 
     #[test]

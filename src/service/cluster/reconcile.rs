@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use llm_config_domain::UpdateMembership;
 use llm_config_proto::internal::identify_reply::StopState;
 use llm_config_proto::internal::{IdentifyReply, LearnerState};
-use llm_config_replica::{Member, MemberChange, Role};
+use llm_config_replica::{Enrollment, Member, MemberChange, Role};
+use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 
 use super::next_change::{Liveness, Observed, next_change};
-use super::size::INITIAL_TARGET_FILE;
 use crate::Service;
 use crate::auth::authenticate::JOIN_ACTOR;
-use crate::error::Result;
+use crate::error::{Result, ServiceError};
 use crate::settings::MembershipSettings;
 use crate::settings::address::advertised;
 use crate::util::ticks::next_round;
@@ -42,10 +42,9 @@ impl Service {
         settings: MembershipSettings,
         closing: CancellationToken,
     ) {
-        let text =
-            tokio::fs::read_to_string(self.replica().data_dir().join(INITIAL_TARGET_FILE)).await;
-        self.inner.shared.membership.lock().initial_target =
-            text.unwrap_or_default().parse().unwrap_or(0);
+        let initial_target =
+            block_in_place(|| Enrollment::initial_target(self.replica().data_dir()));
+        self.inner.shared.membership.lock().initial_target = initial_target.unwrap_or(0);
         let mut reconciler =
             Reconciler { service: self, settings, down_since: BTreeMap::new(), file_error: None };
         let mut delay = INTERVAL;
@@ -197,8 +196,9 @@ impl Reconciler {
             let update = UpdateMembership { target_voters: Some(voters), ..Default::default() };
             service.store_membership(&service.as_system(), update).await?;
         }
+        block_in_place(|| Enrollment::clear_initial_target(replica.data_dir()))
+            .map_err(|error| ServiceError::internal(error.to_string()))?;
         service.inner.shared.membership.lock().initial_target = 0;
-        drop(tokio::fs::remove_file(replica.data_dir().join(INITIAL_TARGET_FILE)).await);
         Ok(())
     }
 

@@ -13,9 +13,6 @@ use super::members::conflict;
 use crate::error::Result;
 use crate::{Context, Service};
 
-/// The file in the first node's data directory that holds `bootstrap --voters` until it is replicated.
-pub const INITIAL_TARGET_FILE: &str = "initial-target";
-
 /// The size that an orchestrator runs the cluster at.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OrchestratedSize {
@@ -47,9 +44,12 @@ impl Service {
             self.inner.orchestrated_size.lock().as_ref().map(|size| size.voters.get());
         let stored = self.replica().intended_membership().target_voters;
         // A cluster that was restored from an older backup can't store a target until it is finalized.
-        let reports = self.replica().node_reports().into_values();
-        let initial = reports.filter_map(|report| Some(report.membership?.initial_target));
-        orchestrated.into_iter().chain([stored]).chain(initial).find(|voters| *voters > 0)
+        let initial = || {
+            let reports = self.replica().node_reports().into_values();
+            reports.filter_map(|report| Some(report.membership?.initial_target)).max()
+        };
+        let is_set = |voters: &u32| *voters > 0;
+        orchestrated.or(Some(stored)).filter(is_set).or_else(initial).filter(is_set)
     }
 
     /// Returns why each learner doesn't vote, as last reported by the leader.

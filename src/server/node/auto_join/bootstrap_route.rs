@@ -16,9 +16,8 @@ use futures::StreamExt as _;
 use http::{HeaderMap, StatusCode, header};
 use llm_config_api::http::error_response;
 use llm_config_archive::{ArchiveError, Reader};
-use llm_config_domain::limits::TARGET_VOTERS_MAX;
+use llm_config_domain::UpdateMembership;
 use llm_config_replica::{Disk, Enrollment, StartError};
-use llm_config_service::INITIAL_TARGET_FILE;
 use llm_config_service::auth::access::{presents_token, read_token_file};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::settings::Settings;
@@ -136,11 +135,8 @@ impl Bootstrapper {
             let reason = format!("expected {BOOTSTRAP_CONTENT_TYPE}");
             return Err(ServiceError::invalid("content-type", reason));
         }
-        if plan.voters.is_some_and(|voters| voters > TARGET_VOTERS_MAX) {
-            return Err(ServiceError::invalid(
-                "voters",
-                format!("must be at most {TARGET_VOTERS_MAX}"),
-            ));
+        if plan.voters.is_some() {
+            UpdateMembership { target_voters: plan.voters, ..Default::default() }.validate()?;
         }
         let _guard = self.disk_lock.lock().await;
         self.check_empty()?;
@@ -150,6 +146,7 @@ impl Bootstrapper {
             incarnation: Uuid::new_v4().simple().to_string(),
             initial_cluster: [(node_id, self.raft.clone())].into(),
             voters_min: plan.voters_min.unwrap_or(2),
+            target_voters: plan.voters,
         };
         // Block instead of spawning, so that a disconnect can't release the lock halfway.
         let result = if plan.restore {
@@ -160,21 +157,13 @@ impl Bootstrapper {
             let source = block_in_place(|| upload.cluster_id())
                 .map_err(|error| ServiceError::invalid("backup", error.to_string()))?;
             self.check_no_cluster(|id| id == source).await?;
-            block_in_place(|| enrollment.restore(root, &upload.0))
+            block_in_place(|| enrollment.restore(root, &upload.0)).map(drop)
         } else {
             self.check_no_cluster(|_| false).await?;
             block_in_place(|| enrollment.write(root))
         };
         match result {
             Ok(()) => {
-                if let Some(voters) = plan.voters {
-                    block_in_place(|| {
-                        std::fs::write(root.join(INITIAL_TARGET_FILE), voters.to_string())
-                    })
-                    .map_err(|error| {
-                        ServiceError::internal(format!("failed to store --voters: {error}"))
-                    })?;
-                }
                 tracing::info!(node_id, from_backup = plan.restore, "bootstrapping a new cluster");
                 Ok(())
             }

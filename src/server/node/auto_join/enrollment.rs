@@ -88,7 +88,8 @@ async fn claim(
         }
     };
     let (incarnation, initial_cluster) = (incarnation.to_owned(), BTreeMap::new());
-    let enrollment = Enrollment { node_id, incarnation, initial_cluster, voters_min: 1 };
+    let enrollment =
+        Enrollment { node_id, incarnation, initial_cluster, voters_min: 1, target_voters: None };
     let cluster_id = joiner.choose_cluster().await.map_err(StartError::Runtime)?;
     block_in_place(|| enrollment.join(&settings.data_dir, &cluster_id))?;
     tracing::info!(node_id, cluster_id, "data directory {contents}; joining with a new node ID");
