@@ -94,13 +94,11 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
         timeout: if restore { RESTORE_TIMEOUT } else { command.timeout },
     };
     let result = nodes.client.call(&url, call).await;
-    result.map_err(|Failed { reason, .. }| StartError::Runtime(format!("{first}: {reason}")))?;
+    let response = result
+        .map_err(|Failed { reason, .. }| StartError::Runtime(format!("{first}: {reason}")))?;
     let started = async || Ok(nodes.client.cluster_id(first).await);
     let cluster_id = poll(command.timeout, started).await?;
-    // A pipe can't be read again.
-    let file = command.from.as_deref().filter(|file| file.is_file());
-    let backup = file.and_then(|file| llm_config_archive::verify_restorable(file).ok());
-    let warning = backup.map_or("", |(_, record_format)| format_warning(record_format));
+    let warning = serde_json::from_slice(&response).map_or("", format_warning);
     Ok(format!("created cluster {cluster_id}; the other nodes join it automatically\n{warning}"))
 }
 

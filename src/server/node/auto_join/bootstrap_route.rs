@@ -1,17 +1,17 @@
 //! The endpoint that `llm-config-manager bootstrap` calls on a node with an empty disk.
 //!
 //! `GET` checks that the node could bootstrap. `POST` makes it the first member of a new cluster. If
-//! the request has a body, the node restores it as a backup. The node checks its own `--join` addresses
-//! for an existing cluster, because the command may have been given only some of them.
+//! the request has a body, the node restores it as a backup and returns its record format. The node checks
+//! its own `--join` addresses for an existing cluster, because the command may list only some of them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use axum::{Json, Router};
 use futures::StreamExt as _;
 use http::{HeaderMap, StatusCode, header};
 use llm_config_api::http::error_response;
@@ -84,7 +84,10 @@ async fn bootstrap(
     headers: HeaderMap,
     body: Body,
 ) -> Response {
-    respond(node.bootstrap(plan, &headers, body).await)
+    match node.bootstrap(plan, &headers, body).await {
+        Ok(Some(record_format)) => Json(record_format).into_response(),
+        result => respond(result.map(drop)),
+    }
 }
 
 fn respond(result: Result<()>) -> Response {
@@ -129,7 +132,7 @@ impl Bootstrapper {
         result.map_err(|reason| ServiceError::MembershipConflict { reason })
     }
 
-    async fn bootstrap(&self, plan: Plan, headers: &HeaderMap, body: Body) -> Result<()> {
+    async fn bootstrap(&self, plan: Plan, headers: &HeaderMap, body: Body) -> Result<Option<u8>> {
         self.authenticate(headers)?;
         if headers.get(header::CONTENT_TYPE).is_none_or(|value| value != BOOTSTRAP_CONTENT_TYPE) {
             let reason = format!("expected {BOOTSTRAP_CONTENT_TYPE}");
@@ -157,15 +160,16 @@ impl Bootstrapper {
             let source = block_in_place(|| upload.cluster_id())
                 .map_err(|error| ServiceError::invalid("backup", error.to_string()))?;
             self.check_no_cluster(|id| id == source).await?;
-            block_in_place(|| enrollment.restore(root, &upload.0)).map(drop)
+            block_in_place(|| enrollment.restore(root, &upload.0))
+                .map(|restored| Some(restored.record_format))
         } else {
             self.check_no_cluster(|_| false).await?;
-            block_in_place(|| enrollment.write(root))
+            block_in_place(|| enrollment.write(root)).map(|()| None)
         };
         match result {
-            Ok(()) => {
+            Ok(record_format) => {
                 tracing::info!(node_id, from_backup = plan.restore, "bootstrapping a new cluster");
-                Ok(())
+                Ok(record_format)
             }
             Err(StartError::Runtime(reason)) => Err(ServiceError::internal(reason)),
             Err(error) => Err(ServiceError::invalid("backup", error.to_string())),
