@@ -1,7 +1,7 @@
 //! Decides the next membership change. This module has no I/O and no clock.
 //!
-//! A running member is never removed or demoted. Nodes can disagree about the retired addresses for a
-//! while, and an outdated list must not evict a node that has just joined.
+//! The removal of a running member never starts here. Nodes can disagree about the retired addresses
+//! for a while, and an outdated list must not evict a node that has just joined.
 
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ pub(super) struct Observed {
     pub(super) learner: Option<LearnerState>,
     pub(super) liveness: Liveness,
     pub(super) is_retired: bool,
+    /// Whether an interrupted change has marked the member as removed, which can't be undone.
+    pub(super) is_removed: bool,
 }
 
 pub(super) fn next_change(
@@ -47,7 +49,9 @@ pub(super) fn next_change(
     if let Some(member) = members.iter().filter(|member| member.is_retired).rfind(is_removable) {
         return Some(MemberChange::Remove { id: member.id });
     }
-    let dead = voters().filter(|voter| voter.liveness >= Liveness::DownFor(dead_voter_timeout));
+    let dead = voters().filter(|voter| {
+        voter.is_removed || voter.liveness >= Liveness::DownFor(dead_voter_timeout)
+    });
     let dead = dead.max_by_key(|voter| voter.liveness).map(|voter| voter.id);
     let staying = voters().filter(|voter| !voter.is_retired).count();
     if target.is_some_and(|target| staying > target as usize) {
@@ -77,7 +81,7 @@ mod tests {
         let down = |seconds| Liveness::DownFor(Duration::from_secs(seconds));
         let member = |(word, id): (&str, u64)| {
             let (learner, liveness) = match word.trim_start_matches("retired-") {
-                "up" => (None, Liveness::Running),
+                "up" | "removed" => (None, Liveness::Running),
                 "stopping" => (None, Liveness::Stopping),
                 "late" => (None, down(0)),
                 "down" => (None, down(299)),
@@ -87,7 +91,13 @@ mod tests {
                     (Some(LearnerState::from_str_name(&name).unwrap()), Liveness::Running)
                 }
             };
-            Observed { id, learner, liveness, is_retired: word.starts_with("retired-") }
+            Observed {
+                id,
+                learner,
+                liveness,
+                is_retired: word.starts_with("retired-"),
+                is_removed: word == "removed",
+            }
         };
         let members: Vec<_> = members.split(' ').zip(1..).map(member).collect();
         next_change(&members, target, Duration::from_secs(300))
@@ -113,6 +123,15 @@ mod tests {
             let others = "up up dead manual read_replica catching_up disk_full wrong_master_key";
             assert_eq!(decide(others, target), None);
         }
+    }
+
+    #[test]
+    fn completes_interrupted_replacement_after_voter_returns() {
+        for target in [None, Some(3)] {
+            assert_eq!(decide("up up removed standby", target), Some(Replace { old: 3, new: 4 }));
+            assert_eq!(decide("up up removed", target), None);
+        }
+        assert_eq!(decide("up dead removed standby", Some(3)), Some(Replace { old: 2, new: 4 }));
     }
 
     #[test]

@@ -174,13 +174,19 @@ impl Reconciler {
             let is_manual = report.is_some_and(|report| {
                 !report.membership.as_ref().is_some_and(|it| it.is_candidate)
             });
-            let learner =
-                (role == Role::Learner).then(|| match is_manual || removed.contains_key(&id) {
-                    _ if read_replicas.contains(&id) => LearnerState::ReadReplica,
-                    true => LearnerState::Manual,
-                    false => service.fitness(reply),
-                });
-            Observed { id, learner, liveness, is_retired: retired.contains(&addresses.raft) }
+            let is_removed = removed.contains_key(&id);
+            let learner = (role == Role::Learner).then(|| match is_manual || is_removed {
+                _ if read_replicas.contains(&id) => LearnerState::ReadReplica,
+                true => LearnerState::Manual,
+                false => service.fitness(reply),
+            });
+            Observed {
+                id,
+                learner,
+                liveness,
+                is_retired: retired.contains(&addresses.raft),
+                is_removed,
+            }
         };
         Ok(replica.status().members.into_iter().map(observe).collect())
     }
