@@ -33,7 +33,7 @@ pub(super) fn expired<'a>(
     }
 }
 
-/// Returns a function that takes creation times, newest first, and tells whether to keep each backup.
+/// Returns a function that takes creation times, newest first, and decides whether to keep each backup.
 /// Only periods that have a backup count, so neither an outage nor a wrong clock expires the history.
 fn thinning(days: usize) -> impl FnMut(u64) -> bool {
     // Today is incomplete, and the oldest day is only represented by its last backup.
