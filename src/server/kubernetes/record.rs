@@ -12,32 +12,50 @@ use super::api::{Api, SERVER_SIDE_APPLY};
 const RESTORED_FROM: &str = "restored-from";
 /// Helm, kustomize and Argo CD create Roles before Services, but other tools create them concurrently.
 const CREATION_SKEW: SignedDuration = SignedDuration::from_secs(10);
+/// How long after an upgrade its own Job can start.
+const UPGRADE_DURATION: SignedDuration = SignedDuration::from_hours(1);
+
+/// Whether the installation began with an older chart, which has no Role and keeps no record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Upgrade {
+    Never,
+    Current,
+    Past,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 enum Action {
     Bootstrap,
     Skip,
-    /// Record a cluster that no Job of this chart created.
+    /// Record the cluster and the value of `restore.from`, without creating anything.
     Adopt,
 }
 
 pub(super) async fn needs_bootstrap(api: &Api, restore_from: &str) -> Result<bool, String> {
     let [service, role] = owners(api).await?;
-    // Older charts have no Role and keep no record, and their volumes might already be lost.
-    let is_upgrade = created_at(&role)?.duration_since(created_at(&service)?) > CREATION_SKEW;
+    let upgraded_at = created_at(&role)?;
+    let upgrade = match upgraded_at.duration_since(created_at(&service)?) > CREATION_SKEW {
+        false => Upgrade::Never,
+        true if Timestamp::now().duration_since(upgraded_at) < UPGRADE_DURATION => Upgrade::Current,
+        true => Upgrade::Past,
+    };
     let record = api.find(&path(api)).await?;
-    let action = decide(record.as_ref(), is_upgrade, restore_from);
+    let action = decide(record.as_ref(), upgrade, restore_from);
     if action == Action::Adopt {
         write(api, Some(restore_from)).await?;
     }
     Ok(action == Action::Bootstrap)
 }
 
-fn decide(record: Option<&Value>, is_upgrade: bool, restore_from: &str) -> Action {
+fn decide(record: Option<&Value>, upgrade: Upgrade, restore_from: &str) -> Action {
+    // The volumes of an upgraded installation might already be lost.
+    let has_had_cluster = record.is_some() || upgrade != Upgrade::Never;
     match record.and_then(|record| record["data"][RESTORED_FROM].as_str()) {
-        Some(handled) if restore_from.is_empty() || restore_from == handled => Action::Skip,
-        // After an upgrade, `restore.from` is left over from the installation.
-        None if is_upgrade || (record.is_some() && restore_from.is_empty()) => Action::Adopt,
+        Some(handled) if restore_from == handled => Action::Skip,
+        // Recording an empty value makes any later value a new restore.
+        _ if restore_from.is_empty() && has_had_cluster => Action::Adopt,
+        // During an upgrade, `restore.from` is left over from the installation.
+        None if upgrade == Upgrade::Current => Action::Adopt,
         _ => Action::Bootstrap,
     }
 }
@@ -78,27 +96,36 @@ fn created_at(resource: &Value) -> Result<Timestamp, String> {
 mod tests {
     use super::*;
 
+    fn handled(backup: &str) -> Value {
+        json!({"data": {RESTORED_FROM: backup}})
+    }
+
     #[test]
     fn creates_an_empty_cluster_only_at_first_installation() {
-        assert_eq!(decide(None, false, ""), Action::Bootstrap);
-        assert_eq!(decide(None, true, ""), Action::Adopt);
-        assert_eq!(decide(Some(&json!({})), false, ""), Action::Adopt);
-        for handled in ["", "latest"] {
-            let record = json!({"data": {RESTORED_FROM: handled}});
-            assert_eq!(decide(Some(&record), false, ""), Action::Skip);
-        }
+        assert_eq!(decide(None, Upgrade::Never, ""), Action::Bootstrap);
+        assert_eq!(decide(None, Upgrade::Current, ""), Action::Adopt);
+        assert_eq!(decide(None, Upgrade::Past, ""), Action::Adopt);
+        assert_eq!(decide(Some(&json!({})), Upgrade::Never, ""), Action::Adopt);
+        assert_eq!(decide(Some(&handled("")), Upgrade::Never, ""), Action::Skip);
     }
 
     #[test]
     fn restores_each_backup_once() {
-        assert_eq!(decide(None, false, "a"), Action::Bootstrap);
-        assert_eq!(decide(None, true, "a"), Action::Adopt);
-        // Servers with leftover volumes wrote this record, so the restore must run and fail.
-        assert_eq!(decide(Some(&json!({})), false, "a"), Action::Bootstrap);
-        let record = json!({"data": {RESTORED_FROM: "a"}});
-        for is_upgrade in [false, true] {
-            assert_eq!(decide(Some(&record), is_upgrade, "a"), Action::Skip);
-            assert_eq!(decide(Some(&record), is_upgrade, "b"), Action::Bootstrap);
+        assert_eq!(decide(None, Upgrade::Never, "a"), Action::Bootstrap);
+        assert_eq!(decide(None, Upgrade::Current, "a"), Action::Adopt);
+        // Only servers wrote this record, so the restore must run, and fail if they still have data.
+        for upgrade in [Upgrade::Never, Upgrade::Past] {
+            assert_eq!(decide(Some(&json!({})), upgrade, "a"), Action::Bootstrap);
         }
+        for upgrade in [Upgrade::Never, Upgrade::Current, Upgrade::Past] {
+            assert_eq!(decide(Some(&handled("a")), upgrade, "a"), Action::Skip);
+            assert_eq!(decide(Some(&handled("a")), upgrade, "b"), Action::Bootstrap);
+        }
+    }
+
+    #[test]
+    fn clearing_the_value_allows_another_restore() {
+        assert_eq!(decide(Some(&handled("latest")), Upgrade::Never, ""), Action::Adopt);
+        assert_eq!(decide(Some(&handled("")), Upgrade::Never, "latest"), Action::Bootstrap);
     }
 }

@@ -25,7 +25,7 @@ if [ -n "${STATEFULSET:-}" ]; then
             "restore.from, or run 'llm-config-manager bootstrap' in a server pod to start over without data"
         if [ -n "${RESTORE_FROM:-}" ]; then
             echo "ignoring restore.from=$RESTORE_FROM, which was already restored or is left over from an older chart"
-            require_cluster "nothing was restored; set restore.from to another backup name"
+            require_cluster "nothing was restored; to restore this backup, set restored-from to an empty string in the ConfigMap $STATEFULSET-cluster, delete this Job and sync again"
         fi
         exit 0
     fi
