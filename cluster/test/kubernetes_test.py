@@ -666,6 +666,11 @@ class Scripts(unittest.TestCase):
         self.stub("llm-config", "exit 1")
         self.assertEqual(self.run_pod("bootstrap", LATEST).returncode, 1)
 
+    def test_skipped_restore_accepts_revoked_token(self) -> None:
+        self.stub_prepare("echo skip")
+        self.stub("llm-config", "echo 'error: UNAUTHENTICATED: token was revoked' >&2; exit 1")
+        self.assertEqual(self.run_pod("bootstrap", LATEST).returncode, 0)
+
     def test_older_image_never_bootstraps(self) -> None:
         self.stub("llm-config-manager", '[ "$1" != kubernetes ] && echo "$@"')
         self.assertEqual(self.run_pod("bootstrap", {}).stdout, "cluster list\n")

@@ -7,9 +7,12 @@ installation() { llm-config-manager kubernetes "$@" --statefulset "$STATEFULSET"
 # Usage: require_cluster ERROR
 require_cluster() {
     for _ in 1 2 3 4 5 6; do
-        llm-config cluster list && return
+        output=$(llm-config cluster list 2>&1) && echo "$output" && return
+        # The Service only routes to ready pods, and the bootstrap token may have been revoked.
+        case $output in *UNAUTHENTICATED*) return 0 ;; esac
         sleep 5
     done
+    echo "$output" >&2
     echo "error: no cluster is ready, and $1" >&2
     exit 1
 }
