@@ -477,6 +477,13 @@ class Upgrades(unittest.TestCase):
         for changes in {"StatefulSet": {}}, {"ConfigMap": {}}, {"ConfigMap": {"data": {"restored-from": "latest"}}}:
             self.upgrade(LATEST, **running | changes)
 
+    def test_rejects_new_restore_without_bootstrap_job(self) -> None:
+        values = {**LATEST, "bootstrap": {"enabled": False}}
+        with self.assertRaisesRegex(AssertionError, "requires the bootstrap Job"):
+            self.upgrade(values, ConfigMap={"data": {"restore-from": ""}})
+        for leftover in {"restore-from": "latest"}, {}:
+            self.upgrade(values, ConfigMap={"data": leftover})
+
     def test_rejects_scaling_that_pods_cannot_complete(self):
         live = find_one(render({}), "StatefulSet") | {"status": {"readyReplicas": 3}}
         self.upgrade({"replicas": 1}, StatefulSet=live)

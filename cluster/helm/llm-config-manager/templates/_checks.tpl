@@ -13,9 +13,6 @@
 {{- if and .Values.restore.file (lt (int .Values.replicas) (int .Values.founders)) -}}
 {{- fail "restore.file requires a pod for each initial member: raise replicas or lower founders" -}}
 {{- end -}}
-{{- if and .Release.IsInstall .Values.restore.from (not .Values.maintenance) (not (include "lcm.hasBootstrapJob" .)) -}}
-{{- fail "restore.from requires the bootstrap Job: set bootstrap.enabled=true and clear restore.file" -}}
-{{- end -}}
 {{- $s3 := .Values.backup.s3 | default dict -}}
 {{- if and (not $s3.url) (or $s3.endpoint $s3.region $s3.credentialsSecret) -}}
 {{- fail "backup.s3.url is required when other backup.s3 values are set, for example s3://my-bucket/llm-config" -}}
@@ -56,10 +53,15 @@
 {{- end -}}
 {{- end -}}
 
-{{- /* The bootstrap Job also fails in these cases, but `helm --wait` doesn't wait for Jobs. */ -}}
+{{- /* Rejects a restore that would restore nothing. The Job fails too, but `helm --wait` doesn't wait for Jobs. */ -}}
 {{- define "lcm.checkRestore" -}}
 {{- if .Values.restore.from -}}
 {{- $name := include "lcm.fullname" . -}}
+{{- $previous := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-node" $name) | dig "data" "restore-from" .Values.restore.from -}}
+{{- $isRequested := or .Release.IsInstall (ne $previous .Values.restore.from) -}}
+{{- if and $isRequested (not .Values.maintenance) (not (include "lcm.hasBootstrapJob" .)) -}}
+{{- fail "restore.from requires the bootstrap Job: set bootstrap.enabled=true and clear restore.file" -}}
+{{- end -}}
 {{- $hasData := false -}}
 {{- if .Release.IsInstall -}}
 {{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name) -}}

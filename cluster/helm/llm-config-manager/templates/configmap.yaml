@@ -15,6 +15,8 @@ data:
   # The remaining keys are not part of the pods' checksum, so changing them restarts no pod.
   # Every pod must be running and empty before the cluster is bootstrapped.
   bootstrap-urls: {{ include "lcm.podUrls" (dict "root" . "count" .Values.replicas) }}
+  # Lets an upgrade distinguish a new restore from a leftover value.
+  restore-from: {{ .Values.restore.from | default "" | quote }}
   # The Raft addresses that have no pod. Only for servers that don't use the Kubernetes API.
   retired-members: |
     {{- range $ordinal := untilStep (int .Values.replicas) 9 1 }}
