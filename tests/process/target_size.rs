@@ -86,6 +86,24 @@ fn promotes_only_with_master_key_and_disk_space() {
 }
 
 #[test]
+fn leader_with_wrong_master_key_promotes_node_with_right_one() {
+    let mut cluster = waiting_nodes(3);
+    let keys = [file(&cluster, "key-1"), file(&cluster, "key-2"), file(&cluster, "key-3")];
+    for (node, key) in cluster.nodes.iter_mut().zip(&keys) {
+        write_master_key(key, 1);
+        node.extra_args.push(format!("--master-key-file={}", key.display()));
+    }
+    start(&mut cluster, 2, &[]);
+    cluster.nodes[0].kill();
+    fs::remove_file(&keys[0]).unwrap();
+    write_master_key(&keys[0], 2);
+    cluster.nodes[0].serve();
+    cluster.nodes[0].request_with_retry("POST", "/api/v1/cluster/transfer-leader", r#"{"to":1}"#);
+    cluster.nodes[2].serve();
+    wait_for_voters(&cluster.nodes[0], &[1, 2, 3]);
+}
+
+#[test]
 fn resize_promotes_standbys_but_not_read_replicas() {
     let mut cluster = waiting_nodes(3);
     start(&mut cluster, 3, &["--voters=1"]);

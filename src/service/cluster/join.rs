@@ -129,9 +129,9 @@ impl Service {
     }
 
     async fn promote_on_request(&self, context: &Context, id: u64) -> Result<()> {
-        let reply = self.replica().ping_others().await.into_iter().find(|(peer, _)| *peer == id);
+        let replies = self.replica().ping_others().await.into_iter().collect();
         // A node can't ping itself. It sends the request to the other members too.
-        let state = self.fitness(reply.and_then(|(_, reply)| reply).as_ref());
+        let state = self.fitness(id, &replies);
         if state != LearnerState::Standby {
             return conflict(format!("node {id} is not fit to vote: {}", state.name()));
         }

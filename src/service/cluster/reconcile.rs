@@ -27,6 +27,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Every attempt is audited, so retries slow down to this interval.
 const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
 
+type Replies = BTreeMap<u64, Option<IdentifyReply>>;
+
 struct Reconciler {
     service: Service,
     settings: MembershipSettings,
@@ -66,17 +68,25 @@ impl Service {
         self.run_reconciliation(settings, closing).await;
     }
 
-    /// Returns `Standby` if the learner that sent this ping response is fit to vote.
-    pub(super) fn fitness(&self, reply: Option<&IdentifyReply>) -> LearnerState {
-        let Some((reply, report)) = reply.and_then(|reply| Some((reply, reply.report.as_ref()?)))
+    /// Returns `Standby` if a round of pings shows that learner `id` is fit to vote.
+    pub(super) fn fitness(&self, id: u64, replies: &Replies) -> LearnerState {
+        let reply_of = |id| replies.get(&id)?.as_ref();
+        let Some((reply, report)) =
+            reply_of(id).and_then(|reply| Some((reply, reply.report.as_ref()?)))
         else {
             return LearnerState::Unavailable;
         };
+        // This node may be the one with the wrong key.
+        let voters =
+            self.replica().status().members.into_iter().filter(|it| it.role != Role::Learner);
+        let mut voter_keys = self.inner.guards.keys.names_of_masters();
+        voter_keys
+            .extend(voters.filter_map(|it| reply_of(it.id)).flat_map(|it| it.master_keys.clone()));
         if reply.disk_stalled || reply.stop_state() != StopState::Running {
             LearnerState::Unavailable
         } else if report.disk_full {
             LearnerState::DiskFull
-        } else if !self.accepts_master_keys(&reply.master_keys) {
+        } else if !self.accepts_master_keys(&reply.master_keys, &voter_keys) {
             LearnerState::WrongMasterKey
         } else if reply.lagging {
             LearnerState::CatchingUp
@@ -178,7 +188,7 @@ impl Reconciler {
             let learner = (role == Role::Learner).then(|| match is_manual || is_removed {
                 _ if read_replicas.contains(&id) => LearnerState::ReadReplica,
                 true => LearnerState::Manual,
-                false => service.fitness(reply),
+                false => service.fitness(id, &replies),
             });
             Observed {
                 id,

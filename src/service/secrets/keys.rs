@@ -74,19 +74,13 @@ impl Service {
     }
 
     /// Returns whether a peer with these master keys can decrypt every data key. It must also share
-    /// a key with this node, because a cluster without secrets has no data keys yet.
-    pub(crate) fn accepts_master_keys(&self, names: &[String]) -> bool {
-        let own = self.inner.guards.keys.names_of_masters();
-        // A key that this node doesn't have either may be lost, and must not block every promotion.
-        let is_missing = |name: String| own.contains(&name) && !names.contains(&name);
-        (own.is_empty() || own.iter().any(|name| names.contains(name)))
-            && !self
-                .inner
-                .shared
-                .key_index
-                .lock()
-                .needed_masters()
-                .any(|(id, _)| is_missing(id.to_string()))
+    /// a key with a voter, because a cluster without secrets has no data keys yet.
+    pub(crate) fn accepts_master_keys(&self, names: &[String], voter_keys: &[String]) -> bool {
+        // A key that no voter has may be lost, and must not block every promotion.
+        let is_missing = |name: String| voter_keys.contains(&name) && !names.contains(&name);
+        let index = self.inner.shared.key_index.lock();
+        (voter_keys.is_empty() || voter_keys.iter().any(|name| names.contains(name)))
+            && !index.needed_masters().any(|(id, _)| is_missing(id.to_string()))
     }
 
     pub async fn key_ring(&self, context: &Context) -> Result<KeyRing> {
