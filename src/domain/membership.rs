@@ -1,4 +1,4 @@
-//! The intended membership: the target size and the read replicas. A restore drops this record,
+//! The intended membership, such as the target size and the read replicas. A restore drops this record,
 //! because the new cluster has its own members.
 
 use prost::Message;
@@ -16,6 +16,10 @@ pub struct IntendedMembership {
     /// The learners that are not meant to vote.
     #[prost(uint64, repeated, tag = "2")]
     pub read_replicas: Vec<u64>,
+    /// The latest voters that the leader replaced because they were down, newest first. Unlike a node
+    /// that an operator removed, they join again when they return.
+    #[prost(uint64, repeated, tag = "3")]
+    pub replaced: Vec<u64>,
 }
 
 impl Record for IntendedMembership {
@@ -42,6 +46,9 @@ pub struct UpdateMembership {
     /// A node that is no longer a read replica.
     #[prost(uint64, optional, tag = "3")]
     pub unmark: Option<u64>,
+    /// A voter that the leader has replaced.
+    #[prost(uint64, optional, tag = "4")]
+    pub replaced: Option<u64>,
 }
 
 impl UpdateMembership {
@@ -65,6 +72,8 @@ impl UpdateMembership {
         record.target_voters = self.target_voters.unwrap_or(record.target_voters);
         record.read_replicas.retain(|id| ![self.mark, self.unmark].contains(&Some(*id)));
         record.read_replicas.extend(self.mark);
+        let replaced = self.replaced.into_iter().chain(record.replaced);
+        record.replaced = replaced.take(TARGET_VOTERS_MAX as usize).collect();
         store.put(vec![keys::MEMBERSHIP], record.to_bytes());
         Ok(Outcome::Done)
     }
@@ -74,6 +83,7 @@ impl UpdateMembership {
             self.target_voters.map(|voters| format!("target size {voters}")),
             self.mark.map(|id| format!("node {id} is a read replica")),
             self.unmark.map(|id| format!("node {id} is no longer a read replica")),
+            self.replaced.map(|id| format!("node {id} joins again if it returns")),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join(", ")
     }

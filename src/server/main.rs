@@ -209,7 +209,7 @@ fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
         );
         signals.stop_unless_interrupted(node.stop()).await?;
         if should_rejoin {
-            tracing::warn!("another disk has replaced this one; restarting to rejoin the cluster");
+            tracing::warn!("this node was replaced; restarting to rejoin the cluster");
             logging::flush();
             let restart = |binary| {
                 std::process::Command::new(binary).args(std::env::args_os().skip(1)).exec()

@@ -51,12 +51,17 @@ fn standby_replaces_dead_leader() {
 }
 
 #[test]
-fn new_machine_replaces_dead_follower() {
+fn replaced_follower_returns_as_standby() {
     let mut cluster = waiting_nodes(4);
     start(&mut cluster, 3, &["--voters=3"]);
     cluster.nodes[2].kill();
     cluster.nodes[3].serve();
     wait_for_voters(&cluster.nodes[0], &[1, 2, 4]);
+    wait_until("the replacement is recorded", || {
+        run(&cluster, "audit list --output json", 0).contains("node 3 joins again")
+    });
+    cluster.nodes[2].start();
+    wait_for_state(&cluster.nodes[0], 103, "standby");
 }
 
 #[test]

@@ -280,8 +280,8 @@ impl Node {
         self.replica.failure().await.into()
     }
 
-    /// Returns whether this node was removed because another disk joined at its address, as happens
-    /// when a volume fails to mount. The cluster still needs a node here, and a restart rejoins it.
+    /// Returns whether the cluster replaced this node without an operator, because the node was down or
+    /// its volume failed to mount. The cluster still needs a node here, and a restart rejoins it.
     pub async fn should_rejoin(&self, settings: &Settings) -> bool {
         match auto_join::Joiner::new(settings, advertise(settings, self.addresses)) {
             Ok(Some(joiner)) => auto_join::has_successor(joiner, &self.replica).await,

@@ -53,7 +53,7 @@ pub struct JoinResponse {
     pub node_id: u64,
     /// Whether the node is no longer part of the cluster and must claim a new ID.
     pub removed: bool,
-    /// Whether the node was removed and another member has its Raft address.
+    /// Whether the node was removed because another node took its Raft address or its vote.
     #[serde(default)]
     pub has_successor: bool,
 }
@@ -115,7 +115,8 @@ impl Service {
             let was_removed = removed.get(&id) == Some(&request.incarnation) && !is_member;
             if was_removed || request.cluster_id.is_none() {
                 let has_successor =
-                    members.iter().any(|member| member.addresses.raft == request.raft);
+                    members.iter().any(|member| member.addresses.raft == request.raft)
+                        || replica.intended_membership().replaced.contains(&id);
                 return Ok(JoinResponse { node_id: id, removed: true, has_successor });
             }
             return conflict(format!("node {id} is not registered with this data directory"));

@@ -148,7 +148,16 @@ impl Reconciler {
             context.caller.name = JOIN_ACTOR.into();
         }
         if let Some(change) = change {
-            return service.audited_change(&context, change, false).await;
+            let replaced = match change {
+                MemberChange::Replace { old, .. } => Some(old),
+                _ => None,
+            };
+            service.audited_change(&context, change, false).await?;
+            if replaced.is_some() && service.replica().upgrade_status().is_finalized() {
+                let update = UpdateMembership { replaced, ..Default::default() };
+                service.store_membership(&service.as_system(), update).await?;
+            }
+            return Ok(());
         }
         let is_learner =
             |id| members.iter().any(|member| member.id == id && member.learner.is_some());

@@ -86,8 +86,11 @@ impl Service {
             {
                 return conflict(format!("node {id} is not a learner; add or demote it first"));
             }
-            self.store_membership(context, UpdateMembership { target_voters, mark, unmark: None })
-                .await?;
+            self.store_membership(
+                context,
+                UpdateMembership { target_voters, mark, ..Default::default() },
+            )
+            .await?;
             Ok(self.replica().status())
         };
         self.counted(context, "cluster", work).await

@@ -61,7 +61,7 @@ pub(in crate::node) fn complete(
     }
 }
 
-/// Returns whether this node was removed and another member has its address.
+/// Returns whether this node was removed because another node took its address or its vote.
 pub(in crate::node) async fn has_successor(mut joiner: Joiner, replica: &Replica) -> bool {
     let disk = tokio::task::block_in_place(|| Disk::inspect(replica.data_dir()));
     let request = request(&joiner, JoinStep::Check, replica);
