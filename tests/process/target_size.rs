@@ -136,6 +136,15 @@ fn resize_promotes_standbys_but_not_read_replicas() {
 }
 
 #[test]
+fn demoted_standby_is_never_promoted() {
+    let mut cluster = waiting_nodes(2);
+    start(&mut cluster, 2, &["--voters=1"]);
+    cluster.nodes.iter().for_each(|node| wait_for_state(node, 2, "standby"));
+    run(&cluster, "cluster demote 2", 0);
+    cluster.nodes[1].wait_for_log("joined the cluster as a read replica");
+}
+
+#[test]
 fn target_applies_to_older_backup_before_finalization() {
     let mut cluster = waiting_nodes(2);
     let backup = file(&cluster, "backup");

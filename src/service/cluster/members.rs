@@ -2,11 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{Action, AuditKind, Need};
+use llm_config_domain::{Action, AuditKind, Need, UpdateMembership};
 use llm_config_replica::{Advertise, Member, MemberChange, MemberError, Role, Status};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
+use super::size::LearnerState::{CatchingUp, DiskFull, Promoting, Standby, WrongMasterKey};
 use crate::error::{Result, ServiceError};
 use crate::settings::address::advertised;
 use crate::{Context, Service};
@@ -67,7 +68,17 @@ impl Service {
     }
 
     pub async fn demote_member(&self, context: &Context, id: u64, force: bool) -> Result<Member> {
-        let work = self.change_voter_status(context, MemberChange::Demote { id }, id, force);
+        let work = async {
+            let state = self.learner_states(&self.replica().status()).remove(&id);
+            let member =
+                self.change_voter_status(context, MemberChange::Demote { id }, id, force).await?;
+            // Only the mark keeps the leader from promoting a learner that joined automatically.
+            if matches!(state, Some(Standby | Promoting | CatchingUp | DiskFull | WrongMasterKey)) {
+                let update = UpdateMembership { mark: Some(id), ..Default::default() };
+                self.store_membership(context, update).await?;
+            }
+            Ok(member)
+        };
         self.counted(context, "member_demote", work).await
     }
 
