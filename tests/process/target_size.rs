@@ -142,6 +142,7 @@ fn demoted_standby_is_never_promoted() {
     cluster.nodes.iter().for_each(|node| wait_for_state(node, 2, "standby"));
     run(&cluster, "cluster demote 2", 0);
     cluster.nodes[1].wait_for_log("joined the cluster as a read replica");
+    assert_contains(&run(&cluster, "cluster promote 2", 0), "run `llm-config cluster resize 2`");
 }
 
 #[test]

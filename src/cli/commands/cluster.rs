@@ -82,6 +82,7 @@ async fn execute(session: &Session, command: Cluster) -> anyhow::Result<()> {
         Cluster::Promote { id, force: Force { force } } => {
             let response =
                 session.client.member_promote(v1::MemberPromoteRequest { id, force }).await?;
+            warn_above_target(session, &response.members).await;
             (response.members, format!("node {id} is a voter"))
         }
         Cluster::Demote { id, force: Force { force }, .. } => {
@@ -123,6 +124,17 @@ async fn execute(session: &Session, command: Cluster) -> anyhow::Result<()> {
     session.output.print(&members, |members| members_table(members))?;
     say!("{message}");
     Ok(())
+}
+
+async fn warn_above_target(session: &Session, members: &[v1::Member]) {
+    let voters = members.iter().filter(|member| member.role != "learner").count();
+    let target = session.client.cluster().await.ok().and_then(|status| status.target_voters);
+    if let Some(target) = target.filter(|target| voters > *target as usize) {
+        say!(
+            "warning: the target size is {target}, so the leader will remove a voter that stays down; \
+             to keep {voters} voters, run `llm-config cluster resize {voters}`"
+        );
+    }
 }
 
 fn print_cluster(session: &Session, status: v1::StatusResponse) -> anyhow::Result<()> {
