@@ -125,6 +125,33 @@ async fn single_member_can_change_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disk_clone_does_not_take_over_address() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.all_registered().await;
+    retry(cluster.node(1), MemberChange::TransferLeader { to: Some(1) }).await.unwrap();
+    write(cluster.node(3), "key", 1).await;
+    cluster.stop_node(3).await;
+    let copy_path = cluster.file("copy");
+    copy(cluster.dir(3), &copy_path);
+    cluster.start_node(3).await.unwrap();
+    cluster.all_ready().await;
+    let last_index = cluster.node(1).status().last_log_index;
+    let original = cluster.start_clone(3, &copy_path).await;
+    eventually("the clone has pinged its peers", || {
+        cluster.node(3).status().members.iter().all(|member| member.reachable)
+    })
+    .await;
+    // This write makes the clone outdated.
+    write(cluster.node(1), "key", 2).await;
+    cluster.exit_reason(3).await;
+    assert_eq!(cluster.node(1).status().last_log_index, last_index + 1, "membership changed");
+    assert!(original.ready());
+    original.shutdown().await;
+    drop(original);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejects_stale_copy_of_data_directory() {
     check_stale_copy_is_rejected(false).await;
 }

@@ -210,6 +210,14 @@ impl Cluster {
         slot.address.clone()
     }
 
+    /// Starts a second node with this ID at a new address, and returns the first one, which keeps running.
+    pub async fn start_clone(&mut self, id: u64, dir: &Path) -> Replica {
+        let original = self.slots.get_mut(&id).unwrap().replica.take().unwrap();
+        self.relocate(id);
+        self.start_node_on(id, dir).await.unwrap();
+        original
+    }
+
     /// Makes a node advertise a different address, such as a proxy's. Must be called before the
     /// node first starts.
     pub fn reach_through(&mut self, id: u64, address: String) {
