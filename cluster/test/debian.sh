@@ -192,6 +192,25 @@ on 1 'mv /var/lib/llm-config /var/lib/llm-config.old'
 restore "$WORK/1/root/srv/saved.backup" root root root
 log "recovery from quorum loss passed"
 
+# --- off-site backups -----------------------------------------------------------------------------------------------
+
+off_site_lag_is_zero() { on 1 'curl -fsS http://localhost:9090/metrics' | grep -x 'backup_off_site_lag_seconds 0'; }
+has_frequent_backups() { (($(find "$WORK/1/root/srv/remote" -name '*.frequent.backup' | wc -l) >= $1)); }
+
+timer=llm-config-manager-backup-frequent.timer
+on 1 "install -d -o llm-config /srv/remote
+    printf 'BACKUP_DIR=/srv/remote\nBACKUP_OFF_SITE=true\n' >/etc/llm-config/backup.env
+    mkdir /etc/systemd/system/$timer.d
+    printf '[Timer]\nOnCalendar=*:*:0/2\nRandomizedDelaySec=0\n' >/etc/systemd/system/$timer.d/fast.conf
+    systemctl enable --now $timer"
+wait_for "the first frequent backup" has_frequent_backups 1
+on 2 'llm-config set shop/assistant top_p 0.9'
+wait_for "a backup of the change" has_frequent_backups 2
+wait_for "the cluster to count the backup as off-site" off_site_lag_is_zero
+wait_for "a run without changes" on 1 'journalctl -u llm-config-manager-backup | grep "nothing has changed"'
+on 1 "systemctl disable --now $timer"
+log "frequent backups passed"
+
 # --- automatic membership -------------------------------------------------------------------------------------------
 
 on 1 'OWNER=root cluster/make-secrets.sh /etc/llm-config/secrets'

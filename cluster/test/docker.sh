@@ -54,7 +54,7 @@ clean_up() {
         "${compose[@]}" logs --no-color --tail 10 >&2 || true
     fi
     if [[ ${KEEP:-} != 1 ]]; then
-        "${compose[@]}" down --volumes --timeout 5 >/dev/null 2>&1 || true
+        "${compose[@]}" --profile backup down --volumes --timeout 5 >/dev/null 2>&1 || true
     fi
     # Repeat the message after the logs, because CI only shows the end of the output.
     [[ ! -e $work/failure ]] || cat "$work/failure" >&2
@@ -274,6 +274,16 @@ back_up() {
     "${compose[@]}" exec -T llm-config-manager llm-config delete docker w0-1 --env production >"$work/deleted"
 }
 
+# Runs the `backup` service against a directory in its container.
+verify_backup_service() {
+    local backup=("${compose[@]}" --profile backup)
+    BACKUP_LOCATION=/tmp "${backup[@]}" up --detach --no-build --no-deps backup >"$work/up.log" 2>&1 ||
+        fail "compose up: $(cat "$work/up.log")"
+    has_backup() { "${backup[@]}" exec -T backup llm-config backup list --from /tmp | grep -F .frequent.backup; }
+    wait_for "the backup service to store a backup" has_backup
+    "${backup[@]}" rm --force --stop backup >/dev/null 2>&1
+}
+
 verify_restore() {
     run_documented docs/operations/backup.md 'docker compose run' || fail "restore failed: $(cat "$work/documented.log")"
     for node in 0 1 2; do
@@ -401,6 +411,7 @@ if [[ ${1:-} != --short ]]; then
     lose_volumes 0 1 2
 fi
 verify_restore
+verify_backup_service
 verify_monitoring
 
 echo
