@@ -58,6 +58,8 @@ data:
   # The remaining keys are not part of the pods' checksum, so changing them restarts no pod.
   # Every pod must be running and empty before the cluster is bootstrapped.
   bootstrap-urls: http://llm-config-manager-0.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager-1.llm-config-manager-headless.llm-config.svc.cluster.local:8080,http://llm-config-manager-2.llm-config-manager-headless.llm-config.svc.cluster.local:8080
+  # Lets an upgrade distinguish a new restore from a leftover value.
+  restore-from: ""
   # The Raft addresses that have no pod. Only for servers that don't use the Kubernetes API.
   retired-members: |
     llm-config-manager-3.llm-config-manager-headless.llm-config.svc.cluster.local:50061

@@ -69,9 +69,12 @@ spec:
               # Usage: require_cluster ERROR
               require_cluster() {
                   for _ in 1 2 3 4 5 6; do
-                      llm-config cluster list && return
+                      output=$(llm-config cluster list 2>&1) && echo "$output" && return
+                      # The Service only routes to ready pods, and the bootstrap token may have been revoked.
+                      case $output in *UNAUTHENTICATED*) return 0 ;; esac
                       sleep 5
                   done
+                  echo "$output" >&2
                   echo "error: no cluster is ready, and $1" >&2
                   exit 1
               }
@@ -87,7 +90,7 @@ spec:
                           "restore.from, or run 'llm-config-manager bootstrap' in a server pod to start over without data"
                       if [ -n "${RESTORE_FROM:-}" ]; then
                           echo "ignoring restore.from=$RESTORE_FROM, which was already restored or is left over from an older chart"
-                          require_cluster "nothing was restored; set restore.from to another backup name"
+                          require_cluster "nothing was restored; to restore this backup, set restored-from to an empty string in the ConfigMap $STATEFULSET-cluster, delete this Job and sync again"
                       fi
                       exit 0
                   fi
