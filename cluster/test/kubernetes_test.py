@@ -22,7 +22,7 @@ import yaml
 
 with warnings.catch_warnings():
     warnings.simplefilter("ignore")  # the generated models trigger field name warnings
-    from cloudcoil.models.prometheus_operator import v1 as monitoring
+    from cloudcoil.models.prometheus_operator import v1, v1alpha1
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "cluster/helm/llm-config-manager"
@@ -73,6 +73,9 @@ RESTORE = {"restore": {"file": "a.backup", "token": "t"}}
 S3 = {"backup": {"s3": {"url": "s3://bucket/prefix", "endpoint": "https://s3.example", "region": "north",
                         "credentialsSecret": "s3"}}}
 LATEST = {"restore": {"from": "latest"}}
+SLACK = {"slackConfigs": [{"apiURL": {"name": "channels", "key": "slack-url"}}]}
+ALERTING = {"monitoring": {"prometheusRule": {"enabled": True}, "runbookBaseUrl": "https://git.example/main/",
+                           "alertmanagerConfig": {"enabled": True, "receivers": {"team": SLACK}}}}
 NO_RBAC = {"rbac": {"create": False}, "auth": {"joinTokenSecret": "join"}}
 # `helm upgrade --reuse-values` doesn't add defaults for values introduced after 0.2.
 VALUES_0_2 = {"enabled": None, "bootstrap": None, "podSecurityContext": None, "containerSecurityContext": None,
@@ -80,7 +83,7 @@ VALUES_0_2 = {"enabled": None, "bootstrap": None, "podSecurityContext": None, "c
               "extraEnv": None, "webhookSecret": None, "networkPolicy": {"automaticEgress": None, "apiServer": None},
               **dict.fromkeys(["rbac", "ingress", "commonLabels", "affinity", "extraVolumes", "extraVolumeMounts"]),
               "shutdown": {"quorumWaitSeconds": None}, "backup": {"s3": None},
-              "restore": {"from": None}, "monitoring": {"dashboards": None}}
+              "restore": {"from": None}, "monitoring": dict.fromkeys(["dashboards", "alertmanagerConfig", "runbookBaseUrl"])}
 
 
 def helm(values, *extra_args, chart=CHART):
@@ -107,9 +110,10 @@ def find_one(documents, kind, name=None):
 def schema_errors(document):
     """Returns the schema validation errors for a document."""
     problems = []
-    if document["apiVersion"] == "monitoring.coreos.com/v1":
+    models = {"monitoring.coreos.com/v1": v1, "monitoring.coreos.com/v1alpha1": v1alpha1}.get(document["apiVersion"])
+    if models:
         try:
-            model = getattr(monitoring, document["kind"]).model_validate(document)
+            model = getattr(models, document["kind"]).model_validate(document)
         except pydantic.ValidationError as error:
             return [str(error)]
         # The models ignore unknown fields, so detect them by checking that the document
@@ -224,7 +228,8 @@ class Manifests(unittest.TestCase):
         cases = {"defaults": {}, "all": ALL, "full": FULL, "restore": {**FULL, **RESTORE},
                  "maintenance": {"maintenance": True, **LATEST}, "one": {"replicas": 1}, "no RBAC": {**NO_RBAC, **LATEST},
                  "bare": {"backup": {"enabled": False}, "networkPolicy": {"enabled": False}}, "open": OPEN,
-                 "restore from volume": LATEST, "restore from S3": {**FULL, **S3, **LATEST}, "0.2 values": VALUES_0_2}
+                 "restore from volume": LATEST, "restore from S3": {**FULL, **S3, **LATEST}, "0.2 values": VALUES_0_2,
+                 "alerting": ALERTING}
         for name, values in cases.items():
             documents = render(values)
             for document in documents:
@@ -316,6 +321,40 @@ class Manifests(unittest.TestCase):
         labels = {r["targetLabel"]: r.get("replacement") for r in relabelings}
         self.assertEqual(labels["job"], "llm-config-manager")
         self.assertEqual(set(labels), {"job", "cluster", "instance"})
+
+    def test_alerts_have_absolute_runbooks_and_a_namespace(self) -> None:
+        groups = find_one(render(ALERTING), "PrometheusRule")["spec"]["groups"]
+        rules = [rule for group in groups for rule in group["rules"]]
+        self.assertEqual({"alert" in rule for rule in rules}, {True, False})
+        for rule in rules:
+            self.assertEqual("namespace" in rule.get("labels", {}), "alert" in rule)
+            if "alert" in rule:
+                self.assertRegex(rule["annotations"]["runbook_url"], r"^https://git\.example/main/docs/.*\.md#\w+$")
+
+    def test_alertmanager_config_matches_the_file(self) -> None:
+        def convert(fields: dict) -> dict:
+            """Converts a route or an inhibition rule back to Alertmanager's format."""
+            result = {}
+            for name, value in fields.items():
+                name = re.sub("_match$", "_matchers", re.sub("[A-Z]", lambda match: "_" + match[0].lower(), name))
+                if name.endswith("matchers"):
+                    value = ['{name} {matchType} "{value}"'.format(**matcher) for matcher in value]
+                result[name] = [convert(route) for route in value] if name == "routes" else value
+            return result
+
+        file = yaml.safe_load((ROOT / "monitoring/alertmanager/alertmanager.yml").read_text())
+        spec, ours = find_one(render(ALERTING), "AlertmanagerConfig")["spec"], ['product = "llm-config-manager"']
+        self.assertEqual(convert(spec["route"]), file["route"] | {"matchers": ours})
+        self.assertEqual([convert(rule) for rule in spec["inhibitRules"]],
+                         [rule | {"target_matchers": rule["target_matchers"] + ours} for rule in file["inhibit_rules"]])
+        self.assertEqual(spec["receivers"], [r | SLACK if r["name"] == "team" else r for r in file["receivers"]])
+        names = json.loads((CHART / "values.schema.json").read_text())["properties"]["monitoring"]["properties"]
+        names = names["alertmanagerConfig"]["properties"]["receivers"]["propertyNames"]["enum"]
+        self.assertEqual(names, [receiver["name"] for receiver in file["receivers"]])
+
+    def test_alertmanager_config_without_channels_has_no_route(self) -> None:
+        documents = render({"monitoring": ALERTING["monitoring"] | {"alertmanagerConfig": {"enabled": True}}})
+        self.assertEqual(list(find_one(documents, "AlertmanagerConfig")["spec"]), ["inhibitRules"])
 
 
 class Guarantees(unittest.TestCase):
@@ -543,6 +582,8 @@ class Values(unittest.TestCase):
     def test_rejects_invalid_values(self):
         cases = {
             "replica": ({"replica": 3}, "replica"),
+            "routes without rules": ({"monitoring": {"alertmanagerConfig": {"enabled": True}}}, "prometheusRule.enabled"),
+            "relative runbook URL": ({"monitoring": {"runbookBaseUrl": "docs/"}}, "runbookBaseUrl"),
             "even initial member count": ({"founders": 2}, "founders"),
             "too few replicas for restore.file": ({**RESTORE, "replicas": 2}, "raise replicas"),
             "replicas as string": ({"replicas": "3"}, "replicas"),

@@ -385,11 +385,15 @@ maintenance: false
 ## @section Monitoring parameters
 
 monitoring:
-  ## @param monitoring.labels Additional labels so that Prometheus discovers the ServiceMonitor and PrometheusRule
+  ## @param monitoring.labels Additional labels so that the Prometheus Operator selects the resources below
   ## For example:
   ## labels: {release: prometheus}
   ##
   labels: {}
+  ## @param monitoring.runbookBaseUrl URL of your copy of this repository, which makes the alerts' runbook links absolute
+  ## For example, https://git.example/llm-config/blob/main
+  ##
+  runbookBaseUrl: ""
   serviceMonitor:
     ## @param monitoring.serviceMonitor.enabled Create a ServiceMonitor (requires the Prometheus Operator)
     ##
@@ -404,6 +408,14 @@ monitoring:
     ## @param monitoring.prometheusRule.enabled Create a PrometheusRule (requires the Prometheus Operator)
     ##
     enabled: false
+  alertmanagerConfig:
+    ## @param monitoring.alertmanagerConfig.enabled Create an AlertmanagerConfig that suppresses redundant alerts
+    ##
+    enabled: false
+    ## @param monitoring.alertmanagerConfig.receivers Notification channels by receiver, in the AlertmanagerConfig format
+    ## The receivers are pager, team, mail, log, quiet-hours and watchdog. If this is empty, your existing routes apply.
+    ##
+    receivers: {}
   dashboards:
     ## @param monitoring.dashboards.enabled Create a ConfigMap labeled `grafana_dashboard` for the Grafana sidecar to load
     ##

@@ -20,6 +20,9 @@
 {{- if and (.Values.ingress).enabled (not .Values.ingress.hosts) -}}
 {{- fail "ingress.hosts is required, for example {config.example}" -}}
 {{- end -}}
+{{- if and (.Values.monitoring.alertmanagerConfig).enabled (not .Values.monitoring.prometheusRule.enabled) -}}
+{{- fail "monitoring.alertmanagerConfig requires monitoring.prometheusRule.enabled, which adds the `namespace` label that it matches" -}}
+{{- end -}}
 {{- include "lcm.checkJoinToken" . -}}
 {{- include "lcm.checkScaling" . -}}
 {{- include "lcm.checkRestore" . -}}

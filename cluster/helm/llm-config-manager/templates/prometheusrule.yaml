@@ -11,6 +11,9 @@ spec:
   groups:
     {{- range $path, $file := .Files.Glob "files/rules/*.yml" }}
     {{- range (fromYaml (toString $file)).groups }}
+    {{- range .rules }}
+    {{- if .alert }}{{ include "lcm.adaptAlert" (list $ .) }}{{ end }}
+    {{- end }}
     - {{ toRawJson . }}
     {{- end }}
     {{- end }}
