@@ -14,7 +14,7 @@ use llm_config_service::settings;
 use tokio::io::AsyncReadExt as _;
 
 use crate::logging::say;
-use crate::node::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE};
+use crate::node::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE, RestoredBackup};
 use crate::node_client::{Call, Failed, NodeClient};
 use crate::offline::format_warning;
 use crate::survey::Survey;
@@ -98,8 +98,11 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
         .map_err(|Failed { reason, .. }| StartError::Runtime(format!("{first}: {reason}")))?;
     let started = async || Ok(nodes.client.cluster_id(first).await);
     let cluster_id = poll(command.timeout, started).await?;
-    let warning = serde_json::from_slice(&response).map_or("", format_warning);
-    Ok(format!("created cluster {cluster_id}; the other nodes join it automatically\n{warning}"))
+    let restored = serde_json::from_slice(&response).map_or(String::new(), |backup| {
+        let RestoredBackup { revision, record_format } = backup;
+        format!("restored the backup of revision {revision}\n{}", format_warning(record_format))
+    });
+    Ok(format!("created cluster {cluster_id}; the other nodes join it automatically\n{restored}"))
 }
 
 struct Nodes {

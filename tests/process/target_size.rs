@@ -151,6 +151,7 @@ fn target_applies_to_older_backup_before_finalization() {
     let backup = file(&cluster, "backup");
     super::backup::create(&super::finalize::upgraded(&["off"]), &backup);
     let output = start(&mut cluster, 2, &["--voters=1", "--from", backup.to_str().unwrap()]);
+    assert_contains(&output, "restored the backup of revision ");
     assert_contains(&output, "cluster finalize");
     wait_for_state(&cluster.nodes[0], 2, "standby");
     assert_eq!(cluster.nodes[1].cluster().unwrap()["target_voters"], 1);

@@ -40,7 +40,7 @@ use health_log::HealthLog;
 use http_or_grpc::HttpOrGrpc;
 use listener::Listener;
 
-pub(crate) use auto_join::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE};
+pub(crate) use auto_join::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE, RestoredBackup};
 pub use sockets::Sockets;
 
 pub const CLIENT_CONNECTIONS_MAX: usize = 8_192;

@@ -1,8 +1,8 @@
 //! The endpoint that `llm-config-manager bootstrap` calls on a node with an empty disk.
 //!
 //! `GET` checks that the node could bootstrap. `POST` makes it the first member of a new cluster. If
-//! the request has a body, the node restores it as a backup and returns its record format. The node checks
-//! its own `--join` addresses for an existing cluster, because the command may list only some of them.
+//! the request has a body, the node restores it as a backup. The node checks its own `--join` addresses
+//! for an existing cluster, because the command may have been given only some of them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use http::{HeaderMap, StatusCode, header};
 use llm_config_api::http::error_response;
 use llm_config_archive::{ArchiveError, Reader};
 use llm_config_domain::UpdateMembership;
-use llm_config_replica::{Disk, Enrollment, StartError};
+use llm_config_replica::{Disk, Enrollment, Restored, StartError};
 use llm_config_service::auth::access::{presents_token, read_token_file};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::settings::Settings;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
@@ -51,6 +51,13 @@ struct Plan {
     /// The target size.
     voters: Option<u32>,
     restore: bool,
+}
+
+/// The response to a restore. A node that runs 0.3.0 sends no body.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RestoredBackup {
+    pub(crate) revision: u64,
+    pub(crate) record_format: u8,
 }
 
 #[derive(Deserialize)]
@@ -85,7 +92,7 @@ async fn bootstrap(
     body: Body,
 ) -> Response {
     match node.bootstrap(plan, &headers, body).await {
-        Ok(Some(record_format)) => Json(record_format).into_response(),
+        Ok(Some(backup)) => Json(backup).into_response(),
         result => respond(result.map(drop)),
     }
 }
@@ -132,7 +139,12 @@ impl Bootstrapper {
         result.map_err(|reason| ServiceError::MembershipConflict { reason })
     }
 
-    async fn bootstrap(&self, plan: Plan, headers: &HeaderMap, body: Body) -> Result<Option<u8>> {
+    async fn bootstrap(
+        &self,
+        plan: Plan,
+        headers: &HeaderMap,
+        body: Body,
+    ) -> Result<Option<RestoredBackup>> {
         self.authenticate(headers)?;
         if headers.get(header::CONTENT_TYPE).is_none_or(|value| value != BOOTSTRAP_CONTENT_TYPE) {
             let reason = format!("expected {BOOTSTRAP_CONTENT_TYPE}");
@@ -160,16 +172,19 @@ impl Bootstrapper {
             let source = block_in_place(|| upload.cluster_id())
                 .map_err(|error| ServiceError::invalid("backup", error.to_string()))?;
             self.check_no_cluster(|id| id == source).await?;
-            block_in_place(|| enrollment.restore(root, &upload.0))
-                .map(|restored| Some(restored.record_format))
+            block_in_place(|| enrollment.restore(root, &upload.0)).map(
+                |Restored { revision, record_format, .. }| {
+                    Some(RestoredBackup { revision, record_format })
+                },
+            )
         } else {
             self.check_no_cluster(|_| false).await?;
             block_in_place(|| enrollment.write(root)).map(|()| None)
         };
         match result {
-            Ok(record_format) => {
+            Ok(backup) => {
                 tracing::info!(node_id, from_backup = plan.restore, "bootstrapping a new cluster");
-                Ok(record_format)
+                Ok(backup)
             }
             Err(StartError::Runtime(reason)) => Err(ServiceError::internal(reason)),
             Err(error) => Err(ServiceError::invalid("backup", error.to_string())),

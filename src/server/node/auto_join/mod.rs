@@ -24,7 +24,7 @@ use llm_config_service::{JOIN_ROUTE, JoinRequest, JoinResponse, JoinStep};
 use crate::node_client::{Call, Failed, NodeClient};
 use crate::survey::Survey;
 
-pub(crate) use bootstrap_route::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE};
+pub(crate) use bootstrap_route::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE, RestoredBackup};
 pub(super) use completion::{complete, has_successor};
 pub(super) use enrollment::enroll;
 
