@@ -310,8 +310,8 @@ fn cache(service: &Service) -> Health {
 
 fn paused(space: &SpaceStats) -> Health {
     Health::Unhealthy(format!(
-        "disk is full, replication to this node is paused: {} bytes free, {} bytes needed; free \
-         up disk space",
+        "disk is full, replication to this node is paused: {} bytes free, --disk-reserve is {} bytes; \
+         free up disk space",
         space.disk_free_bytes, space.disk_reserve_bytes
     ))
 }
