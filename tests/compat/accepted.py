@@ -66,8 +66,11 @@ ACCEPTED: dict[str, list[str]] = {
     ],
     "A rollback left a paused rollout serving its candidate, which `check` then reported.": [
         "9e52a908 manual: */recipes.md #24 `llm-config check gateway` no longer exits with 1",
+        "9e52a908 released cli: */recipes.md #24 `llm-config check gateway` no longer exits with 1",
         "9e52a908 manual: */recipes.md #24 `llm-config check gateway` now exits with 0",
+        "9e52a908 released cli: */recipes.md #24 `llm-config check gateway` now exits with 0",
         "9e52a908 manual: */recipes.md no longer stores gateway base rollout/prompt/greet *",
+        "9e52a908 released cli: */recipes.md no longer stores gateway base rollout/prompt/greet *",
     ],
     "A numeric tenant ID was rejected, although a numeric user ID was accepted.": [
         "9a9eae1d current python: *a tenant overrides the shared layers and their rollouts*",
