@@ -167,17 +167,9 @@ groups:
       # skew the 95th percentile.
       - alert: HighLatency
         expr: |
-          label_replace(
-            job:http_request_duration_seconds:p95_5m{job="llm-config-manager"} > 0.2
-            and ignoring (le) job_le:http_entry_duration_seconds_bucket:rate5m{job="llm-config-manager", le="+Inf"} > 0.2,
-            "protocol", "http", "", ""
-          )
-          or
-          label_replace(
-            job:grpc_request_duration_seconds:p95_5m{job="llm-config-manager"} > 0.2
-            and ignoring (le) job_le:grpc_entry_duration_seconds_bucket:rate5m{job="llm-config-manager", le="+Inf"} > 0.2,
-            "protocol", "grpc", "", ""
-          )
+          job_protocol:entry_duration_seconds:p95_5m{job="llm-config-manager"} > 0.2
+          and ignoring (le)
+          job_protocol_le:entry_duration_seconds_bucket:rate5m{job="llm-config-manager", le="+Inf"} > 0.2
         for: 10m
         labels: {severity: warning, component: requests, product: llm-config-manager}
         annotations: &high_latency
@@ -304,11 +296,11 @@ groups:
         annotations: *elevated_error_rate
       - alert: HighLatency
         expr: |
-          job:http_request_duration_seconds:p95_5m{job="llm-config-manager"} > 0.2
+          job_protocol:entry_duration_seconds:p95_5m{job="llm-config-manager"} > 0.2
           and ignoring (le)
-          job_le:http_entry_duration_seconds_bucket:rate5m{job="llm-config-manager", le="+Inf"} > 0.2
+          job_protocol_le:entry_duration_seconds_bucket:rate5m{job="llm-config-manager", le="+Inf"} > 0.2
         for: 5m
-        labels: {severity: info, component: requests, product: llm-config-manager, protocol: http}
+        labels: {severity: info, component: requests, product: llm-config-manager}
         annotations: *high_latency
       - alert: LowCacheHitRate
         # The expression is repeated because Prometheus would parse a YAML alias here as a metric

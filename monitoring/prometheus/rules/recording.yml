@@ -113,13 +113,30 @@ groups:
       # All requests except watches, which are long-lived. The +Inf bucket gives the request rate.
       - record: job_le:http_request_duration_seconds_bucket:rate5m
         expr: sum by (job, cluster, le) (rate(http_request_duration_seconds_bucket{job="llm-config-manager", route!="/api/v1/watch"}[5m]))
-      # Single-entry reads and writes only, because list, export and transaction latency depends on
-      # size. Aggregated across nodes so that one slow series does not determine the service's
-      # latency.
+      # Resolves and single-entry reads and writes. The server selects these requests, and leaves out
+      # lists, exports and transactions because their latency depends on size. The second clause is
+      # for nodes on 0.3, whose routes no longer change. Aggregated across nodes so that one slow
+      # series does not determine the service's latency.
+      - record: job_protocol_le:entry_duration_seconds_bucket:rate5m
+        expr: |
+          sum by (job, cluster, le) (
+            rate(llm_config_request_duration_seconds_bucket{job="llm-config-manager", protocol="http"}[5m])
+            or on (job, cluster, instance)
+            rate(http_request_duration_seconds_bucket{job="llm-config-manager", route=~"/api/v1/configs/{ns}/{key}(/rollback/.*)?|/api/v1/openfeature/.*/flags/.*|/api/v1/resolve/{ns}"}[5m])
+          )
+        labels: {protocol: http}
+      - record: job_protocol_le:entry_duration_seconds_bucket:rate5m
+        expr: |
+          sum by (job, cluster, le) (
+            rate(llm_config_request_duration_seconds_bucket{job="llm-config-manager", protocol="grpc"}[5m])
+            or on (job, cluster, instance)
+            rate(grpc_request_duration_seconds_bucket{job="llm-config-manager", method=~"/llmconfig.v1.ConfigService/(Delete|Get|Resolve|Rollback|Set)"}[5m])
+          )
+        labels: {protocol: grpc}
       - record: job_le:http_entry_duration_seconds_bucket:rate5m
-        expr: sum by (job, cluster, le) (rate(http_request_duration_seconds_bucket{job="llm-config-manager", route=~"/api/v1/configs/{ns}/{key}(/rollback/.*)?|/api/v1/openfeature/.*/flags/.*"}[5m]))
+        expr: sum without (protocol) (job_protocol_le:entry_duration_seconds_bucket:rate5m{job="llm-config-manager", protocol="http"})
       - record: job_le:grpc_entry_duration_seconds_bucket:rate5m
-        expr: sum by (job, cluster, le) (rate(grpc_request_duration_seconds_bucket{job="llm-config-manager", method=~"/llmconfig.v1.ConfigService/(Delete|Get|Rollback|Set)"}[5m]))
+        expr: sum without (protocol) (job_protocol_le:entry_duration_seconds_bucket:rate5m{job="llm-config-manager", protocol="grpc"})
       # `>= 0` drops the NaN that histogram_quantile returns when there are no requests.
       - record: job:http_request_duration_seconds:p50_5m
         expr: histogram_quantile(0.50, job_le:http_entry_duration_seconds_bucket:rate5m) >= 0
@@ -129,6 +146,8 @@ groups:
         expr: histogram_quantile(0.99, job_le:http_entry_duration_seconds_bucket:rate5m) >= 0
       - record: job:grpc_request_duration_seconds:p95_5m
         expr: histogram_quantile(0.95, job_le:grpc_entry_duration_seconds_bucket:rate5m) >= 0
+      - record: job_protocol:entry_duration_seconds:p95_5m
+        expr: histogram_quantile(0.95, job_protocol_le:entry_duration_seconds_bucket:rate5m) >= 0
 
   - name: llm_config_saturation_recording_rules
     interval: 30s

@@ -1,8 +1,8 @@
 # 30-day service level objectives and error budget burn rate alerts.
 #
 # - requests-availability: 99.9% of HTTP and gRPC requests complete without a server error.
-# - requests-latency: 95% of single-entry reads and writes complete within 100ms. The histograms
-#   must have a bucket boundary at 0.1.
+# - requests-latency: 95% of resolves and single-entry reads and writes complete within 100ms. The
+#   histograms must have a bucket boundary at 0.1.
 #
 # Each alert uses a long window to establish that the burn is significant and a short window to
 # confirm that it is ongoing. A burn rate of 14.4 consumes 2% of the budget in an hour, a rate of 6
@@ -37,22 +37,12 @@ groups:
           )
         labels: {slo: requests-availability}
       - record: slo:sli_total:rate5m
-        expr: |
-          sum by (job, cluster) (
-            rate(http_request_duration_seconds_count{job="llm-config-manager", route=~"/api/v1/configs/{ns}/{key}(/rollback/.*)?|/api/v1/openfeature/.*/flags/.*"}[5m])
-            or rate(grpc_request_duration_seconds_count{job="llm-config-manager", method=~"/llmconfig.v1.ConfigService/(Delete|Get|Rollback|Set)"}[5m])
-          )
+        expr: sum by (job, cluster) (job_protocol_le:entry_duration_seconds_bucket:rate5m{job="llm-config-manager", le="+Inf"})
         labels: {slo: requests-latency}
       - record: slo:sli_bad:rate5m
         expr: |
-          sum by (job, cluster) (
-            rate(http_request_duration_seconds_count{job="llm-config-manager", route=~"/api/v1/configs/{ns}/{key}(/rollback/.*)?|/api/v1/openfeature/.*/flags/.*"}[5m])
-            or rate(grpc_request_duration_seconds_count{job="llm-config-manager", method=~"/llmconfig.v1.ConfigService/(Delete|Get|Rollback|Set)"}[5m])
-          )
-          - sum by (job, cluster) (
-            rate(http_request_duration_seconds_bucket{job="llm-config-manager", route=~"/api/v1/configs/{ns}/{key}(/rollback/.*)?|/api/v1/openfeature/.*/flags/.*", le="0.1"}[5m])
-            or rate(grpc_request_duration_seconds_bucket{job="llm-config-manager", method=~"/llmconfig.v1.ConfigService/(Delete|Get|Rollback|Set)", le="0.1"}[5m])
-          )
+          sum by (job, cluster) (job_protocol_le:entry_duration_seconds_bucket:rate5m{job="llm-config-manager", le="+Inf"})
+          - sum by (job, cluster) (job_protocol_le:entry_duration_seconds_bucket:rate5m{job="llm-config-manager", le="0.1"})
         labels: {slo: requests-latency}
       # Fraction of requests that missed the objective. Absent when there is no traffic.
       - record: slo:sli_error:ratio_rate5m

@@ -1,6 +1,7 @@
 # Tests for rules/slo.yml. `loud` fails requests and `loud-slow` responds slowly, both at 1.2 to 1.6
 # times the alert's burn rate threshold. The `quiet` clusters burn at two thirds of the threshold.
 rule_files:
+  - ../rules/recording.yml
   - ../rules/slo.yml
 evaluation_interval: 30s
 

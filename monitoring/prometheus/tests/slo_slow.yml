@@ -3,6 +3,7 @@
 # thirds of the threshold. Steps are longer than in slo.yml, but must stay below the 5-minute
 # lookback window.
 rule_files:
+  - ../rules/recording.yml
   - ../rules/slo.yml
 evaluation_interval: 4m
 
