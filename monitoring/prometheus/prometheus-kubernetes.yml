@@ -29,7 +29,8 @@ scrape_configs:
     kubernetes_sd_configs:
       - role: pod
     relabel_configs:
-      # Keep all node pods, including unready ones, and drop Job pods.
+      # Keep all node pods, including unready ones, and drop Job pods. If you set the chart's
+      # `nameOverride`, put that name in the regex.
       - source_labels: [__meta_kubernetes_pod_label_app_kubernetes_io_name, __meta_kubernetes_pod_label_app_kubernetes_io_component, __meta_kubernetes_pod_container_port_name]
         regex: llm-config-manager;node;metrics
         action: keep

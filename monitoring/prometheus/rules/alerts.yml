@@ -73,10 +73,10 @@ groups:
   - name: llm_config_critical
     rules:
       # Also require errors in the last 2 minutes, so that an incident that is already over does not
-      # page.
+      # page. The `other` group never pages, because applications don't depend on its operations.
       - alert: HighErrorRate
         expr: |
-          job_group:error_rate:5m{job="llm-config-manager"} > 0.10
+          job_group:error_rate:5m{job="llm-config-manager", group!="other"} > 0.10
           and
           job_group:config_errors:rate5m{job="llm-config-manager"} > 10 / 300
           and
@@ -91,7 +91,7 @@ groups:
       # takes five seconds to time out. Suppressed if ServiceDown or QuorumLost fired recently.
       - alert: HighErrorRate
         expr: |
-          job_group:config_errors:rate2m{job="llm-config-manager"}
+          job_group:config_errors:rate2m{job="llm-config-manager", group!="other"}
           / (job_group:config_operations:rate2m{job="llm-config-manager"} > 0) > 0.40
           and
           job_group:config_errors:rate2m{job="llm-config-manager"} > 10 / 120
@@ -160,7 +160,7 @@ groups:
         for: 10m
         labels: {severity: warning, component: requests, product: llm-config-manager}
         annotations: &elevated_error_rate
-          summary: "Error rate for {{ $labels.group }} is above 5%."
+          summary: "Error rate for {{ $labels.group }}{{ if eq $labels.group \"other\" }} operations{{ end }} is above 5%."
           description: "{{ $value | humanizePercentage }} of operations ({{ $labels.group }}) in cluster {{ $labels.cluster }} are failing. Impact: some clients receive errors or have to retry. Causes: leader changes, nearly full storage, or an overloaded node. Check: config_errors_total by operation and code. Fix: follow the steps for HighErrorRate. For NO_LEADER see QuorumLost, for STORAGE_FULL see StorageFailure, and for OVERLOADED see Overloaded. Escalate: if the rate approaches 10% or the alert lasts two hours."
           runbook_url: docs/operations/runbooks/alerts.md#elevatederrorrate
       # Require at least one request every five seconds. Below that rate, a single slow request can

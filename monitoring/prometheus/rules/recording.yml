@@ -89,6 +89,13 @@ groups:
       - record: job_group:config_operations:rate2m
         expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager", operation="watch"}[2m]))
         labels: {group: watches}
+      # Every remaining operation, so that a new one is covered without a change to these rules.
+      - record: job_group:config_errors:rate2m
+        expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation!~"changes|decide|delete|diff|export|get|history|list|namespaces|propose|resolve|rollback|schema_delete|schema_get|schema_put|schemas|set|txn|watch"})
+        labels: {group: other}
+      - record: job_group:config_operations:rate2m
+        expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager", operation!~"changes|decide|delete|diff|export|get|history|list|namespaces|propose|resolve|rollback|schema_delete|schema_get|schema_put|schemas|set|txn|watch"}[2m]))
+        labels: {group: other}
       - record: job_group:config_errors:rate2m
         expr: sum by (job, cluster) (rate(config_errors_total{job="llm-config-manager", code="SECRETS_UNAVAILABLE"}[2m]))
         labels: {group: secrets}

@@ -72,7 +72,8 @@ groups:
       # rule also checks the off-node jobs: the chart's CronJob through kube-state-metrics, and the
       # nightly systemd job through node_exporter (--collector.systemd). Those clauses never fire
       # without the exporters. Remove this rule if you set --backup-interval to 0 and take backups
-      # another way.
+      # another way. The CronJob is found by its default name, or by the `cluster` label, which is
+      # NAMESPACE/STATEFULSET on Kubernetes.
       - alert: BackupTooOld
         expr: |
           time() - max by (job, cluster) (backup_last_success_timestamp_seconds{job="llm-config-manager"} > 0) > 26 * 3600
@@ -82,9 +83,16 @@ groups:
           max by (job, cluster) (backup_last_success_timestamp_seconds{job="llm-config-manager"}) == 0
           or
           time() - max by (namespace, cronjob) (
-            kube_cronjob_status_last_successful_time{cronjob=~".*llm-config-manager-backup"}
-            or on (namespace, cronjob) kube_cronjob_created{cronjob=~".*llm-config-manager-backup"}
+            kube_cronjob_status_last_successful_time{cronjob=~".+-backup"}
+            or on (namespace, cronjob) kube_cronjob_created{cronjob=~".+-backup"}
           ) > 26 * 3600
+          and on (namespace, cronjob) (
+            kube_cronjob_created{cronjob=~".*llm-config-manager-backup"}
+            or label_replace(
+              label_replace(up{job="llm-config-manager"}, "namespace", "$1", "cluster", "(.+)/.+"),
+              "cronjob", "$1-backup", "cluster", ".+/(.+)"
+            )
+          )
           or
           node_systemd_unit_state{name="llm-config-manager-backup.service", state="failed"} == 1
           or

@@ -92,3 +92,15 @@ tests:
       - expr: group by (cluster) (ALERTS{alertname="OffSiteBackupBehind", severity="warning", alertstate="firing"})
         eval_time: 24m
         exp_samples: [{labels: '{cluster="loud"}', value: 1}, {labels: '{cluster="loud-none"}', value: 1}, {labels: '{cluster="loud-upgrade"}', value: 1}]
+
+  - name: BackupTooOld for a CronJob with a custom or truncated name
+    interval: 4m
+    input_series:
+      - {series: 'up{job="llm-config-manager", cluster="shop/config", instance="config-0"}', values: '1x3'}
+      - {series: 'kube_cronjob_created{namespace="shop", cronjob="config-backup"}', values: '-100000x3'}
+      - {series: 'kube_cronjob_created{namespace="shop", cronjob="postgres-backup"}', values: '-100000x3'}
+      - {series: 'kube_cronjob_created{namespace="other", cronjob="config-backup"}', values: '-100000x3'}
+    promql_expr_test:
+      - expr: group by (namespace, cronjob) (ALERTS{alertname="BackupTooOld", alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{labels: '{namespace="shop", cronjob="config-backup"}', value: 1}]

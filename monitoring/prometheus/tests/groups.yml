@@ -137,3 +137,13 @@ tests:
         exp_samples:
           - {labels: 'job:grpc_success_rate:5m{job="llm-config-manager", cluster="new"}', value: 0.5}
           - {labels: 'job:grpc_success_rate:5m{job="llm-config-manager", cluster="callers"}', value: 1}
+
+  - name: an operation in no list warns but does not page
+    interval: 30s
+    input_series:
+      - {series: 'config_operations_total{job="llm-config-manager", cluster="c", instance="1", operation="new"}', values: '0+30x40'}
+      - {series: 'config_errors_total{job="llm-config-manager", cluster="c", instance="1", operation="new", code="INTERNAL"}', values: '0+30x40'}
+    promql_expr_test:
+      - expr: group by (alertname, group) (ALERTS{alertstate="firing", severity=~"critical|warning", cluster="c"})
+        eval_time: 13m
+        exp_samples: [{labels: '{alertname="ElevatedErrorRate", group="other"}', value: 1}]
