@@ -60,21 +60,21 @@ time_intervals:
 # Only per-node alerts have an `instance` label, so one node's alerts never inhibit another node's
 # or the cluster's. Alerts that may be the root cause of an outage or need immediate attention are
 # exempt: StorageFailure, OutOfMemory, DiskNotAnswering, DatabaseErrors, NodeStatesDiffer,
-# CertificateExpiring, MultipleLeaders, AuditRecordsDropped and Watchdog. Sources match on the
-# `product` label, so another product's ServiceDown has no effect.
+# CertificateExpiring, MultipleLeaders, AuditRecordsDropped, NodeWaiting and Watchdog.
+# Sources match on the `product` label, so another product's ServiceDown has no effect.
 inhibit_rules:
   # When the service is down, page once instead of once per symptom.
   - source_matchers: ['product = "llm-config-manager"', 'alertname = "ServiceDown"']
-    target_matchers: ['alertname !~ "ServiceDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|Watchdog"']
+    target_matchers: ['alertname !~ "ServiceDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|Watchdog"']
     equal: [job, cluster]
   # The nodes are up but have no leader. NodeDown is not inhibited because it may be the cause.
   - source_matchers: ['product = "llm-config-manager"', 'alertname = "QuorumLost"']
-    target_matchers: ['alertname !~ "ServiceDown|QuorumLost|NodeDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|Watchdog"']
+    target_matchers: ['alertname !~ "ServiceDown|QuorumLost|NodeDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|Watchdog"']
     equal: [job, cluster]
   # A down node inhibits its other alerts. `instance` must be set, because Alertmanager treats two
   # missing labels as equal.
   - source_matchers: ['product = "llm-config-manager"', 'alertname = "NodeDown"', 'instance != ""']
-    target_matchers: ['alertname !~ "NodeDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|Watchdog"']
+    target_matchers: ['alertname !~ "NodeDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|Watchdog"']
     equal: [job, cluster, instance]
   # A higher severity inhibits the lower severities of the same alert, certificate and protocol.
   - source_matchers: ['product = "llm-config-manager"', 'severity = "critical"']

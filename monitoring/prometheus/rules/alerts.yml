@@ -13,19 +13,25 @@ groups:
   # inhibits.
   - name: llm_config_availability
     rules:
+      # Like `up`, but 0 for a waiting node, which responds to scrapes and serves no requests.
+      - record: instance:llm_config_serving:up
+        expr: |
+          0 * up{job="llm-config-manager"} and on (job, cluster, instance) llm_config_waiting{job="llm-config-manager"} == 1
+          or
+          up{job="llm-config-manager"}
       # The last clause compares against the voter count, because Kubernetes pods without an IP are
       # not scrape targets, and absent() misses a deleted cluster while another one exists. The
       # target list may be stale, so the alert is suppressed if any node reports quorum.
       - alert: ServiceDown
         expr: |
           (
-            sum by (job, cluster) (up{job="llm-config-manager"})
+            sum by (job, cluster) (instance:llm_config_serving:up{job="llm-config-manager"})
             < floor(count by (job, cluster) (up{job="llm-config-manager"}) / 2) + 1
             or
             absent(up{job="llm-config-manager"})
             or
             (
-              sum by (job, cluster) (up{job="llm-config-manager"})
+              sum by (job, cluster) (instance:llm_config_serving:up{job="llm-config-manager"})
               or 0 * job:llm_config_raft_voters:last1d{job="llm-config-manager"}
             )
             < floor(job:llm_config_raft_voters:last1d{job="llm-config-manager"} / 2) + 1
@@ -35,15 +41,20 @@ groups:
         for: 1m
         labels: {severity: critical, component: availability, product: llm-config-manager}
         annotations:
-          summary: "Service is down: a majority of nodes is unreachable."
-          description: "Fewer than a majority of nodes in cluster {{ $labels.cluster }} are up, or no targets were discovered. Impact: writes and linearizable reads fail. Causes: stopped nodes, unschedulable pods, a network partition, or an empty target list. Check: which nodes are down, and their most recent logs. Fix: start enough nodes to restore a majority. On exit code 2, correct the option reported in the last log line. On exit code 3, do not modify the data directory. If the nodes are running but cannot reach each other, restore connectivity on port 50061; restarting will not help. Escalate: to the on-call engineer immediately, and to a senior engineer if the cause is unknown after 10 minutes or before any restore or recovery."
+          summary: "Service is down: a majority of nodes is unreachable or waiting."
+          description: "Fewer than a majority of nodes in cluster {{ $labels.cluster }} are serving, or no targets were discovered. Impact: writes and linearizable reads fail. Causes: stopped nodes, lost volumes, unschedulable pods, a network partition, or an empty target list. Check: `llm-config status`, NodeWaiting, and the most recent logs of the nodes that are down. Fix: start enough nodes to restore a majority. A waiting node is already running; see NodeWaiting. On exit code 2, correct the option reported in the last log line. On exit code 3, do not modify the data directory. If the nodes are running but cannot reach each other, restore connectivity on port 50061; restarting will not help. Escalate: to the on-call engineer immediately, and to a senior engineer if the cause is unknown after 10 minutes or before any restore or recovery."
           runbook_url: docs/operations/runbooks/alerts.md#servicedown
-      # Fires one minute later than ServiceDown, which inhibits it.
+      # Fires one minute later than ServiceDown, which inhibits it. If every node is waiting,
+      # only ServiceDown fires.
       - alert: QuorumLost
         expr: |
-          max by (job, cluster) (llm_config_raft_has_quorum{job="llm-config-manager"}) == 0
-          or
-          max by (job, cluster) (llm_config_raft_has_leader{job="llm-config-manager"}) == 0
+          (
+            max by (job, cluster) (llm_config_raft_has_quorum{job="llm-config-manager"}) == 0
+            or
+            max by (job, cluster) (llm_config_raft_has_leader{job="llm-config-manager"}) == 0
+          )
+          unless on (job, cluster)
+          max by (job, cluster) (instance:llm_config_serving:up{job="llm-config-manager"}) == 0
         for: 2m
         labels: {severity: critical, component: raft, product: llm-config-manager}
         annotations:
@@ -69,6 +80,19 @@ groups:
           summary: "{{ or $labels.instance \"A node\" }} in cluster {{ $labels.cluster }} is down or unreachable."
           description: "For the last minute, {{ or $labels.instance \"a node\" }} has been failing scrapes, missing from service discovery, or unreachable from its peers. Impact: reduced fault tolerance; the cluster stays available as long as a majority is up. Causes: a crashed or hung process, a host or network failure, or an unschedulable pod. Check: `llm-config status`, llm_config_raft_peer_reachable, and the node's exit code and recent logs. Fix: start the node with the same flags. If its disk is full, free up space first; if the disk is lost, replace the node. Make sure port 50061 is open in both directions. Leave the other nodes running in the meantime. Escalate: if a second node looks unhealthy, the node is still down after 30 minutes, or it exited with code 3."
           runbook_url: docs/operations/runbooks/alerts.md#nodedown
+      # Takes the place of NodeDown and NodeHasNoLeader for a waiting node. A learner that is catching
+      # up has a leader, and MembershipUnfinished covers it.
+      - alert: NodeWaiting
+        expr: |
+          llm_config_waiting{job="llm-config-manager"} == 1
+          unless on (job, cluster, instance)
+          llm_config_raft_has_leader{job="llm-config-manager"} == 1
+        for: 1m
+        labels: {severity: warning, component: availability, product: llm-config-manager}
+        annotations:
+          summary: "{{ $labels.instance }} in cluster {{ $labels.cluster }} is running but waiting to join ({{ $labels.reason }})."
+          description: "The node serves no requests until it is a member of the cluster. Impact: reduced fault tolerance, or an outage if a majority of nodes is waiting. Causes: a lost or unmounted volume, an unfinished installation, a removed member, or unreachable --join addresses. Check: `llm-config status`, which shows the reason, and whether the node's volume is mounted. Fix: mount the original volume if it still exists. Otherwise replace the node, or recover from quorum loss if a majority lost its data. Restarting does not help. Do not bootstrap a cluster that already had data, except to restore a backup. Escalate: after 30 minutes, or to a senior engineer immediately if ServiceDown is also firing."
+          runbook_url: docs/operations/runbooks/alerts.md#nodewaiting
 
   - name: llm_config_critical
     rules:

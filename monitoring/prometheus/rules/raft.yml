@@ -8,6 +8,8 @@ groups:
           llm_config_raft_has_leader{job="llm-config-manager"} == 0
           and on (job, cluster)
           max by (job, cluster) (llm_config_raft_has_leader{job="llm-config-manager"}) == 1
+          unless on (job, cluster, instance)
+          llm_config_waiting{job="llm-config-manager"} == 1
         for: 1m
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
