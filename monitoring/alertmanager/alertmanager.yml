@@ -57,25 +57,33 @@ time_intervals:
       - weekdays: ['monday:friday']
         times: [{start_time: '09:00', end_time: '17:00'}]
 
-# Only per-node alerts have an `instance` label, so one node's alerts never inhibit another node's
+# Only per-node alerts have an `instance` label, so a down node never inhibits another node's alerts
 # or the cluster's. Alerts that may be the root cause of an outage or need immediate attention are
 # exempt: StorageFailure, OutOfMemory, DiskNotAnswering, DatabaseErrors, NodeStatesDiffer,
-# CertificateExpiring, MultipleLeaders, AuditRecordsDropped, NodeWaiting and Watchdog.
+# CertificateExpiring, MultipleLeaders, AuditRecordsDropped, NodeWaiting, CPUStarvation and Watchdog.
 # Sources match on the `product` label, so another product's ServiceDown has no effect.
 inhibit_rules:
   # When the service is down, page once instead of once per symptom.
   - source_matchers: ['product = "llm-config-manager"', 'alertname = "ServiceDown"']
-    target_matchers: ['alertname !~ "ServiceDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|Watchdog"']
+    target_matchers: ['alertname !~ "ServiceDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|CPUStarvation|Watchdog"']
     equal: [job, cluster]
   # The nodes are up but have no leader. NodeDown is not inhibited because it may be the cause.
   - source_matchers: ['product = "llm-config-manager"', 'alertname = "QuorumLost"']
-    target_matchers: ['alertname !~ "ServiceDown|QuorumLost|NodeDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|Watchdog"']
+    target_matchers: ['alertname !~ "ServiceDown|QuorumLost|NodeDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|CPUStarvation|Watchdog"']
     equal: [job, cluster]
   # A down node inhibits its other alerts. `instance` must be set, because Alertmanager treats two
   # missing labels as equal.
   - source_matchers: ['product = "llm-config-manager"', 'alertname = "NodeDown"', 'instance != ""']
-    target_matchers: ['alertname !~ "NodeDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|Watchdog"']
+    target_matchers: ['alertname !~ "NodeDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|CPUStarvation|Watchdog"']
     equal: [job, cluster, instance]
+  # CPU starvation makes a node's disk look slow. It also delays the other nodes' RPCs and commits,
+  # so the second rule applies to the whole cluster.
+  - source_matchers: ['product = "llm-config-manager"', 'alertname = "CPUStarvation"']
+    target_matchers: ['alertname = "LogFsyncSlow"']
+    equal: [job, cluster, instance]
+  - source_matchers: ['product = "llm-config-manager"', 'alertname = "CPUStarvation"']
+    target_matchers: ['alertname =~ "PeerCommunicationSlow|CommitSlow"']
+    equal: [job, cluster]
   # A higher severity inhibits the lower severities of the same alert, certificate and protocol.
   - source_matchers: ['product = "llm-config-manager"', 'severity = "critical"']
     target_matchers: ['severity =~ "warning|info"']

@@ -2,6 +2,22 @@
 groups:
   - name: llm_config_process
     rules:
+      # The threshold matches the server's log warning. A single pause leaves the 2-minute mean before
+      # the alert fires. The second clause keeps the alert firing until the starvation has also left
+      # the 5-minute windows of the alerts that it inhibits.
+      - alert: CPUStarvation
+        expr: |
+          instance:llm_config_scheduling_delay_seconds:mean2m{job="llm-config-manager"} > 0.025
+          or
+          max_over_time(instance:llm_config_scheduling_delay_seconds:mean2m{job="llm-config-manager"}[5m]) > 0.025
+          and on (job, cluster, instance)
+          ALERTS{alertname="CPUStarvation", alertstate="firing"}
+        for: 2m
+        labels: {severity: warning, component: resources, product: llm-config-manager}
+        annotations:
+          summary: "{{ $labels.instance }} is starved of CPU."
+          description: "Tasks on the node start {{ $value | humanizeDuration }} late on average, even if its own CPU usage is low. Impact: slow or failed requests and leader changes. The node's disk and network also appear slow. Causes: other processes on the host, a cgroup CPU limit, or an overcommitted or suspended VM. Check: `top`, /proc/pressure/cpu, and throttling in the cgroup's cpu.stat. Fix: move the other workloads, or raise the node's CPU request and remove its CPU limit. If the node is the leader, run `llm-config cluster transfer-leader`. Escalate: to the host's owners after 30 minutes, or immediately if HighErrorRate is also firing."
+          runbook_url: docs/operations/runbooks/alerts.md#cpustarvation
       # Only extrapolate above 50% of the limit, so that clients reconnecting after a restart do not
       # trigger the alert.
       - alert: FileDescriptorsNearLimit

@@ -34,7 +34,7 @@ groups:
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
           summary: "Cluster {{ $labels.cluster }} has frequent leader changes."
-          description: "The leader changed {{ $value | humanize }} times in the last 15 minutes. Impact: each change delays writes by a second or two. Causes: disk stalls, a slow or lossy network, CPU starvation, or restarts. Check: llm_config_disk_wait_seconds, PeerCommunicationSlow, HighCPU, and NodeRestarting. Fix: see DiskNotAnswering, HighCPU or PeerCommunicationSlow. Move leadership to the healthiest node with `llm-config cluster transfer-leader --to ID`. No action is needed during an upgrade. Escalate: if writes fail with OUTCOME_UNKNOWN or NO_LEADER for more than 30 minutes."
+          description: "The leader changed {{ $value | humanize }} times in the last 15 minutes. Impact: each change delays writes by a second or two. Causes: disk stalls, a slow or lossy network, CPU starvation, or restarts. Check: llm_config_disk_wait_seconds, PeerCommunicationSlow, CPUStarvation, and NodeRestarting. Fix: see DiskNotAnswering, CPUStarvation or PeerCommunicationSlow. Move leadership to the healthiest node with `llm-config cluster transfer-leader --to ID`. No action is needed during an upgrade. Escalate: if writes fail with OUTCOME_UNKNOWN or NO_LEADER for more than 30 minutes."
           runbook_url: docs/operations/runbooks/alerts.md#frequentleaderchanges
 
   - name: llm_config_raft_members
@@ -67,7 +67,7 @@ groups:
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
           summary: "Raft log fsync latency is high on {{ $labels.instance }}."
-          description: "99th percentile fsync latency is {{ $value | humanizeDuration }}. Impact: writes are slow whenever this node is needed for quorum. Causes: a shared disk, or a disk without a power-loss-protected write cache. Check: fsync latency on the other nodes, disk latency, process_io_written_bytes_total, and rocksdb_running_compactions. Fix: if the node is the leader and another voter has a faster disk, run `llm-config cluster transfer-leader --to ID`. Move other workloads off the disk, or switch to a disk with higher synchronous write IOPS. Escalate: if a majority of nodes is severely affected or a disk reports errors."
+          description: "99th percentile fsync latency is {{ $value | humanizeDuration }}. Impact: writes are slow whenever this node is needed for quorum. Causes: a shared disk, a disk without a power-loss-protected write cache, or CPU starvation. Check: CPUStarvation first, then fsync latency on the other nodes, disk latency, process_io_written_bytes_total, and rocksdb_running_compactions. Fix: if the node is the leader and another voter has a faster disk, run `llm-config cluster transfer-leader --to ID`. Move other workloads off the disk, or switch to a disk with higher synchronous write IOPS. Escalate: if a majority of nodes is severely affected or a disk reports errors."
           runbook_url: docs/operations/runbooks/alerts.md#logfsyncslow
       - alert: CommitSlow
         expr: instance:llm_config_raft_proposal_duration_seconds:p99_5m{job="llm-config-manager"} > 0.25
@@ -75,7 +75,7 @@ groups:
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
           summary: "Commit latency is high on {{ $labels.instance }}."
-          description: "99th percentile commit latency is {{ $value | humanizeDuration }}. Impact: clients see slow writes. Causes: slow disks on a majority of nodes, a slow network, or CPU starvation on the leader. Check: LogFsyncSlow, PeerCommunicationSlow, ReplicationLag, and HighCPU. Fix: see LogFsyncSlow, PeerCommunicationSlow or ReplicationLag. Move leadership to a node with a fast disk using `llm-config cluster transfer-leader --to ID`. Escalate: after 30 minutes if HighLatency is also firing."
+          description: "99th percentile commit latency is {{ $value | humanizeDuration }}. Impact: clients see slow writes. Causes: slow disks on a majority of nodes, a slow network, or CPU starvation on the leader. Check: CPUStarvation, LogFsyncSlow, PeerCommunicationSlow, and ReplicationLag. Fix: see LogFsyncSlow, PeerCommunicationSlow or ReplicationLag. Move leadership to a node with a fast disk using `llm-config cluster transfer-leader --to ID`. Escalate: after 30 minutes if HighLatency is also firing."
           runbook_url: docs/operations/runbooks/alerts.md#commitslow
 
   - name: llm_config_raft_peers
@@ -89,7 +89,7 @@ groups:
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
           summary: "Communication from {{ $labels.instance }} to node {{ $labels.peer }} is slow."
-          description: "99th percentile `{{ $labels.rpc }}` latency is {{ $value | humanizeDuration }}. Impact: writes are slow, and leader elections may occur. Causes: a slow network, a slow disk on the peer, or geographically distant nodes. Check: LogFsyncSlow on node {{ $labels.peer }}, and the network between the two nodes. Fix: resolve any network problems. If heartbeats are fast, the peer's disk is the bottleneck; see LogFsyncSlow. If the nodes are far apart, move leadership to the most central node. Escalate: to the network team if `ping` shows packet loss or latency above 10ms."
+          description: "99th percentile `{{ $labels.rpc }}` latency is {{ $value | humanizeDuration }}. Impact: writes are slow, and leader elections may occur. Causes: a slow network, a slow disk on the peer, CPU starvation on either node, or geographically distant nodes. Check: CPUStarvation on both nodes, LogFsyncSlow on node {{ $labels.peer }}, and the network between the two nodes. Fix: resolve any network problems. If heartbeats are fast, the peer's disk is the bottleneck; see LogFsyncSlow. If the nodes are far apart, move leadership to the most central node. Escalate: to the network team if `ping` shows packet loss or latency above 10ms."
           runbook_url: docs/operations/runbooks/alerts.md#peercommunicationslow
       # Covers both local apply lag and lag behind the leader's log. NodeDown covers unreachable
       # peers.

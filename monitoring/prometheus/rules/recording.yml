@@ -163,6 +163,10 @@ groups:
         expr: |
           rate(process_cpu_seconds_total{job="llm-config-manager"}[5m])
           / process_cpu_limit_cores{job="llm-config-manager"}
+      - record: instance:llm_config_scheduling_delay_seconds:mean2m
+        expr: |
+          rate(llm_config_scheduling_delay_seconds_sum{job="llm-config-manager"}[2m])
+          / (rate(llm_config_scheduling_delay_seconds_count{job="llm-config-manager"}[2m]) > 0)
       - record: instance:memory_usage:ratio
         expr: |
           process_resident_memory_bytes{job="llm-config-manager"}

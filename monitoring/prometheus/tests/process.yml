@@ -40,3 +40,30 @@ tests:
       - expr: group by (job, cluster, instance) (ALERTS{alertname="MemoryLeakSuspected", severity="warning", alertstate="firing"})
         eval_time: 1h4m
         exp_samples: [{labels: '{job="llm-config-manager", cluster="loud", instance="1"}', value: 1}]
+
+  # `loud` is starved for six minutes. `quiet-paused` is suspended once, for 28 seconds.
+  - name: CPUStarvation
+    interval: 30s
+    input_series:
+      - {series: 'llm_config_scheduling_delay_seconds_sum{job="llm-config-manager", cluster="loud", instance="1"}', values: '0+10x12 120x30'}
+      - {series: 'llm_config_scheduling_delay_seconds_count{job="llm-config-manager", cluster="loud", instance="1"}', values: '0+200x42'}
+      - {series: 'llm_config_scheduling_delay_seconds_sum{job="llm-config-manager", cluster="quiet", instance="1"}', values: '0+5x42'}
+      - {series: 'llm_config_scheduling_delay_seconds_count{job="llm-config-manager", cluster="quiet", instance="1"}', values: '0+250x42'}
+      - {series: 'llm_config_scheduling_delay_seconds_sum{job="llm-config-manager", cluster="quiet-paused", instance="1"}', values: '0x4 28x38'}
+      - {series: 'llm_config_scheduling_delay_seconds_count{job="llm-config-manager", cluster="quiet-paused", instance="1"}', values: '0+300x42'}
+    promql_expr_test:
+      - expr: group by (cluster, instance) (ALERTS{alertname="CPUStarvation", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: []
+      - expr: group by (cluster, instance) (ALERTS{alertname="CPUStarvation", alertstate="firing"})
+        eval_time: 3m30s
+        exp_samples: [{labels: '{cluster="loud", instance="1"}', value: 1}]
+      - expr: group by (cluster, instance) (ALERTS{alertname="CPUStarvation", alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{labels: '{cluster="loud", instance="1"}', value: 1}]
+      - expr: group by (cluster, instance) (ALERTS{alertname="CPUStarvation", alertstate="firing"})
+        eval_time: 14m
+        exp_samples: []
+      - expr: count_over_time(ALERTS{alertname="CPUStarvation", alertstate="firing", cluster!="loud"}[20m])
+        eval_time: 20m
+        exp_samples: []

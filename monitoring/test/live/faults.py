@@ -329,7 +329,7 @@ class SlowLeader(Fault):
     """Pauses the leader repeatedly, each time too briefly to trigger an election."""
 
     description = "leader paused two thirds of the time"
-    expected = _alert("HighLatency", "warning")
+    expected = (Expected("HighLatency", "warning"), Expected("CPUStarvation", "warning"))
     forbidden = frozenset({"ServiceDown"})
     stopped_seconds, running_seconds = 0.33, 0.14
 
