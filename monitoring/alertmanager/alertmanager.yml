@@ -107,6 +107,9 @@ inhibit_rules:
   - source_matchers: ['product = "llm-config-manager"', 'alertname = "StorageNearCapacity"', 'severity = "critical"']
     target_matchers: ['alertname = "DiskWillFill"']
     equal: [job, cluster, instance]
+  - source_matchers: ['product = "llm-config-manager"', 'alertname =~ "NodeStatesDiffer|StorageFailure"']
+    target_matchers: ['alertname = "StateComparisonOverdue"']
+    equal: [job, cluster]
 
 receivers:
   - name: pager

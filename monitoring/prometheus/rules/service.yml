@@ -1,4 +1,4 @@
-# Alerts for restarts, overload, client status and version skew.
+# Alerts for restarts, overload, client status, rollouts, proposal notifications and version skew.
 groups:
   - name: llm_config_service
     rules:
@@ -39,6 +39,39 @@ groups:
           summary: "Clients of cluster {{ $labels.cluster }} are rejecting their configuration."
           description: "{{ $value }} client(s) rejected the latest configuration. Impact: these clients keep using stale values, apply no further changes, and may fail on their next restart. Causes: a value that does not match the application's type, a deleted key, or a file sync that cannot write its file or whose command fails. Check: `llm-config clients --state refused` for the client, namespace and key, then `llm-config history` for that key. Fix: roll back the key, abort its rollout, or deploy an application version that accepts the value. Add a schema to reject such values in the future. Escalate: to the author of the change if it cannot be rolled back."
           runbook_url: docs/operations/runbooks/alerts.md#clientsrefuse
+      # A client is normally behind for a few seconds after a write, and for a minute after a crash.
+      - alert: ClientsBehind
+        expr: sum by (job, cluster) (llm_config_clients{job="llm-config-manager", state="behind"}) > 0
+        for: 10m
+        labels: {severity: warning, component: clients, product: llm-config-manager}
+        annotations:
+          summary: "Clients of cluster {{ $labels.cluster }} are not applying changes."
+          description: "For 10 minutes, clients have been missing a change or overdue with their reports; {{ $value }} client(s) are affected now. Impact: these clients use stale values. Causes: a hung or crash-looping application, a failed watch, or a lagging node. Check: `llm-config clients --state behind` for the client, then its log. Fix: restore its connection to the cluster, or restart it if it is hung. Escalate: to the application's owners."
+          runbook_url: docs/operations/runbooks/alerts.md#clientsbehind
+      # Informational, because a pause can be deliberate and ClientsRefuse covers a rejected candidate.
+      # Only the leader reports rollouts, so look back across an election.
+      - alert: RolloutPaused
+        expr: max by (job, cluster) (max_over_time(llm_config_rollouts{job="llm-config-manager", state="paused"}[1m])) > 0
+        for: 15m
+        labels: {severity: info, component: configuration, product: llm-config-manager}
+        annotations:
+          summary: "A rollout in cluster {{ $labels.cluster }} is paused."
+          description: "{{ $value }} rollout(s) are paused. Impact: users who have the candidate keep it, and the rollout does not advance. Causes: a manual pause, a client or schema that rejects the candidate, a changed stable value, or a restore. Check: `llm-config rollout list`, which shows the reason. Fix: resolve the cause and run `llm-config rollout resume`, or run `llm-config rollout abort`. Escalate: to the rollout's author."
+          runbook_url: docs/operations/runbooks/alerts.md#rolloutpaused
+      # Fires if no attempt succeeds, or if a notification was dropped.
+      - alert: ProposalNotificationsFailing
+        expr: |
+          sum by (job, cluster) (increase(webhook_notifications_total{job="llm-config-manager", result="failed"}[5m])) > 0
+          unless
+          sum by (job, cluster) (increase(webhook_notifications_total{job="llm-config-manager", result="delivered"}[5m])) > 0
+          or
+          sum by (job, cluster) (increase(webhook_notifications_total{job="llm-config-manager", result="dropped"}[30m])) > 0
+        for: 10m
+        labels: {severity: warning, component: configuration, product: llm-config-manager}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} is failing to send proposal notifications."
+          description: "The webhook has been failing for 10 minutes, or a notification was dropped. Impact: reviewers are not notified of pending proposals. Notifications are dropped after an hour. Causes: a revoked webhook URL, a receiver outage, or a firewall. Check: the leader's log for `failed to send a webhook notification`. Fix: restore the receiver or correct --webhook-url-file, and send reviewers the output of `llm-config change list`. Escalate: to the receiver's owners."
+          runbook_url: docs/operations/runbooks/alerts.md#proposalnotificationsfailing
       - alert: VersionSkew
         expr: count by (job, cluster) (count by (job, cluster, version) (llm_config_build_info{job="llm-config-manager"})) > 1
         for: 1h

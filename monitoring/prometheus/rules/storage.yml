@@ -28,6 +28,21 @@ groups:
           summary: "State of node {{ $labels.node }} in cluster {{ $labels.cluster }} has diverged from the majority."
           description: "Node {{ $labels.node }} has different data from the majority at the same log index. Impact: reads and backups from this node may be incorrect, and the node will not recover on its own. Causes: corruption undetected by checksums, a manually modified or restored data directory, or a bug, including an incompatibility between releases. Check: the `storage` component of /health, which identifies the diverged node or reports that there is no majority. Fix: if a single node has diverged, stop it, preserve its data directory, and replace it. If there is no majority, follow the runbook to find the correct state before replacing any node. Escalate: to the developers, immediately if there is no majority."
           runbook_url: docs/operations/runbooks/alerts.md#nodestatesdiffer
+      # Nodes compare their state every 10 minutes. The timestamp is 0 until a node's first
+      # comparison, so the node must also have been running for 30 minutes.
+      - alert: StateComparisonOverdue
+        expr: |
+          time() - llm_config_state_agreed_timestamp_seconds{job="llm-config-manager"} > 1800
+          and
+          time() - process_start_time_seconds{job="llm-config-manager"} > 1800
+          and
+          llm_config_ready{job="llm-config-manager"} == 1
+        for: 30m
+        labels: {severity: warning, component: storage, product: llm-config-manager}
+        annotations:
+          summary: "The state of {{ $labels.instance }} has not been verified for an hour."
+          description: "The node's state has not matched a majority of voters in the last hour. Impact: none yet, but diverged data would not be detected. Causes: full storage, replication lag, unreachable voters, or a disk too slow to read the state within 10 minutes. Check: `llm-config status` and the `storage` component of /health. Fix: see StorageFailure, ReplicationLag or NodeDown. Escalate: to the developers if the cluster is otherwise healthy."
+          runbook_url: docs/operations/runbooks/alerts.md#statecomparisonoverdue
       # Covers growth from any source. Ignored while there is plenty of free space, so that a short
       # burst does not trigger the alert.
       - alert: DiskWillFill

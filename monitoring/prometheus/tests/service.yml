@@ -52,3 +52,49 @@ tests:
       - expr: group by (job, cluster) (ALERTS{alertname="ClientsRefuse", severity="warning", alertstate="firing"})
         eval_time: 5m30s
         exp_samples: [{labels: '{job="llm-config-manager", cluster="loud"}', value: 1}]
+
+  - name: ClientsBehind
+    interval: 30s
+    input_series:
+      - {series: 'llm_config_clients{job="llm-config-manager", cluster="loud", instance="1", state="behind"}', values: '1x30'}
+      - {series: 'llm_config_clients{job="llm-config-manager", cluster="quiet", instance="1", state="behind"}', values: '1x10 0 1x18'}
+    promql_expr_test:
+      - expr: group by (cluster) (ALERTS{alertname="ClientsBehind", alertstate="firing"})
+        eval_time: 9m30s
+        exp_samples: []
+      - expr: group by (cluster) (ALERTS{alertname="ClientsBehind", alertstate="firing"})
+        eval_time: 10m30s
+        exp_samples: [{labels: '{cluster="loud"}', value: 1}]
+
+  # The leader of `loud` changes after five minutes.
+  - name: RolloutPaused
+    interval: 30s
+    input_series:
+      - {series: 'llm_config_rollouts{job="llm-config-manager", cluster="loud", instance="1", state="paused"}', values: '1x10 0x30'}
+      - {series: 'llm_config_rollouts{job="llm-config-manager", cluster="loud", instance="2", state="paused"}', values: '0x11 1x29'}
+      - {series: 'llm_config_rollouts{job="llm-config-manager", cluster="quiet", instance="1", state="paused"}', values: '1x20 0x20'}
+      - {series: 'llm_config_rollouts{job="llm-config-manager", cluster="quiet", instance="1", state="running"}', values: '1x40'}
+    promql_expr_test:
+      - expr: group by (cluster) (ALERTS{alertname="RolloutPaused", alertstate="firing"})
+        eval_time: 14m30s
+        exp_samples: []
+      - expr: group by (cluster) (ALERTS{alertname="RolloutPaused", alertstate="firing"})
+        eval_time: 15m30s
+        exp_samples: [{labels: '{cluster="loud"}', value: 1}]
+
+  - name: ProposalNotificationsFailing
+    interval: 30s
+    input_series:
+      - {series: 'webhook_notifications_total{job="llm-config-manager", cluster="loud", instance="1", result="failed"}', values: '0+1x30'}
+      - {series: 'webhook_notifications_total{job="llm-config-manager", cluster="loud", instance="1", result="delivered"}', values: '3x30'}
+      - {series: 'webhook_notifications_total{job="llm-config-manager", cluster="loud-dropped", instance="1", result="dropped"}', values: '0 1x30'}
+      - {series: 'webhook_notifications_total{job="llm-config-manager", cluster="quiet-retried", instance="1", result="failed"}', values: '0+1x30'}
+      - {series: 'webhook_notifications_total{job="llm-config-manager", cluster="quiet-retried", instance="1", result="delivered"}', values: '0+1x30'}
+      - {series: 'webhook_notifications_total{job="llm-config-manager", cluster="quiet-once", instance="1", result="failed"}', values: '0 1x30'}
+    promql_expr_test:
+      - expr: group by (cluster) (ALERTS{alertname="ProposalNotificationsFailing", alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+      - expr: group by (cluster) (ALERTS{alertname="ProposalNotificationsFailing", alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{labels: '{cluster="loud"}', value: 1}, {labels: '{cluster="loud-dropped"}', value: 1}]

@@ -99,3 +99,29 @@ tests:
       - expr: group by (job, cluster, instance) (ALERTS{alertname="DatabaseErrors", severity="warning", alertstate="firing"})
         eval_time: 12m
         exp_samples: [{labels: '{job="llm-config-manager", cluster="loud", instance="1"}', value: 1}]
+
+  - name: StateComparisonOverdue
+    interval: 1m
+    input_series:
+      - {series: 'llm_config_state_agreed_timestamp_seconds{job="llm-config-manager", cluster="loud", instance="1"}', values: '60x70'}
+      - {series: 'process_start_time_seconds{job="llm-config-manager", cluster="loud", instance="1"}', values: '0x70'}
+      - {series: 'llm_config_ready{job="llm-config-manager", cluster="loud", instance="1"}', values: '1x70'}
+      - {series: 'llm_config_state_agreed_timestamp_seconds{job="llm-config-manager", cluster="loud-never", instance="1"}', values: '0x70'}
+      - {series: 'process_start_time_seconds{job="llm-config-manager", cluster="loud-never", instance="1"}', values: '0x70'}
+      - {series: 'llm_config_ready{job="llm-config-manager", cluster="loud-never", instance="1"}', values: '1x70'}
+      - {series: 'llm_config_state_agreed_timestamp_seconds{job="llm-config-manager", cluster="quiet", instance="1"}', values: '0+60x70'}
+      - {series: 'process_start_time_seconds{job="llm-config-manager", cluster="quiet", instance="1"}', values: '0x70'}
+      - {series: 'llm_config_ready{job="llm-config-manager", cluster="quiet", instance="1"}', values: '1x70'}
+      - {series: 'llm_config_state_agreed_timestamp_seconds{job="llm-config-manager", cluster="quiet-restarted", instance="1"}', values: '0x70'}
+      - {series: 'process_start_time_seconds{job="llm-config-manager", cluster="quiet-restarted", instance="1"}', values: '0x40 2400x30'}
+      - {series: 'llm_config_ready{job="llm-config-manager", cluster="quiet-restarted", instance="1"}', values: '1x70'}
+      - {series: 'llm_config_state_agreed_timestamp_seconds{job="llm-config-manager", cluster="quiet-unready", instance="1"}', values: '0x70'}
+      - {series: 'process_start_time_seconds{job="llm-config-manager", cluster="quiet-unready", instance="1"}', values: '0x70'}
+      - {series: 'llm_config_ready{job="llm-config-manager", cluster="quiet-unready", instance="1"}', values: '0x70'}
+    promql_expr_test:
+      - expr: group by (cluster) (ALERTS{alertname="StateComparisonOverdue", alertstate="firing"})
+        eval_time: 59m
+        exp_samples: []
+      - expr: group by (cluster) (ALERTS{alertname="StateComparisonOverdue", alertstate="firing"})
+        eval_time: 68m
+        exp_samples: [{labels: '{cluster="loud"}', value: 1}, {labels: '{cluster="loud-never"}', value: 1}]
