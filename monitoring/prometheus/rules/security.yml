@@ -105,6 +105,6 @@ groups:
         expr: tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} - time() < 3 * 86400
         labels: {severity: critical, component: security, product: llm-config-manager}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} expires within 3 days."
-          description: "The certificate expires in {{ $value | humanizeDuration }}. Impact: once it expires, clients (for the client certificate) or peers (for the node certificate) cannot connect to this node. If all node certificates expire together, the cluster becomes unavailable. Causes: renewal did not run, or the node cannot load the renewed files. Check: the renewal job, tls_reloads_total by result, and the node's logs. Fix: overwrite the certificate files with renewed ones now. The node reloads them within seconds. Escalate: immediately."
+          summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} {{ if lt $value 0.0 }}has expired{{ else }}expires within 3 days{{ end }}."
+          description: "{{ if lt $value 0.0 }}The certificate has expired.{{ else }}The certificate expires in {{ $value | humanizeDuration }}.{{ end }} Impact: once it expires, clients (for the client certificate) or peers (for the node certificate) cannot connect to this node. If all node certificates expire together, the cluster becomes unavailable. Causes: renewal did not run, or the node cannot load the renewed files. Check: the renewal job, tls_reloads_total by result, and the node's logs. Fix: overwrite the certificate files with renewed ones now. The node reloads them within seconds. Escalate: immediately."
           runbook_url: docs/operations/runbooks/alerts.md#certificateexpiring
