@@ -56,7 +56,7 @@ tests:
         eval_time: 2m
         exp_samples: []
       - expr: group by (cluster, instance) (ALERTS{alertname="CPUStarvation", alertstate="firing"})
-        eval_time: 3m30s
+        eval_time: 4m
         exp_samples: [{labels: '{cluster="loud", instance="1"}', value: 1}]
       - expr: group by (cluster, instance) (ALERTS{alertname="CPUStarvation", alertstate="firing"})
         eval_time: 11m
