@@ -98,8 +98,8 @@ groups:
         expr: tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} - time() < 21 * 86400
         labels: {severity: warning, component: security, product: llm-config-manager}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} expires within 21 days."
-          description: "The certificate expires in {{ $value | humanizeDuration }}. Impact: none yet, but clients or peers will be unable to connect to this node once it expires. Causes: renewal did not run, or the node cannot load the renewed files. Check: the renewal job, tls_reloads_total by result, and the node's logs. Fix: overwrite the certificate files with renewed ones. The node reloads them within seconds. Escalate: three days before expiry, or if certificates on several nodes expire at the same time."
+          summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} {{ if lt $value 0.0 }}has expired{{ else }}expires within 21 days{{ end }}."
+          description: "{{ if lt $value 0.0 }}The certificate has expired.{{ else }}The certificate expires in {{ $value | humanizeDuration }}.{{ end }} Impact: once it expires, clients or peers cannot connect to this node. Causes: renewal did not run, or the node cannot load the renewed files. Check: the renewal job, tls_reloads_total by result, and the node's logs. Fix: overwrite the certificate files with renewed ones. The node reloads them within seconds. Escalate: three days before expiry, or if certificates on several nodes expire at the same time."
           runbook_url: docs/operations/runbooks/alerts.md#certificateexpiring
       - alert: CertificateExpiring
         expr: tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} - time() < 3 * 86400
