@@ -47,6 +47,8 @@ pub(crate) struct Local {
     pub(crate) state: Arc<state::Shared>,
     pub(crate) contacts: Contacts,
     pub(crate) leader_silence: LeaderSilence,
+    /// See `cluster::leader_change`.
+    pub(crate) leader_change_reason: Mutex<Option<(String, Instant)>>,
     pub(crate) clocks: Clocks,
     /// The report in each peer's last ping response, and when that ping was sent.
     pub(crate) reports: Mutex<BTreeMap<u64, (Instant, NodeReport)>>,
@@ -114,6 +116,7 @@ impl Local {
             state,
             contacts: Contacts::new(),
             leader_silence: LeaderSilence::default(),
+            leader_change_reason: Mutex::default(),
             clocks: Clocks::default(),
             reports: Mutex::default(),
             upgrade,

@@ -787,7 +787,8 @@ impl Replica {
     /// requests are still in flight.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            leader_transfer::hand_over(&self.inner.node, Instant::now() + TRANSFER_TIMEOUT).await;
+            let deadline = Instant::now() + TRANSFER_TIMEOUT;
+            leader_transfer::hand_over(&self.inner.node, "it is shutting down", deadline).await;
         })
     }
 

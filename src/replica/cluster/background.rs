@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use llm_config_domain::{
     Applied, BootstrapCluster, Command, Node as Registration, Operation, Rejection,
 };
-use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
 use tokio::sync::watch;
@@ -17,11 +16,11 @@ use uuid::Uuid;
 
 use crate::cluster::ping::ping_node;
 use crate::cluster::{
-    bootstrap, comparison, confirmed, disk_stall, election, full_disk, leader_failure,
-    leader_transfer, lineage, log_retention, membership, sweep, upgrade,
+    bootstrap, comparison, confirmed, disk_stall, election, full_disk, leader_change,
+    leader_failure, leader_transfer, lineage, log_retention, membership, sweep, upgrade,
 };
 use crate::error::StartError;
-use crate::node::{Counters, Node};
+use crate::node::Node;
 use crate::requests::propose;
 use crate::status::Replay;
 use crate::storage::directory::Identity;
@@ -87,7 +86,7 @@ impl BackgroundTasks {
             () = full_disk::watch(&self.node) => {}
             () = leader_failure::watch_silence(&self.node) => {}
             () = self.watch_recovery() => {}
-            () = self.watch_leader() => {}
+            () = leader_change::watch(&self.node) => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
         disk_watch.shutdown().await;
@@ -283,26 +282,29 @@ impl BackgroundTasks {
         if peers.is_empty() || !self.node.leads() {
             return;
         }
-        if ahead_ms != 0 {
+        let reason = if ahead_ms != 0 {
             tracing::error!(
                 ahead_ms,
                 "clock skew detected, transferring leadership; synchronize this node's clock"
             );
+            "its clock is skewed"
         } else if local.addresses.must_yield(local.node_id(), Instant::now()) {
             tracing::info!(
                 address = local.addresses.own,
                 "local address changed, transferring leadership"
             );
+            "its address changed"
         } else if is_unreachable {
             tracing::error!(
                 address = local.addresses.own,
                 "most peers cannot reach this node, transferring leadership; check \
                 --advertise-raft and the firewall"
             );
+            "most peers cannot reach it"
         } else {
             return;
-        }
-        if leader_transfer::hand_over(&self.node, Instant::now() + PROPOSE_TIMEOUT).await {
+        };
+        if leader_transfer::hand_over(&self.node, reason, Instant::now() + PROPOSE_TIMEOUT).await {
             leader_transfer::reclaim_leadership(&self.node).await;
         }
     }
@@ -351,33 +353,5 @@ impl BackgroundTasks {
             tokio::time::sleep(INTERVAL).await;
         }
         std::future::pending::<()>().await;
-    }
-
-    async fn watch_leader(&self) {
-        let mut server = self.node.raft.server_metrics();
-        let mut leader = None;
-        // The term of the last election counted. The leader state counts too, in case the candidate
-        // state was too brief to observe.
-        let mut last_term = 0;
-        loop {
-            let (current_leader, state, term) = {
-                let server = server.borrow_watched();
-                (server.current_leader, server.state, server.vote.leader_id.term)
-            };
-            if matches!(state, ServerState::Candidate | ServerState::Leader) && term > last_term {
-                last_term = term;
-                Counters::add(&self.node.counters.elections);
-            }
-            if current_leader != leader {
-                leader = current_leader;
-                if let Some(leader) = leader {
-                    Counters::add(&self.node.counters.leader_changes);
-                    tracing::info!(leader, "leader changed");
-                }
-            }
-            if openraft::async_runtime::watch::WatchReceiver::changed(&mut server).await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        }
     }
 }

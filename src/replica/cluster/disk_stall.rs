@@ -63,7 +63,8 @@ async fn yield_leadership(node: &Node) -> bool {
     }
     let timeout = node.local.tuning.election_timeout_max;
     // The Raft core may also be blocked on the disk, so the transfer needs an outer timeout.
-    let transfer = leader_transfer::hand_over(node, Instant::now() + timeout);
+    let transfer =
+        leader_transfer::hand_over(node, "its disk is not responding", Instant::now() + timeout);
     drop(tokio::time::timeout(timeout * 2, transfer).await);
     is_active_leader(node)
 }

@@ -25,7 +25,8 @@ pub(crate) async fn watch(node: &Node) {
         if node.must_pause(node.local.node_id()) && leader_transfer::has_caught_up_voter(node) {
             tracing::error!("disk is full, transferring leadership; free up disk space");
             node.space.is_handing_over.store(true, Ordering::Relaxed);
-            if leader_transfer::hand_over(node, Instant::now() + TRANSFER_TIMEOUT).await {
+            let deadline = Instant::now() + TRANSFER_TIMEOUT;
+            if leader_transfer::hand_over(node, "its disk is full", deadline).await {
                 leader_transfer::reclaim_leadership(node).await;
             }
             leader_transfer::finish_writes(node).await;

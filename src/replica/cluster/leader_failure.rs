@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::MissedTickBehavior;
 
-use crate::cluster::election;
+use crate::cluster::{election, leader_change};
 use crate::network::connections::Link;
 use crate::node::Node;
 use crate::types::{Types, Vote};
@@ -52,6 +52,8 @@ pub(crate) async fn watch_silence(node: &Arc<Node>) {
             && let Some((_, old_vote, successors)) = leader_context(node, leader)
         {
             tracing::warn!(leader, "leader is not responding; starting election");
+            let reason = format!("no heartbeat from node {leader} within the election timeout");
+            leader_change::expect(node, reason);
             tokio::spawn(elect_successor(Arc::downgrade(node), old_vote, successors));
         }
     }
@@ -142,6 +144,7 @@ async fn replace_if_gone(node: Weak<Node>, leader: u64) {
     tracing::warn!(leader, "leader is unreachable (connection refused); starting election");
     if let Some(node) = node.upgrade().filter(|node| leader_context(node, leader).is_some()) {
         node.local.leader_silence.expire();
+        leader_change::expect(&node, format!("node {leader} is down (connection refused)"));
     }
     elect_successor(node, old_vote, successors).await;
 }

@@ -10,11 +10,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::errors::Fatal;
 use openraft::raft::VoteRequest;
 
-use crate::cluster::election;
+use crate::cluster::{election, leader_change};
 use crate::node::Node;
-use crate::types::Vote;
+use crate::types::{Types, Vote};
 
 /// Timeout for a leadership transfer. When it expires, the node shuts down anyway.
 pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,7 +31,7 @@ const POLL: Duration = Duration::from_millis(5);
 
 /// Transfers leadership to another voter if this node is the leader, trying each voter in turn
 /// until `deadline`. Returns `true` if a transfer was started but no voter took over.
-pub(crate) async fn hand_over(node: &Node, deadline: Instant) -> bool {
+pub(crate) async fn hand_over(node: &Node, reason: &str, deadline: Instant) -> bool {
     let mut previous_targets = BTreeSet::new();
     while node.leads() {
         let Some(target) = candidate(node, &previous_targets, deadline).await else {
@@ -41,8 +42,7 @@ pub(crate) async fn hand_over(node: &Node, deadline: Instant) -> bool {
             }
             return !previous_targets.is_empty();
         };
-        tracing::info!(target, "transferring leadership");
-        if node.raft.trigger().transfer_leader(target).await.is_err() {
+        if start(node, target, reason).await.is_err() {
             // The Raft core has stopped. The cause is logged elsewhere.
             return false;
         }
@@ -65,9 +65,8 @@ pub(crate) async fn hand_over(node: &Node, deadline: Instant) -> bool {
 }
 
 /// Transfers leadership to `target`. Returns `false` if it did not become leader in time.
-pub(crate) async fn transfer_to(node: &Node, target: u64, deadline: Instant) -> bool {
-    tracing::info!(target, "transferring leadership");
-    if node.raft.trigger().transfer_leader(target).await.is_err() {
+pub(crate) async fn transfer_to(node: &Node, target: u64, reason: &str, deadline: Instant) -> bool {
+    if start(node, target, reason).await.is_err() {
         return false;
     }
     let wait_until = deadline.min(Instant::now() + takeover_timeout(node) * 2);
@@ -78,6 +77,13 @@ pub(crate) async fn transfer_to(node: &Node, target: u64, deadline: Instant) -> 
     leader == Some(target)
 }
 
+async fn start(node: &Node, target: u64, reason: &str) -> Result<(), Fatal<Types>> {
+    tracing::info!(target, reason, "transferring leadership");
+    let own_id = node.local.node_id();
+    leader_change::expect(node, format!("node {own_id} transferred leadership because {reason}"));
+    node.raft.trigger().transfer_leader(target).await
+}
+
 /// Abandons the current term after a failed transfer and starts a new election. The Raft core no
 /// longer accepts entries or sends heartbeats in the old term, and the target may be unable to
 /// request votes.
@@ -86,6 +92,7 @@ pub(crate) async fn reclaim_leadership(node: &Node) {
         return;
     }
     tracing::warn!("leadership transfer failed; starting new election");
+    leader_change::expect(node, "a leadership transfer failed".to_owned());
     let (term, other) = {
         let metrics = node.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -39,6 +39,7 @@ pub(crate) mod confirmed;
 pub(crate) mod disk_stall;
 pub(crate) mod election;
 pub(crate) mod full_disk;
+pub(crate) mod leader_change;
 pub(crate) mod leader_failure;
 pub(crate) mod leader_transfer;
 pub(crate) mod lineage;

@@ -70,7 +70,8 @@ pub(crate) async fn wait(node: &Node, has_quorum: impl Fn() -> bool) {
         // decide which members to retire.
         if let Some(successor) = staying.find(|reply| !reply.lagging).filter(|_| node.leads()) {
             let deadline = Instant::now() + TRANSFER_TIMEOUT;
-            leader_transfer::transfer_to(node, successor.node_id, deadline).await;
+            leader_transfer::transfer_to(node, successor.node_id, "it is shutting down", deadline)
+                .await;
         }
         tokio::time::sleep(Duration::from_millis(rand::random_range(250..1_000))).await;
     }

@@ -21,6 +21,7 @@ use tokio::sync::{Mutex, watch};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::cluster::confirmed;
+use crate::cluster::leader_change;
 use crate::cluster::leader_failure::StreamEnd;
 use crate::cluster::{full_disk, membership, reports, safe_stop};
 use crate::error::is_corruption;
@@ -429,7 +430,9 @@ impl Replication for Service {
         let message = vote_from_proto(request.into_inner())?;
         // A candidate persists its own vote before requesting votes.
         self.node.local.followers.record_durable(source, message.vote.leader_id.term, None);
+        let term = message.vote.leader_id.term;
         let reply = self.node.raft.vote(message).await.map_err(unavailable)?;
+        tracing::debug!(candidate = source, term, granted = reply.vote_granted, "vote requested");
         Ok(vote_reply(&reply))
     }
 
@@ -451,7 +454,9 @@ impl Replication for Service {
         &self,
         request: Request<pb::TransferLeaderRequest>,
     ) -> Result<Response<pb::TransferLeaderReply>, Status> {
-        self.check(&request)?;
+        let source = self.check(&request)?;
+        let reason = format!("node {source} transferred leadership; its log has the reason");
+        leader_change::expect(&self.node, reason);
         let message = request.into_inner();
         let transfer = TransferLeaderRequest::new(
             required_vote(message.from)?,

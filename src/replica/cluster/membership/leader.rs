@@ -448,13 +448,14 @@ impl ActiveChange {
             )
         };
         crash_point("members.transfer.before");
+        let (reason, deadline) = ("an operator requested it", self.caller_deadline);
         let Some(to) = to else {
             if view.voters.len() < 2 {
                 return conflict(
                     "no other voter to transfer leadership to; promote a learner first".into(),
                 );
             }
-            leader_transfer::hand_over(&self.node, self.caller_deadline).await;
+            leader_transfer::hand_over(&self.node, reason, deadline).await;
             return transfer_result(!self.node.leads());
         };
         if to == view.own {
@@ -467,7 +468,7 @@ impl ActiveChange {
             ));
         }
         self.check_eligible(view, to)?;
-        let taken_over = leader_transfer::transfer_to(&self.node, to, self.caller_deadline).await;
+        let taken_over = leader_transfer::transfer_to(&self.node, to, reason, deadline).await;
         crash_point("members.transfer.after");
         transfer_result(taken_over)
     }
@@ -478,7 +479,7 @@ impl ActiveChange {
         if id != view.own {
             return Ok(());
         }
-        leader_transfer::hand_over(&self.node, self.caller_deadline).await;
+        leader_transfer::hand_over(&self.node, "it is being demoted", self.caller_deadline).await;
         if self.node.leads() {
             return conflict(format!(
                 "node {id} is the leader and no other voter took over; check that the other voters \
