@@ -12,7 +12,7 @@ use parking_lot::RwLock;
 
 use super::Caller;
 use super::peer::ClientCertificate;
-use super::token::fingerprint;
+use super::token::{fingerprint, id_of};
 
 /// The maximum number of revoked token IDs to remember.
 const REVOKED_MAX: usize = 10_000;
@@ -32,8 +32,8 @@ pub(crate) struct Policy {
     /// The metadata of the state that `index` is a copy of, or `None` until it is loaded.
     pub(super) meta: Option<Meta>,
     principals: RwLock<HashMap<String, Arc<Principal>>>,
-    /// Applications keep sending a revoked token until they are reconfigured.
-    revoked: LruCache<String, ()>,
+    /// Applications keep sending a revoked token until they are reconfigured. Maps IDs to names.
+    revoked: LruCache<String, Option<String>>,
 }
 
 impl Default for Policy {
@@ -104,11 +104,12 @@ impl Policy {
         }
     }
 
-    /// Records the tokens among `ids` that no longer exist as revoked.
-    pub(super) fn remember_revoked(&mut self, ids: Vec<String>) {
-        for id in ids.into_iter().filter(|id| !self.index.has_token(id)) {
+    /// Records the `tokens` that no longer exist as revoked. Each is an ID and, if known, a name.
+    pub(super) fn remember_revoked(&mut self, tokens: Vec<(String, Option<String>)>) {
+        for (id, name) in tokens.into_iter().filter(|(id, _)| !self.index.has_token(id)) {
             self.principals.get_mut().remove(&id);
-            self.revoked.put(id, ());
+            let name = name.or_else(|| self.revoked.pop(&id).flatten());
+            self.revoked.put(id, name);
             if self.revoked.len() > REVOKED_MAX {
                 self.revoked.pop_lru();
             }
@@ -117,6 +118,16 @@ impl Policy {
 
     pub(super) fn was_revoked(&self, id: &str) -> bool {
         self.revoked.contains(id)
+    }
+
+    /// Returns the ID and name of a token that this cluster issued, even if it was revoked or has
+    /// expired. The name is unknown if the node loaded its policy after the revocation.
+    pub(crate) fn issued_token(&self, text: &str, now_ms: u64) -> Option<(String, Option<String>)> {
+        if let Some(principal) = self.by_bearer_token(text, now_ms) {
+            return Some((principal.token.id.clone(), Some(principal.token.name.clone())));
+        }
+        let id = id_of(text)?;
+        Some((id.to_owned(), self.revoked.peek(id)?.clone()))
     }
 
     /// Looks up a token. The first request after a policy change computes its permissions.

@@ -38,7 +38,9 @@ impl Access {
         let mut report = |update: Update<'_>| {
             self.update_metrics(&update);
             match update {
-                Update::Token(token, false) => removed.push(token.id.clone()),
+                Update::Token(token, false) => {
+                    removed.push((token.id.clone(), Some(token.name.clone())))
+                }
                 Update::Changed(dependency) => self.inner.subscribers.notify(dependency),
                 Update::Token(..) | Update::Ban(..) => {}
             }
@@ -71,7 +73,7 @@ impl Access {
             let mut policy = self.inner.policy.write();
             std::mem::swap(&mut policy.index, &mut index);
             policy.meta = Some(meta);
-            policy.remember_revoked(removed);
+            policy.remember_revoked(removed.into_iter().map(|id| (id, None)).collect());
         }
         if loaded.is_none() {
             self.warn_about_name_matching(&self.policy());

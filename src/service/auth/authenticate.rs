@@ -205,9 +205,18 @@ impl Service {
         let limits = &self.inner.guards.limits;
         let order = guess.and_then(|guess| limits.note_failure(client, guess, Instant::now()));
         self.ban(order, request).await;
-        let anonymous = Caller::anyone().on(Some(client.ip()), request.request_id);
-        let request_line = format!("{} {}", request.verb, request.path);
-        self.record_denial(&anonymous, request_line.trim_start(), error, None).await;
+        let mut anonymous = Caller::anyone().on(Some(client.ip()), request.request_id);
+        let mut what = format!("{} {}", request.verb, request.path).trim_start().to_owned();
+        let header = request.headers.get(http::header::AUTHORIZATION);
+        let text = header.and_then(|header| bearer(header.as_bytes()));
+        let token = text.and_then(|text| self.access.policy().issued_token(text, wall_clock_ms()));
+        // The actor stays anonymous, because a revoked token can no longer be verified.
+        if let Some((id, name)) = token {
+            let name = name.map_or_else(String::new, |name| format!(" ({name})"));
+            what = format!("token {id}{name}: {what}");
+            anonymous.principal = id.into();
+        }
+        self.record_denial(&anonymous, &what, error, None).await;
     }
 
     pub fn issuer(&self) -> Option<&JwtVerifier> {
