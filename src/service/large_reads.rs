@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
 
 use crate::error::{Result, ServiceError};
+use crate::request_log::{Stage, Wait};
 use crate::util::single_flight::SingleFlight;
 use crate::{Context, Service};
 
@@ -154,6 +155,7 @@ impl Service {
         &self,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        let _wait = Wait::start(Stage::Storage);
         let slot = Arc::clone(&self.inner.large_reads.threads).acquire_owned().await;
         // Return the slot with the result, so that uncollected results cannot pile up.
         let joined = tokio::task::spawn_blocking(move || (work(), slot)).await;
@@ -166,6 +168,7 @@ impl Service {
         context: &Context,
         read: impl Future<Output = Result<T>>,
     ) -> Result<T> {
+        let _wait = Wait::start(Stage::Storage);
         timeout_at(context.deadline.into(), read).await.map_err(|_| self.reads_overloaded())?
     }
 

@@ -28,6 +28,7 @@ mod notifications;
 mod plans;
 mod proposals;
 mod request;
+pub mod request_log;
 mod rollouts;
 pub mod sample_data;
 pub mod schemas;
@@ -57,6 +58,7 @@ use crate::cache::CacheSize;
 use crate::core::Core;
 use crate::core::recorder::Recorder;
 use crate::metrics::Metrics;
+use crate::request_log::RequestLog;
 use crate::schemas::Schemas;
 use crate::secrets::DataKeys;
 use crate::util::single_flight::SingleFlight;
@@ -144,6 +146,7 @@ struct Inner {
     core: Core,
     shared: Arc<Shared>,
     admission: Admission,
+    request_log: RequestLog,
     large_reads: large_reads::LargeReads,
     /// The resolutions in use, by scope and generation.
     resolutions: SingleFlight<(entries::summaries::Scope, u64), Resolution>,
@@ -187,6 +190,7 @@ impl Service {
         let backups = Backups::new(replica.clone(), metrics.clone(), limits.backups);
         let (access, published) = (guards.access.clone(), shared.hub.head.subscribe());
         let inner = Inner {
+            request_log: RequestLog::new(Arc::clone(&metrics)),
             core: Core { replica, access, metrics, recorder, published },
             shared,
             admission,
@@ -216,6 +220,10 @@ impl Service {
 
     pub fn ready(&self) -> bool {
         self.replica.ready() && self.access.ready() && self.joining().is_none()
+    }
+
+    pub fn request_log(&self) -> &RequestLog {
+        &self.inner.request_log
     }
 
     pub fn started(&self) -> Instant {

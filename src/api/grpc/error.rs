@@ -3,13 +3,15 @@
 use std::collections::HashMap;
 
 use llm_config_service::error::ServiceError;
+use llm_config_service::request_log;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
 const DOMAIN: &str = "llm-config";
 
 /// Converts a service error to a gRPC status. `leader` is the leader's gRPC address, if known.
-pub(super) fn status(error: &ServiceError, leader: Option<&str>) -> Status {
+pub(crate) fn status(error: &ServiceError, leader: Option<&str>) -> Status {
+    request_log::note_error(error);
     let mut metadata = HashMap::from([
         ("retryable".to_owned(), error.retryable().to_string()),
         ("applied".to_owned(), error.effect().as_str().to_owned()),

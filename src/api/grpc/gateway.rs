@@ -18,6 +18,7 @@ use llm_config_proto::v1;
 use llm_config_service::Service;
 use llm_config_service::admission::Permit;
 use llm_config_service::clients::REPORT_BYTES_MAX;
+use llm_config_service::request_log::{self, Protocol};
 use tonic::body::Body as TonicBody;
 use tonic::service::Routes;
 use tower::Service as _;
@@ -131,6 +132,7 @@ impl Inner {
         let started_at = Instant::now();
         let id = RequestId::of(request.headers());
         let method = super::metadata::method(request.uri().path());
+        let logged = self.service.request_log().start(Protocol::Grpc, method, id.text());
         let mut response = if bounds::is_bounded(request.uri().path()) {
             self.handle_public(request, &id).await
         } else {
@@ -138,6 +140,7 @@ impl Inner {
             guard_body(unwrap_infallible(self.fallback.clone().call(request).await), None, charge)
         };
         self.metadata.complete(response.headers_mut(), method, id, started_at);
+        logged.responded();
         response
     }
 
@@ -194,7 +197,7 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let inner = Arc::clone(&self.inner);
-        Box::pin(async move { Ok(inner.handle(request).await) })
+        Box::pin(request_log::scope(async move { Ok(inner.handle(request).await) }))
     }
 }
 

@@ -20,6 +20,7 @@ use llm_config_service::auth::limits::Decision;
 use llm_config_service::auth::peer::{ClientCertificate, PeerAddress};
 use llm_config_service::error::{Effect, Result, ServiceError};
 use llm_config_service::large_reads::LARGE_BYTES;
+use llm_config_service::request_log::{self, Protocol};
 use llm_config_service::{Admitted, AuthRequest, Denied, JOIN_ROUTE, Service};
 
 use super::body::TXN_BODY_BYTES_MAX;
@@ -42,8 +43,17 @@ const UNMATCHED: &str = "unmatched";
 /// The only route that streams indefinitely. Watches are limited separately from other requests.
 pub(super) const WATCH_ROUTE: &str = "/api/v1/watch";
 
-pub(super) async fn handle<F: Frontend>(
+pub(super) fn handle<F: Frontend>(
     State((service, browser)): State<(Service, Browser)>,
+    request: Request,
+    next: Next,
+) -> impl Future<Output = Response> {
+    request_log::scope(respond::<F>(service, browser, request, next))
+}
+
+async fn respond<F: Frontend>(
+    service: Service,
+    browser: Browser,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -57,6 +67,8 @@ pub(super) async fn handle<F: Frontend>(
     let is_gzip_accepted = compression::is_accepted(request.headers());
     let route = request.extensions().get::<MatchedPath>().cloned();
     let route = route.as_ref().map_or(UNMATCHED, MatchedPath::as_str);
+    let protocol = if F::owns(route) { Protocol::Console } else { Protocol::Http };
+    let logged = service.request_log().start(protocol, route, id.text());
 
     if F::owns(uri.path()) {
         // The console's sign-in handler does its own authentication and must audit it under the
@@ -102,6 +114,7 @@ pub(super) async fn handle<F: Frontend>(
     }
     let status = response.status().as_u16();
     service.metrics().http(method.as_str(), route, status, started_at.elapsed());
+    logged.responded();
     response
 }
 
@@ -198,9 +211,7 @@ fn finish<F: Frontend>(
                 error = ServiceError::PreconditionFailed { expected_version, current_version };
                 *response.status_mut() = error.status();
             }
-            if matches!(error, ServiceError::Internal { .. }) {
-                tracing::error!(request_id, path, %error, "request failed");
-            }
+            request_log::note_error(&error);
             if matches!(error.code(), "NO_LEADER" | "NOT_READY" | "STALE") {
                 // Close the connection so that a load balancer can route the retry to another node.
                 // HTTP/2 strips this header.

@@ -21,6 +21,7 @@ use crate::access::{
     Caller, Credentials, Refusal, Verified, bearer, presents_token, read_token_file,
 };
 use crate::error::{Result, ServiceError};
+use crate::request_log::{Stage, Wait, note_caller};
 use crate::settings::BAN_DURATION_MAX;
 
 /// The actor that the audit log records for automatic joins.
@@ -52,6 +53,7 @@ pub struct Denied {
 
 impl Service {
     pub async fn authenticate(&self, request: AuthRequest<'_>) -> Result<Admitted, Denied> {
+        let _wait = Wait::start(Stage::Auth);
         let guards = &self.inner.guards;
         let client = guards.limits.client(request.peer, request.headers);
         let (now, now_ms) = (Instant::now(), wall_clock_ms());
@@ -80,6 +82,7 @@ impl Service {
             // failure.
             Err(Refusal { error, .. }) => return Err(Denied { error, rate_limit: address_limit }),
         };
+        note_caller(&caller);
         let caller_limit = guards.limits.take_of_principal(&caller.principal, client, now);
         if let Some(error) = caller_limit.and_then(|decision| decision.refusal()) {
             self.ban(guards.limits.note_limited(client, now), &request).await;

@@ -8,6 +8,7 @@ use llm_config_replica::{ReadError, Replay};
 use super::{Context, Core};
 use crate::error::{Result, ServiceError};
 use crate::request::{Consistency, ReadOptions};
+use crate::request_log::{Stage, Wait};
 
 impl Core {
     /// Authorizes a read and waits until this node meets its freshness requirements. Permissions
@@ -39,6 +40,7 @@ impl Core {
     /// Waits until this node has applied everything that was committed before the call.
     pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<()> {
         self.check_not_paused()?;
+        let _wait = Wait::start(Stage::CatchUp);
         self.replica.linearizable(deadline).await.map_err(read_error)?;
         Ok(())
     }
@@ -66,6 +68,7 @@ impl Core {
         if let Some(revision) = read.min_revision
             && replica.applied_revision() < revision
         {
+            let _wait = Wait::start(Stage::CatchUp);
             replica.wait_revision(revision, context.deadline).await.map_err(read_error)?;
         }
         match read.max_staleness_ms {
@@ -105,6 +108,7 @@ impl Core {
     /// or a later cached read could return older data.
     pub(crate) async fn await_published(&self, context: &Context, revision: u64) -> Result<()> {
         if *self.published.borrow() < revision {
+            let _wait = Wait::start(Stage::CatchUp);
             let mut published = self.published.clone();
             let reached = published.wait_for(|published| *published >= revision);
             if tokio::time::timeout_at(context.deadline.into(), reached).await.is_err() {

@@ -19,6 +19,7 @@ use crate::access::{Access, Caller};
 use crate::admission::Admission;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
+use crate::request_log::note_operation;
 
 pub(crate) use simulation::{failed_comparison, simulate, simulate_either_branch};
 pub(crate) use submit::{ATTEMPTS_MAX, Commit};
@@ -42,6 +43,7 @@ impl Core {
         operation: &'static str,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
+        note_operation(operation);
         self.count(context, operation, work.await)
     }
 
@@ -52,6 +54,7 @@ impl Core {
         environment: Option<Environment>,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
+        note_operation(operation);
         let result = work.await;
         if let (Some(environment), Err(error)) = (environment, &result) {
             self.metrics.environment_error(environment, operation, error.code());
@@ -65,6 +68,7 @@ impl Core {
         operation: &'static str,
         result: Result<T>,
     ) -> Result<T> {
+        note_operation(operation);
         let result = match result {
             Err(error @ ServiceError::NotFound { .. }) => {
                 Err(self.check_absence().err().unwrap_or(error))

@@ -7,6 +7,7 @@ use llm_config_domain::{
 
 use super::{Context, Core};
 use crate::error::{Result, ServiceError};
+use crate::request_log::{Stage, Wait};
 
 /// Maximum number of attempts for a write that conflicts with concurrent writes.
 pub(crate) const ATTEMPTS_MAX: usize = 8;
@@ -74,6 +75,7 @@ impl Core {
             Some(Clearance::Bypass(_)) => Some(query::meta(&self.replica.view())?.audit.next),
             _ => None,
         };
+        let _wait = Wait::start(Stage::Commit);
         let result = self.replica.propose(command, context.deadline).await;
         let reply = result.map_err(|error| ServiceError::from_propose_error(error, idempotent))?;
         let (revision, replayed) = (reply.revision, reply.replayed);

@@ -12,6 +12,7 @@ use super::requests::{GetAnswer, GetRequest};
 use crate::cache::{Lookup, Slot, Ticket};
 use crate::error::{Result, ServiceError};
 use crate::request::{ReadOptions, Target, named};
+use crate::request_log::{Stage, Wait};
 use crate::{Context, Service};
 
 type EntryAtRevision = (Option<Arc<Entry>>, u64);
@@ -108,7 +109,7 @@ impl Service {
     }
 
     fn old_version(&self, address: &Address, version: u64) -> Result<EntryAtRevision> {
-        let started_at = Instant::now();
+        let (started_at, _wait) = (Instant::now(), Wait::start(Stage::Storage));
         let (view, revision) = self.view()?;
         let result = query::get_version(&view, address, version);
         self.metrics.storage_read("get", started_at.elapsed());
@@ -181,7 +182,7 @@ impl Service {
         environments: &[Environment],
         ticket: Option<(Address, Ticket)>,
     ) -> Result<EntryAtRevision> {
-        let started_at = Instant::now();
+        let (started_at, _wait) = (Instant::now(), Wait::start(Stage::Storage));
         // The view must be taken after the ticket, so that it includes everything applied before
         // the ticket was issued.
         let (view, revision) = self.view()?;

@@ -140,6 +140,29 @@ const REPORTS: [&str; 5] = [
 
 const STORAGE_READS: [&str; 2] = ["get", "scan"];
 
+/// Why a node isn't part of a working cluster yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Waiting {
+    EmptyDataDir,
+    Removed,
+    Discovery,
+    Joining,
+    Bootstrap,
+}
+
+/// Indexed by [`Waiting`].
+const WAITING_REASONS: [&str; 5] =
+    ["empty_data_dir", "removed", "discovery", "joining", "bootstrap"];
+
+/// The gauges that are 0 until the replica has started. Alerts rely on them, because `up` is 1.
+const UNREADY_GAUGES: [&str; 5] = [
+    "llm_config_ready",
+    "llm_config_raft_has_leader",
+    "llm_config_raft_has_quorum",
+    "llm_config_raft_is_leader",
+    "health_status",
+];
+
 type Sampler = Box<dyn Fn() -> NodeSample + Send + Sync>;
 
 pub struct Metrics {
@@ -153,6 +176,11 @@ pub struct Metrics {
     grpc_duration: HistogramVec,
     /// Pre-resolved histograms for the known methods, which avoid taking a lock.
     grpc_durations: OnceLock<Vec<(&'static str, Histogram)>>,
+    /// HTTP and gRPC.
+    interactive_requests: [Histogram; 2],
+    scheduling_delay: Histogram,
+    waiting: IntGaugeVec,
+    rollouts: IntGaugeVec,
     connections: IntGaugeVec,
     connections_max: IntGaugeVec,
     /// Indexed like [`OPERATIONS`].
@@ -201,7 +229,13 @@ impl Metrics {
         let operation_duration =
             histograms(&registry, "config_operation_duration_seconds", &["operation"]);
         let changes = counters(&registry, "config_changes_total", &["environment"]);
+        let requests = histograms(&registry, "llm_config_request_duration_seconds", &["protocol"]);
         let metrics = Self {
+            interactive_requests: ["http", "grpc"].map(|name| requests.with_label_values(&[name])),
+            scheduling_delay: histograms(&registry, "llm_config_scheduling_delay_seconds", &[])
+                .with_label_values::<&str>(&[]),
+            waiting: gauges(&registry, "llm_config_waiting", &["reason"]),
+            rollouts: gauges(&registry, "llm_config_rollouts", &["state"]),
             http_requests: HttpRequests::default(),
             http_duration: histograms(
                 &registry,
@@ -280,6 +314,8 @@ impl Metrics {
             self.overloaded.with_label_values(&[bound]);
         }
         self.clients([0; 3]);
+        self.rollouts(0, 0);
+        self.waiting(None);
         for method in http::METHODS {
             self.http_known_route(method, "unmatched");
         }
@@ -418,6 +454,31 @@ impl Metrics {
         }
     }
 
+    pub(crate) fn rollouts(&self, running: usize, paused: usize) {
+        for (state, count) in [("running", running), ("paused", paused)] {
+            self.rollouts.with_label_values(&[state]).set(i64::try_from(count).unwrap_or(i64::MAX));
+        }
+    }
+
+    pub fn waiting(&self, reason: Option<Waiting>) {
+        for (index, name) in WAITING_REASONS.into_iter().enumerate() {
+            let is_reason = reason.is_some_and(|reason| reason as usize == index);
+            self.waiting.with_label_values(&[name]).set(is_reason.into());
+        }
+    }
+
+    fn is_waiting(&self) -> bool {
+        WAITING_REASONS.iter().any(|name| self.waiting.with_label_values(&[name]).get() == 1)
+    }
+
+    pub(crate) fn interactive_request(&self, is_grpc: bool, elapsed: Duration) {
+        self.interactive_requests[usize::from(is_grpc)].observe(elapsed.as_secs_f64());
+    }
+
+    pub fn scheduling_delay(&self, delay: Duration) {
+        self.scheduling_delay.observe(delay.as_secs_f64());
+    }
+
     pub fn overloaded(&self, bound: &'static str) {
         self.overloaded.with_label_values(&[bound]).inc();
     }
@@ -464,8 +525,12 @@ impl Metrics {
         families.extend(self.cache_families(sample.as_ref()));
         families.extend(self.backup.families());
         families.extend(self.tls.families(sample.as_ref()));
-        if let Some(sample) = &sample {
-            families.extend(sample.families());
+        match &sample {
+            Some(sample) => families.extend(sample.families()),
+            None if self.is_waiting() => {
+                families.extend(UNREADY_GAUGES.map(|name| gauge(name, 0.0)));
+            }
+            None => {}
         }
         // The text format does not allow families without samples.
         families.retain(|family| !family.get_metric().is_empty());

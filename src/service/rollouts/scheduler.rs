@@ -69,6 +69,7 @@ struct Check {
     at_ms: u64,
     /// Whether a client's rejection should prompt an earlier check.
     is_running: bool,
+    is_paused: bool,
 }
 
 /// The inputs that all rollouts share in a round.
@@ -102,6 +103,7 @@ impl RolloutScheduler {
         self.members = members;
         if status.role != Role::Leader {
             self.checks.clear();
+            self.summarize(service);
             self.writes = None;
             self.missing.clear();
             return service.load_workflows().await;
@@ -111,11 +113,12 @@ impl RolloutScheduler {
             let active = service.active(Workflow::Rollout).await?;
             let check_of = |(address, revision): (Address, u64)| {
                 let known = self.checks.get(&address).filter(|check| check.revision == revision);
-                (address, known.copied().unwrap_or(Check { revision, at_ms: 0, is_running: true }))
+                let new = Check { revision, at_ms: 0, is_running: true, is_paused: false };
+                (address, known.copied().unwrap_or(new))
             };
             self.checks = active.into_iter().map(check_of).collect();
             self.writes = writes;
-            self.summarize();
+            self.summarize(service);
         }
         if !self.has_running && self.next_at_ms > now_ms {
             self.missing.clear();
@@ -145,32 +148,44 @@ impl RolloutScheduler {
             if check.at_ms > now_ms && !is_rejected {
                 continue;
             }
-            (check.at_ms, check.is_running) = match visit(service, address, &round).await {
-                Ok(Some(at_ms)) => (at_ms, true),
-                Ok(None) => (u64::MAX, false),
+            let visited = visit(service, address, &round).await;
+            check.is_paused = matches!(visited, Ok(Visited::Paused));
+            (check.at_ms, check.is_running) = match visited {
+                Ok(Visited::Running { check_at_ms }) => (check_at_ms, true),
+                Ok(Visited::Paused | Visited::Ended) => (u64::MAX, false),
                 Err(error) => {
                     tracing::warn!(rollout = %address, reason = %error, "failed to update rollout; retrying");
                     (now_ms + RETRY_MS, false)
                 }
             };
         }
-        self.summarize();
+        self.summarize(service);
         Ok(())
     }
 
-    fn summarize(&mut self) {
+    fn summarize(&mut self, service: &Service) {
         self.next_at_ms = self.checks.values().map(|check| check.at_ms).min().unwrap_or(u64::MAX);
-        self.has_running = self.checks.values().any(|check| check.is_running);
+        let running = self.checks.values().filter(|check| check.is_running).count();
+        let paused = self.checks.values().filter(|check| check.is_paused).count();
+        self.has_running = running > 0;
+        service.metrics().rollouts(running, paused);
     }
 }
 
-/// Pauses a rollout or takes its next step, if necessary. Returns the time of the next check, or
-/// `None` if the rollout isn't running.
-async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Result<Option<u64>> {
+enum Visited {
+    Running { check_at_ms: u64 },
+    Paused,
+    Ended,
+}
+
+/// Pauses a rollout or takes its next step, if necessary.
+async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Result<Visited> {
     // Build the step from the same view as the status, so that its conditions cover what was checked.
     let (status, step) = {
         let view = service.replica().view();
-        let Some(status) = RolloutStatus::find(&view, address, None)? else { return Ok(None) };
+        let Some(status) = RolloutStatus::find(&view, address, None)? else {
+            return Ok(Visited::Ended);
+        };
         let step = match status.next_at_ms.is_some_and(|at_ms| at_ms <= round.now_ms) {
             true => Some(Txn {
                 compare: premise(&view, &status.address)?,
@@ -180,8 +195,11 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
         };
         (status, step)
     };
-    if status.state.has_ended() || !status.lifecycle.paused.is_empty() {
-        return Ok(None);
+    if status.state.has_ended() {
+        return Ok(Visited::Ended);
+    }
+    if !status.lifecycle.paused.is_empty() {
+        return Ok(Visited::Paused);
     }
     let pause = |reason: &str| {
         tracing::warn!(rollout = %address, id = status.id, reason, "pausing rollout");
@@ -198,7 +216,8 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
                 pause(&reason)?
             } else {
                 let latest_ms = round.now_ms + RECHECK_MS;
-                return Ok(Some(status.next_at_ms.map_or(latest_ms, |at_ms| at_ms.min(latest_ms))));
+                let check_at_ms = status.next_at_ms.map_or(latest_ms, |at_ms| at_ms.min(latest_ms));
+                return Ok(Visited::Running { check_at_ms });
             }
         }
         Some(step) => {
@@ -209,14 +228,14 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
                 Verdict::Rejected(reason) | Verdict::Unconfirmed(reason) => pause(&reason)?,
                 Verdict::Accepted if is_complete => step,
                 Verdict::Unseen if is_complete && round.now_ms >= patience_ms => step,
-                _ => return Ok(Some(round.now_ms)),
+                _ => return Ok(Visited::Running { check_at_ms: round.now_ms }),
             }
         }
     };
     let context = service.as_system().cleared(Clearance::Scheduled(()));
     service.commit(&context, txn, None, Some(status)).await?;
     // After a conflict, the next round starts over from the new state.
-    Ok(Some(round.now_ms))
+    Ok(Visited::Running { check_at_ms: round.now_ms })
 }
 
 /// Returns the conditions under which the stable value, own or inherited, is still the same.

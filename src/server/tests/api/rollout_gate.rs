@@ -121,6 +121,22 @@ async fn manual_steps_need_force_while_client_rejects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn leader_counts_running_and_paused_rollouts() {
+    let (node, mut scheduler) = (upgraded_node().await, RolloutScheduler::default());
+    start(&node, "greet", HOUR).await;
+    start(&node, "other", HOUR).await;
+    let mut counts_after = async |action| {
+        node.update_rollout(entry("greet"), action, false).await.unwrap();
+        node.run_round(&mut scheduler, Duration::ZERO).await;
+        let page = node.service.metrics().render().unwrap();
+        let lines = page.lines().filter_map(|line| line.strip_prefix("llm_config_rollouts"));
+        lines.collect::<String>()
+    };
+    assert_eq!(counts_after(Pause).await, r#"{state="paused"} 1{state="running"} 1"#);
+    assert_eq!(counts_after(Abort).await, r#"{state="paused"} 0{state="running"} 1"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn resume_is_rejected_until_client_accepts() {
     let (node, scheduler) = (upgraded_node().await, &mut RolloutScheduler::default());
     start(&node, "greet", HOUR).await;
