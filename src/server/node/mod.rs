@@ -11,6 +11,7 @@ mod http_or_grpc;
 mod joining;
 mod listener;
 mod placeholder;
+mod slowness;
 mod sockets;
 
 use std::net::{SocketAddr, TcpListener};
@@ -225,6 +226,10 @@ impl Node {
             move || sample(&service, *latest.lock())
         });
         running.spawn(|closing| measure(service.clone(), latest, closing));
+        running.spawn(|closing| {
+            let (heartbeat, election) = (settings.heartbeat_interval, settings.election_timeout);
+            slowness::watch(service.clone(), heartbeat, election, closing)
+        });
         let (gateway, health) = grpc::gateway(&service);
         register_routes(&metrics);
         let router =
@@ -418,9 +423,6 @@ fn tuning(settings: &Settings) -> Tuning {
 }
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum delay that is reported as a process pause. Scheduling delays on a busy machine are
-/// shorter than this.
-const PAUSE_WARNING_THRESHOLD: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Sample {
@@ -451,16 +453,8 @@ async fn measure(service: Service, latest: Arc<Mutex<Sample>>, closing: Cancella
             }
             Err(error) => tracing::error!(%error, "health check failed"),
         }
-        let sampled_at = Instant::now();
         if !next_round(SAMPLE_INTERVAL, &closing).await {
             return;
-        }
-        let paused_for = sampled_at.elapsed().saturating_sub(SAMPLE_INTERVAL);
-        if paused_for > PAUSE_WARNING_THRESHOLD {
-            tracing::warn!(
-                "node was paused for {}s; the process or machine may have been suspended",
-                paused_for.as_secs()
-            );
         }
     }
 }
