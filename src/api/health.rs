@@ -241,7 +241,8 @@ fn no_leader_hint(status: &Status) -> String {
     }
     let addresses: Vec<_> = peers.iter().map(|member| member.addresses.raft.as_str()).collect();
     format!(
-        ": no peers are reachable at {}; start them, or set --peer-addresses if they have moved",
+        ": no peers are reachable at {}; start them if they are down, or set --peer-addresses if \
+         they have moved",
         addresses.join(", ")
     )
 }

@@ -33,6 +33,7 @@ use llm_config_service::util::ticks::next_round;
 use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 
+pub(crate) use error::status as error_status;
 pub use gateway::{Answer, Gateway, gateway};
 pub use tonic_health::server::HealthReporter;
 

@@ -1,5 +1,5 @@
 //! A placeholder router used until the node joins a cluster. It serves the liveness check and
-//! returns 503 for everything else.
+//! returns `NOT_READY` for everything else, including gRPC calls.
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -11,8 +11,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::problem;
-use crate::health;
 use crate::request_id::REQUEST_ID;
+use crate::{grpc, health};
 
 /// Returns the router for a node that has not joined a cluster. `reason` is included in the
 /// `NOT_READY` error message.
@@ -26,8 +26,11 @@ pub fn unready_with(reason: watch::Receiver<String>) -> Router {
 }
 
 async fn not_ready(State(reason): State<watch::Receiver<String>>, request: Request) -> Response {
-    let reason = reason.borrow().clone();
-    error_response(&ServiceError::NotReady { reason }, request.uri().path())
+    let error = ServiceError::NotReady { reason: reason.borrow().clone() };
+    if grpc::is_grpc(request.headers()) {
+        return grpc::error_status(&error, None).into_http();
+    }
+    error_response(&error, request.uri().path())
 }
 
 /// Renders an error on a node that doesn't run the regular middleware yet.

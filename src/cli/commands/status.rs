@@ -1,5 +1,6 @@
 //! The `status` command, which queries every endpoint and member and summarizes health and quorum.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
@@ -15,8 +16,9 @@ use crate::output::view::views;
 use crate::output::{
     self, Output, Paint, cell, display_or_dash, one_line, or_dash, table, yes_or_no,
 };
+use crate::session::endpoints::{self, address};
 use crate::session::http::Http;
-use crate::session::{Session, credentials, endpoints};
+use crate::session::{Session, credentials};
 
 /// The timeout for members that are not in `--endpoints`. It is short so that a dead member does
 /// not delay the output.
@@ -25,7 +27,11 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// for a hung node.
 const STALE_AFTER: Duration = Duration::from_secs(1);
 const MEMBERS_MAX: usize = 64;
-const HEALTH_BYTES_MAX: usize = 64 << 10;
+pub(super) const HEALTH_BYTES_MAX: usize = 64 << 10;
+const LOST_VOLUMES_ADVICE: &str = "A waiting node is running without its data, so it can't vote, \
+    and restarting it doesn't help. It rejoins once the cluster has a quorum. Start any stopped \
+    voters, or reattach the original volumes. If most volumes are lost, recover from quorum loss \
+    with `llm-config-manager recover`.";
 
 #[derive(Debug, Serialize)]
 pub(crate) struct StatusView {
@@ -67,10 +73,13 @@ pub(crate) struct NodeRow {
     revision: Option<u64>,
     version: String,
     http: String,
-    grpc: String,
+    pub(super) grpc: String,
     pub(crate) health: Option<Health>,
+    /// Whether the node at this member's address is waiting for a cluster. `error` has the reason.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) waiting: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 /// The `GET /health` response.
@@ -93,6 +102,9 @@ pub(crate) struct EndpointView {
     /// Whether the node responded with an error, for example because of an invalid token.
     #[serde(skip)]
     rejected: bool,
+    /// Whether the node is waiting for a cluster. `error` has the reason.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    waiting: bool,
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     node: Option<NodeView>,
 }
@@ -139,6 +151,11 @@ pub(crate) async fn run(session: &Session, args: Status) -> anyhow::Result<()> {
             view.has_response() || !rejected,
             "the nodes are reachable but rejected the request"
         );
+        let is_waiting = view.endpoints.iter().any(|endpoint| endpoint.waiting);
+        anyhow::ensure!(
+            view.has_response() || !is_waiting,
+            "the nodes that responded are waiting for a cluster"
+        );
         anyhow::ensure!(view.has_response(), "no endpoint responded");
         return Ok(());
     };
@@ -161,7 +178,7 @@ pub(crate) async fn run(session: &Session, args: Status) -> anyhow::Result<()> {
 
 fn print(view: &StatusView, output: Output) -> anyhow::Result<()> {
     for endpoint in &view.endpoints {
-        if let Some(error) = &endpoint.error {
+        if let Some(error) = endpoint.error.as_ref().filter(|_| !endpoint.waiting) {
             say!("{}: {error}", endpoint.endpoint);
         } else if let Some((node, cluster)) = endpoint.node.as_ref().zip(view.cluster.as_ref())
             && !node.cluster_id.is_empty()
@@ -177,6 +194,22 @@ impl StatusView {
     fn has_response(&self) -> bool {
         self.endpoints.iter().any(|endpoint| endpoint.node.is_some())
     }
+
+    /// Returns the endpoints that are not members, such as nodes that are waiting to join.
+    fn others(&self) -> impl Iterator<Item = &EndpointView> {
+        self.endpoints.iter().filter(|other| {
+            !self.nodes.iter().any(|member| match &other.node {
+                Some(node) => node.node_id == member.id,
+                None => member.has_address(address(&other.endpoint)),
+            })
+        })
+    }
+}
+
+impl NodeRow {
+    pub(super) fn has_address(&self, address: &str) -> bool {
+        self.grpc == address || self.http == address
+    }
 }
 
 /// Queries all endpoints and members.
@@ -185,24 +218,34 @@ pub(crate) async fn collect_status(
     options: &Options,
 ) -> anyhow::Result<StatusView> {
     let clients = endpoints::each(global, options)?;
+    let (scheme, limit) = (endpoints::scheme(global, options), options.timeout.min(MEMBER_TIMEOUT));
+    let http = &Http::new(options.tls.as_ref(), scheme == "https", limit);
+    let get_health = async |address: &str| {
+        let url = format!("{scheme}://{address}/health");
+        Some(http.as_ref().ok()?.get(&url, HEALTH_BYTES_MAX).await.ok()?.1)
+    };
+    let waiting = RefCell::new(BTreeSet::new());
+    // The SDK would retry `NOT_READY` until it times out, and then report only the message.
+    let get_status = async |client: &Client, address: &str| {
+        tokio::select! {
+            status = client.status() => status,
+            Some(reason) = async { waiting_reason(&get_health(address).await?) } => {
+                waiting.borrow_mut().insert(address.to_owned());
+                Err(Error::NotSent { reason })
+            }
+        }
+    };
+    let (get_health, get_status) = (&get_health, &get_status);
     let start = Instant::now();
-    let mut responses: Responses = join_all(
-        clients
-            .iter()
-            .map(|(endpoint, client)| async move { ((*endpoint).clone(), client.status().await) }),
-    )
+    let mut responses: Responses = join_all(clients.iter().map(|(endpoint, client)| async move {
+        ((*endpoint).clone(), get_status(client, address(endpoint)).await)
+    }))
     .await;
     for (_, result) in &mut responses {
         credentials::add_token_hint(result.as_mut().err(), global);
     }
-    let secure = options.tls.is_some()
-        || global.endpoints.iter().any(|endpoint| endpoint.starts_with("https://"));
-    let tls = secure.then(|| options.tls.clone().unwrap_or_default());
-    let limit = options.timeout.min(MEMBER_TIMEOUT);
     let members = most_up_to_date(&responses).map_or_else(Vec::new, |best| best.members.clone());
     let node_ids: BTreeSet<u64> = in_cluster(&responses).map(|status| status.node_id).collect();
-    let scheme = if tls.is_some() { "https" } else { "http" };
-    let http = &Http::new(tls.as_ref(), tls.is_some(), limit);
     let details = members.iter().take(MEMBERS_MAX).map(|member| {
         let has_responded = node_ids.contains(&member.id);
         async move {
@@ -212,13 +255,9 @@ pub(crate) async fn collect_status(
                 }
                 let options = options.clone().timeout(limit).attempt_timeout(limit);
                 let client = Client::with_options([format!("{scheme}://{}", member.grpc)], options);
-                Some(client.ok()?.status().await)
+                Some(get_status(&client.ok()?, &member.grpc).await)
             };
-            let health = async {
-                let url = format!("{scheme}://{}/health", member.http);
-                let (_, body) = http.as_ref().ok()?.get(&url, HEALTH_BYTES_MAX).await.ok()?;
-                serde_json::from_slice(&body).ok()
-            };
+            let health = async { serde_json::from_slice(&get_health(&member.http).await?).ok() };
             (member.id, futures::join!(status, health))
         }
     });
@@ -240,10 +279,21 @@ pub(crate) async fn collect_status(
         Some((rank, upgrade.await.ok()?.ok()?))
     });
     let upgrade = join_all(upgrades).await.into_iter().flatten().max_by_key(|(rank, _)| *rank);
-    Ok(StatusView {
-        upgrade: upgrade.map(|(_, upgrade)| upgrade.into()),
-        ..view(responses, &details)
-    })
+    let (mut view, waiting) = (view(responses, &details), waiting.borrow());
+    view.upgrade = upgrade.map(|(_, upgrade)| upgrade.into());
+    for endpoint in &mut view.endpoints {
+        endpoint.waiting = waiting.contains(address(&endpoint.endpoint));
+    }
+    for node in &mut view.nodes {
+        node.waiting = waiting.contains(&node.grpc);
+    }
+    Ok(view)
+}
+
+/// Returns why a node is waiting. Until it has a cluster, its `/health` response is an API error.
+fn waiting_reason(health: &[u8]) -> Option<String> {
+    let error: serde_json::Value = serde_json::from_slice(health).ok()?;
+    error["detail"].as_str().filter(|_| error["code"] == "NOT_READY").map(str::to_owned)
 }
 
 /// A member's status and health responses.
@@ -279,24 +329,15 @@ fn view(responses: Responses, details: &BTreeMap<u64, Detail>) -> StatusView {
     let members = best.map_or_else(Vec::new, |best| views(best.members));
     let endpoints = responses
         .into_iter()
-        .map(|(endpoint, response)| match response {
-            Ok(status) => {
-                EndpointView { endpoint, error: None, rejected: false, node: Some(status.into()) }
-            }
-            Err(error) => EndpointView {
-                endpoint,
-                error: Some(error.to_string()),
-                rejected: error.rejection().is_some(),
-                node: None,
-            },
+        .map(|(endpoint, response)| EndpointView {
+            endpoint,
+            error: response.as_ref().err().map(Error::to_string),
+            rejected: response.as_ref().is_err_and(|error| error.rejection().is_some()),
+            waiting: false,
+            node: response.ok().map(NodeView::from),
         })
         .collect();
     StatusView { cluster, nodes, endpoints, members, upgrade: None }
-}
-
-/// Strips the scheme from an endpoint.
-fn address(endpoint: &str) -> &str {
-    endpoint.rsplit("//").next().unwrap_or(endpoint)
 }
 
 /// Ranks statuses by freshness, preferring a node that knows the leader, then the highest term,
@@ -352,6 +393,7 @@ fn node_row(
         http: member.http.clone(),
         grpc: member.grpc.clone(),
         health: detail.and_then(|(_, health)| health.clone()),
+        waiting: false,
         error: cluster_mismatch.or_else(|| error.map(Error::to_string)),
     }
 }
@@ -379,7 +421,7 @@ fn cluster(best: &v1::StatusResponse, nodes: &[NodeRow]) -> ClusterView {
     }
 }
 
-fn text(view: &StatusView, paint: Paint) -> String {
+pub(super) fn text(view: &StatusView, paint: Paint) -> String {
     let mut text = String::new();
     let mut line = |content: String| {
         text.push_str(&content);
@@ -416,6 +458,13 @@ fn text(view: &StatusView, paint: Paint) -> String {
             line(paint.warn(&format!("node {}: {}: {}", node.id, cell(name), one_line(message))));
         }
     }
+    for EndpointView { endpoint, error, .. } in view.others().filter(|other| other.waiting) {
+        line(paint.bad(&format!("{endpoint}: {}", one_line(error.as_deref().unwrap_or_default()))));
+    }
+    let has_quorum = view.cluster.as_ref().is_some_and(|cluster| cluster.has_quorum);
+    if !has_quorum && view.nodes.iter().any(|node| node.waiting) {
+        line(paint.strong(LOST_VOLUMES_ADVICE));
+    }
     text
 }
 
@@ -449,35 +498,32 @@ fn rows(view: &StatusView) -> comfy_table::Table {
         "HTTP",
         "GRPC",
     ];
-    let members = view.nodes.iter().map(|node| {
-        let health = node.health.as_ref();
-        [
-            node.id.to_string(),
-            cell(&node.role),
-            health.map_or_else(|| "unknown".to_owned(), |health| cell(&health.status)),
-            display_or_dash(node.term),
-            display_or_dash(node.lag_entries),
-            display_or_dash(node.revision),
-            or_dash(&node.version),
-            display_or_dash(health.map(|health| uptime(health.uptime_seconds))),
-            yes_or_no(node.reachable),
-            or_dash(&node.http),
-            or_dash(&node.grpc),
-        ]
-    });
-    // Also list unresponsive endpoints and nodes that are waiting to join.
-    let is_member = |other: &EndpointView| {
-        view.nodes.iter().any(|member| match &other.node {
-            Some(node) => node.node_id == member.id,
-            None => [&member.grpc, &member.http]
-                .iter()
-                .any(|own_address| *own_address == address(&other.endpoint)),
-        })
-    };
-    let others = view.endpoints.iter().filter(|other| !is_member(other));
-    let others = others.map(|EndpointView { endpoint, node, rejected, .. }| {
+    let members =
+        view.nodes.iter().map(|node| {
+            let health = node.health.as_ref();
+            [
+                node.id.to_string(),
+                cell(&node.role),
+                cell(health.map_or(if node.waiting { "waiting" } else { "unknown" }, |health| {
+                    &health.status
+                })),
+                display_or_dash(node.term),
+                display_or_dash(node.lag_entries),
+                display_or_dash(node.revision),
+                or_dash(&node.version),
+                display_or_dash(health.map(|health| uptime(health.uptime_seconds))),
+                yes_or_no(node.reachable),
+                or_dash(&node.http),
+                or_dash(&node.grpc),
+            ]
+        });
+    let others = view.others().map(|EndpointView { endpoint, node, rejected, waiting, .. }| {
         let node = node.as_ref();
-        let without_status = if *rejected { "rejected" } else { "no response" };
+        let without_status = match (rejected, waiting) {
+            (true, _) => "rejected",
+            (_, true) => "waiting",
+            _ => "no response",
+        };
         [
             display_or_dash(node.map(|node| node.node_id)),
             node.map_or_else(|| without_status.to_owned(), |node| cell(&node.role)),
@@ -487,7 +533,7 @@ fn rows(view: &StatusView) -> comfy_table::Table {
             display_or_dash(node.map(|node| node.revision)),
             display_or_dash(node.map(|node| or_dash(&node.version))),
             or_dash(""),
-            yes_or_no(node.is_some() || *rejected),
+            yes_or_no(node.is_some() || *rejected || *waiting),
             or_dash(""),
             cell(endpoint),
         ]

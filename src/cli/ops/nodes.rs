@@ -47,7 +47,13 @@ fn cluster(view: &ClusterView) -> Check {
 fn node(node: &NodeRow) -> Check {
     let subject = format!("node {}", node.id);
     let Some(health) = &node.health else {
-        return Check::new(HEALTH, subject, Outcome::Failed, "/health is not responding");
+        let reason = node.error.as_deref().filter(|_| node.waiting);
+        return Check::new(
+            HEALTH,
+            subject,
+            Outcome::Failed,
+            reason.unwrap_or("/health is not responding"),
+        );
     };
     let problems = health.checks.iter().filter(|(_, state)| *state != "healthy");
     let problems: Vec<String> = problems.map(|(part, state)| format!("{part}: {state}")).collect();

@@ -1,15 +1,15 @@
 //! Startup logic for `--join`: discovers the cluster and logs the command that adds this node to
 //! it.
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use llm_config_api::http;
 use llm_config_replica::{Advertise, Disk, Join, Replica};
+use llm_config_service::metrics::Waiting;
 use llm_config_service::settings::Settings;
 use tokio_util::sync::CancellationToken;
 
-use super::{NodeError, discovery, placeholder};
+use super::{NodeError, Sockets, discovery, placeholder};
 
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// is an initial member or already belongs to a cluster.
 pub(super) async fn join(
     settings: &Settings,
-    socket: &TcpListener,
+    sockets: &Sockets,
 ) -> Result<Option<Join>, NodeError> {
     let is_joining = !settings.join.is_empty() && settings.initial_cluster.is_empty();
     if !is_joining || !Replica::is_unclaimed(&settings.data_dir) {
@@ -29,7 +29,13 @@ pub(super) async fn join(
     }
     let discovery = discovery::Discovery::new(&settings.join, settings.security.tls_ca.as_deref())?;
     let router = http::unready(format!("discovering the cluster via {}", settings.join.join(", ")));
-    let cluster_id = placeholder::serve_during(settings, socket, router, discovery.cluster_id());
+    let cluster_id = placeholder::serve_during(
+        settings,
+        sockets,
+        Waiting::Discovery,
+        router,
+        discovery.cluster_id(),
+    );
     Ok(Some(Join { cluster_id: Some(cluster_id.await?) }))
 }
 

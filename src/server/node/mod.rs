@@ -25,7 +25,7 @@ use llm_config_net::tls::TlsError;
 use llm_config_replica::{Advertise, Config, Replica, StartError, Tuning};
 use llm_config_service::auth::access::Bootstrap;
 use llm_config_service::backups::BackupLimits;
-use llm_config_service::metrics::{HealthSample, Metrics, NodeSample};
+use llm_config_service::metrics::{HealthSample, Metrics, NodeSample, Waiting};
 use llm_config_service::settings::Settings;
 use llm_config_service::util::ticks::next_round;
 use llm_config_service::watch::WatchLimits;
@@ -147,7 +147,7 @@ impl Node {
         sockets: Sockets,
         adjust: Adjust<'_>,
     ) -> Result<Self, NodeError> {
-        let Sockets { http, metrics: metrics_socket, grpc, raft, addresses } = sockets;
+        let addresses = sockets.addresses;
         let metrics = Arc::new(Metrics::new());
         let running = Running::default();
         let cancel_on_error = running.closing.clone().drop_guard();
@@ -167,15 +167,17 @@ impl Node {
         }
         let mut joiner = auto_join::Joiner::new(settings, advertise(settings, addresses))?;
         let settings = &match &mut joiner {
-            Some(joiner) => auto_join::enroll(joiner, settings, &http).await?,
+            Some(joiner) => auto_join::enroll(joiner, settings, &sockets).await?,
             None => settings.clone(),
         };
         let certificates = Certificates::load(settings)?;
         certificates.watch(&metrics, &running);
         let cache_bytes = usize::try_from(settings.cache_bytes).unwrap_or(usize::MAX);
+        let join = joining::join(settings, &sockets).await?;
+        let Sockets { http, metrics: metrics_socket, grpc, raft, .. } = sockets;
         let mut config = replica_config(settings, addresses, raft);
         config.tls = certificates.nodes.clone();
-        config.join = joining::join(settings, &http).await?;
+        config.join = join;
         let add = joining::add_command(settings, &config.advertise);
         let backups = BackupLimits {
             keep: settings.backup_keep,
@@ -241,13 +243,7 @@ impl Node {
             Listener::new(name, router, tls, CLIENT_CONNECTIONS_MAX, &metrics, &running)
                 .start(socket)?;
         }
-        // The metrics listener never uses TLS: scrapers have no certificates, and metrics contain
-        // no secrets.
-        let scrapes =
-            llm_config_api::metrics::router(Arc::clone(&metrics), addresses.metrics.port());
-        let metrics_router = http::Browser::default().protect(scrapes);
-        Listener::new("metrics", metrics_router, None, METRICS_CONNECTIONS_MAX, &metrics, &running)
-            .start(metrics_socket)?;
+        serve_metrics(metrics_socket, addresses, &metrics, &running)?;
         running.spawn(|closing| grpc::report_health(service.clone(), health.clone(), closing));
         if let Some(bootstrap) = bootstrap {
             running.spawn(|closing| bootstrap.run(replica.clone(), closing));
@@ -352,6 +348,19 @@ impl Node {
     }
 }
 
+/// The metrics listener never uses TLS: scrapers have no certificates, and metrics contain no
+/// secrets.
+fn serve_metrics(
+    socket: TcpListener,
+    addresses: Addresses,
+    metrics: &Arc<Metrics>,
+    running: &Running,
+) -> Result<(), StartError> {
+    let scrapes = llm_config_api::metrics::router(Arc::clone(metrics), addresses.metrics.port());
+    let router = http::Browser::default().protect(scrapes);
+    Listener::new("metrics", router, None, METRICS_CONNECTIONS_MAX, metrics, running).start(socket)
+}
+
 /// Scales the staleness limit with the election timeout so that watches survive an election.
 fn watch_limits(settings: &Settings) -> WatchLimits {
     let limits = WatchLimits::default();
@@ -435,6 +444,12 @@ struct Sample {
 async fn measure(service: Service, latest: Arc<Mutex<Sample>>, closing: CancellationToken) {
     let mut health_log = HealthLog::default();
     loop {
+        let replica = service.replica();
+        let is_joining = service.joining().is_some() || replica.awaits_cluster();
+        service.metrics().waiting(match is_joining {
+            true => Some(Waiting::Joining),
+            false => replica.cluster_id().is_none().then_some(Waiting::Bootstrap),
+        });
         let source = service.clone();
         let task = tokio::task::spawn_blocking(move || {
             let meta = query::meta(&source.replica().view()).ok();

@@ -1,4 +1,4 @@
-//! Serves health checks on the HTTP port while a node waits for a cluster.
+//! Reports on the HTTP, gRPC and metrics ports why a node is waiting for a cluster.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -6,32 +6,40 @@ use std::time::Duration;
 
 use axum::Router;
 use llm_config_replica::StartError;
-use llm_config_service::metrics::Metrics;
+use llm_config_service::metrics::{Metrics, Waiting};
 use llm_config_service::settings::Settings;
 
 use super::certificates::Certificates;
 use super::listener::Listener;
-use super::{CLIENT_CONNECTIONS_MAX, NodeError, Running, browser};
+use super::{CLIENT_CONNECTIONS_MAX, NodeError, Running, Sockets, browser, serve_metrics};
 
 /// How long the responses that are in progress can take when the wait ends.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves `router` on `socket` until `wait` completes.
+/// Serves `router` on both API ports until `wait` completes.
 pub(super) async fn serve_during<T>(
     settings: &Settings,
-    socket: &TcpListener,
+    sockets: &Sockets,
+    reason: Waiting,
     router: Router,
     wait: impl Future<Output = T>,
 ) -> Result<T, NodeError> {
-    let socket = socket
-        .try_clone()
-        .map_err(|error| StartError::Runtime(format!("failed to set up http listener: {error}")))?;
+    let share = |socket: &TcpListener| {
+        let socket = socket.try_clone();
+        socket.map_err(|error| StartError::Runtime(format!("failed to set up listener: {error}")))
+    };
     let (metrics, running) = (Arc::new(Metrics::new()), Running::default());
+    metrics.waiting(Some(reason));
     let _cancel_on_drop = running.closing.clone().drop_guard();
     let certificates = Certificates::load_for_clients(settings)?;
     certificates.watch(&metrics, &running);
-    let (router, tls) = (browser(settings).protect(router), certificates.clients);
-    Listener::new("http", router, tls, CLIENT_CONNECTIONS_MAX, &metrics, &running).start(socket)?;
+    let router = browser(settings).protect(router);
+    for (name, socket) in [("http", &sockets.http), ("grpc", &sockets.grpc)] {
+        let (router, tls) = (router.clone(), certificates.clients.clone());
+        Listener::new(name, router, tls, CLIENT_CONNECTIONS_MAX, &metrics, &running)
+            .start(share(socket)?)?;
+    }
+    serve_metrics(share(&sockets.metrics)?, sockets.addresses, &metrics, &running)?;
     let result = wait.await;
     running.closing.cancel();
     running.tasks.close();

@@ -1,31 +1,35 @@
 //! Gets an ID for a node that has no data.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::sync::Arc;
 
 use llm_config_api::http::unready_with;
 use llm_config_replica::{Disk, Enrollment, StartError};
 use llm_config_service::JoinStep;
+use llm_config_service::metrics::Waiting;
 use llm_config_service::settings::Settings;
 use tokio::sync::{Mutex, watch};
 use tokio::task::block_in_place;
 use uuid::Uuid;
 
 use super::{Blocked, Joiner, bootstrap_route};
-use crate::node::{NodeError, placeholder};
+use crate::node::{NodeError, Sockets, placeholder};
 
 /// Waits until the data directory belongs to a node, and returns the settings to start that node
 /// with. Health checks report the reason for the wait.
 pub(in crate::node) async fn enroll(
     joiner: &mut Joiner,
     settings: &Settings,
-    socket: &TcpListener,
+    sockets: &Sockets,
 ) -> Result<Settings, NodeError> {
     if let Some(settings) = settings_for_disk(joiner, settings)? {
         return Ok(settings);
     }
     block_in_place(|| Enrollment::check_writable(&settings.data_dir))?;
+    let waiting = match block_in_place(|| Disk::inspect(&settings.data_dir))? {
+        Disk::Removed { .. } => Waiting::Removed,
+        Disk::Empty | Disk::Member { .. } => Waiting::EmptyDataDir,
+    };
     let (reason, current_reason) = watch::channel("looking for a cluster to join".to_owned());
     // Held by whoever is about to give the directory an identity.
     let disk_lock = Arc::new(Mutex::new(()));
@@ -48,7 +52,7 @@ pub(in crate::node) async fn enroll(
         }
     };
     let result: Result<_, StartError> =
-        placeholder::serve_during(settings, socket, router, enrolled).await?;
+        placeholder::serve_during(settings, sockets, waiting, router, enrolled).await?;
     joiner.logged_at = None;
     Ok(result?)
 }
