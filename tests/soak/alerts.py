@@ -56,6 +56,8 @@ def cause(alert: Alert, faults: Sequence[Fault]) -> str | None:
             return "repeated leader faults"
         case "DiskNotAnswering" | "PeerCommunicationSlow" if any(map(on_node, recent(5, "pause"))):
             return "a paused node"
+        case "CPUStarvation" if sum(map(on_node, recent(11, "pause"))) >= 2:
+            return "repeated pauses of one node"
         case "SnapshotFailing" if alert.labels.get("op") == "send" and recent(30, "kill", "pause"):
             return "an unavailable follower"
     return SETUP_CAUSES.get(alert.name)

@@ -72,10 +72,10 @@ groups:
       - record: job_operation:config_errors:rate2m
         expr: sum by (job, cluster, operation) (rate(config_errors_total{job="llm-config-manager"}[2m]))
       - record: job_group:config_errors:rate2m
-        expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation=~"decide|delete|propose|rollback|schema_delete|schema_put|set|txn"})
+        expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation=~"decide|delete|plan_apply|propose|rollback|schema_delete|schema_put|set|txn"})
         labels: {group: writes}
       - record: job_group:config_operations:rate2m
-        expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager", operation=~"decide|delete|propose|rollback|schema_delete|schema_put|set|txn"}[2m]))
+        expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager", operation=~"decide|delete|plan_apply|propose|rollback|schema_delete|schema_put|set|txn"}[2m]))
         labels: {group: writes}
       - record: job_group:config_errors:rate2m
         expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation=~"changes|diff|export|get|history|list|namespaces|resolve|schema_get|schemas"})
@@ -91,10 +91,10 @@ groups:
         labels: {group: watches}
       # Every remaining operation, so that a new one is covered without a change to these rules.
       - record: job_group:config_errors:rate2m
-        expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation!~"changes|decide|delete|diff|export|get|history|list|namespaces|propose|resolve|rollback|schema_delete|schema_get|schema_put|schemas|set|txn|watch"})
+        expr: sum by (job, cluster) (job_operation:config_errors:rate2m{job="llm-config-manager", operation!~"changes|decide|delete|diff|export|get|history|list|namespaces|plan_apply|propose|resolve|rollback|schema_delete|schema_get|schema_put|schemas|set|txn|watch"})
         labels: {group: other}
       - record: job_group:config_operations:rate2m
-        expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager", operation!~"changes|decide|delete|diff|export|get|history|list|namespaces|propose|resolve|rollback|schema_delete|schema_get|schema_put|schemas|set|txn|watch"}[2m]))
+        expr: sum by (job, cluster) (rate(config_operations_total{job="llm-config-manager", operation!~"changes|decide|delete|diff|export|get|history|list|namespaces|plan_apply|propose|resolve|rollback|schema_delete|schema_get|schema_put|schemas|set|txn|watch"}[2m]))
         labels: {group: other}
       - record: job_group:config_errors:rate2m
         expr: sum by (job, cluster) (rate(config_errors_total{job="llm-config-manager", code="SECRETS_UNAVAILABLE"}[2m]))

@@ -25,7 +25,17 @@ const GROUPS: [(&str, &str, &[&str]); 4] = [
     (
         "write_errors_pct",
         "writes",
-        &["decide", "delete", "propose", "rollback", "schema_delete", "schema_put", "set", "txn"],
+        &[
+            "decide",
+            "delete",
+            "plan_apply",
+            "propose",
+            "rollback",
+            "schema_delete",
+            "schema_put",
+            "set",
+            "txn",
+        ],
     ),
     (
         "read_errors_pct",
@@ -144,7 +154,12 @@ async fn from_prometheus(
     let (bad, all) = (mean("slo:sli_bad:rate5m", slo), mean("slo:sli_total:rate5m", slo));
     let mut keys = vec![UP, SUCCESS];
     let mut expressions = vec![
-        format!("100 * avg by (job, cluster) ({})", mean("up", "")),
+        // `up` also counts a waiting node, but older rule files don't record the first series.
+        format!(
+            "100 * avg by (job, cluster) ({} or {})",
+            mean("instance:llm_config_serving:up", ""),
+            mean("up", "")
+        ),
         format!("100 * (1 - avg by (job, cluster) ({bad} / ({all} > 0)))"),
     ];
     for (key, group, _) in GROUPS {
@@ -225,6 +240,17 @@ fn from_counters(pages: &[(String, Page)], now: u64) -> Values {
     values.into_iter().chain(groups).filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
+/// Returns the buckets that the HTTP latency rules use. Nodes that run 0.3.0 only have those by route.
+fn latency_buckets(page: &Page) -> Vec<&Sample> {
+    let by_protocol = page.of("llm_config_request_duration_seconds_bucket");
+    let buckets: Vec<_> = by_protocol.filter(|sample| sample.label("protocol") == "http").collect();
+    if !buckets.is_empty() {
+        return buckets;
+    }
+    let by_route = page.of("http_request_duration_seconds_bucket");
+    by_route.filter(|sample| is_single_entry_request(sample)).collect()
+}
+
 /// Returns true for single-entry reads and writes. Lists and transactions are excluded because
 /// their latency depends on their size.
 fn is_single_entry_request(sample: &Sample) -> bool {
@@ -238,11 +264,7 @@ fn is_single_entry_request(sample: &Sample) -> bool {
 /// Estimates a latency quantile for single-entry requests.
 fn quantile(pages: &[(String, Page)], quantile: f64) -> Option<f64> {
     let mut buckets: Vec<(f64, f64)> = Vec::new();
-    for sample in pages.iter().flat_map(|(_, page)| page.of("http_request_duration_seconds_bucket"))
-    {
-        if !is_single_entry_request(sample) {
-            continue;
-        }
+    for sample in pages.iter().flat_map(|(_, page)| latency_buckets(page)) {
         let Ok(bound) = crate::ops::prometheus::number(sample.label("le")) else { continue };
         match buckets.iter_mut().find(|(known, _)| *known == bound) {
             Some((_, count)) => *count += sample.value,
