@@ -78,7 +78,7 @@ initial-cluster: 1=127.0.0.1:50061
 # Format of the logs written to stderr: text or json.
 #log-format: text
 
-# Log level: error, warn or info. Debug builds also support debug and trace.
+# Log level: error, warn, info or debug.
 #log-level: info
 
 # Size of the in-memory entry cache (at least 1MiB).

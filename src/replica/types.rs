@@ -7,7 +7,7 @@ use llm_config_domain::Applied;
 use openraft::impls::BasicNode;
 
 /// The payload of a log entry: an encoded command and the leader's timestamp.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Proposal {
     /// Milliseconds since the Unix epoch.
     pub(crate) time_ms: u64,
@@ -18,6 +18,13 @@ pub(crate) struct Proposal {
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "command of {} bytes", self.command.len())
+    }
+}
+
+/// Omits the command, which contains values, because openraft can log an entry.
+impl fmt::Debug for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self} at {}", self.time_ms)
     }
 }
 

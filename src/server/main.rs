@@ -111,7 +111,7 @@ struct Dev {
     /// Directory to store node data in
     #[arg(long, value_name = "DIR", default_value = dev::DATA_DIR_DEFAULT)]
     data_dir: PathBuf,
-    /// Log level: error, warn or info. Debug builds also accept debug and trace
+    /// Log level: error, warn, info or debug
     #[arg(long, value_name = "LEVEL", default_value = "error", value_parser = settings::log_level)]
     log_level: LevelFilter,
 }

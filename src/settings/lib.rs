@@ -491,7 +491,7 @@ fn auto_finalize_after(text: &str) -> Result<Option<Duration>, String> {
     Ok(Some(Duration::from_secs(delay.as_secs())))
 }
 
-/// Parses a log level. The more verbose levels may be compiled out.
+/// Parses a log level. In release builds, `trace` is the same as `debug`.
 pub fn log_level(text: &str) -> Result<LevelFilter, String> {
     let level = match text {
         "error" => LevelFilter::ERROR,
@@ -505,10 +505,5 @@ pub fn log_level(text: &str) -> Result<LevelFilter, String> {
             ));
         }
     };
-    if level > STATIC_MAX_LEVEL {
-        return Err(format!(
-            "this build does not support log levels below {STATIC_MAX_LEVEL}; use error, warn or info"
-        ));
-    }
-    Ok(level)
+    Ok(level.min(STATIC_MAX_LEVEL))
 }

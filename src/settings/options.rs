@@ -253,7 +253,7 @@ options! {
         log_format "log-format" "LLM_CONFIG_LOG_FORMAT" "text|json"
             "Format of the logs written to stderr [default: text]" []
         log_level "log-level" "LLM_CONFIG_LOG_LEVEL" "LEVEL"
-            "Log level: error, warn or info. Debug builds also accept debug and trace [default: info]" []
+            "Log level: error, warn, info or debug [default: info]" []
     }
 }
 
