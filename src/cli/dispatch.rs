@@ -7,9 +7,9 @@ use llm_config_client::Error;
 
 use crate::args::{Cli, Command, names};
 use crate::commands::{
-    audit, backup, bans, bindings, changes, check, clients, cluster, contexts, diff, edit, entries,
-    export, follow, history, import, keys, login, man, policies, promote, revert, roles, rollback,
-    rollouts, schema, set, status, tokens, txn, users, watch,
+    audit, backup, bans, bindings, changes, check, clients, cluster, contexts, debug, diff, edit,
+    entries, export, follow, history, import, keys, login, man, policies, promote, revert, roles,
+    rollback, rollouts, schema, set, status, tokens, txn, users, watch,
 };
 use crate::error::{Usage, WaitFailed, at_path, is_write_denied, needs_upgrade, violations};
 use crate::mcp;
@@ -92,6 +92,7 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
         Command::Cluster(command) => cluster::run(session, command).await,
         Command::Backup(command) => backup::run(session, command).await,
         Command::Status(args) => status::run(session, args).await,
+        Command::Debug(args) => debug::run(session, args).await,
         Command::Whoami => tokens::who_am_i(session).await,
         Command::Token(command) => tokens::run(session, command).await,
         Command::Login { no_browser } => login::login(session, no_browser).await,

@@ -3,7 +3,7 @@
 use crate::client::{Client, Effect, calls};
 use crate::error::Error;
 use crate::newer_calls::newer_calls;
-use crate::services::{cluster, membership, upgrades};
+use crate::services::{cluster, debug, membership, upgrades};
 use crate::v1;
 
 impl Client {
@@ -59,6 +59,14 @@ impl Client {
         membership, "target sizes and read replicas";
         /// Sets the intended number of voters, or marks a learner as a read replica.
         call(Effect::Change) update_membership(UpdateMembershipRequest) -> StatusResponse;
+    }
+
+    newer_calls! {
+        debug, "diagnostics";
+        /// Returns the options, metrics and recent log of the responding node.
+        call(Effect::Read) get_diagnostics(GetDiagnosticsRequest) -> Diagnostics;
+        /// Turns on debug logging on the responding node for a limited time.
+        call(Effect::Read) set_debug_logging(SetDebugLoggingRequest) -> SetDebugLoggingResponse;
     }
 
     newer_calls! {

@@ -17,6 +17,7 @@ services! {
     changes: change_service_client::ChangeServiceClient,
     clients: client_service_client::ClientServiceClient,
     cluster: cluster_service_client::ClusterServiceClient,
+    debug: debug_service_client::DebugServiceClient,
     identity: identity_service_client::IdentityServiceClient,
     membership: membership_service_client::MembershipServiceClient,
     plans: plan_service_client::PlanServiceClient,

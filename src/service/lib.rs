@@ -70,6 +70,7 @@ pub use auth::authenticate::{Admitted, AuthRequest, Denied};
 pub use auth::manage::{CreateTokenRequest, CreatedToken, GrantRequest, PutRoleRequest};
 pub use clients::intake::ReportRequest;
 pub use clients::reports::ListClientsRequest;
+pub use cluster::diagnostics::Logs;
 pub use cluster::health::{ClusterHealth, NodeHealth, Usage, UsageLevel};
 pub use cluster::join::{JOIN_ROUTE, JoinRequest, JoinResponse, JoinStep};
 pub use cluster::maintenance::{CacheCleared, CompactAnswer, CompactRequest, OtherCacheCleared};
@@ -167,6 +168,8 @@ struct Inner {
     token_creation: tokio::sync::Mutex<()>,
     legacy_rotation: parking_lot::Mutex<Option<secrets::keys::LegacyRotation>>,
     join_token_file: OnceLock<PathBuf>,
+    /// The node's effective options as YAML, and its log.
+    diagnostics: OnceLock<(String, Logs)>,
     /// The reason that this node has not finished joining automatically.
     joining: parking_lot::Mutex<Option<String>>,
     orchestrated_size: parking_lot::Mutex<Option<OrchestratedSize>>,
@@ -212,6 +215,7 @@ impl Service {
             token_creation: tokio::sync::Mutex::new(()),
             legacy_rotation: parking_lot::Mutex::default(),
             join_token_file: OnceLock::new(),
+            diagnostics: OnceLock::new(),
             joining: parking_lot::Mutex::default(),
             orchestrated_size: parking_lot::Mutex::default(),
         };

@@ -107,6 +107,12 @@ impl Shared {
 
 impl Observer for Shared {
     fn applied(&self, revision: u64, changes: &[Change]) {
+        if tracing::enabled!(tracing::Level::DEBUG)
+            && let Some(first) = changes.first()
+        {
+            let (count, first) = (changes.len(), &first.entry.address);
+            tracing::debug!(revision, count, %first, "applied changes");
+        }
         self.metrics.changes(changes.iter().map(|change| change.entry.address.environment));
         self.last_changes.applied(revision, changes);
         self.workflows.applied(changes);

@@ -13,6 +13,7 @@ mod cluster;
 mod cluster_identity;
 mod data_dirs;
 mod dev;
+mod diagnostics;
 mod disk_full;
 mod examples;
 mod exit;

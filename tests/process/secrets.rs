@@ -7,7 +7,11 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 
 use super::canary::{Canaries, Scan};
-use llm_config_tests::{Cluster, Reply, cli, http, http_with, run, wait_for, write_master_key};
+use super::diagnostics::extract_archive;
+use llm_config_tests::{
+    Cluster, Reply, assert_contains, cli, command, finish, http, http_with, run, succeed, wait_for,
+    write_master_key,
+};
 use serde_json::{Value, json};
 
 const SECRETS: usize = 24;
@@ -32,6 +36,10 @@ struct Secured {
 
 impl Secured {
     fn start(size: u64) -> Self {
+        Self::start_with_level(size, "trace")
+    }
+
+    fn start_with_level(size: u64, log_level: &str) -> Self {
         let mut cluster = Cluster::new(size);
         let key_file = cluster.dir.path().join("keys/master-key");
         write_master_key(&key_file, 1);
@@ -39,7 +47,7 @@ impl Secured {
             node.auth = true;
             node.extra_args = vec![
                 format!("--master-key-file={}", key_file.display()),
-                "--log-level=trace".to_owned(),
+                format!("--log-level={log_level}"),
                 "--log-format=json".to_owned(),
                 "--ban-failures=0".to_owned(),
             ];
@@ -206,6 +214,77 @@ fn secrets_never_leak_in_plaintext() {
     let mut rescan = canaries.scan();
     rescan.directory(dir);
     assert_eq!(rescan.leaks.len(), 1, "{:#?}", rescan.leaks);
+}
+
+#[test]
+fn debug_logs_and_archive_contain_no_values_or_credentials() {
+    let system = Secured::start_with_level(3, "warn");
+    let (cluster, dir) = (&system.cluster, system.cluster.dir.path());
+    let cli_as = |token: &str| {
+        let mut command = cluster.cli();
+        command.env("LLM_CONFIG_TOKEN", token);
+        command
+    };
+    let admin = |line: &str| succeed(cli_as(&system.token).args(line.split_whitespace()));
+    admin("cluster debug-logs --for 10m");
+
+    let (secret, value, guess) = ("CanarySecret01", "CanaryValue002", "CanaryGuess0003");
+    let reader: Value =
+        serde_json::from_str(&admin("token create app --role viewer --output json")).unwrap();
+    let reader_token = reader["token"].as_str().unwrap();
+    admin(&format!("set shop model --string {value}"));
+    let path = "/api/v1/configs/shop/api-key";
+    system.request(1, "PUT", path, Some(&json!({"value": secret, "secret": true})));
+    assert_contains(&system.request(1, "GET", &format!("{path}?reveal=true"), None).body, secret);
+    admin("resolve shop --reveal");
+    // These errors can quote the request.
+    for (path, body) in [
+        (path.to_owned(), json!({"value": 1, "secret": secret})),
+        (format!("{path}?{value}={secret}"), json!({"value": 1})),
+        (format!("/api/v1/{secret}"), json!({})),
+    ] {
+        assert!((400..500).contains(&system.request(2, "PUT", &path, Some(&body)).status));
+    }
+    assert_eq!(system.request_as(0, guess, "GET", path, None).status, 401);
+    let (code, _, error) = finish(cli_as(reader_token).current_dir(dir).arg("debug"));
+    assert_eq!(code, Some(1));
+    assert_contains(&error, "`cluster` permission");
+
+    let archive = extract_archive(cli_as(&system.token), dir);
+    let mut texts: Vec<_> = cluster.nodes.iter().map(|node| node.log()).collect();
+    for node in &cluster.nodes {
+        let archived = fs::read_to_string(archive.join(format!("node-{}/log.txt", node.id)));
+        texts.push(archived.unwrap());
+    }
+    texts.iter().for_each(|log| assert_contains(log, "request completed"));
+    let canaries = Canaries::new(&[secret, value, guess]);
+    let mut scan = canaries.scan();
+    scan.directory(&archive);
+    texts.iter().for_each(|log| scan.read("log", log.as_bytes()));
+    scan.assert_clean();
+    texts.push(succeed(command("grep").args(["-rh", ""]).arg(&archive)));
+    let master_key = fs::read_to_string(dir.join("keys/master-key")).unwrap();
+    for credential in [&system.token, reader_token, master_key.trim()] {
+        // Only the start of a token, its ID, is public.
+        let end = &credential[credential.len() - 20..];
+        assert!(texts.iter().all(|text| !text.contains(end)), "found {credential}");
+    }
+}
+
+#[test]
+fn audit_log_identifies_revoked_token() {
+    let system = Secured::start(1);
+    let body = json!({"name": "checkout", "roles": ["viewer"]});
+    let created = system.request(0, "POST", "/api/v1/auth/tokens", Some(&body)).json();
+    let (id, token) = (created["id"].as_str().unwrap(), created["token"].as_str().unwrap());
+    system.request(0, "DELETE", &format!("/api/v1/auth/tokens/{id}"), None);
+    assert_eq!(system.request_as(0, token, "GET", "/api/v1/namespaces", None).status, 401);
+    let record = wait_for("the denial is audited", || {
+        let page = system.request(0, "GET", "/api/v1/audit?type=access.denied", None).json();
+        let mut records = page["items"].as_array()?.iter();
+        records.find(|record| record["principal"] == id).cloned()
+    });
+    assert_contains(record["detail"].as_str().unwrap(), &format!("token {id} (checkout)"));
 }
 
 fn scan_reply(scan: &mut Scan<'_>, location: &str, reply: &Reply) {

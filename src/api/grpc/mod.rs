@@ -7,6 +7,7 @@ mod change;
 mod client;
 mod cluster;
 mod config;
+mod debug;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;

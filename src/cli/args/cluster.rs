@@ -21,6 +21,26 @@ pub(crate) struct Status {
     pub(crate) watch: Option<Duration>,
 }
 
+pub(super) const DEBUG_EXAMPLES: &str = "\
+Examples:
+  llm-config debug
+  llm-config debug --file incident.tar.gz --interval 1m";
+
+#[derive(Debug, Args)]
+pub(crate) struct DebugArchive {
+    /// File to create, or `-` for stdout [default: llm-config-debug-TIME.tar.gz].
+    #[arg(long, value_name = "FILE")]
+    pub(crate) file: Option<PathBuf>,
+    /// Time between the two metric samples, up to 1h.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = at_most_an_hour)]
+    pub(crate) interval: Duration,
+}
+
+fn at_most_an_hour(text: &str) -> Result<Duration, String> {
+    let duration = age(text)?;
+    if duration.as_secs() > 3_600 { Err("must be at most 1h".to_owned()) } else { Ok(duration) }
+}
+
 const ADD_EXAMPLES: &str = "\
 Examples:
   llm-config cluster add --id 4 --raft d:50061 --http d:8080 --grpc d:50051";
@@ -100,6 +120,17 @@ pub(crate) enum Cluster {
     },
     /// Clear the cache on every node to free memory. Exits with code 1 if a node does not respond.
     ClearCache,
+    /// Turn on debug logging on every node for a limited time.
+    ///
+    /// Works without a quorum. Exits with code 1 if a node does not respond.
+    DebugLogs {
+        /// How long to keep debug logging on, up to 1h.
+        #[arg(long = "for", value_name = "DURATION", default_value = "10m", value_parser = at_most_an_hour)]
+        duration: Duration,
+        /// Restore the configured log level now.
+        #[arg(long, conflicts_with = "duration")]
+        off: bool,
+    },
     /// Finalize an upgrade. Afterward, nodes cannot go back to the previous release.
     ///
     /// Every member must be reachable and run the new release. A node saves a backup in its data

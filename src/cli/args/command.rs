@@ -6,7 +6,7 @@ use clap::{Parser, Subcommand};
 
 use super::changes::{self, Changes, Propose};
 use super::clients::{self, Clients};
-use super::cluster::{self, Backup, Cluster, Status};
+use super::cluster::{self, Backup, Cluster, DebugArchive, Status};
 use super::contexts::Contexts;
 use super::documents::{self, Check, Edit, Export, Import, Schemas, Txn};
 use super::entries::{
@@ -188,6 +188,12 @@ pub(crate) enum Command {
     /// Show the leader, quorum, and each node's health and lag.
     #[command(after_help = cluster::STATUS_EXAMPLES)]
     Status(Status),
+    /// Save every reachable node's status, health, metrics, options and recent log in an archive.
+    ///
+    /// Works without a quorum, and requires the `cluster` permission. The archive contains names
+    /// and addresses, but no values or credentials. Prints the archive's path.
+    #[command(after_help = cluster::DEBUG_EXAMPLES)]
+    Debug(DebugArchive),
     /// Manage cluster membership.
     ///
     /// Membership changes are safe to retry. A retry completes any earlier attempt.

@@ -31,7 +31,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
         "Access control and security",
         &["login", "logout", "whoami", "token", "binding", "user", "role", "ban", "audit", "keys"],
     ),
-    ("Cluster operations", &["status", "cluster", "backup", "baseline", "ops"]),
+    ("Cluster operations", &["status", "debug", "cluster", "backup", "baseline", "ops"]),
 ];
 const OTHER: &str = "Other commands";
 

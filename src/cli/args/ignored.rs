@@ -1,7 +1,8 @@
 //! The global options that each command ignores.
 
 use super::{
-    Audit, Backup, Bans, Bindings, Cli, Command, Contexts, ExportFormat, Policies, Roles, Tokens,
+    Audit, Backup, Bans, Bindings, Cli, Cluster, Command, Contexts, ExportFormat, Policies, Roles,
+    Tokens,
 };
 
 impl Cli {
@@ -79,6 +80,8 @@ impl Command {
             | Self::Policy(Policies::Delete { .. })
             | Self::Role(Roles::Delete { .. })
             | Self::Token(Tokens::Revoke { .. })
+            | Self::Cluster(Cluster::DebugLogs { .. })
+            | Self::Debug(_)
             | Self::Login { .. }
             | Self::Logout
             | Self::Mcp { .. }

@@ -56,6 +56,10 @@ async fn execute(session: &Session, command: Cluster) -> anyhow::Result<()> {
         _ => None,
     };
     let (mut members, mut message) = match command {
+        Cluster::DebugLogs { duration, off } => {
+            return super::debug::set_logging(session, if off { Duration::ZERO } else { duration })
+                .await;
+        }
         Cluster::ClearCache => return clear_cache(session).await,
         Cluster::Finalize { skip_backup, .. } => return finalize(session, skip_backup).await,
         Cluster::List => return print_cluster(session, session.client.cluster().await?),

@@ -9,6 +9,7 @@ pub(crate) mod check;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod contexts;
+pub(crate) mod debug;
 pub(crate) mod diff;
 pub(crate) mod edit;
 pub(crate) mod entries;

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use llm_config_client::{Client, Options};
 
-use crate::args::{Command, Credentials, Global};
+use crate::args::{Cluster, Command, Credentials, Global};
 use crate::output::Output;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,6 +43,7 @@ impl Session {
 
     pub(crate) fn new(global: Global, command: &Command) -> anyhow::Result<Self> {
         let default = match command {
+            Command::Cluster(Cluster::DebugLogs { .. }) => TIMEOUT,
             Command::Import(_)
             | Command::Txn(_)
             | Command::Promote(_)

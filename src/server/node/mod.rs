@@ -201,6 +201,8 @@ impl Node {
         let shared = Shared::new(cache_bytes, parts.watch, parts.guards, Arc::clone(&metrics));
         let replica = Replica::start(parts.replica, shared.clone()).await?;
         let service = Service::new(replica.clone(), shared, Arc::clone(&metrics), parts.service);
+        let options = settings.to_yaml().unwrap_or_else(|error| error.to_string());
+        service.enable_diagnostics(options, crate::logging::LOGS);
         if settings.security.sample_data {
             service.enable_sample_data();
         }

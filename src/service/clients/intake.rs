@@ -101,6 +101,13 @@ impl Service {
             has_unlisted(&rejection.report(&report)).map(|unlisted| (rejection, unlisted))
         });
         let rejections = rejections.collect::<Result<_>>()?;
+        tracing::debug!(
+            client = report.name,
+            namespace = report.namespace,
+            revision = report.revision,
+            is_rejecting = has_problem,
+            "received client report"
+        );
         let message = ReportedClient {
             report: Some(report),
             principal: single_line(&context.caller.name, ID_BYTES_MAX),

@@ -1,5 +1,6 @@
 //! Cluster health, membership changes and maintenance.
 
+pub(crate) mod diagnostics;
 pub(crate) mod health;
 pub(crate) mod join;
 pub(crate) mod maintenance;

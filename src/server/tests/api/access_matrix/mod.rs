@@ -251,6 +251,8 @@ fn grpc_probes() -> Vec<Probe> {
         "ClusterService/MemberDemote": MemberDemoteRequest(id: UNKNOWN);
         "ClusterService/MemberRemove": MemberRemoveRequest(id: UNKNOWN);
         "ClusterService/MemberReplace": MemberReplaceRequest(old_id: UNKNOWN, new_id: 78_u64);
+        "DebugService/GetDiagnostics": GetDiagnosticsRequest();
+        "DebugService/SetDebugLogging": SetDebugLoggingRequest();
         "UpgradeService/GetUpgrade": GetUpgradeRequest();
         "UpgradeService/FinalizeUpgrade": FinalizeUpgradeRequest();
         "MembershipService/UpdateMembership": UpdateMembershipRequest(target_voters: Some(0));

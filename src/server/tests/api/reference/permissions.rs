@@ -76,7 +76,7 @@ fn describe(action: Action) -> (&'static str, &'static str) {
         Action::Cluster => (
             CLUSTER_WIDE,
             "Add, replace, promote, demote and remove members. Transfer leadership, compact the \
-             store and clear the cache.",
+             store and clear the cache. Collect diagnostics and turn on debug logging.",
         ),
         Action::Backup => (CLUSTER_WIDE, "Create, download and list backups."),
         Action::Propose => (

@@ -2,21 +2,29 @@
 //!
 //! A blocked stderr must not stall the node, so lines are dropped when the queue is full and the
 //! number of dropped lines is logged later. Log rotation and shipping are out of scope.
+//!
+//! Debug logging never applies to dependencies, which could log headers or message contents.
+
+mod recent;
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use llm_config_service::Logs;
 use llm_config_service::metrics::DROPPED_LOG_LINES;
-use tracing::Level;
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
 use tracing::level_filters::LevelFilter;
+use tracing::{Level, Metadata};
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{Layer, fmt};
+use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 pub use llm_config_service::settings::LogFormat as Format;
 
@@ -27,6 +35,13 @@ const LINE_BYTES_MAX: usize = 16 << 10;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static QUEUE: OnceLock<SyncSender<Message>> = OnceLock::new();
+/// The configured level, and the handle that replaces the filter.
+static FILTER: OnceLock<(LevelFilter, reload::Handle<Targets, Registry>)> = OnceLock::new();
+static IS_DEBUGGING: AtomicBool = AtomicBool::new(false);
+/// The task that turns debug logging off.
+static DEBUG_TIMER: Mutex<Option<AbortHandle>> = Mutex::new(None);
+
+pub(crate) const LOGS: Logs = Logs { recent: recent::lines, debug_for };
 
 enum Message {
     Line(Vec<u8>),
@@ -45,34 +60,66 @@ pub fn init(format: Format, level: LevelFilter) -> io::Result<()> {
     thread::Builder::new()
         .name("log-writer".to_owned())
         .spawn(move || write_lines(&receiver, io::stderr()))?;
-    let libraries = library_level(level);
-    let targets = Targets::new()
-        .with_default(libraries)
-        // openraft logs an error for every request to a stopping node. This is redundant: the
-        // caller receives the error and the replica logs the cause.
-        .with_target("openraft::raft::raft_inner", LevelFilter::OFF)
-        .with_target("llm_config", level);
-    let layer = match format {
-        Format::Text => {
-            fmt::layer().with_ansi(use_color()).with_writer(|| Line).with_filter(targets).boxed()
-        }
-        Format::Json => fmt::layer()
-            .json()
-            .flatten_event(true)
-            .with_writer(|| Line)
-            .with_filter(targets)
-            .boxed(),
+    let (filter, handle) = reload::Layer::new(targets(level));
+    FILTER.get_or_init(|| (level, handle));
+    let stderr = (|| Line).with_filter(move |event: &Metadata<'_>| {
+        *event.level() <= level || IS_DEBUGGING.load(Ordering::Relaxed)
+    });
+    let stderr = match format {
+        Format::Text => fmt::layer().with_ansi(use_color()).with_writer(stderr).boxed(),
+        Format::Json => fmt::layer().json().flatten_event(true).with_writer(stderr).boxed(),
     };
+    let recent = fmt::layer().with_ansi(false).with_writer(recent::Recent);
     // This only fails if a subscriber is already installed, in which case events go to that
     // subscriber.
-    let _already_set = tracing_subscriber::registry().with(layer).try_init();
+    let _already_set = Registry::default().with(filter).with(stderr).with(recent).try_init();
     Ok(())
 }
 
+fn targets(level: LevelFilter) -> Targets {
+    Targets::new()
+        .with_default(library_level(level))
+        // openraft logs an error for every request to a stopping node. This is redundant: the
+        // caller receives the error and the replica logs the cause.
+        .with_target("openraft::raft::raft_inner", LevelFilter::OFF)
+        // The recent lines include `INFO`, even if stderr doesn't.
+        .with_target("llm_config", level.max(LevelFilter::INFO))
+}
+
 /// Returns the log level for third-party crates. They are quieter than our own because they log
-/// expected conditions, such as a peer restarting.
+/// expected conditions, such as a peer restarting. Release builds have no `TRACE` level.
 fn library_level(level: LevelFilter) -> LevelFilter {
-    if level >= LevelFilter::DEBUG { LevelFilter::WARN } else { level.min(LevelFilter::ERROR) }
+    if level == LevelFilter::TRACE { LevelFilter::WARN } else { level.min(LevelFilter::ERROR) }
+}
+
+/// Turns on debug logging for `duration` from now. Zero restores the configured level.
+fn debug_for(duration: Duration) {
+    let mut timer = DEBUG_TIMER.lock();
+    if let Some(previous) = timer.take() {
+        previous.abort();
+    }
+    set_debugging(!duration.is_zero());
+    if !duration.is_zero() {
+        let task = tokio::spawn(async move {
+            tokio::time::sleep(duration).await;
+            // An abort can't stop a task that is already running.
+            let timer = DEBUG_TIMER.lock();
+            if timer.as_ref().is_some_and(|timer| timer.id() == tokio::task::id()) {
+                set_debugging(false);
+            }
+        });
+        *timer = Some(task.abort_handle());
+    }
+}
+
+fn set_debugging(is_on: bool) {
+    let Some((configured, filter)) = FILTER.get() else { return };
+    let level = if is_on { LevelFilter::DEBUG.max(*configured) } else { *configured };
+    // This only fails if another subscriber is installed.
+    let _not_installed = filter.reload(targets(level));
+    if IS_DEBUGGING.swap(is_on, Ordering::Relaxed) && !is_on {
+        tracing::info!("turned off debug logging");
+    }
 }
 
 /// Returns whether logging has been initialized.
@@ -196,6 +243,20 @@ mod tests {
         ] {
             assert_eq!(library_level(level), libraries);
         }
+    }
+
+    /// `tracing` skips an event with one comparison if it is above the current maximum level.
+    #[tokio::test(start_paused = true)]
+    async fn debug_logging_raises_maximum_level_until_it_expires() {
+        init(Format::Text, LevelFilter::ERROR).unwrap();
+        assert_eq!(LevelFilter::current(), LevelFilter::INFO);
+        debug_for(Duration::from_secs(10));
+        debug_for(Duration::from_secs(60));
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert_eq!(LevelFilter::current(), LevelFilter::DEBUG);
+        assert!(!tracing::enabled!(target: "h2::codec", Level::WARN));
+        tokio::time::sleep(Duration::from_secs(31)).await;
+        assert_eq!(LevelFilter::current(), LevelFilter::INFO);
     }
 
     #[test]
