@@ -15,11 +15,19 @@ pub(crate) fn expect(node: &Node, reason: String) {
     *node.local.leader_change_reason.lock() = Some((reason, Instant::now()));
 }
 
+/// Keeps the reason from expiring while the leader is silent, because an outage can last any time.
+pub(crate) fn extend(node: &Node) {
+    if let Some((_, at)) = &mut *node.local.leader_change_reason.lock()
+        && !node.leads()
+    {
+        *at = Instant::now();
+    }
+}
+
 /// Follows the Raft core's view of the leader until the node stops.
 pub(crate) async fn watch(node: &Node) {
     let mut server = node.raft.server_metrics();
     let mut known_leader = None;
-    let mut leader_lost_at = Instant::now();
     // The last leader and its term, which are kept while there is no leader.
     let mut previous: Option<(u64, u64)> = None;
     // The term of the last election counted. The leader state counts too, in case the candidate
@@ -37,15 +45,12 @@ pub(crate) async fn watch(node: &Node) {
         if current_leader.is_some() && current_leader != known_leader {
             Counters::add(&node.counters.leader_changes);
         }
-        if known_leader.is_some() {
-            leader_lost_at = Instant::now();
-        }
         known_leader = current_leader;
         if let Some(leader) = current_leader
             && previous != Some((leader, term))
         {
             let expected = node.local.leader_change_reason.lock().take();
-            let expected = expected.filter(|(_, at)| leader_lost_at - *at < REASON_LIFETIME);
+            let expected = expected.filter(|(_, at)| at.elapsed() < REASON_LIFETIME);
             let reason = match (expected, previous.replace((leader, term))) {
                 (Some((reason, _)), _) => reason,
                 (None, None) => "first leader since this node started".to_owned(),

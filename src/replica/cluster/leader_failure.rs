@@ -44,6 +44,9 @@ pub(crate) async fn watch_silence(node: &Arc<Node>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        if node.local.leader_silence.is_gone() {
+            leader_change::extend(node);
+        }
         // A new leader doesn't send heartbeats while it is syncing its vote. Allow for that,
         // assuming that its disk is about as slow as the local one.
         let disk_ticks = (election::sync_time(node) * 2).div_duration_f32(tick) as u32;
