@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 use governor::{Quota, RateLimiter};
 use tracing::Level;
 
-use crate::access::Caller;
 use crate::error::{ServiceError, codes};
 use crate::metrics::Metrics;
 
@@ -82,8 +81,12 @@ pub fn note_error(error: &ServiceError) {
     });
 }
 
-pub(crate) fn note_caller(caller: &Caller) {
-    note(|notes| (notes.caller, notes.source) = (Some(Arc::clone(&caller.name)), caller.source));
+pub(crate) fn note_source(address: IpAddr) {
+    note(|notes| notes.source = Some(address));
+}
+
+pub(crate) fn note_caller(name: &Arc<str>) {
+    note(|notes| notes.caller = Some(Arc::clone(name)));
 }
 
 /// Records the request's operation. An operation that runs inside another one is ignored.

@@ -114,6 +114,23 @@ fn waiting_node_reports_its_reason_on_every_port() {
 }
 
 #[test]
+fn status_explains_initial_member_that_cannot_verify_a_token() {
+    let mut cluster = Cluster::new(3);
+    let node = &mut cluster.nodes[0];
+    node.auth = true;
+    node.start();
+    wait_for_reason(node, "not bootstrapped yet");
+    wait_until("the metric has the reason", || {
+        node.metric("llm_config_waiting{reason=\"bootstrap\"}") == Some(1.0)
+    });
+    let mut status = cli();
+    status.args(["status", "--timeout=3", "--endpoints", &node.ports.grpc.to_string()]);
+    let (_, table, _) = finish(status.env("LLM_CONFIG_TOKEN", "any-token"));
+    assert_contains(&table, "waiting");
+    assert_contains(&table, "start the other initial members");
+}
+
+#[test]
 fn status_and_archive_explain_lost_volumes() {
     let mut cluster = started(3);
     wait_for_voters(&cluster.nodes[0], &[1, 2, 3]);

@@ -73,6 +73,7 @@ pub(super) async fn set_logging(session: &Session, duration: Duration) -> anyhow
         }
     }
     let is_complete = status.nodes.iter().all(|node| changed.contains(&node.id));
+    ensure!(!changed.is_empty(), "failed to change the log level");
     ensure!(!status.nodes.is_empty(), "no endpoint reported the cluster's members");
     ensure!(is_complete, "failed to change the log level on some nodes");
     Ok(())

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use futures::future::{FutureExt as _, join_all};
 use llm_config_api_types::{MemberView, UpgradeView};
 use llm_config_client::{Client, Error, Options, v1};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::cluster::membership_notes;
 use crate::args::{Format, Global, Status};
@@ -227,13 +228,19 @@ pub(crate) async fn collect_status(
     let waiting = RefCell::new(BTreeSet::new());
     // The SDK would retry `NOT_READY` until it times out, and then report only the message.
     let get_status = async |client: &Client, address: &str| {
-        tokio::select! {
-            status = client.status() => status,
-            Some(reason) = async { waiting_reason(&get_health(address).await?) } => {
-                waiting.borrow_mut().insert(address.to_owned());
-                Err(Error::NotSent { reason })
-            }
-        }
+        let health = async { serde_json::from_slice::<Value>(&get_health(address).await?).ok() };
+        let health = health.shared();
+        let reason = tokio::select! {
+            status = client.status() => match status {
+                Err(error) if error.is_outage() => {
+                    health.await.as_ref().and_then(starting_reason).ok_or(error)?
+                }
+                status => return status,
+            },
+            Some(reason) = async { waiting_reason(&health.clone().await?) } => reason,
+        };
+        waiting.borrow_mut().insert(address.to_owned());
+        Err(Error::NotSent { reason })
     };
     let (get_health, get_status) = (&get_health, &get_status);
     let start = Instant::now();
@@ -290,10 +297,17 @@ pub(crate) async fn collect_status(
     Ok(view)
 }
 
-/// Returns why a node is waiting. Until it has a cluster, its `/health` response is an API error.
-fn waiting_reason(health: &[u8]) -> Option<String> {
-    let error: serde_json::Value = serde_json::from_slice(health).ok()?;
-    error["detail"].as_str().filter(|_| error["code"] == "NOT_READY").map(str::to_owned)
+/// Returns why a node without data is waiting. Its `/health` response is an API error.
+fn waiting_reason(health: &Value) -> Option<String> {
+    health["detail"].as_str().filter(|_| health["code"] == "NOT_READY").map(str::to_owned)
+}
+
+/// Returns why a node that has started has no cluster yet. Until then, it can't verify a token.
+fn starting_reason(health: &Value) -> Option<String> {
+    health["checks"]["raft"]
+        .as_str()
+        .filter(|_| health.get("cluster_id") == Some(&Value::Null))
+        .map(str::to_owned)
 }
 
 /// A member's status and health responses.

@@ -21,7 +21,7 @@ use crate::access::{
     Caller, Credentials, Refusal, Verified, bearer, presents_token, read_token_file,
 };
 use crate::error::{Result, ServiceError};
-use crate::request_log::{Stage, Wait, note_caller};
+use crate::request_log::{Stage, Wait, note_caller, note_source};
 use crate::settings::BAN_DURATION_MAX;
 
 /// The actor that the audit log records for automatic joins.
@@ -56,6 +56,7 @@ impl Service {
         let _wait = Wait::start(Stage::Auth);
         let guards = &self.inner.guards;
         let client = guards.limits.client(request.peer, request.headers);
+        note_source(client.ip());
         let (now, now_ms) = (Instant::now(), wall_clock_ms());
         let address_limit = self.admit_address(&request, client, now, now_ms).await?;
         let source = Some(client.ip());
@@ -70,7 +71,10 @@ impl Service {
                     credentials.authorization.is_some() || credentials.certificate.is_some();
                 let has_policy = self.replica().recovered() && guards.access.knows_somebody();
                 if has_credentials && !has_policy {
-                    let reason = "the access policy has not been loaded yet".into();
+                    let mut reason = "the access policy has not been loaded yet".to_owned();
+                    if self.replica().cluster_id().is_none() {
+                        reason += ", because the node is waiting for a cluster";
+                    }
                     let error = ServiceError::NotReady { reason };
                     return Err(Denied { error, rate_limit: address_limit });
                 }
@@ -82,7 +86,7 @@ impl Service {
             // failure.
             Err(Refusal { error, .. }) => return Err(Denied { error, rate_limit: address_limit }),
         };
-        note_caller(&caller);
+        note_caller(&caller.name);
         let caller_limit = guards.limits.take_of_principal(&caller.principal, client, now);
         if let Some(error) = caller_limit.and_then(|decision| decision.refusal()) {
             self.ban(guards.limits.note_limited(client, now), &request).await;
