@@ -94,6 +94,9 @@ struct Body {
     checks: Checks,
     /// The last connection error for each unreachable member, keyed by node ID.
     connection_errors: BTreeMap<u64, String>,
+    /// Why the node is slow. This doesn't affect `status`, because the node still serves requests.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -170,6 +173,7 @@ fn report(service: &Service) -> (StatusCode, Body) {
         uptime_seconds: service.started().elapsed().as_secs(),
         checks: Checks { raft, storage, cache, disk, secrets },
         connection_errors: service.replica().connection_errors(),
+        warnings: service.slowness(),
     };
     (worst.status(), body)
 }

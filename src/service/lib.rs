@@ -170,6 +170,7 @@ struct Inner {
     join_token_file: OnceLock<PathBuf>,
     /// The node's effective options as YAML, and its log.
     diagnostics: OnceLock<(String, Logs)>,
+    slowness: parking_lot::Mutex<Vec<String>>,
     /// The reason that this node has not finished joining automatically.
     joining: parking_lot::Mutex<Option<String>>,
     orchestrated_size: parking_lot::Mutex<Option<OrchestratedSize>>,
@@ -216,6 +217,7 @@ impl Service {
             legacy_rotation: parking_lot::Mutex::default(),
             join_token_file: OnceLock::new(),
             diagnostics: OnceLock::new(),
+            slowness: parking_lot::Mutex::default(),
             joining: parking_lot::Mutex::default(),
             orchestrated_size: parking_lot::Mutex::default(),
         };

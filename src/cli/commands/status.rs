@@ -93,6 +93,8 @@ pub(crate) struct Health {
     /// The result for each component, either `healthy` or a description of the problem.
     #[serde(default)]
     pub(crate) checks: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -471,6 +473,9 @@ pub(super) fn text(view: &StatusView, paint: Paint) -> String {
         for (name, message) in health.checks.iter().filter(|(_, message)| *message != "healthy") {
             line(paint.warn(&format!("node {}: {}: {}", node.id, cell(name), one_line(message))));
         }
+        for warning in &health.warnings {
+            line(paint.warn(&format!("node {}: {}", node.id, one_line(warning))));
+        }
     }
     for EndpointView { endpoint, error, .. } in view.others().filter(|other| other.waiting) {
         line(paint.bad(&format!("{endpoint}: {}", one_line(error.as_deref().unwrap_or_default()))));
@@ -615,6 +620,7 @@ mod tests {
         let health = Health {
             status: "degraded".into(),
             uptime_seconds: 90_000,
+            warnings: vec!["slow disk".into()],
             checks: [
                 ("disk".to_owned(), "degraded: 5% free".to_owned()),
                 ("raft".to_owned(), "healthy".to_owned()),
@@ -636,6 +642,7 @@ mod tests {
             "9.9.3",
             "1d1h",
             "node 1: disk: degraded: 5% free",
+            "node 1: slow disk",
         ] {
             assert!(text.contains(expected), "{expected}: {text}");
         }

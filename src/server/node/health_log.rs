@@ -66,6 +66,11 @@ impl HealthLog {
         }
     }
 
+    /// Returns the problems that were logged and have not recovered.
+    pub(super) fn problems(&self) -> Vec<String> {
+        self.parts.values().filter_map(|incident| Some(incident.last_logged.clone()?.1)).collect()
+    }
+
     fn line(&mut self, part: &'static str, problem: Option<String>, now: Instant) -> Option<Line> {
         let Some(problem) = problem else {
             let incident = self.parts.remove(part)?;
@@ -126,6 +131,16 @@ mod tests {
         assert_eq!(at(502, Some("node 2")), None, "changes are rate limited");
         assert_eq!(at(610, None), Some(Line::Recovered { after: Duration::from_secs(600) }));
         assert_eq!(at(611, None), None);
+    }
+
+    #[test]
+    fn lists_only_logged_problems() {
+        let (mut log, start) = (HealthLog::default(), Instant::now());
+        let mut at = |seconds: u64, problem: Option<&str>| {
+            log.line("cpu", problem.map(str::to_owned), start + Duration::from_secs(seconds));
+            log.problems().concat()
+        };
+        assert_eq!([at(0, Some("slow")), at(5, Some("slow")), at(10, None)], ["", "slow", ""]);
     }
 
     #[test]

@@ -109,8 +109,8 @@ impl Diagnosis {
         let slow_peers = slow_peers.collect::<Vec<_>>().join(" and ");
         let network = (!slow_peers.is_empty()).then(|| {
             format!(
-                "slow network: heartbeats {slow_peers}; unless that node logs CPU starvation, \
-                check the link"
+                "slow network: heartbeats {slow_peers}; unless that node reports CPU starvation or \
+                a slow disk, check the link"
             )
         });
         vec![("cpu", None), ("fsync", disk), ("network", network)]
@@ -146,6 +146,7 @@ pub(super) async fn watch(
             window_started_at = now;
             let totals = Totals::of(scheduling, &service.replica().readings());
             log.update(diagnosis.update(totals), Vec::new(), now);
+            service.set_slowness(log.problems());
         }
     }
 }

@@ -23,6 +23,15 @@ impl Service {
         self.inner.diagnostics.get_or_init(|| (options, logs));
     }
 
+    pub fn set_slowness(&self, problems: Vec<String>) {
+        *self.inner.slowness.lock() = problems;
+    }
+
+    /// Describes each resource that makes this node slow: its CPU, its disk or its network.
+    pub fn slowness(&self) -> Vec<String> {
+        self.inner.slowness.lock().clone()
+    }
+
     pub async fn diagnostics(&self, context: &Context) -> Result<v1::Diagnostics> {
         let work = async {
             let (options, logs) = self.authorize_diagnostics(context).await?.clone();
