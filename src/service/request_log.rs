@@ -27,7 +27,8 @@ pub const TARGET: &str = module_path!();
 const INTERACTIVE_OPERATIONS: [&str; 5] = ["get", "resolve", "set", "delete", "rollback"];
 /// The threshold of the `HighLatency` alert.
 const SLOW_INTERACTIVE: Duration = Duration::from_millis(200);
-const SLOW: Duration = Duration::from_secs(1);
+/// Listing clients waits more than a second for their reports.
+const SLOW: Duration = Duration::from_secs(2);
 /// A burst can contain this many seconds' worth of lines.
 const BURST_SECONDS: u32 = 30;
 

@@ -178,7 +178,18 @@ async fn collect(session: &Session, interval: Duration) -> anyhow::Result<Archiv
     }));
     let read = Some(Consistency::Cached.options());
     let request = v1::ListClientsRequest { read, ..Default::default() };
-    let (samples, clients) = tokio::join!(samples, session.client.list_clients(request));
+    // Any node collects the reports of the others, but the first endpoint may be cut off from them.
+    let leader_id = status.cluster.as_ref().and_then(|cluster| cluster.leader_id);
+    let leader = targets.iter().find(|target| leader_id.is_some() && target.member_id == leader_id);
+    let clients = async {
+        if let Some(leader) = leader
+            && let Ok(clients) = leader.client.list_clients(request.clone()).await
+        {
+            return Ok(clients);
+        }
+        session.client.list_clients(request).await
+    };
+    let (samples, clients) = tokio::join!(samples, clients);
 
     let results = || samples.iter().flat_map(|(_, samples)| samples);
     let reached: BTreeSet<u64> = results().flatten().map(|sample| sample.node_id).collect();
@@ -222,6 +233,11 @@ async fn collect(session: &Session, interval: Duration) -> anyhow::Result<Archiv
             clients
                 .items
                 .retain(|client| client.state != "current" || !client.render_failures.is_empty());
+            for gap in &clients.unanswered {
+                archive
+                    .errors
+                    .push(format!("clients of node {} may be missing: {}", gap.node, gap.reason));
+            }
             archive.add_json("clients.json", &clients)?;
         }
         Err(error) => archive.errors.push(format!("failed to list clients: {error}")),
