@@ -75,7 +75,7 @@ groups:
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
           summary: "Commit latency is high on {{ $labels.instance }}."
-          description: "99th percentile commit latency is {{ $value | humanizeDuration }}. Impact: clients see slow writes. Causes: slow disks on a majority of nodes, a slow network, or CPU starvation on the leader. Check: CPUStarvation, LogFsyncSlow, PeerCommunicationSlow, and ReplicationLag. Fix: see LogFsyncSlow, PeerCommunicationSlow or ReplicationLag. Move leadership to a node with a fast disk using `llm-config cluster transfer-leader --to ID`. Escalate: after 30 minutes if HighLatency is also firing."
+          description: "99th percentile commit latency is {{ $value | humanizeDuration }}. Impact: clients see slow writes. Causes: a slow disk on this node or on a majority of nodes, a slow network, or CPU starvation. Check: CPUStarvation, LogFsyncSlow, PeerCommunicationSlow, and ReplicationLag. Fix: see LogFsyncSlow, PeerCommunicationSlow or ReplicationLag. Move leadership to a node with a fast disk using `llm-config cluster transfer-leader --to ID`. Escalate: after 30 minutes if HighLatency is also firing."
           runbook_url: docs/operations/runbooks/alerts.md#commitslow
 
   - name: llm_config_raft_peers
