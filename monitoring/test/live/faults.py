@@ -259,9 +259,9 @@ class ColdCache(Spike):
 
 
 class CpuLimit(Spike):
-    """Limits a node to little more than its idle CPU usage and floods it with reads."""
+    """Limits the CPU of a node and floods it with reads."""
 
-    description = "node limited to 0.1 cores under load"
+    description = "node limited to 0.3 cores under load"
     expected = _alert("HighCPU", "warning")
 
     def missing(self) -> str | None:
@@ -270,7 +270,8 @@ class CpuLimit(Spike):
     def begin(self) -> None:
         self.node = self.cluster.followers()[0]
         assert self.node.group is not None
-        self.node.group.limit(10_000)
+        # With less, a debug build takes longer to respond than the shortened scrape timeout.
+        self.node.group.limit(30_000)
         self._end = self.load.add_load(hot_read, rate=1000, threads=8, only=self.node)
 
     def end(self) -> None:

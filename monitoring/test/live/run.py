@@ -144,6 +144,8 @@ class Run:
         # Ignore existing alerts, since earlier faults used up the error budgets. The new node also
         # uses the host's disk.
         start, known = time.time(), {labels["alertname"] for labels in self._stack.firing()} | HOST_DISK_ALERTS
+        # This alert may still be pending. It takes longer to fire than the replacement lasts.
+        known.add("ErrorBudgetBurnSlow")
         old = next(node for node in self._cluster.followers() if node.number > 1)
         new = self._cluster.join()
         commands = guide.block("membership.md", "llm-config cluster replace")
