@@ -44,10 +44,10 @@ use crate::sweep;
 use crate::writer::Writer;
 
 /// Returns whether the store should cache this record because `apply` is likely to read it again,
-/// either in the next batch or on the next write to the same entry.
+/// in the next batch or on the next write to the same entry or namespace.
 #[must_use]
 pub fn should_cache(storage_key: &[u8]) -> bool {
-    keys::is_head(storage_key) || keys::is_meta(storage_key)
+    keys::is_read_by_writes(storage_key)
 }
 
 /// A batch of commands whose writes are committed atomically. Each command sees the writes of

@@ -158,8 +158,8 @@ pub(crate) fn head(address: &Address) -> Vec<u8> {
 }
 
 /// Returns whether the key belongs to the heads table.
-pub(crate) fn is_head(storage_key: &[u8]) -> bool {
-    storage_key.first() == Some(&HEADS)
+pub(crate) fn is_read_by_writes(storage_key: &[u8]) -> bool {
+    matches!(storage_key.first(), Some(&(HEADS | META | NAMESPACES | REQUESTERS | FORGOTTEN)))
 }
 
 fn heads(namespace: &Namespace, environment: Environment, key: &str) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! A cache for the records that apply reads on every write to the same entry. RocksDB memtable
+//! A cache for the records that apply reads again and again, present or not. RocksDB memtable
 //! lookups traverse a skip list and mostly miss the CPU cache. Without this cache, they accounted
 //! for 20% of the time to apply a write.
 //!
@@ -22,8 +22,8 @@ const RECORD_BYTES_MAX: usize = 512;
 
 /// The record cache for a single state database.
 pub(super) struct HeadCache {
-    // This lock is uncontended, since only apply uses it.
-    records: Mutex<LruCache<Vec<u8>, Bytes>>,
+    /// `None` means that the record doesn't exist. The lock is uncontended, since only apply uses it.
+    records: Mutex<LruCache<Vec<u8>, Option<Bytes>>>,
 }
 
 impl HeadCache {
@@ -43,12 +43,12 @@ impl HeadCache {
             return;
         }
         let mut records = self.records.lock();
-        match value.filter(|value| value.len() <= RECORD_BYTES_MAX) {
-            Some(value) => match records.get_mut(key) {
-                Some(cached) => *cached = value.clone(),
-                None => drop(records.put(key.to_vec(), value.clone())),
-            },
-            None => drop(records.pop(key)),
+        if value.is_some_and(|value| value.len() > RECORD_BYTES_MAX) {
+            records.pop(key);
+        } else if let Some(cached) = records.get_mut(key) {
+            *cached = value.cloned();
+        } else {
+            records.put(key.to_vec(), value.cloned());
         }
     }
 
@@ -70,12 +70,10 @@ impl Reader for CachedState<'_> {
             return self.state.get(key);
         }
         if let Some(record) = self.cache.records.lock().get(key) {
-            return Ok(Some(record.clone()));
+            return Ok(record.clone());
         }
         let stored = self.state.get(key)?;
-        if stored.is_some() {
-            self.cache.update(key, stored.as_ref());
-        }
+        self.cache.update(key, stored.as_ref());
         Ok(stored)
     }
 
@@ -95,7 +93,7 @@ mod tests {
     use super::*;
 
     fn peek(cache: &HeadCache, key: &[u8]) -> Option<Bytes> {
-        cache.records.lock().get(key).cloned()
+        cache.records.lock().get(key).cloned().flatten()
     }
 
     #[test]

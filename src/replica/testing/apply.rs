@@ -2,10 +2,12 @@
 
 use futures::stream;
 use llm_config_domain::{
-    BootstrapCluster, Command, Operation, Order, Reader as _, Rollback, query,
+    BootstrapCluster, COMMAND_FORMAT, Command, Operation, Order, Origin, Reader as _, Rollback,
+    query,
 };
 use openraft::entry::RaftEntry as _;
 use openraft::storage::RaftStateMachine as _;
+use rocksdb::statistics::Ticker;
 
 use super::log::log_id;
 use super::open_state;
@@ -62,6 +64,29 @@ async fn limits_batch_by_bytes_written() {
     assert!(state.stats.applies.count() >= 5, "{}", state.stats.applies.count());
     let entry = query::get(state.current().as_ref(), &address("k")).unwrap().unwrap();
     assert_eq!(entry.version, 41);
+}
+
+#[tokio::test]
+async fn put_reads_only_records_that_it_has_not_seen() {
+    let root = tempfile::tempdir().unwrap();
+    let (_directory, mut machine) = open_state(root.path());
+    let upgrade = Command::new("test", Operation::Upgrade(COMMAND_FORMAT));
+    let put = |key, index: u64| {
+        set_text(key, "\"text\"").from_origin(Origin::default()).with_request_id(index.to_string())
+    };
+    apply(&mut machine, 0, vec![bootstrap_command(), upgrade, put("old", 2)]).await.unwrap();
+    let state = machine.shared().current();
+    let counts = || {
+        [Ticker::NumberKeysRead, Ticker::NumberDbSeek, Ticker::NumberKeysWritten]
+            .map(|ticker| state.options().get_ticker_count(ticker))
+    };
+    // Every put looks up its idempotency key. A new entry also has an unknown head, and changes its
+    // namespace's count.
+    for (index, key, expected) in [(3, "old", [1, 0, 9]), (4, "new", [2, 0, 10])] {
+        let before = counts();
+        apply(&mut machine, index, vec![put(key, index)]).await.unwrap();
+        assert_eq!([0, 1, 2].map(|at| counts()[at] - before[at]), expected, "{key}");
+    }
 }
 
 #[tokio::test]
