@@ -31,12 +31,6 @@ use crate::types::Types;
 /// How long shutdown waits for a running compaction.
 const MAINTENANCE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of concurrent write batches. One batch can be written to disk while the
-/// responses for another are returned.
-const WRITE_BATCHES_MAX: usize = 2;
-/// A second concurrent leadership confirmation would double the cost for no benefit.
-const READ_BATCHES_MAX: usize = 1;
-
 /// Node-level counters that don't belong to a specific component.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -123,15 +117,11 @@ pub(crate) struct Node {
     pub(crate) engines: Mutex<[EngineStats; 2]>,
     pub(crate) maintenance: Maintenance,
     pub(crate) stall: Stall,
-    /// Writes to be proposed to the local Raft core.
-    pub(crate) proposals: Batcher<Write, Attempt>,
     /// Writes to be forwarded to the leader.
     pub(crate) forwards: Batcher<Write, Attempt>,
     /// Local reads waiting for the leader's commit index. The response is `None` if no leader
     /// confirmed it.
     pub(crate) reads: Batcher<(), Option<u64>>,
-    /// Requests from nodes waiting for this leader to confirm its leadership with a quorum.
-    pub(crate) confirmations: Batcher<(), Option<u64>>,
     /// Limits the number of in-flight proposals on this node.
     pub(crate) slots: Arc<Semaphore>,
     /// Limits the total size of in-flight commands, in units of [`Node::BYTES_UNIT`].
@@ -163,10 +153,8 @@ impl Node {
             engines: Mutex::default(),
             maintenance: Maintenance::new(),
             stall: Stall::default(),
-            proposals: Batcher::new(WRITE_BATCHES_MAX),
-            forwards: Batcher::new(WRITE_BATCHES_MAX),
-            reads: Batcher::new(READ_BATCHES_MAX),
-            confirmations: Batcher::new(READ_BATCHES_MAX),
+            forwards: Batcher::default(),
+            reads: Batcher::default(),
             slots,
             bytes: Arc::new(Semaphore::new(units)),
             changing: Arc::default(),

@@ -4,7 +4,12 @@ use std::fmt;
 
 use bytes::Bytes;
 use llm_config_domain::Applied;
-use openraft::impls::BasicNode;
+use openraft::OptionalSend;
+use openraft::impls::{self, BasicNode};
+use openraft::vote::RaftLeaderId;
+use tokio::sync::oneshot;
+
+use crate::batch::write::Admitted;
 
 /// The payload of a log entry: an encoded command and the leader's timestamp.
 #[derive(Clone, PartialEq, Eq)]
@@ -28,16 +33,38 @@ impl fmt::Debug for Proposal {
     }
 }
 
-openraft::declare_raft_types!(
-    /// The openraft type configuration for this crate.
-    pub(crate) Types:
-        D = Proposal,
-        R = Option<Applied>,
-        NodeId = u64,
-        Node = BasicNode,
-        Term = u64,
-        AsyncRuntime = crate::runtime::Runtime,
-);
+/// Delivers the result of a write, and keeps the write's memory reserved until then.
+pub(crate) struct Responder<T> {
+    pub(crate) reply_to: oneshot::Sender<T>,
+    pub(crate) _admitted: Admitted,
+}
+
+impl<T: OptionalSend + 'static> openraft::raft::responder::Responder<Types, T> for Responder<T> {
+    fn on_complete(self, result: T) {
+        // The caller may have timed out or been canceled.
+        drop(self.reply_to.send(result));
+    }
+}
+
+/// The openraft type configuration for this crate. `declare_raft_types!` can't set the responder.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Types;
+
+impl openraft::RaftTypeConfig for Types {
+    type D = Proposal;
+    type R = Option<Applied>;
+    type NodeId = u64;
+    type Node = BasicNode;
+    type Term = u64;
+    type LeaderId = impls::leader_id_adv::LeaderId<u64, u64>;
+    type Vote = impls::Vote<Self::LeaderId>;
+    type Payload = openraft::EntryPayload<Proposal, u64, BasicNode>;
+    type Entry = openraft::Entry<<Self::LeaderId as RaftLeaderId>::Committed, Self::Payload>;
+    type Responder<T: OptionalSend + 'static> = Responder<T>;
+    type Batch<T: OptionalSend + 'static> = impls::InlineBatch<T>;
+    type AsyncRuntime = crate::runtime::Runtime;
+    type ErrorSource = impls::BoxedErrorSource;
+}
 
 pub(crate) type Entry = openraft::alias::EntryOf<Types>;
 pub(crate) type EntryPayload = openraft::alias::EntryPayloadOf<Types>;

@@ -8,27 +8,20 @@ use llm_config_domain::Applied;
 use llm_config_proto::internal as pb;
 use llm_config_proto::internal::proposed::refused::Reason;
 use llm_config_proto::internal::proposed::{Outcome, Refused, Unknown};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::OwnedSemaphorePermit;
 
-use crate::batch::Payload;
 use crate::error::ProposeError;
 
 /// The admission permits for an in-flight write and its bytes. They are released when the last
 /// clone is dropped.
 pub(crate) type Admitted = Arc<(OwnedSemaphorePermit, OwnedSemaphorePermit)>;
 
-/// An in-flight write. It holds its permits until its batch completes, even if the caller has
+/// An in-flight write. It holds its permits until its attempt completes, even if the caller has
 /// stopped waiting.
 pub(crate) struct Write {
     pub(crate) command: Bytes,
     pub(crate) deadline: Instant,
     pub(crate) admitted: Admitted,
-}
-
-impl Payload for Write {
-    fn bytes(&self) -> usize {
-        self.command.len()
-    }
 }
 
 /// The result of a single write attempt.
@@ -47,13 +40,10 @@ pub(crate) enum Attempt {
 impl Attempt {
     pub(crate) const NO_LEADER: Self = Self::NotProposed(ProposeError::NoLeader);
 
-    /// Waits for the result of a batched write. If no result arrives by the deadline, the outcome
-    /// is unknown.
-    pub(crate) async fn of(response: oneshot::Receiver<Self>, deadline: Instant) -> Self {
-        match tokio::time::timeout_at(deadline.into(), response).await {
-            Ok(Ok(attempt)) => attempt,
-            Ok(Err(_)) | Err(_) => Self::Unknown,
-        }
+    /// Waits for the result of an attempt. If none arrives by the deadline, the outcome is unknown.
+    pub(crate) async fn of(result: impl Future<Output = Option<Self>>, deadline: Instant) -> Self {
+        let result = tokio::time::timeout_at(deadline.into(), result).await;
+        result.ok().flatten().unwrap_or(Self::Unknown)
     }
 
     pub(crate) fn from_proto(reply: pb::Proposed) -> Self {

@@ -10,13 +10,10 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
+use crate::batch::Batch;
 use crate::batch::write::{Attempt, Write};
-use crate::batch::{Batch, detach_after, run_worker};
 use crate::node::Node;
 
-/// How long a batch can block subsequent batches. If the leader stops responding, later writes must
-/// still be able to reach its successor.
-const DETACH_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long to wait for the old leader's response after a leader change. A hung leader never
 /// responds.
 const OLD_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -45,32 +42,23 @@ pub(crate) async fn forward(node: &Arc<Node>, write: Write) -> Attempt {
     if !has_time_left(&write) {
         return Attempt::NO_LEADER;
     }
-    let deadline = write.deadline;
-    let worker = || run_worker(Arc::clone(node), |node| &node.forwards, forward_batch);
-    Attempt::of(node.forwards.submit(write, worker), deadline).await
-}
-
-async fn forward_batch(node: Arc<Node>, (writes, reply_to): Batch<Write, Attempt>) {
-    let (mut sent, mut pending) = (Vec::with_capacity(writes.len()), VecDeque::new());
-    for (write, reply_to) in writes.into_iter().zip(reply_to) {
-        if has_time_left(&write) {
-            sent.push(write);
-            pending.push_back(reply_to);
-        } else {
-            // Ignore send errors here and below, since the caller may have timed out.
-            drop(reply_to.send(Attempt::NO_LEADER));
-        }
-    }
-    let detach = timeout(DETACH_TIMEOUT, node.another_leader(node.leader().map(|(id, _)| id)));
-    detach_after(detach, send(Arc::clone(&node), sent, pending)).await;
+    let (deadline, bytes) = (write.deadline, write.command.len());
+    let response = node.forwards.submit(write, bytes, |batch| send(Arc::clone(node), batch));
+    Attempt::of(async { response.await.ok() }, deadline).await
 }
 
 /// Sends a batch. If a write's reply channel is dropped without a response, its outcome is unknown.
-async fn send(
-    node: Arc<Node>,
-    writes: Vec<Write>,
-    mut reply_to: VecDeque<oneshot::Sender<Attempt>>,
-) {
+async fn send(node: Arc<Node>, batch: Batch<Write, Attempt>) {
+    let (mut writes, mut reply_to) = (Vec::new(), VecDeque::new());
+    for (write, reply) in batch.close().await {
+        if has_time_left(&write) {
+            writes.push(write);
+            reply_to.push_back(reply);
+        } else {
+            // Ignore send errors here and below, since the caller may have timed out.
+            drop(reply.send(Attempt::NO_LEADER));
+        }
+    }
     let Some(max_timeout) = writes.iter().map(time_left).max() else { return };
     let leader = node.leader().map(|(id, _)| id);
     let superseded = async {
@@ -129,14 +117,17 @@ async fn propose(
         Err(status) if was_not_executed(&status) => return NoResponse::NotProposed,
         Err(status) => return unknown(&status),
     };
-    while let Some(client) = reply_to.pop_front() {
+    // Read to the end. Dropping the stream earlier resets it, and too many resets close the
+    // connection.
+    loop {
         match responses.message().await {
-            Ok(Some(reply)) => drop(client.send(Attempt::from_proto(reply))),
+            Ok(Some(reply)) => {
+                drop(reply_to.pop_front().map(|client| client.send(Attempt::from_proto(reply))));
+            }
             Ok(None) => return NoResponse::Unknown,
             Err(status) => return unknown(&status),
         }
     }
-    NoResponse::Unknown
 }
 
 /// Returns whether a failed request definitely had no effect, either because it failed the identity

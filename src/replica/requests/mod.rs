@@ -4,9 +4,9 @@
 //!
 //! The node that receives a write encodes the command once and sends it to the leader
 //! ([`propose`]). If the node is the leader, the command goes to the local Raft core ([`commit`]).
-//! Otherwise, it is forwarded over the network ([`forward`]). Both paths use group commit
-//! ([`batch`](crate::batch)): requests that arrive while a batch is in flight are added to the next
-//! batch, so a busy node needs one message and one fsync per batch rather than per write.
+//! Otherwise, it is forwarded over the network ([`forward`]) in a [`batch`](crate::batch). No write
+//! waits for an earlier one: openraft pipelines the log, and the log writer groups fsyncs. Admission
+//! limits the number and size of the writes in flight.
 //!
 //! Each [`Attempt`](crate::batch::write::Attempt) has one of three outcomes:
 //!
@@ -25,8 +25,7 @@
 //! After the leader responds to a forwarded write, the forwarding node waits briefly until it has
 //! applied the new revision. This lets clients read their own writes from the node they wrote to.
 //!
-//! Linearizable reads use ReadIndex ([`read`]), and concurrent reads are batched into shared rounds
-//! in the same way.
+//! Linearizable reads use ReadIndex ([`read`]), and reads that arrive together share a round.
 
 pub(crate) mod commit;
 pub(crate) mod forward;

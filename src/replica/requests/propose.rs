@@ -126,7 +126,7 @@ fn admit(node: &Node, operation: &Operation, bytes: usize) -> Result<Admitted, P
     Ok(Arc::new((slot, byte_permit)))
 }
 
-async fn propose_locally(node: &Arc<Node>, write: Write) -> Attempt {
+async fn propose_locally(node: &Node, write: Write) -> Attempt {
     Counters::add(&node.counters.proposals);
     commit::propose(node, write).await
 }

@@ -2,9 +2,9 @@
 //! Practice*, section 6.4).
 //!
 //! The leader confirms its leadership with a quorum and returns its commit index. The node serving
-//! the read then waits until it has applied that index. All reads that are queued when a
-//! confirmation round starts share that round. A read that arrives later must wait for the next
-//! round, because the current one could miss a write acknowledged in the meantime.
+//! the read then waits until it has applied that index. Reads that arrive together share a round. A
+//! read that arrives later starts another round, because the current one could miss a write
+//! acknowledged in the meantime.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,10 +12,14 @@ use std::time::{Duration, Instant};
 
 use llm_config_proto::internal as pb;
 use openraft::ReadPolicy;
+use openraft::async_runtime::watch::WatchReceiver as _;
 
-use crate::batch::{Batch, respond_to_all, run_worker};
+use crate::batch::Batch;
 use crate::error::ReadError;
+use crate::format::codec::vote_to_proto;
 use crate::node::{Counters, Node};
+use crate::peers::voters::Voters;
+use crate::types::Vote;
 
 /// Waits until this node's state includes every write that was acknowledged before the call.
 pub(crate) async fn linearizable(node: &Arc<Node>, deadline: Instant) -> Result<(), ReadError> {
@@ -23,9 +27,7 @@ pub(crate) async fn linearizable(node: &Arc<Node>, deadline: Instant) -> Result<
         if let Some(failure) = node.local.failure() {
             return Err(ReadError::Failed(failure.to_string()));
         }
-        let confirmation = node
-            .reads
-            .submit((), || run_worker(Arc::clone(node), |node| &node.reads, confirm_for_node));
+        let confirmation = node.reads.submit((), 0, |batch| run_round(Arc::clone(node), batch));
         match tokio::time::timeout_at(deadline.into(), confirmation).await {
             Ok(Ok(Some(index))) => return wait_applied(node, index, deadline).await,
             Ok(Ok(None) | Err(_)) if Instant::now() < deadline => {
@@ -37,8 +39,9 @@ pub(crate) async fn linearizable(node: &Arc<Node>, deadline: Instant) -> Result<
     }
 }
 
-/// Runs a single ReadIndex round for all reads queued on this node.
-async fn confirm_for_node(node: Arc<Node>, (_, reads): Batch<(), Option<u64>>) {
+/// Runs a single ReadIndex round for a batch of reads.
+async fn run_round(node: Arc<Node>, batch: Batch<(), Option<u64>>) {
+    let reads = batch.close().await;
     Counters::add(&node.counters.read_rounds);
     node.counters.read_served.fetch_add(reads.len() as u64, Ordering::Relaxed);
     let started_at = Instant::now();
@@ -48,17 +51,21 @@ async fn confirm_for_node(node: Arc<Node>, (_, reads): Batch<(), Option<u64>>) {
     } else {
         Counters::add(&node.counters.read_failed);
     }
-    respond_to_all(reads, &index);
+    for ((), reply_to) in reads {
+        // The client may have stopped waiting.
+        let _ = reply_to.send(index);
+    }
 }
 
-async fn confirm_anywhere(node: &Arc<Node>) -> Option<u64> {
+async fn confirm_anywhere(node: &Node) -> Option<u64> {
     let (leader, address) = node.leader()?;
     if leader == node.local.node_id() {
-        return confirm(node).await;
+        return confirm(node, None).await;
     }
     let timeout = node.local.tuning.election_timeout_max;
     let mut peer = node.peer(leader, &address).ok()?;
-    let request = node.request(leader, pb::ReadIndexRequest {}, timeout);
+    let vote = node.log.position().vote.as_ref().map(vote_to_proto);
+    let request = node.request(leader, pb::ReadIndexRequest { vote }, timeout);
     tokio::select! {
         reply = tokio::time::timeout(timeout, peer.read_index(request)) => Some(reply.ok()?.ok()?.into_inner().index),
         () = node.another_leader(Some(leader)) => None,
@@ -66,22 +73,17 @@ async fn confirm_anywhere(node: &Arc<Node>) -> Option<u64> {
 }
 
 /// Confirms this node's leadership and returns the read index. Returns `None` if this node is not
-/// the leader or cannot reach a quorum. Each round sends a message to every member, so rounds are
-/// shared between reads from all nodes.
-pub(crate) async fn confirm(node: &Arc<Node>) -> Option<u64> {
-    let worker = || run_worker(Arc::clone(node), |node| &node.confirmations, confirm_all);
-    // This waits for at most two timeouts: one for the current round and one for the next.
-    node.confirmations.submit((), worker).await.ok()?
-}
-
-async fn confirm_all(node: Arc<Node>, (_, reply_to): Batch<(), Option<u64>>) {
-    let index = confirm_once(&node).await;
-    respond_to_all(reply_to, &index);
-}
-
-async fn confirm_once(node: &Node) -> Option<u64> {
+/// the leader or cannot reach a quorum.
+///
+/// `follower` is the ID of the requesting node, and its vote after the reads arrived.
+pub(crate) async fn confirm(node: &Node, follower: Option<(u64, Vote)>) -> Option<u64> {
     let started_at = Instant::now();
     let confirmation = async {
+        if let Some((id, vote)) = follower
+            && let Some(index) = confirm_with_follower(node, id, vote).await
+        {
+            return Some(index);
+        }
         // openraft sends the heartbeats, but only `quorum_contact` can determine which responses
         // are newer than this call.
         let linearizer = node.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
@@ -92,6 +94,20 @@ async fn confirm_once(node: &Node) -> Option<u64> {
         index = tokio::time::timeout(node.local.tuning.election_timeout_max, confirmation) => index.ok()?,
         () = node.deposed() => None,
     }
+}
+
+/// Returns the read index without a round of heartbeats, if this node and the follower are a quorum.
+/// Both still voted for this leader after the reads arrived, so no later leader existed before then.
+async fn confirm_with_follower(node: &Node, id: u64, vote: Vote) -> Option<u64> {
+    // This policy returns the index without sending messages. Safety doesn't depend on its lease.
+    let linearizer = node.raft.get_read_linearizer(ReadPolicy::LeaseRead).await.ok()?;
+    let (read, metrics) = (linearizer.read_log_id(), node.raft.metrics());
+    let metrics = metrics.borrow_watched();
+    // The index and the voters must both belong to the leadership that the follower voted for.
+    let is_same_leader =
+        [*read.committed_leader_id(), metrics.vote.leader_id] == [vote.leader_id; 2];
+    let voters = Voters(metrics.membership_config.membership().get_joint_config().clone());
+    (is_same_leader && voters.is_majority(&[id, node.local.node_id()].into())).then(|| read.index())
 }
 
 async fn wait_applied(node: &Node, index: u64, deadline: Instant) -> Result<(), ReadError> {

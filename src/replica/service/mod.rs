@@ -27,7 +27,8 @@ use crate::cluster::{full_disk, membership, reports, safe_stop};
 use crate::error::is_corruption;
 use crate::failpoint::crash_point;
 use crate::format::codec::{
-    CodecError, entry_from_proto, log_id_from_proto, log_id_to_proto, required_vote, vote_to_proto,
+    self, CodecError, entry_from_proto, log_id_from_proto, log_id_to_proto, required_vote,
+    vote_to_proto,
 };
 use crate::format::{ENTRIES_FORMAT, NewerFormat};
 use crate::local::{Local, Proof};
@@ -546,8 +547,10 @@ impl Replication for Service {
         &self,
         request: Request<pb::ReadIndexRequest>,
     ) -> Result<Response<pb::ReadIndexReply>, Status> {
-        self.check(&request)?;
-        match read::confirm(&self.node).await {
+        let source = self.check(&request)?;
+        let follower =
+            request.into_inner().vote.map(|vote| (source, codec::vote_from_proto(&vote)));
+        match read::confirm(&self.node, follower).await {
             Some(index) => Ok(Response::new(pb::ReadIndexReply { index })),
             None => Err(Status::unavailable("this node is not the leader or has lost quorum")),
         }

@@ -26,7 +26,10 @@ use crate::network::connections::{
 use crate::network::peer_tls::ACCEPT_PAUSE;
 
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
-const STREAMS_MAX: u32 = 1_024;
+/// The sender needs one system call per HTTP/2 frame, and the default frame size is 16 KiB.
+const FRAME_BYTES: u32 = 256 << 10;
+/// Each forwarded write can have its own stream. If they could use all streams, they would block reads.
+const STREAMS_MAX: u16 = 6_000;
 
 /// Serves connections until the node stops, then waits for them to drain. Dropping the future
 /// aborts all connections.
@@ -82,7 +85,10 @@ where
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_frame_size(FRAME_BYTES)
+        .max_concurrent_streams(u32::from(STREAMS_MAX))
+        // After a pause, this node receives many requests that have already timed out.
+        .max_pending_accept_reset_streams(usize::from(STREAMS_MAX))
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
     // hyper waits indefinitely for the HTTP/2 preface and only starts sending pings after receiving

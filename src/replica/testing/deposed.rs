@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,8 @@ use tonic::{Request, Response, Status, Streaming};
 use super::support::{eventually, set, test_deadline};
 use super::{NoopObserver, config};
 use crate::lifecycle::close;
+use crate::requests::read;
+use crate::types::Vote;
 use crate::{Replica, Tuning};
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
@@ -188,10 +191,9 @@ impl Replication for Follower {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn late_responses_do_not_confirm_later_messages() {
-    let root = tempfile::tempdir().unwrap();
-    let (followers, addresses): (Vec<_>, Vec<_>) = (0..2).map(|_| Follower::start()).unzip();
+/// Starts node 1 as the leader of `count` mock followers.
+async fn start_leader(root: &Path, count: usize) -> (Replica, Vec<Follower>) {
+    let (followers, addresses): (Vec<_>, Vec<_>) = (0..count).map(|_| Follower::start()).unzip();
     let tuning = Tuning {
         heartbeat_interval: HEARTBEAT,
         // Prevent elections while responses are withheld.
@@ -199,11 +201,52 @@ async fn late_responses_do_not_confirm_later_messages() {
         election_timeout_max: Duration::from_secs(60),
         ..Tuning::default()
     };
-    let config = config(root.path(), (2..).zip(addresses).collect::<BTreeMap<_, _>>(), tuning);
+    let config = config(root, (2..).zip(addresses).collect::<BTreeMap<_, _>>(), tuning);
     let leader = Replica::start(config, Arc::new(NoopObserver)).await.unwrap();
     leader.node().raft.trigger().elect(false).await.unwrap();
     let is_registered = || leader.ready() && query::nodes(&leader.view()).unwrap().len() == 1;
     eventually("the leader is ready", is_registered).await;
+    (leader, followers)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_confirms_read_only_if_it_completes_a_quorum() {
+    for count in [2, 4] {
+        let root = tempfile::tempdir().unwrap();
+        let (leader, followers) = start_leader(root.path(), count).await;
+        let (node, vote) = (leader.node(), leader.node().log.position().vote.unwrap());
+        let term = vote.leader_id.term;
+        followers.iter().for_each(Follower::withhold_responses);
+        let requests = [
+            Some((2, vote)),
+            None,
+            Some((9, vote)),
+            Some((1, vote)),
+            Some((2, Vote::new(term + 1, 1))),
+            Some((2, Vote::new(term, 3))),
+            Some((2, Vote::new_committed(term - 1, 1))),
+        ];
+        for (number, follower) in requests.into_iter().enumerate() {
+            let heartbeats = || followers[0].heartbeats.lock().len();
+            let before = heartbeats();
+            let is_confirmed = tokio::select! {
+                biased;
+                index = read::confirm(node, follower) => index.is_some(),
+                () = eventually("heartbeats time out", || heartbeats() > before + 2) => false,
+            };
+            assert_eq!(is_confirmed, count == 2 && number == 0, "{count}: {follower:?}");
+        }
+        for follower in &followers {
+            follower.response_limit.send_replace(usize::MAX);
+        }
+        close(node).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn late_responses_do_not_confirm_later_messages() {
+    let root = tempfile::tempdir().unwrap();
+    let (leader, followers) = start_leader(root.path(), 2).await;
     let all_replicated = || {
         let status = leader.status();
         status.members.iter().all(|member| member.matched_index == Some(status.last_log_index))

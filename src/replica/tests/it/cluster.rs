@@ -107,6 +107,38 @@ async fn canceled_forwarded_write_stays_in_flight() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_do_not_wait_for_earlier_requests() {
+    const REQUESTS: u64 = 32;
+    // The leader accepts writes until it detects the quorum loss.
+    let long_timeouts = Tuning {
+        election_timeout_min: Duration::from_secs(4),
+        election_timeout_max: Duration::from_secs(8),
+        ..tuning()
+    };
+    let mut cluster = Cluster::start_tuned(4, &long_timeouts).await;
+    let id = cluster.leader().await;
+    cluster.all_registered().await;
+    cluster.stop_nodes([id % 4 + 1, (id + 1) % 4 + 1]).await;
+    let (leader, follower) = (cluster.node(id), cluster.node((id + 2) % 4 + 1));
+    let mut pending = tokio::task::JoinSet::new();
+    let deadline = Instant::now() + Duration::from_secs(10);
+    for node in [leader, follower].into_iter().cycle().take(REQUESTS as usize) {
+        let (index, rounds) = (leader.status().last_log_index, node.stats().read_index_rounds);
+        let (writer, reader) = (node.clone(), node.clone());
+        pending.spawn(async move { writer.propose(set("key", 1), deadline).await.is_ok() });
+        pending.spawn(async move { reader.linearizable(deadline).await.is_ok() });
+        eventually("the write is in the log", || leader.status().last_log_index > index).await;
+        eventually("the read has a round", || node.stats().read_index_rounds > rounds).await;
+    }
+    assert!(pending.try_join_next().is_none(), "no request can complete without a quorum");
+
+    // The leader's memory stays reserved, even though no caller is waiting.
+    pending.shutdown().await;
+    assert!(leader.stats().proposals_in_flight >= REQUESTS);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_transfers_on_shutdown_and_rejoins() {
     let mut cluster = Cluster::start(3).await;
     for round in 0..3_u64 {

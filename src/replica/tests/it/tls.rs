@@ -223,7 +223,7 @@ async fn rejects_spoofed_sender_id() {
     assert_rejected(
         peer.change_members(from_to(change, other, target, &cluster_id)).await.map(drop),
     );
-    let read = pb::ReadIndexRequest {};
+    let read = pb::ReadIndexRequest::default();
     assert_rejected(peer.read_index(from_to(read, other, target, &cluster_id)).await.map(drop));
     let transfer = pb::TransferLeaderRequest::default();
     assert_rejected(
