@@ -32,8 +32,8 @@ pub(crate) async fn compress(content: Bytes) -> Option<Vec<u8>> {
 }
 
 /// Starts a gzip stream that [`finish`] can complete many times, with different suffixes. If all
-/// compression slots are in use, the stream contains `prefix` uncompressed.
-pub(crate) fn start(prefix: &[u8]) -> std::io::Result<Vec<u8>> {
+/// compression slots are in use, the stream contains `prefix` uncompressed, and the boolean is false.
+pub(crate) fn start(prefix: &[u8]) -> std::io::Result<(Vec<u8>, bool)> {
     let slot = SLOTS.try_acquire();
     let level = if slot.is_ok() { Compression::fast() } else { Compression::none() };
     let mut encoder = GzEncoder::new(Vec::with_capacity(prefix.len() / 4), level);
@@ -43,7 +43,7 @@ pub(crate) fn start(prefix: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut stream = std::mem::take(encoder.get_mut());
     stream.put_u32_le(crc32fast::hash(prefix));
     stream.put_u32_le(prefix.len() as u32);
-    Ok(stream)
+    Ok((stream, slot.is_ok()))
 }
 
 /// Appends a short `suffix` to a stream from [`start`], without copying the stream.
@@ -70,9 +70,9 @@ mod tests {
     fn one_stream_can_be_finished_with_any_suffix() {
         for count in [0, 1, 100_000] {
             let prefix: String = (0..count).map(|number| number.to_string()).collect();
-            let compressed = start(prefix.as_bytes()).unwrap();
+            let compressed = start(prefix.as_bytes()).unwrap().0;
             let _slots = SLOTS.try_acquire_many(SLOTS.available_permits() as u32);
-            for stream in [compressed, start(prefix.as_bytes()).unwrap()].map(Bytes::from) {
+            for stream in [compressed, start(prefix.as_bytes()).unwrap().0].map(Bytes::from) {
                 for suffix in ["", "17}"] {
                     let gzip = finish(stream.clone(), suffix.as_bytes()).concat();
                     let text = std::io::read_to_string(flate2::read::GzDecoder::new(&gzip[..]));

@@ -511,7 +511,7 @@ pub fn resolve<R: Reader + ?Sized>(
             }
             let entry = referenced_version(reader, &address, version)?;
             let rollout_id = entry.rollout_id();
-            if let Some(value) = entry.value {
+            if let Some(value) = entry.value.map(Value::detached) {
                 size += address.key.as_str().len() + value.size();
                 let Address { namespace, key, environment } = address;
                 by_key.insert(

@@ -62,6 +62,14 @@ impl Value {
         }
     }
 
+    /// Copies the value out of its record, so that it uses no more memory than [`Self::size`].
+    pub(crate) fn detached(self) -> Self {
+        match self {
+            Self::Json(json) => Self::Json(json.copied()),
+            sealed @ Self::Sealed(_) => sealed,
+        }
+    }
+
     /// Returns the JSON value, or `None` for a secret.
     pub fn json(&self) -> Option<&JsonValue> {
         match self {

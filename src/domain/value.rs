@@ -59,6 +59,10 @@ impl JsonValue {
         Ok(Self(text))
     }
 
+    pub(crate) fn copied(&self) -> Self {
+        Self(Bytes::copy_from_slice(&self.0))
+    }
+
     /// Returns the JSON as a byte slice.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0

@@ -3,6 +3,8 @@
 //! The cache is a sharded LRU with a size limit in bytes. It is updated as changes are applied, so
 //! entries never go stale and need no TTL. A miss is filled from storage only if the shard has not
 //! changed since the read began, which prevents an old value from overwriting a newer one.
+//!
+//! Resolved namespaces are cached elsewhere, but count toward the same limit and metrics.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
@@ -51,12 +53,6 @@ pub struct Ticket {
     sequence: u64,
 }
 
-#[derive(Debug)]
-pub enum Lookup {
-    Hit(Slot),
-    Miss(Ticket),
-}
-
 struct Shard {
     slots: LruCache<Address, Slot>,
     bytes: usize,
@@ -84,8 +80,13 @@ impl Shard {
         } else {
             self.slots.put(address, slot);
         }
-        let mut evictions = 0;
         // The newest entry fits, so it is never evicted here.
+        self.shrink(bytes_max)
+    }
+
+    /// Evicts the least recently used slots until the rest fit, and returns their number.
+    fn shrink(&mut self, bytes_max: usize) -> u64 {
+        let mut evictions = 0;
         while self.bytes > bytes_max {
             let Some((address, slot)) = self.slots.pop_lru() else { break };
             self.bytes -= slot.bytes(&address);
@@ -98,15 +99,17 @@ impl Shard {
 pub struct Cache {
     shards: Vec<Mutex<Shard>>,
     hasher: RandomState,
-    shard_bytes_max: usize,
+    bytes_max: usize,
     entries: AtomicUsize,
     bytes: AtomicUsize,
+    resolved_items: AtomicUsize,
+    resolved_bytes: AtomicUsize,
     counters: Arc<Counters>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CacheSize {
-    /// Number of entries, including cached misses.
+    /// Number of entries, including cached misses and resolved namespaces.
     pub entries: usize,
     pub bytes: usize,
     pub bytes_max: usize,
@@ -117,28 +120,46 @@ impl Cache {
         Cache {
             shards: (0..SHARDS).map(|_| Mutex::new(Shard::new())).collect(),
             hasher: RandomState::new(),
-            shard_bytes_max: bytes_max / SHARDS,
+            bytes_max,
             entries: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
+            resolved_items: AtomicUsize::new(0),
+            resolved_bytes: AtomicUsize::new(0),
             counters,
         }
     }
 
-    pub fn lookup(&self, address: &Address) -> Lookup {
-        let index = self.index(address);
-        let hit = {
-            let mut shard = self.shards[index].lock();
-            match shard.slots.get(address) {
-                Some(slot) => Lookup::Hit(slot.clone()),
-                None => Lookup::Miss(Ticket { shard: index, sequence: shard.sequence }),
-            }
-        };
-        let counter = match hit {
-            Lookup::Hit(_) => &self.counters.hits,
-            Lookup::Miss(_) => &self.counters.misses,
-        };
-        counter.fetch_add(1, Ordering::Relaxed);
+    pub fn lookup(&self, address: &Address) -> Option<Slot> {
+        let hit = self.shards[self.index(address)].lock().slots.get(address).cloned();
+        self.count(hit.is_some());
         hit
+    }
+
+    pub fn count(&self, is_hit: bool) {
+        let counter = if is_hit { &self.counters.hits } else { &self.counters.misses };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns a ticket for filling the slot of `address`, whether or not it is cached.
+    pub fn ticket(&self, address: &Address) -> Ticket {
+        let shard = self.index(address);
+        Ticket { shard, sequence: self.shards[shard].lock().sequence }
+    }
+
+    /// Records the size and the evictions of the resolved namespaces, and evicts entries to make
+    /// room for them.
+    pub fn set_resolved(&self, items: usize, bytes: usize, mut evictions: u64) {
+        self.resolved_items.store(items, Ordering::Relaxed);
+        self.resolved_bytes.store(bytes, Ordering::Relaxed);
+        for shard in &self.shards {
+            evictions +=
+                self.change(&mut shard.lock(), |shard| shard.shrink(self.shard_bytes_max()));
+        }
+        self.counters.evictions.fetch_add(evictions, Ordering::Relaxed);
+    }
+
+    fn shard_bytes_max(&self) -> usize {
+        self.bytes_max.saturating_sub(self.resolved_bytes.load(Ordering::Relaxed)) / SHARDS
     }
 
     /// Looks up an address without counting a read or updating the LRU order.
@@ -152,7 +173,7 @@ impl Cache {
             if shard.sequence != ticket.sequence {
                 return;
             }
-            self.change(&mut shard, |shard| shard.store(address, slot, self.shard_bytes_max))
+            self.change(&mut shard, |shard| shard.store(address, slot, self.shard_bytes_max()))
         };
         self.counters.evictions.fetch_add(evictions, Ordering::Relaxed);
     }
@@ -169,7 +190,7 @@ impl Cache {
                 let mut shard = self.shards[self.index(&entry.address)].lock();
                 shard.sequence += 1;
                 self.change(&mut shard, |shard| {
-                    shard.store(entry.address.clone(), slot, self.shard_bytes_max)
+                    shard.store(entry.address.clone(), slot, self.shard_bytes_max())
                 })
             };
             self.counters.evictions.fetch_add(evictions, Ordering::Relaxed);
@@ -191,10 +212,11 @@ impl Cache {
     /// Returns the cache size. This takes no lock, so the result is approximate during concurrent
     /// updates.
     pub fn size(&self) -> CacheSize {
+        let load = |count: &AtomicUsize| count.load(Ordering::Relaxed);
         CacheSize {
-            entries: self.entries.load(Ordering::Relaxed),
-            bytes: self.bytes.load(Ordering::Relaxed),
-            bytes_max: self.shard_bytes_max * SHARDS,
+            entries: load(&self.entries) + load(&self.resolved_items),
+            bytes: load(&self.bytes) + load(&self.resolved_bytes),
+            bytes_max: self.bytes_max,
         }
     }
 
@@ -237,15 +259,13 @@ mod tests {
     }
 
     fn miss(cache: &Cache, key: &str) -> Ticket {
-        match cache.lookup(&address(key)) {
-            Lookup::Miss(ticket) => ticket,
-            Lookup::Hit(slot) => panic!("unexpected hit: {slot:?}"),
-        }
+        assert!(cache.lookup(&address(key)).is_none(), "unexpected hit for {key}");
+        cache.ticket(&address(key))
     }
 
     fn revision(cache: &Cache, key: &str) -> u64 {
         match cache.lookup(&address(key)) {
-            Lookup::Hit(Slot::Present(entry)) => entry.revision,
+            Some(Slot::Present(entry)) => entry.revision,
             other => panic!("not present: {other:?}"),
         }
     }
@@ -264,7 +284,7 @@ mod tests {
         let cache = cache(1 << 20);
         cache.applied(&[set("a", 1)]);
         cache.applied(&[delete("a", 2)]);
-        assert!(matches!(cache.lookup(&address("a")), Lookup::Hit(Slot::Absent { revision: 2 })));
+        assert!(matches!(cache.lookup(&address("a")), Some(Slot::Absent { revision: 2 })));
     }
 
     #[test]

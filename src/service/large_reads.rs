@@ -112,21 +112,39 @@ impl Service {
         context: &Context,
         content_id: Option<String>,
         (source, bytes): (T, usize),
-        encode: impl FnOnce(&T) -> Result<Vec<u8>> + Send + 'static,
+        encode: impl FnOnce(&T) -> Result<Bytes> + Send + 'static,
     ) -> Result<Bytes> {
         if bytes < LARGE_BYTES {
-            return encode(&source).map(Bytes::from);
+            return encode(&source);
         }
         let reads = &self.inner.large_reads;
         let is_shared = content_id.is_some();
         let body = reads.bodies.get(content_id, async move {
             let reservation = reads.responses.reserve(bytes).await;
             let encoding = self.on_thread(move || {
-                let bytes = encode(&source)?.into();
+                let bytes = encode(&source)?;
                 // Keep the source, so that later requests find this body without reading storage.
                 Ok(Body { bytes, _guard: Box::new((reservation, is_shared.then_some(source))) })
             });
             encoding.await
+        });
+        self.until_deadline(context, body).await.map(Bytes::from_owner)
+    }
+
+    /// Like [`Self::encode_response`], for a body from the cache. It also needs a reservation, because
+    /// a slow client can keep it in memory after its eviction.
+    pub(crate) async fn reuse_response(
+        &self,
+        context: &Context,
+        content_id: Option<String>,
+        bytes: Bytes,
+    ) -> Result<Bytes> {
+        if bytes.len() < LARGE_BYTES {
+            return Ok(bytes);
+        }
+        let reads = &self.inner.large_reads;
+        let body = reads.bodies.get(content_id, async move {
+            Ok(Body { _guard: Box::new(reads.responses.reserve(bytes.len()).await), bytes })
         });
         self.until_deadline(context, body).await.map(Bytes::from_owner)
     }

@@ -79,7 +79,7 @@ pub use cluster::size::{LearnerState, OrchestratedSize, UpdateMembershipRequest}
 pub use entries::export::Export;
 pub use entries::flags::{Choice, Flag, FlagAnswer, Flags, FlagsAnswer};
 pub use entries::requests::*;
-pub use entries::resolve::{Resolution, ResolveAnswer};
+pub use entries::resolve::{Encoded, Resolution, ResolveAnswer};
 pub use entries::search::{SearchRequest, searched};
 pub use entries::tenants::{TenantEntries, TenantEntriesRequest};
 pub use llm_config_settings as settings;

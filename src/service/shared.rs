@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use llm_config_domain::{Change, Reader};
+use llm_config_domain::{Change, Reader, key_ring};
 use llm_config_proto::internal::{BackupReport, MembershipReport};
 use llm_config_replica::{Observer, Op};
 use parking_lot::Mutex;
@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use crate::Guards;
 use crate::cache::Cache;
 use crate::clients::{Clients, LastChanges};
+use crate::entries::resolve_cache::ResolveCache;
 use crate::entries::summaries::Summaries;
 use crate::metrics::Metrics;
 use crate::rollouts::{RolloutUrgencies, RolloutWrites};
@@ -22,7 +23,8 @@ use crate::workflows::Workflows;
 
 /// The replica's observer. It is created before the replica and then passed to the service.
 pub struct Shared {
-    pub(crate) cache: Cache,
+    pub(crate) cache: Arc<Cache>,
+    pub(crate) resolved: ResolveCache,
     pub(crate) summaries: Summaries,
     pub(crate) hub: Arc<WatchHub>,
     pub(crate) clients: Clients,
@@ -47,8 +49,10 @@ impl Shared {
         guards: Arc<Guards>,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
+        let cache = Arc::new(Cache::new(cache_bytes, Arc::clone(metrics.cache())));
         Arc::new(Shared {
-            cache: Cache::new(cache_bytes, Arc::clone(metrics.cache())),
+            resolved: ResolveCache::new(Arc::clone(&cache)),
+            cache,
             summaries: Summaries::new(),
             hub: WatchHub::new(watch, Arc::clone(&metrics)),
             clients: Clients::default(),
@@ -127,6 +131,13 @@ impl Observer for Shared {
         self.guards.access.update(state, changed);
         self.guards.schemas.reload(state, changed);
         self.key_index.lock().reload(state, changed, &self.guards.keys);
+        // A rotation replaces ciphertexts without a new revision, and then deletes their key. Digests
+        // cover the ciphertext, so cached values would make this node's differ from its peers'.
+        let deletes_key =
+            |op: &Op| matches!(op, Op::Delete(key) if key_ring::data_key_owner(key).is_some());
+        if changed.is_some_and(|ops| ops.iter().any(deletes_key)) {
+            self.resolved.clear();
+        }
     }
 
     fn reset(&self, revision: u64) {
@@ -135,6 +146,7 @@ impl Observer for Shared {
         self.rollout_writes.increment();
         self.rollout_urgencies.reset();
         self.summaries.reset();
+        self.resolved.clear();
         self.update_cache(revision, Cache::reset);
         self.hub.reset(revision);
     }
@@ -144,6 +156,7 @@ impl Observer for Shared {
         self.cache.reset();
         self.rollout_urgencies.reset();
         self.summaries.reset();
+        self.resolved.clear();
         tracing::info!(by = %actor, entries, "cleared cache");
         entries
     }

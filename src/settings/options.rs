@@ -116,7 +116,7 @@ options! {
         data_dir "data-dir" "LLM_CONFIG_DATA_DIR" "DIR"
             "Path to the data directory [default: /var/lib/llm-config]" []
         cache_bytes "cache-bytes" "LLM_CONFIG_CACHE_BYTES" "SIZE"
-            "Size of the in-memory entry cache, e.g. 64MiB [default: 32MiB]" []
+            "Size of the in-memory cache, e.g. 64MiB. Resolved namespaces can use up to half [default: 32MiB]" []
     }
     "Cluster" {
         initial_cluster "initial-cluster" "LLM_CONFIG_INITIAL_CLUSTER" "ID=HOST:RAFTPORT,…"

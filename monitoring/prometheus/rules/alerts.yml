@@ -210,7 +210,7 @@ groups:
         labels: {severity: warning, component: cache, product: llm-config-manager}
         annotations: &low_cache_hit_rate_text
           summary: "Cache hit rate is below 70%."
-          description: "The cache hit rate in cluster {{ $labels.cluster }} is {{ $value | humanizePercentage }}. Impact: reads are slower and use more CPU. Causes: recently started nodes, a cache smaller than the working set, or reads of nonexistent keys. Check: cache_size_bytes compared to cache_capacity_bytes, and cache_evictions_total. Fix: after a restart, wait for the cache to warm up. If the cache is full and evicting, raise --cache-bytes one node at a time, as memory allows. Batch jobs should export the namespace instead of reading entries individually. Escalate: if latency is also affected, or the cache is full and cannot be enlarged."
+          description: "The cache hit rate in cluster {{ $labels.cluster }} is {{ $value | humanizePercentage }}. Impact: reads are slower and use more CPU. Causes: recently started nodes, a cache smaller than the working set, or namespaces that change between most resolves. Check: cache_evictions_total. Fix: after a restart, wait for the cache to warm up. If the cache is evicting, raise --cache-bytes one node at a time, as memory allows. Batch jobs should export the namespace instead of reading entries individually. Escalate: if latency is also affected, or the cache is full and cannot be enlarged."
           runbook_url: docs/operations/runbooks/alerts.md#lowcachehitrate
       - alert: HighCPU
         expr: instance:cpu_usage:ratio_rate5m{job="llm-config-manager"} > 0.85

@@ -18,7 +18,7 @@ groups:
           /
           (sum by (job, cluster) (rate(http_requests_total{job="llm-config-manager"}[5m])) > 0)
 
-      # Fraction of entry lookups served from memory.
+      # Fraction of entry lookups and resolves served from memory.
       - record: job:cache_hit_rate:5m
         expr: |
           sum by (job, cluster) (rate(cache_hits_total{job="llm-config-manager", tier="l1"}[5m]))

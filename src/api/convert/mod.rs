@@ -174,7 +174,7 @@ pub(crate) fn tracks_overridden(headers: &http::HeaderMap) -> bool {
 }
 
 pub(crate) fn resolved(result: &ResolveAnswer) -> v1::ResolveResponse {
-    let values = result.resolution.iter().flat_map(|resolution| &resolution.values);
+    let values = result.resolution.iter().flat_map(|resolution| resolution.values.iter());
     let values = values.map(|item| v1::ResolvedValue {
         key: item.key.as_str().to_owned(),
         value: value(&item.value, result.revealed.get(&item.key)),
@@ -189,7 +189,10 @@ pub(crate) fn resolved(result: &ResolveAnswer) -> v1::ResolveResponse {
         environment: result.environment.as_str().to_owned(),
         values: values.collect(),
         revision: result.revision,
-        overridden: result.resolution.as_ref().and_then(|resolution| resolution.overridden.clone()),
+        overridden: result
+            .resolution
+            .as_ref()
+            .and_then(|resolution| resolution.overridden.as_deref().cloned()),
     }
 }
 

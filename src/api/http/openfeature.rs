@@ -198,7 +198,7 @@ async fn all_flags(
         Encoder { service: &call.service, context: &context, format: "ofrep", allow_gzip };
     // A writer can craft any flag digest, so it identifies content only within one scope.
     let (content_id, bytes) = (format!("{scope} {tag}"), flags.resolution.bytes);
-    let body = encoder.encode(Some(content_id), (flags, bytes), |flags, out| {
+    let body = encoder.encode(&content_id, (flags, bytes), |flags, out| {
         let flags = flags.evaluate()?.into_iter().map(Into::into).collect();
         serde_json::to_writer(out, &FlagsDocument { flags }).map_err(encoding_error)
     });

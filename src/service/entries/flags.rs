@@ -169,7 +169,13 @@ impl Service {
         // Read the rollout before the entry. In the opposite order, a concurrent promotion could
         // briefly revert the user to the old value.
         let rollout = match (target, rollout_key(&entry.key)) {
-            (Some(_), Some(key)) => self.resolved_entry(&layers, &Address { key, ..nearest })?.0,
+            (Some(_), Some(key)) => {
+                let (rollout, revision) =
+                    self.resolved_entry(&layers, &Address { key, ..nearest })?;
+                // Storage can be ahead of the cache, which the entry may come from.
+                self.await_published(context, revision).await?;
+                rollout
+            }
             _ => None,
         };
         let request = GetRequest { target: entry, resolve: true, ..GetRequest::default() };
@@ -201,6 +207,7 @@ impl Service {
                 && let digest = digests.for_user(target.as_deref())
                 && client_has(&digest)
             {
+                self.inner.shared.cache.count(true);
                 let revision = lookup.revision(summary);
                 self.await_published(context, revision).await?;
                 return Ok(FlagsAnswer { flags: None, digest, revision });

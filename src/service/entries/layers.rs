@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use llm_config_domain::query::{self, QueryResult};
-use llm_config_domain::{Entry, Environment, Key, Layers, Reader, Resolved, ResolvedValue};
+use llm_config_domain::{
+    Address, Entry, Environment, Key, Layers, Reader, Resolved, ResolvedValue,
+};
 use llm_config_proto::v1::{OverriddenEntries, OverriddenEntry};
 use llm_config_values::rollout::PREFIX;
 
@@ -63,17 +65,23 @@ pub(crate) fn entry<R: Reader + ?Sized>(
     key: &Key,
     environment: Environment,
 ) -> QueryResult<Option<Entry>> {
-    for layer in layers.iter() {
-        if let Some(entry) = query::resolve_entry(state, layer, key, environment)? {
-            return Ok(Some(entry));
-        }
-        if let Some(stable_key) = rolled_out(key)
-            && query::resolve_entry(state, layer, &stable_key, environment)?.is_some()
-        {
-            break;
+    let candidates = candidates(layers, key, environment);
+    let first = candidates.iter().find_map(|address| query::get(state, address).transpose());
+    Ok(first.transpose()?.filter(|entry| entry.address.key == *key))
+}
+
+/// Returns the addresses that decide which entry is served for `key`, highest priority first. If the
+/// first one that exists has another key, it overrides a rollout, and nothing is served.
+pub(super) fn candidates(layers: &Layers, key: &Key, environment: Environment) -> Vec<Address> {
+    let mut candidates = Vec::new();
+    for (index, namespace) in layers.iter().enumerate() {
+        let stable_key = if index + 1 < layers.len() { rolled_out(key) } else { None };
+        for key in [Some(key.clone()), stable_key].into_iter().flatten() {
+            candidates
+                .extend(Address { namespace: namespace.clone(), key, environment }.lookup_order());
         }
     }
-    Ok(None)
+    candidates
 }
 
 fn rolled_out(key: &Key) -> Option<Key> {

@@ -9,6 +9,7 @@ pub(crate) mod list;
 pub(crate) mod read;
 pub(crate) mod requests;
 pub(crate) mod resolve;
+pub(crate) mod resolve_cache;
 pub(crate) mod search;
 pub(crate) mod summaries;
 pub(crate) mod tenants;

@@ -1,5 +1,6 @@
 //! Reads single entries at the requested consistency level.
 
+use std::slice;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -9,7 +10,7 @@ use llm_config_domain::{
 
 use super::layers;
 use super::requests::{GetAnswer, GetRequest};
-use crate::cache::{Lookup, Slot, Ticket};
+use crate::cache::Slot;
 use crate::error::{Result, ServiceError};
 use crate::request::{ReadOptions, Target, named};
 use crate::request_log::{Stage, Wait};
@@ -42,7 +43,7 @@ impl Service {
             let (entry, revision) = match request.version {
                 Some(version) => self.old_version(&address, version)?,
                 None if request.resolve => self.resolved_entry(&layers, &address)?,
-                None => self.newest(&address, environments)?,
+                None => self.first_of(slice::from_ref(&address))?,
             };
             self.await_published(context, revision).await?;
             let entry = entry.ok_or_else(|| ServiceError::NotFound {
@@ -92,12 +93,14 @@ impl Service {
         if let Some(version) = version {
             return format!("version {version} of {address} not found");
         }
-        // Bypass the cache so that these extra lookups aren't counted as misses.
-        let view = self.replica().view();
         let contains_entry = |environment: &Environment| {
             let other = Address { environment: *environment, ..address.clone() };
             context.caller.lacks(&[Need::at(Action::Read, &other)]).is_none()
-                && query::current_version(&view, &other).is_ok_and(|version| version > 0)
+                // Peek, so that these extra lookups aren't counted as hits or misses.
+                && match self.inner.shared.cache.peek(&other) {
+                    Some(slot) => matches!(slot, Slot::Present(_)),
+                    None => self.stored(&[other]).is_ok_and(|(entry, _)| entry.is_some()),
+                }
         };
         let others: Vec<_> =
             Environment::ALL.into_iter().filter(contains_entry).map(Environment::as_str).collect();
@@ -127,82 +130,55 @@ impl Service {
         nearest: &Address,
     ) -> Result<EntryAtRevision> {
         let Address { key, environment, .. } = nearest;
-        if layers.len() == 1 {
-            return self.newest(nearest, environment.lookup_order());
-        }
-        let (view, revision) = self.view()?;
-        Ok((layers::entry(&view, layers, key, *environment)?.map(Arc::new), revision))
+        let (entry, revision) = self.first_of(&layers::candidates(layers, key, *environment))?;
+        Ok((entry.filter(|entry| entry.address.key == *key), revision))
     }
 
-    /// Returns the entry from the first of `environments` that contains it.
-    pub(crate) fn newest(
-        &self,
-        address: &Address,
-        environments: &[Environment],
-    ) -> Result<EntryAtRevision> {
-        self.cached(address, environments)
-            .or_else(|ticket| self.stored(address, environments, ticket))
+    /// Returns the entry at the first of `candidates` that exists.
+    pub(crate) fn first_of(&self, candidates: &[Address]) -> Result<EntryAtRevision> {
+        self.cached(candidates).map_or_else(|| self.stored(candidates), Ok)
     }
 
-    /// Looks up an entry in the cache. On a miss, returns a ticket for filling the slot from
-    /// storage.
-    fn cached(
-        &self,
-        address: &Address,
-        environments: &[Environment],
-    ) -> Result<EntryAtRevision, Option<(Address, Ticket)>> {
+    fn cached(&self, candidates: &[Address]) -> Option<EntryAtRevision> {
         let shared = &self.inner.shared;
-        let Some(cache_revision) = shared.caught_up(self.replica().applied_revision()) else {
-            return Err(None);
-        };
-        let mut revision = cache_revision;
-        let mut hit = None;
-        for environment in environments {
-            let candidate = Address { environment: *environment, ..address.clone() };
-            match shared.cache.lookup(&candidate) {
-                Lookup::Miss(ticket) => return Err(Some((candidate, ticket))),
-                Lookup::Hit(Slot::Absent { revision: since }) => revision = revision.max(since),
-                Lookup::Hit(Slot::Present(entry)) => {
+        let cache_revision = shared.caught_up(self.replica().applied_revision())?;
+        let (mut hit, mut revision) = (None, cache_revision);
+        for candidate in candidates {
+            match shared.cache.lookup(candidate)? {
+                Slot::Absent { revision: since } => revision = revision.max(since),
+                Slot::Present(entry) => {
                     revision = revision.max(entry.revision);
                     hit = Some(entry);
                     break;
                 }
             }
         }
-        // Multiple lookups are only consistent if no change was applied between them.
-        if environments.len() > 1 && !shared.unchanged_since(cache_revision) {
-            return Err(None);
-        }
-        Ok((hit, revision))
+        // Multiple lookups are only consistent if no change was applied between them, and no slot
+        // was filled with a change that is stored but not published yet.
+        let is_consistent = candidates.len() == 1
+            || (revision == cache_revision && shared.unchanged_since(cache_revision));
+        is_consistent.then_some((hit, revision))
     }
 
-    fn stored(
-        &self,
-        address: &Address,
-        environments: &[Environment],
-        ticket: Option<(Address, Ticket)>,
-    ) -> Result<EntryAtRevision> {
+    /// Reads from storage, and caches every result.
+    fn stored(&self, candidates: &[Address]) -> Result<EntryAtRevision> {
         let (started_at, _wait) = (Instant::now(), Wait::start(Stage::Storage));
-        // The view must be taken after the ticket, so that it includes everything applied before
-        // the ticket was issued.
+        let cache = &self.inner.shared.cache;
+        let tickets: Vec<_> = candidates.iter().map(|address| cache.ticket(address)).collect();
+        // The view must be taken after the tickets, so that it includes everything applied before
+        // they were issued.
         let (view, revision) = self.view()?;
-        for environment in environments {
-            let candidate = Address { environment: *environment, ..address.clone() };
-            let record = query::get(&view, &candidate)?;
-            let entry = record.map(Arc::new);
-            if let Some((missed, ticket)) = &ticket
-                && *missed == candidate
-            {
-                let slot = entry.clone().map_or(Slot::Absent { revision }, Slot::Present);
-                self.inner.shared.cache.fill(ticket, candidate, slot);
-            }
+        let mut entry = None;
+        for (candidate, ticket) in candidates.iter().zip(&tickets) {
+            entry = query::get(&view, candidate)?.map(Arc::new);
+            let slot = entry.clone().map_or(Slot::Absent { revision }, Slot::Present);
+            cache.fill(ticket, candidate.clone(), slot);
             if entry.is_some() {
-                self.metrics.storage_read("get", started_at.elapsed());
-                return Ok((entry, revision));
+                break;
             }
         }
         self.metrics.storage_read("get", started_at.elapsed());
-        Ok((None, revision))
+        Ok((entry, revision))
     }
 }
 

@@ -1,8 +1,10 @@
-//! Resolves a namespace. Concurrent requests share one read, and an unchanged poll needs none.
+//! Resolves a namespace. Concurrent requests share one read, and later requests use the cache.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use llm_config_domain::{Address, Environment, Key, Layers, ResolvedValue, Value, key_ring};
 use llm_config_proto::v1::OverriddenEntries;
 use llm_config_values::rollout::PREFIX;
@@ -23,16 +25,27 @@ use crate::watch::open;
 use crate::{Context, Service};
 
 /// The values of a namespace at one revision.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Resolution {
     /// The resolved values, sorted by key.
-    pub values: Vec<ResolvedValue>,
+    pub values: Arc<[ResolvedValue]>,
     /// The entries that are not served, if they were requested.
-    pub overridden: Option<OverriddenEntries>,
+    pub overridden: Option<Arc<OverriddenEntries>>,
     /// The approximate size of the values, both in memory and in a response.
     pub bytes: usize,
+    /// The key in the cache. A preview of a proposal has none.
+    pub(super) scope: Option<Scope>,
     pub(super) summary: Arc<Summary>,
-    reservation: Option<Reservation>,
+    /// Only set while requests use the values, and never in the cache.
+    pub(super) reservation: Option<Reservation>,
+}
+
+/// An encoded response.
+#[derive(Debug)]
+pub struct Encoded {
+    pub bytes: Bytes,
+    /// False if a later attempt could produce a smaller response.
+    pub is_cacheable: bool,
 }
 
 #[derive(Debug)]
@@ -101,7 +114,10 @@ impl Service {
         let work = async {
             let mut lookup = self.look_up(context, request, lists_overridden).await?;
             let (summary, resolution) = match lookup.summary.take() {
-                Some(summary) if client_has(&summary.digest) => (summary, None),
+                Some(summary) if client_has(&summary.digest) => {
+                    self.inner.shared.cache.count(true);
+                    (summary, None)
+                }
                 _ => {
                     let resolution = Box::pin(self.resolution(context, &lookup)).await?;
                     (Arc::clone(&resolution.summary), Some(resolution))
@@ -153,27 +169,68 @@ impl Service {
         })
     }
 
-    /// Returns the values, from a concurrent request if possible.
+    /// Returns the response for `result` in `encoding`, from the cache or a concurrent request if
+    /// possible. The response must not depend on the revision. Revealed secrets are never shared.
+    pub async fn encode_resolved(
+        &self,
+        context: &Context,
+        result: ResolveAnswer,
+        encoding: String,
+        encode: impl FnOnce(&ResolveAnswer) -> Result<Encoded> + Send + 'static,
+    ) -> Result<Bytes> {
+        let resolution = result.resolution.as_deref();
+        let content_id =
+            result.revealed.is_empty().then(|| format!("{encoding} {}", result.digest));
+        let shared = Arc::clone(&self.inner.shared);
+        if let Some(body) = resolution.and_then(|values| shared.resolved.body(values, &encoding)) {
+            drop(result);
+            return self.reuse_response(context, content_id, body).await;
+        }
+        let bytes = resolution.map_or(0, |resolution| resolution.bytes);
+        let encode_and_cache = move |result: &ResolveAnswer| {
+            let Encoded { bytes, is_cacheable } = encode(result)?;
+            if let Some(resolution) = result.resolution.as_deref().filter(|_| is_cacheable) {
+                shared.resolved.insert_body(resolution, encoding, bytes.clone());
+            }
+            Ok(bytes)
+        };
+        self.encode_response(context, content_id, (result, bytes), encode_and_cache).await
+    }
+
+    /// Returns the values, from the cache or a concurrent request if possible.
     pub(super) async fn resolution(
         &self,
         context: &Context,
         lookup: &Lookup,
     ) -> Result<Lease<Resolution>> {
         let key = lookup.proposal.is_none().then(|| (lookup.scope.clone(), lookup.generation));
+        let (shared, is_hit) = (&self.inner.shared, AtomicBool::new(true));
+        let load = || async {
+            let cached = shared.resolved.values(&lookup.scope, lookup.generation);
+            if let Some(resolution) = cached.filter(|_| lookup.proposal.is_none()) {
+                // The summary may have been evicted, and unchanged polls need it.
+                shared.summaries.insert(&lookup.scope, Arc::clone(&resolution.summary));
+                return Ok(resolution);
+            }
+            is_hit.store(false, Ordering::Relaxed);
+            self.read_resolution(context, lookup.clone()).await
+        };
         let resolution = self.inner.resolutions.get(key, async {
             let pool = &self.inner.large_reads.values;
-            let mut resolution = self.read_resolution(context, lookup.clone()).await?;
+            let mut resolution = load().await?;
             let mut reservation = pool.try_reserve(resolution.bytes);
             if reservation.is_none() {
                 // The size was unknown before the read. Free the values while waiting for memory.
-                (resolution.values, resolution.overridden) = (Vec::new(), None);
+                (resolution.values, resolution.overridden) = (Arc::default(), None);
                 reservation = Some(pool.reserve(resolution.bytes).await);
-                resolution = self.read_resolution(context, lookup.clone()).await?;
+                resolution = load().await?;
             }
             resolution.reservation = reservation;
             Ok(resolution)
         });
-        self.until_deadline(context, resolution).await
+        let resolution = self.until_deadline(context, resolution).await?;
+        shared.cache.count(is_hit.load(Ordering::Relaxed));
+        Ok(resolution)
     }
 
     async fn read_resolution(&self, context: &Context, lookup: Lookup) -> Result<Resolution> {
@@ -202,11 +259,17 @@ impl Service {
                 let hash = Sha256::new_with_prefix(&summary.digest).chain_update(encoded);
                 summary.digest = hex::encode(hash.finalize());
             }
-            let summary = match lookup.proposal {
-                Some(_) => Arc::new(summary),
-                None => service.inner.shared.summaries.insert(&lookup.scope, summary),
+            let (shared, scope) =
+                (&service.inner.shared, lookup.proposal.is_none().then_some(lookup.scope));
+            let summary = match &scope {
+                Some(scope) => shared.summaries.insert(scope, Arc::new(summary)),
+                None => Arc::new(summary),
             };
-            Ok(Resolution { values, overridden, bytes, summary, reservation: None })
+            let (values, overridden) = (values.into(), overridden.map(Arc::new));
+            let resolution =
+                Resolution { values, overridden, bytes, scope, summary, reservation: None };
+            shared.resolved.insert_values(&resolution);
+            Ok(resolution)
         });
         read.await
     }

@@ -40,7 +40,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         let secrets = self.secrets.iter().map(|(_, sealed)| ITEM_BYTES + sealed.bytes.len());
         (1 + self.rollouts) * ITEM_BYTES + secrets.sum::<usize>()
     }
@@ -87,12 +87,11 @@ impl Summaries {
     }
 
     /// Stores a summary. If an equal one exists, returns it instead to keep its flag digests.
-    pub(super) fn insert(&self, scope: &Scope, summary: Summary) -> Arc<Summary> {
+    pub(super) fn insert(&self, scope: &Scope, summary: Arc<Summary>) -> Arc<Summary> {
         let existing = self.get(scope, summary.generation);
         if let Some(existing) = existing.filter(|existing| existing.digest == summary.digest) {
             return existing;
         }
-        let summary = Arc::new(summary);
         let (cache, bytes) = &mut *self.cache.lock();
         *bytes += summary.bytes();
         *bytes -= cache.put(scope.clone(), Arc::clone(&summary)).map_or(0, |old| old.bytes());

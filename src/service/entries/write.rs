@@ -157,7 +157,7 @@ impl Service {
             let mut bytes = 0;
             for op in branch {
                 let TxnOp::Get(address) = op else { continue };
-                let (entry, _) = self.newest(address, &[address.environment])?;
+                let (entry, _) = self.first_of(std::slice::from_ref(address))?;
                 bytes += entry.map_or(0, |entry| entry.size());
                 if bytes > limits::TXN_RESULT_BYTES_MAX {
                     // The state machine will reject this branch anyway.

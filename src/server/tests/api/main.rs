@@ -7,6 +7,7 @@
 )]
 
 mod access_matrix;
+mod cache;
 mod console;
 mod grpc_api;
 mod grpc_export;
