@@ -13,6 +13,8 @@ use crate::tls::TlsOptions;
 
 /// Keepalive interval and timeout, used to detect dead peers.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// A node needs one system call per HTTP/2 frame, and the default frame size is 16 KiB.
+const FRAME_BYTES: u32 = 256 << 10;
 /// How often to check the certificate files for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -69,6 +71,7 @@ impl ConnectionSettings {
         Ok(endpoint
             .connect_timeout(self.connect_timeout)
             .tcp_nodelay(true)
+            .max_frame_size(FRAME_BYTES)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE)
             .keep_alive_while_idle(true))
