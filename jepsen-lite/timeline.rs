@@ -288,6 +288,7 @@ fn describe_call(call: &Call) -> String {
             )
         }
         Call::List { scope, .. } => format!("list {}", scope.prefix),
+        Call::Resolve { scope, .. } => format!("resolve {}", scope.prefix),
         Call::WatchOpen { watch, scope, from_revision } => {
             let from = from_revision.map_or_else(|| "now".to_owned(), |from| from.to_string());
             format!("open watch {watch} on {} from {from}", scope.prefix)
@@ -349,6 +350,11 @@ fn describe_result(reply: &Reply) -> String {
             format!("{status} [{}]", results.join(", "))
         }
         Reply::Entries { entries } => keyed(entries),
+        Reply::Values { values } => {
+            let values =
+                values.iter().map(|(key, (version, _))| format!("{key} version {version}"));
+            format!("[{}]", values.collect::<Vec<_>>().join(", "))
+        }
         Reply::Versions { versions } => {
             let versions: Vec<String> =
                 versions.iter().map(|version| entry(Some(version))).collect();

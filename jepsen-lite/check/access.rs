@@ -186,7 +186,7 @@ fn is_within(call: &Call, namespace: &str) -> bool {
     let inside =
         |text: &str| text.strip_prefix(namespace).is_some_and(|rest| rest.starts_with('/'));
     match call {
-        Call::List { scope, .. } => inside(&scope.prefix),
+        Call::List { scope, .. } | Call::Resolve { scope, .. } => inside(&scope.prefix),
         _ => call.keys().into_iter().all(inside),
     }
 }

@@ -254,6 +254,12 @@ impl<'h> Facts<'h> {
                     self.entry(&keyed.entry);
                 }
             }
+            Some(Reply::Values { values }) => {
+                for (key, (_, value)) in values {
+                    self.key(key);
+                    self.value(value);
+                }
+            }
             Some(Reply::Versions { versions }) => {
                 for entry in versions {
                     self.entry(entry);
@@ -318,7 +324,8 @@ impl<'h> Facts<'h> {
                     }
                 }
             }
-            Call::WatchOpen { .. }
+            Call::Resolve { .. }
+            | Call::WatchOpen { .. }
             | Call::WatchEnd { .. }
             | Call::Policy { .. }
             | Call::RotateKeys

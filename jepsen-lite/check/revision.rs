@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::facts::{Effect, Facts, Index, KeyId, Point};
 use super::{Findings, Limits, Verdict};
-use crate::history::{Call, Entry, Operation, Outcome, Reply, Scope, TxnResult};
+use crate::history::{Call, Entry, Operation, Outcome, Reply, Scope, TxnResult, Value};
 
 pub(super) fn check(facts: &Facts<'_>, _: &Limits) -> Verdict {
     let mut findings = Findings::default();
@@ -258,6 +258,18 @@ fn replay(facts: &Facts<'_>, findings: &mut Findings) {
                     check_read(facts, op_index, *key, listed.get(key).copied(), revision, findings);
                 }
             }
+            (Call::Resolve { scope, .. }, Some(Reply::Values { values })) => {
+                for &key in scopes.entry(scope).or_insert_with(|| facts.in_scope(scope)).iter() {
+                    check_resolved(
+                        facts,
+                        op_index,
+                        key,
+                        values.get(facts.name(key)),
+                        revision,
+                        findings,
+                    );
+                }
+            }
             (Call::Txn { success, failure, .. }, Some(Reply::Txn { succeeded, results })) => {
                 let branch = if *succeeded { success } else { failure };
                 let before = if operation.writes() { revision.saturating_sub(1) } else { revision };
@@ -277,6 +289,26 @@ fn replay(facts: &Facts<'_>, findings: &mut Findings) {
             }
             _ => {}
         }
+    }
+}
+
+fn check_resolved(
+    facts: &Facts<'_>,
+    op_index: Index,
+    key: KeyId,
+    resolved: Option<&(u64, Value)>,
+    revision: u64,
+    findings: &mut Findings,
+) {
+    let Some((version, value)) = resolved.cloned() else {
+        return check_absent(facts, op_index, key, None, revision, findings);
+    };
+    let known = facts.version(key, version);
+    // A version that nothing else observed is valid unless it had already been replaced.
+    if known.is_some() || facts.at(key, revision).point.is_some_and(|at| at.version > version) {
+        let written_at = known.map_or(0, |point| point.revision);
+        let entry = Entry { version, revision: written_at, value: Some(value) };
+        check_read(facts, op_index, key, Some(&entry), revision, findings);
     }
 }
 

@@ -126,6 +126,21 @@ pub(super) async fn invoke(
             let entries = page.items.into_iter().map(convert::keyed).collect::<Result<_, _>>()?;
             Ok((Some(page.revision), Some(Reply::Entries { entries })))
         }
+        Call::Resolve { scope, read } => {
+            let request = v1::ResolveRequest {
+                namespace: scope.prefix.trim_end_matches('/').to_owned(),
+                environment: scope.environment.clone().unwrap_or_default(),
+                read: Some(convert::read(*read)),
+                reveal: read.reveal,
+            };
+            let response = stub.resolve(context.wrap(request)).await?.into_inner();
+            let values = response.values.iter().map(|item| {
+                let key = format!("{}{}@{}", scope.prefix, item.key, item.source);
+                Ok((key, (item.version, convert::value(&item.value)?)))
+            });
+            let values = values.collect::<Result<_, Status>>()?;
+            Ok((Some(response.revision), Some(Reply::Values { values })))
+        }
         Call::History { key, read } => {
             let address = Address::parse(key);
             let request = v1::HistoryRequest {

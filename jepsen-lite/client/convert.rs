@@ -61,7 +61,7 @@ pub(super) fn entry(entry: v1::Entry) -> Result<Entry, Status> {
     Ok(Entry { version: entry.version, revision: entry.revision, value })
 }
 
-fn value(bytes: &[u8]) -> Result<Value, Status> {
+pub(super) fn value(bytes: &[u8]) -> Result<Value, Status> {
     serde_json::from_slice(bytes)
         .map_err(|error| Status::internal(format!("invalid JSON: {error}")))
 }

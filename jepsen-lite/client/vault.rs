@@ -96,6 +96,9 @@ impl Vault {
             Reply::Entries { entries } | Reply::Events { events: entries, .. } => {
                 entries.iter_mut().for_each(|keyed| entry(&mut keyed.entry));
             }
+            Reply::Values { values } => {
+                values.values_mut().for_each(|(_, value)| self.redact_value(value, reveal));
+            }
             Reply::Versions { versions } => versions.iter_mut().for_each(entry),
             Reply::Entry { entry: None }
             | Reply::Written { value: None, .. }

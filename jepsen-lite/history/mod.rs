@@ -204,6 +204,11 @@ pub enum Call {
         scope: Scope,
         read: Read,
     },
+    /// Resolves a scope that inherits nothing. Returns [`Reply::Values`].
+    Resolve {
+        scope: Scope,
+        read: Read,
+    },
     /// Lists the retained versions of an entry. Returns [`Reply::Versions`].
     History {
         key: String,
@@ -333,6 +338,10 @@ pub enum Reply {
     Entries {
         entries: Vec<Keyed>,
     },
+    /// The version and value of each resolved key. A resolve doesn't return their revisions.
+    Values {
+        values: BTreeMap<String, (u64, Value)>,
+    },
     /// An entry's versions, newest first and including deletes.
     Versions {
         versions: Vec<Entry>,
@@ -443,7 +452,9 @@ impl Call {
     pub fn needs(&self) -> Option<Permission> {
         match self {
             Self::Get { read, .. } if read.reveal => Some(Permission::Reveal),
-            Self::Get { .. } | Self::List { .. } | Self::History { .. } => Some(Permission::Read),
+            Self::Get { .. } | Self::List { .. } | Self::Resolve { .. } | Self::History { .. } => {
+                Some(Permission::Read)
+            }
             Self::Set { .. } => Some(Permission::Write),
             Self::Delete { .. } => Some(Permission::Delete),
             Self::Rollback { .. } => Some(Permission::Rollback),
@@ -453,9 +464,10 @@ impl Call {
 
     pub fn read(&self) -> Option<Read> {
         match self {
-            Self::Get { read, .. } | Self::List { read, .. } | Self::History { read, .. } => {
-                Some(*read)
-            }
+            Self::Get { read, .. }
+            | Self::List { read, .. }
+            | Self::Resolve { read, .. }
+            | Self::History { read, .. } => Some(*read),
             _ => None,
         }
     }
@@ -496,6 +508,7 @@ impl Call {
             Self::Txn { .. } => "txn",
             Self::Increment { .. } => "increment",
             Self::List { .. } => "list",
+            Self::Resolve { .. } => "resolve",
             Self::History { .. } => "history",
             Self::WatchOpen { .. } => "watch_open",
             Self::WatchBatch { .. } => "watch_batch",
@@ -561,6 +574,7 @@ impl Operation {
                 Some(Reply::Written { value: Some(_), .. }),
             )
             | (Call::List { .. }, Some(Reply::Entries { .. }))
+            | (Call::Resolve { .. }, Some(Reply::Values { .. }))
             | (Call::History { .. }, Some(Reply::Versions { .. }))
             | (Call::WatchBatch { .. }, Some(Reply::Events { .. }))
             | (Call::Audit { .. }, Some(Reply::Audit { .. }))

@@ -24,6 +24,7 @@ pub(super) async fn work(mut worker: Worker) {
                 Call::Set { key, value, expected_version: None, idempotency_key: Some(request) }
             }
             30..40 => Call::List { scope: Workload::Session.scope(), read: at_least(seen) },
+            40..70 => Call::Resolve { scope: Workload::Session.scope(), read: at_least(seen) },
             _ => Call::get(key, at_least(seen)),
         };
         let revision = worker.call(call).await.and_then(|operation| operation.revision);

@@ -1,4 +1,4 @@
-//! Bounded-staleness reads from random nodes.
+//! Bounded-staleness reads and resolves from random nodes, mixed with linearizable resolves.
 
 use jepsen_lite::history::{Call, Read};
 use rand::Rng as _;
@@ -17,7 +17,12 @@ pub(super) async fn work(mut worker: Worker) {
         } else {
             let bound = BOUNDS_MS[worker.rng.random_range(0..BOUNDS_MS.len())];
             let read = Read { max_staleness_ms: Some(bound), ..Read::CACHED };
-            Call::get(key, read)
+            let scope = Workload::Staleness.scope();
+            match worker.roll() {
+                0..50 => Call::get(key, read),
+                50..85 => Call::Resolve { scope, read },
+                _ => Call::Resolve { scope, read: Read::LINEARIZABLE },
+            }
         };
         worker.call(call).await;
     }

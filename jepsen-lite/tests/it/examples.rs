@@ -563,6 +563,27 @@ fn detects_invalid_list() {
 }
 
 #[test]
+fn detects_invalid_resolve() {
+    let of = |seen: &[(&str, u64, i64)], revision| {
+        let call = Call::Resolve {
+            scope: Scope { prefix: "n/".to_owned(), environment: None },
+            read: Read::LINEARIZABLE,
+        };
+        let values =
+            seen.iter().map(|&(key, version, value)| (key.into(), (version, value.into())));
+        let reply = Reply::Values { values: values.collect() };
+        let resolve = operation((7, 8), call, Some(revision), Some(reply));
+        and(two(), vec![set((5, 6), Y, 3, (1, 3)), resolve])
+    };
+    let valid = || of(&[(X, 2, 2), (Y, 1, 3)], 3);
+    rule("revision", "replay", &[4, 2], valid(), of(&[(Y, 1, 3)], 3));
+    // An outdated response with the current revision.
+    rule("revision", "replay", &[4, 2], valid(), of(&[(X, 1, 1), (Y, 1, 3)], 3));
+    rule("revision", "replay", &[4, 2], valid(), of(&[(X, 2, 1), (Y, 1, 3)], 3));
+    rule("revision", "stale read", &[4, 3], valid(), of(&[(X, 2, 2)], 2));
+}
+
+#[test]
 fn detects_wrong_transaction_branch() {
     let base = || vec![set((1, 2), X, 1, (1, 1)), set((3, 4), Y, 1, (1, 2))];
     let valid = and(base(), vec![txn((5, 6), 1, 5, 6, 3, wrote([2, 2]))]);
