@@ -18,7 +18,7 @@ use crate::system::{Link, NAMESPACE, Remote, System, Watch};
 use crate::values::{NUMBERED_BYTES_MIN, number_in, numbered};
 
 /// A namespace containing 2 MB of prompts.
-const PROMPTS: Scale = Scale { value_bytes: 5000, keys: 400, seconds: 0, warmup: 0, seed: 0 };
+pub const PROMPTS: Scale = Scale { value_bytes: 5000, keys: 400, seconds: 0, warmup: 0, seed: 0 };
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Deserialize)]
@@ -37,15 +37,22 @@ impl Application {
     /// Starts a live config in this process. For etcd, it opens a plain watch.
     pub async fn start(system: System, node: &Remote) -> anyhow::Result<Self> {
         if system == System::Etcd {
-            let mut watch = Link::open(system, node).await?.watch(NAMESPACE).await?;
-            // The first message confirms that the watch exists.
-            watch.try_next().await?;
-            return Ok(Self::Watch(watch));
+            return Self::watch(Link::open(system, node).await?).await;
         }
         let client = Client::builder().endpoint(&node.address).follow_members(false).build()?;
         Ok(Self::Live(Box::new(
             client.namespace(NAMESPACE).environment(Environment::Production).live().await?,
         )))
+    }
+
+    /// Opens a plain watch.
+    pub async fn watch(mut link: Link) -> anyhow::Result<Self> {
+        let mut watch = link.watch(NAMESPACE).await?;
+        if matches!(link, Link::Etcd(_)) {
+            // The first message confirms that the watch exists.
+            watch.try_next().await?;
+        }
+        Ok(Self::Watch(watch))
     }
 
     /// Starts a script from `applications/`, and waits until it prints the initial value.

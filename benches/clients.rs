@@ -57,7 +57,7 @@ pub async fn run(options: &Options) -> anyhow::Result<String> {
     let leader = cluster.leader().await?;
     let [busy, idle] = [1, 2].map(|after| (leader + after) % NODES);
     let (addresses, pids) = (cluster.addresses(), cluster.pids());
-    let links: Vec<_> = (0..options.clients).map(|_| Link::new(&addresses[busy].address)).collect();
+    let links: Vec<_> = (0..options.clients).map(|_| Link::new(&addresses[busy])).collect();
     for (client, link) in links.iter().enumerate() {
         report(link, client).await?;
     }
@@ -80,9 +80,8 @@ pub async fn run(options: &Options) -> anyhow::Result<String> {
     let [with, without] = [busy, idle].map(|node| rss_bytes(&[pids[node]]));
     let extra_mib = with?.unwrap_or(0).saturating_sub(without?.unwrap_or(0)) >> 20;
     let list_started = Instant::now();
-    let list = Link::new(&addresses[idle].address)
-        .send(Method::GET, "/api/v1/clients", Bytes::new())
-        .await?;
+    let list =
+        Link::new(&addresses[idle]).send(Method::GET, "/api/v1/clients", Bytes::new()).await?;
     let list_ms = list_started.elapsed().as_millis();
     let listed = serde_json::from_slice::<Value>(&list)?["items"].as_array().map_or(0, Vec::len);
     Ok(format!(

@@ -11,6 +11,7 @@ use llm_config_tests::Node;
 use procfs::Current as _;
 use tempfile::TempDir;
 
+use crate::delay::Delay;
 use crate::deployment::text;
 use crate::process::file_system;
 use crate::security;
@@ -54,6 +55,8 @@ pub struct Cluster {
     binary: PathBuf,
     servers: llm_config_tests::Cluster,
     credentials: Remote,
+    /// The relays in front of the peer ports, if any.
+    delays: Vec<Delay>,
 }
 
 impl Cluster {
@@ -62,10 +65,37 @@ impl Cluster {
         Self::new(system, cluster_args)?.serve().await
     }
 
-    /// Like [`Self::start`], but with tokens and TLS.
-    pub async fn start_secure(system: System, cluster_args: &ClusterArgs) -> anyhow::Result<Self> {
+    /// Like [`Self::start`], but messages between nodes take `round_trip` there and back.
+    pub async fn start_distant(
+        system: System,
+        cluster_args: &ClusterArgs,
+        round_trip: Duration,
+    ) -> anyhow::Result<Self> {
         let mut cluster = Self::new(system, cluster_args)?;
-        cluster.credentials = security::configure(system, &mut cluster.servers)?;
+        let mut peers = Vec::new();
+        for node in &mut cluster.servers.nodes {
+            let delay = Delay::start(node.ports.raft, round_trip).await?;
+            if system != System::Etcd {
+                node.extra_args.push(format!("--advertise-raft={}", delay.address));
+            }
+            peers.push(format!("{}={}", node.id, delay.address));
+            cluster.delays.push(delay);
+        }
+        cluster.servers.nodes.iter_mut().for_each(|node| node.initial_cluster = peers.join(","));
+        cluster.serve().await
+    }
+
+    /// Like [`Self::start`], but with a token and optionally with TLS.
+    pub async fn start_secure(
+        system: System,
+        cluster_args: &ClusterArgs,
+        has_tls: bool,
+    ) -> anyhow::Result<Self> {
+        let mut cluster = Self::new(system, cluster_args)?;
+        cluster.credentials.authorization = security::require_token(system, &mut cluster.servers)?;
+        if has_tls {
+            cluster.credentials.ca = Some(security::require_tls(system, &mut cluster.servers)?);
+        }
         let mut cluster = cluster.serve().await?;
         let node = Remote { authorization: Authorization(None), ..cluster.addresses().remove(0) };
         if system == System::Etcd {
@@ -85,7 +115,7 @@ impl Cluster {
         };
         let servers =
             llm_config_tests::Cluster::new_in(NODES as u64, cluster_args.create_data_dir()?);
-        Ok(Self { system, binary, servers, credentials: Remote::default() })
+        Ok(Self { system, binary, servers, credentials: Remote::default(), delays: Vec::new() })
     }
 
     async fn serve(mut self) -> anyhow::Result<Self> {
@@ -97,7 +127,12 @@ impl Cluster {
     }
 
     pub fn addresses(&self) -> Vec<Remote> {
-        let http = self.system == System::LlmConfigHttp;
+        self.addresses_for(self.system)
+    }
+
+    /// Returns the addresses for the protocol of `system`. etcd serves both on one port.
+    pub fn addresses_for(&self, system: System) -> Vec<Remote> {
+        let http = system == System::LlmConfigHttp;
         let address = |node: &Node| if http { node.ports.http } else { node.ports.grpc };
         let remote =
             |node| Remote { address: address(node).to_string(), ..self.credentials.clone() };
@@ -192,9 +227,12 @@ impl Cluster {
     fn etcd_command(&self, node: usize) -> anyhow::Result<Command> {
         let scheme = if self.credentials.ca.is_some() { "https" } else { "http" };
         let url = |address| format!("{scheme}://{address}");
-        let peers =
-            self.servers.nodes.iter().map(|node| format!("{}={}", node.id, url(node.ports.raft)));
-        let peers = peers.collect::<Vec<_>>().join(",");
+        let peer_url = |(index, node): (usize, &Node)| {
+            url(self.delays.get(index).map_or(node.ports.raft, |delay| delay.address))
+        };
+        let peers = self.servers.nodes.iter().enumerate();
+        let peers = peers.map(|peer| format!("{}={}", peer.1.id, peer_url(peer)));
+        let (peers, index) = (peers.collect::<Vec<_>>().join(","), node);
         let node = self.servers.nodes.get(node).context("node not found")?;
         let state = if node.join.is_empty() { "new" } else { "existing" };
         let mut command = Command::new(&self.binary);
@@ -203,7 +241,7 @@ impl Cluster {
         command.args(["--listen-client-urls", &url(node.ports.grpc)]);
         command.args(["--advertise-client-urls", &url(node.ports.grpc)]);
         command.args(["--listen-peer-urls", &url(node.ports.raft)]);
-        command.args(["--initial-advertise-peer-urls", &url(node.ports.raft)]);
+        command.args(["--initial-advertise-peer-urls", &peer_url((index, node))]);
         // This is the default since etcd 3.6. The older default doubles etcd's memory usage.
         command.args(["--snapshot-count", "10000"]);
         command.arg("--data-dir").arg(&node.data_dir).args(&node.extra_args);

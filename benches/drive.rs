@@ -302,7 +302,7 @@ pub async fn preload(system: System, nodes: &[Remote], scale: Scale) -> anyhow::
 /// Opens one link per client, spread evenly across the nodes. gRPC links share connections.
 async fn connect(system: System, nodes: &[Remote], clients: usize) -> anyhow::Result<Vec<Link>> {
     let shared = clients.div_ceil(CLIENTS_PER_CONNECTION).next_multiple_of(nodes.len().max(1));
-    let connections = if system == System::LlmConfigHttp { clients } else { shared.min(clients) };
+    let connections = if system == system.over_http() { clients } else { shared.min(clients) };
     let mut links = Vec::with_capacity(clients);
     for node in nodes.iter().cycle().take(connections) {
         links.push(Link::open(system, node).await?);

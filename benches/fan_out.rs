@@ -1,4 +1,4 @@
-//! Measures the cost of delivering a small update in a large namespace to many applications.
+//! Measures the cost of delivering a small update in a large namespace to many plain watches.
 
 use std::time::Duration;
 
@@ -12,12 +12,11 @@ use crate::application::{Application, Publisher};
 use crate::cluster::Cluster;
 use crate::process::{cpu_ms, sent_bytes};
 use crate::report::{Measures, median};
-use crate::system::System;
+use crate::system::{Link, System};
 
 const APPLICATIONS: usize = 1000;
-/// The changes span 30 seconds, so their cost includes one status report from each live config.
-const CHANGES: u32 = 50;
-const PACE: Duration = Duration::from_millis(600);
+const CHANGES: u32 = 30;
+const PACE: Duration = Duration::from_millis(300);
 const STARTUP_CONCURRENCY: usize = 16;
 
 pub async fn measure(cluster: &Cluster, system: System) -> anyhow::Result<Measures> {
@@ -26,13 +25,13 @@ pub async fn measure(cluster: &Cluster, system: System) -> anyhow::Result<Measur
     let (sender, mut received) = channel(APPLICATIONS);
     let mut applications = JoinSet::new();
     let mut started = stream::iter(nodes.iter().cycle().take(APPLICATIONS))
-        .map(|node| Application::start(system, node))
+        .map(async |node| Application::watch(Link::open(system, node).await?).await)
         .buffer_unordered(STARTUP_CONCURRENCY);
     while let Some(application) = started.try_next().await? {
         applications.spawn(application.run(sender.clone()));
     }
     drop(sender);
-    // A live config opens its watch in the background.
+    // The first change is a warmup.
     publisher.deliver(&mut received, APPLICATIONS).await?;
 
     let (cpu_before, sent_before, started_at) = (cpu_ms(&pids)?, sent_bytes()?, Instant::now());

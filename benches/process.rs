@@ -72,6 +72,12 @@ pub fn rss_mib(pid: i32) -> anyhow::Result<f64> {
     Ok(rss_bytes(&[pid])?.unwrap_or_default() as f64 / MIB)
 }
 
+/// Returns the resident memory without mapped files, such as the binary.
+pub fn anonymous_mib(pid: i32) -> anyhow::Result<f64> {
+    let status = procfs::process::Process::new(pid)?.status()?;
+    Ok(status.rssanon.context("process status is missing RssAnon")? as f64 / 1024.0)
+}
+
 pub fn peak_rss_mib(pid: i32) -> anyhow::Result<f64> {
     let status = procfs::process::Process::new(pid)?.status()?;
     Ok(status.vmhwm.context("process status is missing VmHWM")? as f64 / 1024.0)

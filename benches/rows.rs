@@ -3,7 +3,7 @@
 use crate::drive::{Load, Scale};
 use crate::system::{Reads, Target};
 
-const PUT: Load = Load {
+pub const PUT: Load = Load {
     target: Target::Leader,
     clients: 64,
     reads_percent: 0,
@@ -12,7 +12,7 @@ const PUT: Load = Load {
     watchers: 0,
 };
 pub const PUT_ALL: Load = Load { target: Target::All, ..PUT };
-const GET: Load = Load { target: Target::All, reads_percent: 100, ..PUT };
+pub const GET: Load = Load { target: Target::All, reads_percent: 100, ..PUT };
 
 pub const LOADS: [(&str, Load); 12] = [
     ("put-1-leader", Load { clients: 1, ..PUT }),
@@ -31,7 +31,7 @@ pub const LOADS: [(&str, Load); 12] = [
 
 /// The tail latency workload. It writes enough data to trigger several compactions, which cause the
 /// longest stalls.
-const TAIL: &str = "tail";
+pub const TAIL: &str = "tail";
 
 /// Returns true if `--rows` lists the row or is not set.
 pub fn is_selected(selection: &[String], row: &str) -> bool {

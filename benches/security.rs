@@ -12,7 +12,7 @@ use tonic::transport::Certificate;
 
 use crate::REPOSITORY;
 use crate::deployment::text;
-use crate::system::{Authorization, Remote, System};
+use crate::system::{Authorization, System};
 
 /// Writes a new token to a file for `--bootstrap-token-file`, and returns the token.
 pub fn write_token(path: &Path) -> anyhow::Result<String> {
@@ -22,9 +22,22 @@ pub fn write_token(path: &Path) -> anyhow::Result<String> {
     Ok(token)
 }
 
-/// Creates certificates and adds them to the nodes' options. Returns the client credentials. etcd
-/// can only issue its token after it has started.
-pub fn configure(system: System, servers: &mut Cluster) -> anyhow::Result<Remote> {
+/// Turns on authentication, and returns the clients' header. etcd can only issue its token after it
+/// has started.
+pub fn require_token(system: System, servers: &mut Cluster) -> anyhow::Result<Authorization> {
+    if system == System::Etcd {
+        return Ok(Authorization(None));
+    }
+    let path = servers.dir.path().join("token");
+    for node in &mut servers.nodes {
+        node.extra_args.push(format!("--bootstrap-token-file={}", path.display()));
+        node.auth = true;
+    }
+    Ok(Authorization(Some(format!("Bearer {}", write_token(&path)?).parse()?)))
+}
+
+/// Creates certificates and adds them to the nodes' options. Returns the CA.
+pub fn require_tls(system: System, servers: &mut Cluster) -> anyhow::Result<Certificate> {
     let dir = servers.dir.path();
     let output = Command::new(format!("{REPOSITORY}/cluster/tls/make-test-ca.sh"))
         .arg(dir)
@@ -37,22 +50,16 @@ pub fn configure(system: System, servers: &mut Cluster) -> anyhow::Result<Remote
         .output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let path_option = |name: &str, file: &str| format!("--{name}={}", dir.join(file).display());
-    let (names, auth_option, header) = if system == System::Etcd {
-        let names =
-            ["cert-file", "key-file", "peer-cert-file", "peer-key-file", "peer-trusted-ca-file"];
-        (names, "--peer-client-cert-auth".to_owned(), None)
+    let names = if system == System::Etcd {
+        ["cert-file", "key-file", "peer-cert-file", "peer-key-file", "peer-trusted-ca-file"]
     } else {
-        let names = ["tls-cert", "tls-key", "raft-tls-cert", "raft-tls-key", "raft-tls-ca"];
-        let header = format!("Bearer {}", write_token(&dir.join("token"))?).parse()?;
-        (names, path_option("bootstrap-token-file", "token"), Some(header))
+        ["tls-cert", "tls-key", "raft-tls-cert", "raft-tls-key", "raft-tls-ca"]
     };
     for node in &mut servers.nodes {
         let [cert, key] = ["", "-key"].map(|suffix| format!("node-{}{suffix}.pem", node.id));
         let files = ["server.pem", "server-key.pem", &cert, &key, "ca.pem"];
         node.extra_args.extend(names.iter().zip(files).map(|(name, file)| path_option(name, file)));
-        node.extra_args.push(auth_option.clone());
-        node.auth = true;
+        node.extra_args.extend((system == System::Etcd).then(|| "--peer-client-cert-auth".into()));
     }
-    let ca = Some(Certificate::from_pem(fs::read(dir.join("ca.pem"))?));
-    Ok(Remote { ca, authorization: Authorization(header), ..Remote::default() })
+    Ok(Certificate::from_pem(fs::read(dir.join("ca.pem"))?))
 }

@@ -23,7 +23,7 @@ pub fn svg(lines: &[Line]) -> String {
         font-family='sans-serif' font-size='11' fill='#1f2328'>\n\
         <rect width='100%' height='100%' fill='#fff'/>\n\
         <text x='10' y='24' font-size='14'>Time and resource usage relative to etcd. \
-        Lower is better. Black lines show the range of the rounds.</text>\n"
+        Lower is better. Black lines show the quartiles.</text>\n"
     );
     for (column, lines) in lines.chunks(rows).enumerate() {
         svg += &format!("<g transform='translate({} {TOP})'>\n", column * COLUMN_WIDTH);

@@ -1,5 +1,5 @@
-//! Runs the same workloads against LLM Config Manager and etcd, one at a time, each on a fresh
-//! cluster.
+//! Runs the same workloads against LLM Config Manager and etcd, one at a time. Each round uses
+//! fresh clusters.
 
 mod chart;
 mod table;
@@ -24,7 +24,7 @@ use crate::system::System;
 const SYSTEMS: [System; 2] = [System::LlmConfig, System::Etcd];
 
 #[derive(Debug, Args)]
-#[command(mut_arg("seconds", |arg| arg.default_value("3")))]
+#[command(mut_arg("seconds", |arg| arg.default_value("1")))]
 #[command(mut_arg("warmup", |arg| arg.default_value("1")))]
 pub struct Options {
     #[command(flatten)]
@@ -34,7 +34,7 @@ pub struct Options {
     /// Benchmarks to run [default: all]
     #[arg(long, value_name = "ROW[,…]", value_delimiter = ',', value_parser = PossibleValuesParser::new(Workload::all().map(|(name, _)| name)))]
     rows: Vec<String>,
-    /// Number of times to measure each system
+    /// Number of clusters per system. Short workloads measure each cluster five times
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = positive)]
     rounds: usize,
     /// Number of 1 KiB keys for the full-store benchmark
@@ -59,20 +59,31 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
     for (name, workload) in Workload::all().filter(|(name, _)| is_selected(&options.rows, name)) {
         let mut rounds = Vec::with_capacity(options.rounds);
         for round in 1..=options.rounds {
-            let mut samples = [Measures::new(), Measures::new()];
-            for index in order {
-                let label = format!("{name}, round {round}, {:?}", SYSTEMS[index]);
-                let sample = workload.measure(name, SYSTEMS[index], options).await;
-                samples[index] = sample.context(label.clone())?;
-                eprintln!("{label}: {:.2?}", samples[index]);
+            let (mut clusters, turns) = ([None, None], workload.turns(name));
+            for turn in 1..=turns {
+                let mut samples = [Measures::new(), Measures::new()];
+                for index in order {
+                    let system = SYSTEMS[index];
+                    let label = format!("{name}, round {round}.{turn}, {system:?}");
+                    let mut cluster = match clusters[index].take() {
+                        Some(cluster) => cluster,
+                        None => {
+                            workload.prepare(name, system, options).await.context(label.clone())?
+                        }
+                    };
+                    let sample = workload.measure(name, &mut cluster, system, options).await;
+                    samples[index] = sample.context(label.clone())?;
+                    eprintln!("{label}: {:.2?}", samples[index]);
+                    clusters[index] = (turn < turns).then_some(cluster);
+                }
+                // The second system can inherit disk activity from the first, so they take turns.
+                order.reverse();
+                rounds.push(samples);
             }
-            // The second system can inherit disk activity from the first, so they take turns.
-            order.reverse();
-            rounds.push(samples);
         }
         lines.extend(table::lines(name, &rounds));
     }
-    let results = format!("{caption}\n\n{}", table::markdown(&lines));
+    let results = format!("{caption}\n\n{}\n{}", table::summary(&lines), table::details(&lines));
     println!("{results}");
     if let Some(path) = &options.publish {
         fs::write(path, with_results(path, &results)?)?;

@@ -12,19 +12,32 @@ use crate::failover::{self, Failure};
 use crate::meter::millis;
 use crate::propagation::{self, Sdk};
 use crate::report::{Measures, median};
-use crate::rows::{self, LOADS, PUT_ALL};
-use crate::system::{Link, Reads, System};
-use crate::{fan_out, idle_watchers, process};
+use crate::rows::{self, GET, LOADS, PUT, PUT_ALL, TAIL};
+use crate::system::{Link, Reads, System, Target};
+use crate::{fan_out, idle_watchers, process, startup};
 
 const STORE_VALUE_BYTES: u32 = 1024;
 /// Time allowed for all nodes to finish their work before memory usage is read.
 const SETTLE: Duration = Duration::from_secs(3);
+/// The number of short measurements per cluster. The systems alternate, so that both see the same
+/// changes in the machine's speed.
+const TURNS: usize = 5;
+
+const STEADY_PUT: Load = Load { rate: Some(200), ..PUT };
+const FOLLOWER_PUT: Load = Load { target: Target::Followers, ..STEADY_PUT };
+const FOLLOWER_GET: Load = Load { target: Target::Followers, rate: Some(200), ..GET };
 
 #[derive(Debug, Clone, Copy)]
 pub enum Workload {
     Load(Load),
     /// A load with tokens and TLS.
     Secure(Load),
+    /// A load over HTTP, with a token.
+    Http(Load),
+    /// A load with this many milliseconds of round-trip time between nodes.
+    Distant(Load, u64),
+    Resolve,
+    Start,
     Propagation(Sdk),
     FanOut,
     IdleWatchers,
@@ -37,6 +50,15 @@ impl Workload {
     pub fn all() -> impl Iterator<Item = (&'static str, Self)> {
         LOADS.into_iter().map(|(name, load)| (name, Self::Load(load))).chain([
             ("put-64-all-tls", Self::Secure(PUT_ALL)),
+            ("get-64-http-token", Self::Http(Load { reads: Reads::Cached, ..GET })),
+            ("put-leader-2ms", Self::Distant(STEADY_PUT, 2)),
+            ("put-followers-2ms", Self::Distant(FOLLOWER_PUT, 2)),
+            ("get-followers-2ms", Self::Distant(FOLLOWER_GET, 2)),
+            ("put-leader-50ms", Self::Distant(STEADY_PUT, 50)),
+            ("put-followers-50ms", Self::Distant(FOLLOWER_PUT, 50)),
+            ("get-followers-50ms", Self::Distant(FOLLOWER_GET, 50)),
+            ("resolve", Self::Resolve),
+            ("application-start", Self::Start),
             ("propagation-rust", Self::Propagation(Sdk::Rust)),
             ("propagation-python", Self::Propagation(Sdk::Python)),
             ("propagation-node", Self::Propagation(Sdk::Node)),
@@ -49,31 +71,83 @@ impl Workload {
         ])
     }
 
-    pub async fn measure(
+    fn load(self) -> Option<Load> {
+        match self {
+            Self::Load(load) | Self::Secure(load) | Self::Http(load) | Self::Distant(load, _) => {
+                Some(load)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the number of measurements per cluster.
+    pub fn turns(self, name: &str) -> usize {
+        let is_short = self.load().is_some() || matches!(self, Self::Resolve | Self::Start);
+        if is_short && name != TAIL { TURNS } else { 1 }
+    }
+
+    /// Starts a cluster, writes the initial data and warms up.
+    pub async fn prepare(
         self,
         name: &str,
         system: System,
         options: &Options,
-    ) -> anyhow::Result<Measures> {
-        let mut cluster = match self {
-            Self::Secure(_) => Cluster::start_secure(system, &options.cluster_args).await?,
-            _ => Cluster::start(system, &options.cluster_args).await?,
-        };
-        match self {
-            Self::Load(load) | Self::Secure(load) => {
-                let (nodes, scale) = (cluster.addresses(), rows::scale(name, options.scale));
-                drive::preload(system, &nodes, scale).await?;
-                measures(load, &drive::run(system, &nodes, load, scale, &cluster.pids()).await?)
+    ) -> anyhow::Result<Cluster> {
+        let args = &options.cluster_args;
+        let cluster = match self {
+            Self::Secure(_) => Cluster::start_secure(system, args, true).await?,
+            Self::Http(_) => Cluster::start_secure(system, args, false).await?,
+            Self::Distant(_, ms) => {
+                Cluster::start_distant(system, args, Duration::from_millis(ms)).await?
             }
-            Self::Propagation(sdk) => propagation::measure(&mut cluster, system, sdk).await,
-            Self::FanOut => fan_out::measure(&cluster, system).await,
-            Self::IdleWatchers => idle_watchers::measure(&cluster, options.idle_watchers).await,
+            _ => Cluster::start(system, args).await?,
+        };
+        if let Some(load) = self.load() {
+            let scale = rows::scale(name, options.scale);
+            drive::preload(system, &cluster.addresses(), scale).await?;
+            if scale.warmup > 0 {
+                self.run(&cluster, system, load, Scale { seconds: scale.warmup, ..scale }).await?;
+            }
+        } else if matches!(self, Self::Resolve | Self::Start) {
+            startup::prepare(&cluster).await?;
+        }
+        Ok(cluster)
+    }
+
+    async fn run(
+        self,
+        cluster: &Cluster,
+        system: System,
+        load: Load,
+        scale: Scale,
+    ) -> anyhow::Result<Measures> {
+        let system = if matches!(self, Self::Http(_)) { system.over_http() } else { system };
+        let (nodes, scale) = (cluster.addresses_for(system), Scale { warmup: 0, ..scale });
+        measures(load, &drive::run(system, &nodes, load, scale, &cluster.pids()).await?)
+    }
+
+    pub async fn measure(
+        self,
+        name: &str,
+        cluster: &mut Cluster,
+        system: System,
+        options: &Options,
+    ) -> anyhow::Result<Measures> {
+        match self {
+            Self::Load(load) | Self::Secure(load) | Self::Http(load) | Self::Distant(load, _) => {
+                self.run(cluster, system, load, rows::scale(name, options.scale)).await
+            }
+            Self::Resolve => startup::resolve(cluster).await,
+            Self::Start => startup::start(cluster, system).await,
+            Self::Propagation(sdk) => propagation::measure(cluster, system, sdk).await,
+            Self::FanOut => fan_out::measure(cluster, system).await,
+            Self::IdleWatchers => idle_watchers::measure(cluster, options.idle_watchers).await,
             Self::Failover(failure) => {
-                let outage = median(failover::outages_ms(&mut cluster, failure).await?);
+                let outage = median(failover::outages_ms(cluster, failure).await?);
                 Ok(vec![("ms without writes", outage.context("no trials were run")?)])
             }
-            Self::EmptyStore => Ok(vec![memory(&cluster).await?]),
-            Self::FullStore => full_store(&mut cluster, system, options).await,
+            Self::EmptyStore => memory(cluster).await,
+            Self::FullStore => full_store(cluster, system, options).await,
         }
     }
 }
@@ -90,10 +164,15 @@ fn measures(load: Load, outcome: &Outcome) -> anyhow::Result<Measures> {
     Ok(measures.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
 }
 
-async fn memory(cluster: &Cluster) -> anyhow::Result<(&'static str, f64)> {
+async fn memory(cluster: &Cluster) -> anyhow::Result<Measures> {
     tokio::time::sleep(SETTLE).await;
-    let total = cluster.pids().into_iter().map(process::rss_mib).sum::<anyhow::Result<f64>>()?;
-    Ok(("RSS MiB/node", total / NODES as f64))
+    let average = |mib: fn(i32) -> anyhow::Result<f64>| {
+        anyhow::Ok(cluster.pids().into_iter().map(mib).sum::<anyhow::Result<f64>>()? / NODES as f64)
+    };
+    Ok(vec![
+        ("RSS MiB/node", average(process::rss_mib)?),
+        ("anonymous MiB/node", average(process::anonymous_mib)?),
+    ])
 }
 
 /// Loads a large data set. Then measures memory usage, writes to a full change log, the time for a
@@ -120,7 +199,8 @@ async fn full_store(
     cluster.retry(follower, get).await?;
     let restart = millis(started_at.elapsed());
     let catch_up = millis(cluster.replace(follower, last).await?.elapsed());
-    measures.extend([memory, ("restart ms", restart), ("catch-up ms", catch_up)]);
+    measures.extend(memory);
+    measures.extend([("restart ms", restart), ("catch-up ms", catch_up)]);
     Ok(measures)
 }
 

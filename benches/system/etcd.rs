@@ -37,10 +37,17 @@ impl Link {
     }
 
     pub async fn get(&mut self, key: usize, reads: Reads) -> anyhow::Result<()> {
-        let request = pb::RangeRequest { key: path(key), serializable: reads == Reads::Cached };
+        let serializable = reads == Reads::Cached;
+        let request = pb::RangeRequest { key: path(key), serializable, ..Default::default() };
         let kvs = self.kv.range(request).await?.into_inner().kvs;
         anyhow::ensure!(!kvs.is_empty(), "key not found");
         Ok(())
+    }
+
+    pub async fn load(&mut self) -> anyhow::Result<usize> {
+        let (key, range_end) = range(NAMESPACE);
+        let request = pb::RangeRequest { key, range_end, serializable: true };
+        Ok(self.kv.range(request).await?.into_inner().kvs.len())
     }
 
     pub async fn status(&self) -> anyhow::Result<Status> {
@@ -62,8 +69,7 @@ impl Link {
     }
 
     pub async fn watch(&self, namespace: &str) -> anyhow::Result<Watch> {
-        // This range covers the prefix `NAMESPACE/`, because `0` follows `/` in ASCII.
-        let (key, range_end) = (format!("{namespace}/").into(), format!("{namespace}0").into());
+        let (key, range_end) = range(namespace);
         let create = pb::WatchCreateRequest { key, range_end };
         let create = pb::watch_request::RequestUnion::CreateRequest(create);
         let request = pb::WatchRequest { request_union: Some(create) };
@@ -93,6 +99,11 @@ pub async fn enable_auth(connection: Connection, password: String) -> anyhow::Re
     Ok(auth.authenticate(login).await?.into_inner().token)
 }
 
-fn path(key: usize) -> Bytes {
+/// Returns the range with the prefix `NAMESPACE/`. In ASCII, `0` follows `/`.
+fn range(namespace: &str) -> (Bytes, Bytes) {
+    (format!("{namespace}/").into(), format!("{namespace}0").into())
+}
+
+pub fn path(key: usize) -> Bytes {
     format!("{NAMESPACE}/{}", name(key)).into()
 }

@@ -1,5 +1,6 @@
-//! The LLM Config Manager HTTP/1.1 client.
+//! The HTTP/1.1 client for LLM Config Manager, and for reads from etcd's JSON gateway.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::http::request::Builder;
@@ -9,17 +10,19 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use serde::Deserialize;
 
-use super::{NAMESPACE, Reads, Status, name};
+use super::{Authorization, NAMESPACE, Reads, Remote, Status, etcd, name};
 
 #[derive(Debug, Clone)]
 pub struct Link {
     client: Client<HttpConnector, Full<Bytes>>,
     address: String,
+    authorization: Authorization,
 }
 
 impl Link {
-    pub fn new(address: &str) -> Self {
-        Self { client: client(), address: address.to_owned() }
+    pub fn new(node: &Remote) -> Self {
+        let Remote { address, authorization, .. } = node.clone();
+        Self { client: client(), address, authorization }
     }
 
     pub async fn put(&self, key: usize, value: Bytes) -> anyhow::Result<()> {
@@ -37,6 +40,14 @@ impl Link {
         };
         let path = format!("{}?consistency={consistency}", path(key));
         self.send(Method::GET, &path, Bytes::new()).await.map(drop)
+    }
+
+    pub async fn get_from_etcd(&self, key: usize, reads: Reads) -> anyhow::Result<()> {
+        let key = BASE64_STANDARD.encode(etcd::path(key));
+        let request = serde_json::json!({"key": key, "serializable": reads == Reads::Cached});
+        let body = self.send(Method::POST, "/v3/kv/range", request.to_string().into()).await?;
+        anyhow::ensure!(body.windows(5).any(|part| part == b"\"kvs\""), "key not found");
+        Ok(())
     }
 
     pub async fn status(&self) -> anyhow::Result<Status> {
@@ -63,10 +74,13 @@ impl Link {
 
     async fn send_request(
         &self,
-        request: Builder,
+        mut request: Builder,
         path: &str,
         body: Bytes,
     ) -> anyhow::Result<Bytes> {
+        if let Some(value) = &self.authorization.0 {
+            request = request.header("authorization", value.as_bytes());
+        }
         let request = request
             .uri(format!("http://{}{path}", self.address))
             .header("content-type", "application/json")

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use llm_config_client::v1;
 use llm_config_tests::Ports;
+use tonic::codec::CompressionEncoding;
 use v1::cluster_service_client::ClusterServiceClient;
 use v1::config_service_client::ConfigServiceClient;
 
@@ -45,6 +46,13 @@ impl Link {
         let request = v1::GetRequest { namespace, key, read: Some(read), ..Default::default() };
         self.config.get(request).await?;
         Ok(())
+    }
+
+    pub async fn load(&self) -> anyhow::Result<usize> {
+        let request = v1::ResolveRequest { namespace: NAMESPACE.to_owned(), ..Default::default() };
+        // Like the SDKs, accept a compressed response.
+        let mut config = self.config.clone().accept_compressed(CompressionEncoding::Gzip);
+        Ok(config.resolve(request).await?.into_inner().values.len())
     }
 
     pub async fn status(&mut self) -> anyhow::Result<Status> {

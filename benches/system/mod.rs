@@ -33,6 +33,18 @@ pub enum System {
     LlmConfigHttp,
     /// etcd over gRPC (v3)
     Etcd,
+    /// etcd over HTTP/1.1, for reads only
+    #[value(skip)]
+    EtcdHttp,
+}
+
+impl System {
+    pub fn over_http(self) -> Self {
+        match self {
+            Self::LlmConfig | Self::LlmConfigHttp => Self::LlmConfigHttp,
+            Self::Etcd | Self::EtcdHttp => Self::EtcdHttp,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
@@ -70,13 +82,15 @@ pub enum Link {
     LlmConfig(llm_config::Link),
     Http(http::Link),
     Etcd(etcd::Link),
+    EtcdHttp(http::Link),
 }
 
 impl Link {
     pub async fn open(system: System, node: &Remote) -> anyhow::Result<Self> {
         Ok(match system {
             System::LlmConfig => Self::LlmConfig(llm_config::Link::new(node.connect().await?)),
-            System::LlmConfigHttp => Self::Http(http::Link::new(&node.address)),
+            System::LlmConfigHttp => Self::Http(http::Link::new(node)),
+            System::EtcdHttp => Self::EtcdHttp(http::Link::new(node)),
             System::Etcd => Self::Etcd(etcd::Link::new(node.connect().await?)),
         })
     }
@@ -86,6 +100,7 @@ impl Link {
             Self::LlmConfig(link) => link.put(key, value).await,
             Self::Http(link) => link.put(key, value).await,
             Self::Etcd(link) => link.put(key, value).await,
+            Self::EtcdHttp(_) => anyhow::bail!(GRPC_ONLY),
         }
     }
 
@@ -95,7 +110,19 @@ impl Link {
             Self::LlmConfig(link) => link.get(key, reads).await,
             Self::Http(link) => link.get(key, reads).await,
             Self::Etcd(link) => link.get(key, reads).await,
+            Self::EtcdHttp(link) => link.get_from_etcd(key, reads).await,
         }
+    }
+
+    /// Reads the whole namespace from the node's local state. Fails unless it has `keys` keys.
+    pub async fn load(&mut self, keys: usize) -> anyhow::Result<()> {
+        let found = match self {
+            Self::LlmConfig(link) => link.load().await?,
+            Self::Http(_) | Self::EtcdHttp(_) => anyhow::bail!(GRPC_ONLY),
+            Self::Etcd(link) => link.load().await?,
+        };
+        anyhow::ensure!(found == keys, "expected {keys} keys, found {found}");
+        Ok(())
     }
 
     pub async fn status(&mut self) -> anyhow::Result<Status> {
@@ -104,6 +131,7 @@ impl Link {
                 Self::LlmConfig(link) => link.status().await,
                 Self::Http(link) => link.status().await,
                 Self::Etcd(link) => link.status().await,
+                Self::EtcdHttp(_) => anyhow::bail!(GRPC_ONLY),
             }
         };
         tokio::time::timeout(TIMEOUT, status).await.context("status request timed out")?
@@ -113,7 +141,7 @@ impl Link {
     pub async fn add(&mut self, id: u64, addresses: &Ports) -> anyhow::Result<()> {
         match self {
             Self::LlmConfig(link) => link.add(id, addresses).await,
-            Self::Http(_) => anyhow::bail!(GRPC_ONLY),
+            Self::Http(_) | Self::EtcdHttp(_) => anyhow::bail!(GRPC_ONLY),
             Self::Etcd(link) => link.add(addresses.raft).await,
         }
     }
@@ -121,7 +149,7 @@ impl Link {
     pub async fn promote(&mut self, id: u64) -> anyhow::Result<()> {
         match self {
             Self::LlmConfig(link) => link.promote(id).await,
-            Self::Http(_) => anyhow::bail!(GRPC_ONLY),
+            Self::Http(_) | Self::EtcdHttp(_) => anyhow::bail!(GRPC_ONLY),
             Self::Etcd(_) => Ok(()),
         }
     }
@@ -129,7 +157,7 @@ impl Link {
     pub async fn remove(&mut self, member: u64) -> anyhow::Result<()> {
         match self {
             Self::LlmConfig(link) => link.remove(member).await,
-            Self::Http(_) => anyhow::bail!(GRPC_ONLY),
+            Self::Http(_) | Self::EtcdHttp(_) => anyhow::bail!(GRPC_ONLY),
             Self::Etcd(link) => link.remove(member).await,
         }
     }
@@ -138,7 +166,7 @@ impl Link {
     pub async fn watch(&mut self, namespace: &str) -> anyhow::Result<Watch> {
         match self {
             Self::LlmConfig(link) => link.watch(namespace).await,
-            Self::Http(_) => anyhow::bail!(GRPC_ONLY),
+            Self::Http(_) | Self::EtcdHttp(_) => anyhow::bail!(GRPC_ONLY),
             Self::Etcd(link) => link.watch(namespace).await,
         }
     }

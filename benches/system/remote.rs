@@ -44,7 +44,9 @@ impl Remote {
                 .tls_config(ClientTlsConfig::new().ca_certificate(ca.clone()))?,
             None => Endpoint::from_shared(format!("http://{address}"))?,
         };
-        let endpoint = endpoint.tcp_nodelay(true).connect_timeout(TIMEOUT);
+        // The frame size matches the Rust SDK.
+        let endpoint =
+            endpoint.tcp_nodelay(true).max_frame_size(256 << 10).connect_timeout(TIMEOUT);
         endpoint.connect().await.with_context(|| format!("cannot connect to {address}"))
     }
 
