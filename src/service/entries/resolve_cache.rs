@@ -98,11 +98,16 @@ impl ResolveCache {
         let Some(scope) = &resolution.scope else { return };
         let (items, bytes) = &mut *self.items.lock();
         let old = items.pop(scope).inspect(|old| *bytes -= old.bytes());
-        if let Some(item) = change(old).filter(|item| item.bytes() <= self.bytes_max()) {
-            *bytes += item.bytes();
-            items.put(scope.clone(), item);
-        }
         let mut evictions = 0;
+        match change(old) {
+            // Count this as an eviction, to show operators that the cache is too small.
+            Some(item) if item.bytes() > self.bytes_max() => evictions += 1,
+            Some(item) => {
+                *bytes += item.bytes();
+                items.put(scope.clone(), item);
+            }
+            None => {}
+        }
         while *bytes > self.bytes_max()
             && let Some((_, evicted)) = items.pop_lru()
         {
@@ -115,9 +120,12 @@ impl ResolveCache {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+
     use llm_config_domain::{Address, Environment, Layers, Sealed};
 
     use super::*;
+    use crate::cache::Counters;
     use crate::entries::summaries::Summary;
     use crate::testing::change;
 
@@ -173,6 +181,17 @@ mod tests {
         cache.insert_values(&revealed);
         cache.insert_body(&revealed, "json".into(), "plaintext".into());
         assert_eq!(cache.body(&revealed, "json"), None);
+    }
+
+    #[test]
+    fn counts_oversized_namespace_as_eviction() {
+        let counters = Arc::new(Counters::default());
+        let cache = ResolveCache::new(Arc::new(Cache::new(CACHE_BYTES, Arc::clone(&counters))));
+        cache.insert_values(&resolution("app", 1, CACHE_BYTES / 2));
+        assert_eq!(
+            (counters.evictions.load(Ordering::Relaxed), cache.entries.size().bytes),
+            (1, 0)
+        );
     }
 
     #[test]
