@@ -157,7 +157,7 @@ pub(crate) fn head(address: &Address) -> Vec<u8> {
     heads(&address.namespace, address.environment, address.key.as_str())
 }
 
-/// Returns whether the key belongs to the heads table.
+/// Returns whether the key belongs to a table that most entry writes read.
 pub(crate) fn is_read_by_writes(storage_key: &[u8]) -> bool {
     matches!(storage_key.first(), Some(&(HEADS | META | NAMESPACES | REQUESTERS | FORGOTTEN)))
 }
