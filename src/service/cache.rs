@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use llm_config_domain::{Address, Change, Entry};
-use lru::LruCache;
 use parking_lot::Mutex;
+
+use crate::util::byte_lru::ByteLru;
 
 const SHARDS: usize = 16;
 
@@ -53,47 +54,11 @@ pub struct Ticket {
     sequence: u64,
 }
 
+type Slots = ByteLru<Address, Slot>;
+
 struct Shard {
-    slots: LruCache<Address, Slot>,
-    bytes: usize,
+    slots: Slots,
     sequence: u64,
-}
-
-impl Shard {
-    fn new() -> Self {
-        Shard { slots: LruCache::unbounded(), bytes: 0, sequence: 0 }
-    }
-
-    fn store(&mut self, address: Address, slot: Slot, bytes_max: usize) -> u64 {
-        let bytes = slot.bytes(&address);
-        if bytes > bytes_max {
-            if let Some(old) = self.slots.pop(&address) {
-                self.bytes -= old.bytes(&address);
-            }
-            return 0;
-        }
-        self.bytes += bytes;
-        // Update in place if possible, because most changes are to cached entries.
-        if let Some(slot_in_place) = self.slots.get_mut(&address) {
-            self.bytes -= slot_in_place.bytes(&address);
-            *slot_in_place = slot;
-        } else {
-            self.slots.put(address, slot);
-        }
-        // The newest entry fits, so it is never evicted here.
-        self.shrink(bytes_max)
-    }
-
-    /// Evicts the least recently used slots until the rest fit, and returns their number.
-    fn shrink(&mut self, bytes_max: usize) -> u64 {
-        let mut evictions = 0;
-        while self.bytes > bytes_max {
-            let Some((address, slot)) = self.slots.pop_lru() else { break };
-            self.bytes -= slot.bytes(&address);
-            evictions += 1;
-        }
-        evictions
-    }
 }
 
 pub struct Cache {
@@ -118,7 +83,9 @@ pub struct CacheSize {
 impl Cache {
     pub fn new(bytes_max: usize, counters: Arc<Counters>) -> Self {
         Cache {
-            shards: (0..SHARDS).map(|_| Mutex::new(Shard::new())).collect(),
+            shards: (0..SHARDS)
+                .map(|_| Mutex::new(Shard { slots: Slots::new(), sequence: 0 }))
+                .collect(),
             hasher: RandomState::new(),
             bytes_max,
             entries: AtomicUsize::new(0),
@@ -153,7 +120,7 @@ impl Cache {
         self.resolved_bytes.store(bytes, Ordering::Relaxed);
         for shard in &self.shards {
             evictions +=
-                self.change(&mut shard.lock(), |shard| shard.shrink(self.shard_bytes_max()));
+                self.change(&mut shard.lock(), |slots| slots.shrink(self.shard_bytes_max()));
         }
         self.counters.evictions.fetch_add(evictions, Ordering::Relaxed);
     }
@@ -168,14 +135,10 @@ impl Cache {
     }
 
     pub fn fill(&self, ticket: &Ticket, address: Address, slot: Slot) {
-        let evictions = {
-            let mut shard = self.shards[ticket.shard].lock();
-            if shard.sequence != ticket.sequence {
-                return;
-            }
-            self.change(&mut shard, |shard| shard.store(address, slot, self.shard_bytes_max()))
-        };
-        self.counters.evictions.fetch_add(evictions, Ordering::Relaxed);
+        let mut shard = self.shards[ticket.shard].lock();
+        if shard.sequence == ticket.sequence {
+            self.store(&mut shard, address, slot);
+        }
     }
 
     pub fn applied(&self, changes: &[Change]) {
@@ -186,25 +149,23 @@ impl Cache {
             } else {
                 Slot::Present(Arc::clone(entry))
             };
-            let evictions = {
-                let mut shard = self.shards[self.index(&entry.address)].lock();
-                shard.sequence += 1;
-                self.change(&mut shard, |shard| {
-                    shard.store(entry.address.clone(), slot, self.shard_bytes_max())
-                })
-            };
-            self.counters.evictions.fetch_add(evictions, Ordering::Relaxed);
+            let mut shard = self.shards[self.index(&entry.address)].lock();
+            shard.sequence += 1;
+            self.store(&mut shard, entry.address.clone(), slot);
         }
+    }
+
+    fn store(&self, shard: &mut Shard, address: Address, slot: Slot) {
+        let (bytes, bytes_max) = (slot.bytes(&address), self.shard_bytes_max());
+        let evictions = self.change(shard, |slots| slots.insert(address, slot, bytes, bytes_max));
+        self.counters.evictions.fetch_add(evictions, Ordering::Relaxed);
     }
 
     /// Clears the cache and invalidates all tickets. Called when the entire state is replaced.
     pub fn reset(&self) {
         for shard in &self.shards {
             let mut shard = shard.lock();
-            self.change(&mut shard, |shard| {
-                shard.slots.clear();
-                shard.bytes = 0;
-            });
+            self.change(&mut shard, |slots| *slots = Slots::new());
             shard.sequence += 1;
         }
     }
@@ -220,15 +181,15 @@ impl Cache {
         }
     }
 
-    fn change<T>(&self, shard: &mut Shard, change: impl FnOnce(&mut Shard) -> T) -> T {
-        let (entries, bytes) = (shard.slots.len(), shard.bytes);
-        let result = change(shard);
+    fn change<T>(&self, shard: &mut Shard, change: impl FnOnce(&mut Slots) -> T) -> T {
+        let (entries, bytes) = (shard.slots.len(), shard.slots.bytes());
+        let result = change(&mut shard.slots);
         // The delta may be negative, which wrapping arithmetic handles correctly.
         let add = |total: &AtomicUsize, now: usize, before: usize| {
             total.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
         };
         add(&self.entries, shard.slots.len(), entries);
-        add(&self.bytes, shard.bytes, bytes);
+        add(&self.bytes, shard.slots.bytes(), bytes);
         result
     }
 

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::resolve::Resolution;
 use super::summaries::Scope;
 use crate::cache::Cache;
+use crate::util::byte_lru::ByteLru;
 
 /// The estimated size of an item's scope and bookkeeping.
 const ITEM_BYTES: usize = 512;
@@ -37,25 +37,24 @@ impl Item {
 }
 
 pub(crate) struct ResolveCache {
-    /// The items and their total size in bytes.
-    items: Mutex<(LruCache<Scope, Item>, usize)>,
+    items: Mutex<ByteLru<Scope, Item>>,
     /// The entry cache, which gives up to half of its memory to this cache.
     entries: Arc<Cache>,
 }
 
 impl ResolveCache {
     pub(crate) fn new(entries: Arc<Cache>) -> Self {
-        Self { items: Mutex::new((LruCache::unbounded(), 0)), entries }
+        Self { items: Mutex::new(ByteLru::new()), entries }
     }
 
     pub(super) fn values(&self, scope: &Scope, generation: u64) -> Option<Resolution> {
-        let (items, _) = &mut *self.items.lock();
+        let mut items = self.items.lock();
         let resolution = &items.get(scope)?.resolution;
         (resolution.summary.generation == generation).then(|| resolution.clone())
     }
 
     pub(super) fn body(&self, resolution: &Resolution, encoding: &str) -> Option<Bytes> {
-        let (items, _) = &*self.items.lock();
+        let items = self.items.lock();
         let item = items.peek(resolution.scope.as_ref()?)?;
         item.body(encoding).filter(|_| item.has_content_of(resolution))
     }
@@ -85,7 +84,7 @@ impl ResolveCache {
 
     pub(crate) fn clear(&self) {
         let mut items = self.items.lock();
-        *items = (LruCache::unbounded(), 0);
+        *items = ByteLru::new();
         self.entries.set_resolved(0, 0, 0);
     }
 
@@ -96,25 +95,13 @@ impl ResolveCache {
     /// Replaces the item for the resolution's scope, and evicts other items to make room.
     fn update(&self, resolution: &Resolution, change: impl FnOnce(Option<Item>) -> Option<Item>) {
         let Some(scope) = &resolution.scope else { return };
-        let (items, bytes) = &mut *self.items.lock();
-        let old = items.pop(scope).inspect(|old| *bytes -= old.bytes());
-        let mut evictions = 0;
-        match change(old) {
-            // Count this as an eviction, to show operators that the cache is too small.
-            Some(item) if item.bytes() > self.bytes_max() => evictions += 1,
-            Some(item) => {
-                *bytes += item.bytes();
-                items.put(scope.clone(), item);
-            }
-            None => {}
-        }
-        while *bytes > self.bytes_max()
-            && let Some((_, evicted)) = items.pop_lru()
-        {
-            *bytes -= evicted.bytes();
-            evictions += 1;
-        }
-        self.entries.set_resolved(items.len(), *bytes, evictions);
+        let mut items = self.items.lock();
+        let Some(item) = change(items.remove(scope)) else { return };
+        let (bytes, bytes_max) = (item.bytes(), self.bytes_max());
+        // An oversized item counts as an eviction, to show operators that the cache is too small.
+        let evictions =
+            items.insert(scope.clone(), item, bytes, bytes_max) + u64::from(bytes > bytes_max);
+        self.entries.set_resolved(items.len(), items.bytes(), evictions);
     }
 }
 

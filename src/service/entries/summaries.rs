@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use llm_config_domain::{Address, Change, Environment, Layers, Namespace, Sealed};
-use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::flags::FlagDigests;
+use crate::util::byte_lru::ByteLru;
 
 /// Namespaces with the same hash share a counter. A collision only causes an extra read.
 const COUNTERS: usize = 1 << 15;
@@ -49,8 +49,7 @@ impl Summary {
 pub(crate) struct Summaries {
     counters: Box<[AtomicU64]>,
     hasher: RandomState,
-    /// The summaries and their total size in bytes.
-    cache: Mutex<(LruCache<Scope, Arc<Summary>>, usize)>,
+    cache: Mutex<ByteLru<Scope, Arc<Summary>>>,
 }
 
 impl Summaries {
@@ -58,7 +57,7 @@ impl Summaries {
         Self {
             counters: (0..COUNTERS).map(|_| AtomicU64::new(0)).collect(),
             hasher: RandomState::new(),
-            cache: Mutex::new((LruCache::unbounded(), 0)),
+            cache: Mutex::new(ByteLru::new()),
         }
     }
 
@@ -83,7 +82,7 @@ impl Summaries {
     }
 
     pub(super) fn get(&self, scope: &Scope, generation: u64) -> Option<Arc<Summary>> {
-        self.cache.lock().0.get(scope).filter(|summary| summary.generation == generation).cloned()
+        self.cache.lock().get(scope).filter(|summary| summary.generation == generation).cloned()
     }
 
     /// Stores a summary. If an equal one exists, returns it instead to keep its flag digests.
@@ -92,14 +91,7 @@ impl Summaries {
         if let Some(existing) = existing.filter(|existing| existing.digest == summary.digest) {
             return existing;
         }
-        let (cache, bytes) = &mut *self.cache.lock();
-        *bytes += summary.bytes();
-        *bytes -= cache.put(scope.clone(), Arc::clone(&summary)).map_or(0, |old| old.bytes());
-        while *bytes > CACHE_BYTES
-            && let Some((_, evicted)) = cache.pop_lru()
-        {
-            *bytes -= evicted.bytes();
-        }
+        self.cache.lock().insert(scope.clone(), Arc::clone(&summary), summary.bytes(), CACHE_BYTES);
         summary
     }
 

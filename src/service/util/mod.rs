@@ -1,4 +1,5 @@
 //! Miscellaneous helpers.
 
+pub(crate) mod byte_lru;
 pub mod single_flight;
 pub mod ticks;
