@@ -5,13 +5,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use llm_config_domain::{Change, Reader, key_ring};
+use llm_config_domain::{Address, Change, Entry, Reader, key_ring};
 use llm_config_proto::internal::{BackupReport, MembershipReport};
 use llm_config_replica::{Observer, Op};
 use parking_lot::Mutex;
 
 use crate::Guards;
-use crate::cache::Cache;
+use crate::cache::{Cache, Slot};
 use crate::clients::{Clients, LastChanges};
 use crate::entries::resolve_cache::ResolveCache;
 use crate::entries::summaries::Summaries;
@@ -20,6 +20,8 @@ use crate::rollouts::{RolloutUrgencies, RolloutWrites};
 use crate::secrets::index::KeyIndex;
 use crate::watch::{WatchHub, WatchLimits};
 use crate::workflows::Workflows;
+
+pub(crate) type EntryAtRevision = (Option<Arc<Entry>>, u64);
 
 /// The replica's observer. It is created before the replica and then passed to the service.
 pub struct Shared {
@@ -88,9 +90,35 @@ impl Shared {
         applied.saturating_sub(self.published_revision())
     }
 
+    /// Returns the entry at the first of `candidates` that exists, or `None` if the cache can't
+    /// provide a result that is at least as new as `applied`.
+    pub(crate) fn first_cached(
+        &self,
+        candidates: &[Address],
+        applied: u64,
+    ) -> Option<EntryAtRevision> {
+        let cache_revision = self.caught_up(applied)?;
+        let (mut hit, mut revision) = (None, cache_revision);
+        for candidate in candidates {
+            match self.cache.lookup(candidate)? {
+                Slot::Absent { revision: since } => revision = revision.max(since),
+                Slot::Present(entry) => {
+                    revision = revision.max(entry.revision);
+                    hit = Some(entry);
+                    break;
+                }
+            }
+        }
+        // Multiple lookups are only consistent if no change was applied between them, and no slot
+        // was filled with a change that is stored but not published yet.
+        let is_consistent = candidates.len() == 1
+            || (revision == cache_revision && self.unchanged_since(cache_revision));
+        is_consistent.then_some((hit, revision))
+    }
+
     /// Returns whether no change has been published, or has started publishing, since `caught_up`
     /// returned `revision`.
-    pub(crate) fn unchanged_since(&self, revision: u64) -> bool {
+    fn unchanged_since(&self, revision: u64) -> bool {
         self.started.load(Ordering::SeqCst) == revision
     }
 
@@ -186,6 +214,7 @@ mod tests {
     use crate::schemas::Schemas;
     use crate::secrets::DataKeys;
     use crate::settings::SecuritySettings;
+    use crate::testing::change;
 
     fn shared() -> Arc<Shared> {
         let metrics = Arc::new(Metrics::new());
@@ -215,6 +244,20 @@ mod tests {
         shared.applied(41, &[]);
         shared.seed(40);
         assert_eq!(shared.caught_up(41), Some(41));
+    }
+
+    #[test]
+    fn does_not_mix_published_and_unpublished_changes() {
+        let shared = shared();
+        let candidates = ["production", "base"].map(|env| Address::parse("app", "a", env).unwrap());
+        shared.applied(1, &[change(1, "app", "a", Some("1"))]);
+        // Revision 2 deletes the override and changes the base value. A read sees it in storage.
+        let ticket = shared.cache.ticket(&candidates[0]);
+        shared.cache.fill(&ticket, candidates[0].clone(), Slot::Absent { revision: 2 });
+        assert!(shared.first_cached(&candidates, 1).is_none());
+        shared.applied(2, &[change(2, "app", "a", Some("2"))]);
+        let (entry, revision) = shared.first_cached(&candidates, 2).unwrap();
+        assert_eq!((entry.unwrap().revision, revision), (2, 2));
     }
 
     #[test]

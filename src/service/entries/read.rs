@@ -14,9 +14,8 @@ use crate::cache::Slot;
 use crate::error::{Result, ServiceError};
 use crate::request::{ReadOptions, Target, named};
 use crate::request_log::{Stage, Wait};
+use crate::shared::EntryAtRevision;
 use crate::{Context, Service};
-
-type EntryAtRevision = (Option<Arc<Entry>>, u64);
 
 impl Service {
     pub async fn get(&self, context: &Context, request: GetRequest) -> Result<GetAnswer> {
@@ -136,28 +135,8 @@ impl Service {
 
     /// Returns the entry at the first of `candidates` that exists.
     pub(crate) fn first_of(&self, candidates: &[Address]) -> Result<EntryAtRevision> {
-        self.cached(candidates).map_or_else(|| self.stored(candidates), Ok)
-    }
-
-    fn cached(&self, candidates: &[Address]) -> Option<EntryAtRevision> {
-        let shared = &self.inner.shared;
-        let cache_revision = shared.caught_up(self.replica().applied_revision())?;
-        let (mut hit, mut revision) = (None, cache_revision);
-        for candidate in candidates {
-            match shared.cache.lookup(candidate)? {
-                Slot::Absent { revision: since } => revision = revision.max(since),
-                Slot::Present(entry) => {
-                    revision = revision.max(entry.revision);
-                    hit = Some(entry);
-                    break;
-                }
-            }
-        }
-        // Multiple lookups are only consistent if no change was applied between them, and no slot
-        // was filled with a change that is stored but not published yet.
-        let is_consistent = candidates.len() == 1
-            || (revision == cache_revision && shared.unchanged_since(cache_revision));
-        is_consistent.then_some((hit, revision))
+        let cached = self.inner.shared.first_cached(candidates, self.replica().applied_revision());
+        cached.map_or_else(|| self.stored(candidates), Ok)
     }
 
     /// Reads from storage, and caches every result.
