@@ -271,9 +271,7 @@ impl Node {
     }
 
     pub(crate) fn voters(&self) -> Voters {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        Voters(metrics.membership_config.membership().get_joint_config().clone())
+        Voters::of(&self.raft.metrics().borrow_watched())
     }
 
     /// Records an accepted message from the leader.

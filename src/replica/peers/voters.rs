@@ -2,11 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use openraft::RaftMetrics;
+
+use crate::types::Types;
+
 /// The current voter set, or both sets during joint consensus.
 #[derive(Debug, Clone)]
 pub(crate) struct Voters(pub(crate) Vec<BTreeSet<u64>>);
 
 impl Voters {
+    pub(crate) fn of(metrics: &RaftMetrics<Types>) -> Self {
+        Self(metrics.membership_config.membership().get_joint_config().clone())
+    }
+
     pub(crate) fn contains(&self, id: u64) -> bool {
         self.0.iter().any(|voters| voters.contains(&id))
     }

@@ -10,11 +10,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use llm_config_domain::limits::COMMAND_BYTES_MAX;
 use llm_config_domain::{Applied, Command, LAST_AUTOMATIC_FORMAT, Operation};
+use openraft::errors::ClientWriteError;
+use tokio::sync::oneshot;
 
 use crate::batch::write::{Admitted, Attempt, Write};
 use crate::error::ProposeError;
 use crate::node::{Counters, Node};
-use crate::requests::{commit, forward, read};
+use crate::requests::{forward, read};
+use crate::types::{Proposal, Responder};
 
 /// Initial backoff, which is reset whenever the leader changes. A new leader rejects writes until
 /// it has received a response from a quorum.
@@ -126,9 +129,26 @@ fn admit(node: &Node, operation: &Operation, bytes: usize) -> Result<Admitted, P
     Ok(Arc::new((slot, byte_permit)))
 }
 
+/// Proposes a write to the local Raft core, which merges the writes that arrive together. Dropping
+/// the future only cancels the write if it has not reached the core yet.
 async fn propose_locally(node: &Node, write: Write) -> Attempt {
     Counters::add(&node.counters.proposals);
-    commit::propose(node, write).await
+    let proposal = Proposal { time_ms: node.local.clocks.now_ms(), command: write.command };
+    let (reply_to, response) = oneshot::channel();
+    let responder = Responder { reply_to, _admitted: write.admitted };
+    let result = async {
+        // Both steps fail only if the core has stopped. The cause is logged elsewhere.
+        node.raft.client_write_ff(proposal, Some(responder)).await.ok()?;
+        match response.await.ok()? {
+            Ok(response) => response.data.map(Attempt::Completed),
+            Err(ClientWriteError::ForwardToLeader(_)) => Some(Attempt::NO_LEADER),
+            Err(error) => {
+                tracing::warn!(reason = %error, "outcome of Raft proposal is unknown");
+                None
+            }
+        }
+    };
+    Attempt::of(result, write.deadline).await
 }
 
 /// Proposes a forwarded write. The write is decoded first, because every log entry must be a valid

@@ -106,7 +106,7 @@ async fn confirm_with_follower(node: &Node, id: u64, vote: Vote) -> Option<u64> 
     // The index and the voters must both belong to the leadership that the follower voted for.
     let is_same_leader =
         [*read.committed_leader_id(), metrics.vote.leader_id] == [vote.leader_id; 2];
-    let voters = Voters(metrics.membership_config.membership().get_joint_config().clone());
+    let voters = Voters::of(&metrics);
     (is_same_leader && voters.is_majority(&[id, node.local.node_id()].into())).then(|| read.index())
 }
 
