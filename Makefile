@@ -304,7 +304,9 @@ soak: release ## check for leaks, lost writes and false alerts under load and fa
 	@tests/soak/run $(SOAK_ARGS)
 
 .PHONY: package
-package: release ## build and test the release artifacts (some require root and Docker)
+package: PROFILE := release
+package: load release ## build and test the release artifacts (some require root and Docker)
+	@.ci/optimize
 	@.ci/package
 	@cluster/test/package.sh
 
