@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use crate::{Json, document, present, some, time};
+use crate::{Json, document, non_empty, present, some, time};
 
 /// A configuration entry.
 #[derive(Debug, Clone, Serialize, ToSchema)]
@@ -46,6 +46,23 @@ pub struct Entry {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = u64, required = false)]
     pub rollout_id: Option<u64>,
+    /// Omitted unless a proposal or a bypass wrote this version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Review, required = false)]
+    pub review: Option<Review>,
+}
+
+document! {
+    /// The proposal or the bypass that wrote a version. Unlike a comment, a writer can't forge it.
+    Review of Review {
+        /// The proposal's ID. Null for a bypass.
+        proposal: Option<String> => non_empty,
+        proposed_by: Option<String> => non_empty,
+        /// The people and checks that approved the proposal.
+        approved_by: Vec<String>,
+        /// The reason for bypassing an approval policy. Null for a proposal.
+        bypass: Option<String> => non_empty,
+    }
 }
 
 impl From<v1::Entry> for Entry {
@@ -68,6 +85,7 @@ impl From<v1::Entry> for Entry {
             tags,
             comment,
             rollout_id,
+            review,
         } = entry;
         // A version that is only planned has no timestamps.
         let time =
@@ -89,6 +107,7 @@ impl From<v1::Entry> for Entry {
             tags,
             comment,
             rollout_id: (rollout_id > 0).then_some(rollout_id),
+            review: some(review),
         }
     }
 }

@@ -31,8 +31,8 @@ pub use client::{
 };
 pub use cluster::{Addresses, BackupView, ClusterView, MemberView, UpgradeView};
 pub use entry::{
-    Diff, Entry, NamespaceItem, OpBody, OpName, OverriddenView, Resolved, SetBody, replace_value,
-    set_request,
+    Diff, Entry, NamespaceItem, OpBody, OpName, OverriddenView, Resolved, Review, SetBody,
+    replace_value, set_request,
 };
 pub use identity::{BindingView, UserBlockView, UserView};
 pub use json::{Json, JsonObject, present};

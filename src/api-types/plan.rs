@@ -98,6 +98,8 @@ document! {
         comment: String,
         /// The effects in the requested environment.
         effects: Vec<Effect> => all,
+        /// Null unless a proposal or a bypass wrote the revision.
+        review: Option<crate::Review> => crate::some,
     }
 }
 

@@ -102,6 +102,7 @@ mod tests {
             details: Details::default(),
             comment: String::new(),
             rollout: None,
+            review: None,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::approvals::Review;
 use crate::details::Details;
 use crate::names::Address;
 use crate::rollouts::Lifecycle;
@@ -32,12 +33,19 @@ pub struct Entry {
     pub comment: String,
     /// The rollout that this version belongs to, or whose promotion wrote it.
     pub rollout: Option<Box<Lifecycle>>,
+    /// The proposal or the bypass that wrote this version.
+    pub review: Option<Box<Review>>,
 }
 
 impl Entry {
     /// Returns the ID of the rollout that this version belongs to, or whose promotion wrote it.
     pub fn rollout_id(&self) -> Option<u64> {
         self.rollout.as_ref().map(|lifecycle| lifecycle.id)
+    }
+
+    /// Returns the reason that the writer bypassed an approval policy, if the writer did.
+    pub fn bypass(&self) -> Option<&str> {
+        self.review.as_ref().map(|review| &*review.bypass).filter(|reason| !reason.is_empty())
     }
 
     /// Returns whether this version is a tombstone.
@@ -56,7 +64,8 @@ impl Entry {
         let names = self.address.namespace.as_str().len() + self.address.key.as_str().len();
         let authors = self.created_by.len() + self.updated_by.len();
         let strings = self.details.strings().map(str::len).sum::<usize>() + self.comment.len();
-        size_of::<Self>() + value + names + authors + strings
+        let review = self.review.as_ref().map_or(0, prost::Message::encoded_len);
+        size_of::<Self>() + value + names + authors + strings + review
     }
 }
 

@@ -89,7 +89,9 @@ features! {
     BackupCopies,
     /// A command can have a [`crate::Basis`]. Only an explicit secret rotation is exempt from
     /// approval, and a string that overrides a secret must be a secret.
-    Effects;
+    Effects,
+    /// A version records its approvers or its bypass reason.
+    Reviews;
 }
 
 impl Feature {

@@ -62,7 +62,7 @@ mod writer;
 
 pub use access::{Action, Credential, Grant, Need, Permissions, Role, Scope, Token};
 pub use apply::{Batch, apply, should_cache};
-pub use approvals::{ApprovalPolicy, Approvals, Clearance, PolicyScope, SetPolicy};
+pub use approvals::{ApprovalPolicy, Approvals, Clearance, PolicyScope, Review, SetPolicy};
 pub use audit::AuditQuery;
 pub use basis::Basis;
 pub use command::{

@@ -359,6 +359,7 @@ fn rebuild_tombstone(
         details: Details::default(),
         comment: String::new(),
         rollout: None,
+        review: None,
     })
 }
 

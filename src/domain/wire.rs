@@ -9,6 +9,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
+use crate::approvals::Clearance;
 use crate::approvals::table::PolicyMessage;
 use crate::backups::ConfirmBackup;
 use crate::command::{
@@ -116,7 +117,7 @@ impl command::Command {
         let envelope = [
             has_origin.then_some(2),
             has_user.then_some(Feature::Users.format()),
-            self.clearance().map(|_| Feature::ApprovalPolicies.format()),
+            self.clearance().map(Clearance::format),
             self.basis().map(|_| Feature::Effects.format()),
         ];
         envelope.into_iter().flatten().fold(operation, u8::max)

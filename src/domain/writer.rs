@@ -225,7 +225,9 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         head: Option<Head>,
         content: Content,
     ) -> QueryResult<Arc<Entry>> {
-        self.guard.check(&*self.store, &self.meta, address, content.value.as_ref())?;
+        let is_bypass =
+            self.guard.check(&*self.store, &self.meta, address, content.value.as_ref())?;
+        let review = self.guard.review(is_bypass).filter(|_| self.meta.supports(Feature::Reviews));
         let was_live = head.as_ref().is_some_and(|head| head.live);
         let version = self.next_version(address, head.as_ref())?;
         let write =
@@ -265,6 +267,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             details: content.details,
             comment: content.comment,
             rollout,
+            review: review.map(Box::new),
         });
         let head = self.store_entry(&entry, oldest_version, had_secrets, gaps)?;
         self.update_counts(address, was_live, !entry.deleted())?;

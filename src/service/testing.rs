@@ -20,6 +20,7 @@ pub fn change(revision: u64, namespace: &str, key: &str, value: Option<&str>) ->
         details: Details { description: "two\nlines".into(), ..Details::default() },
         comment: String::new(),
         rollout: None,
+        review: None,
     })
 }
 

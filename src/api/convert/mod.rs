@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use llm_config_domain::{Details, Entry, MASK, Schema, TxnResult, Value};
+use llm_config_domain::{Details, Entry, MASK, Review, Schema, TxnResult, Value};
 use llm_config_proto::v1;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::secrets::Plaintext;
@@ -132,8 +132,13 @@ pub(crate) fn full_entry(entry: Entry, revealed: Option<&Plaintext>) -> v1::Entr
         description,
         tags,
         comment: entry.comment,
+        review: entry.review.map(|stored| review(*stored)),
         ..brief
     }
+}
+
+fn review(Review { proposal, author, approvers, bypass }: Review) -> v1::Review {
+    v1::Review { proposal, proposed_by: author, approved_by: approvers, bypass }
 }
 
 /// Returns the value as JSON. Secrets are masked unless `revealed` is provided.

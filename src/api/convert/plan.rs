@@ -9,7 +9,7 @@ use llm_config_service::error::ServiceError;
 use llm_config_service::{AppliedPlan, Notice, Plan, Revision, Revisions};
 
 use super::change::change;
-use super::{shared, timestamp};
+use super::{review, shared, timestamp};
 
 pub(crate) fn plan(plan: Plan) -> v1::Plan {
     let message =
@@ -47,6 +47,7 @@ pub(crate) fn revisions(Revisions { page, incomplete }: Revisions) -> v1::ListRe
         author: item.author,
         comment: item.comment,
         effects: item.effects.into_iter().map(effect).collect(),
+        review: item.review.map(review),
     };
     v1::ListRevisionsResponse {
         items: page.items.into_iter().map(revision).collect(),

@@ -7,7 +7,7 @@ use llm_config_values::rollout::Rollout;
 
 use crate::args::{Format, History};
 use crate::commands::rollouts;
-use crate::output::view::{EntryView, history_table, views};
+use crate::output::view::{EntryView, hide_unused, history_table, review_cell, views};
 use crate::output::{cell, count, effects, name, or_dash, table};
 use crate::session::Session;
 use crate::session::hints::{self, Lookup};
@@ -92,8 +92,8 @@ fn revisions_table(revisions: &[v1::Revision]) -> Table {
     let rows = revisions
         .iter()
         .flat_map(|item| item.effects.iter().take(KEYS_SHOWN).map(move |effect| (item, effect)));
-    let header = ["REVISION", "KEY", "CHANGE", "SOURCE", "UPDATED", "BY", "COMMENT"];
-    table(header, rows, |(item, effect)| {
+    let header = ["REVISION", "KEY", "CHANGE", "SOURCE", "UPDATED", "BY", "COMMENT", "REVIEW"];
+    let table = table(header, rows, |(item, effect)| {
         let [before, after] = [&effect.before, &effect.after]
             .map(|side| side.as_ref().map(served).unwrap_or_default());
         let source = effects::changed_entries(effect).next();
@@ -105,8 +105,10 @@ fn revisions_table(revisions: &[v1::Revision]) -> Table {
             time(item.time),
             or_dash(&item.author),
             cell(&item.comment),
+            review_cell(item.review.clone().map(Into::into).as_ref()),
         ]
-    })
+    });
+    hide_unused(table, &["REVIEW"])
 }
 
 /// Formats the stable value and the candidate, such as `100 (10%: 200)`.

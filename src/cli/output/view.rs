@@ -4,13 +4,13 @@
 use std::ops::Deref;
 
 use anyhow::Context as _;
-use comfy_table::{ColumnConstraint, Table};
-use llm_config_api_types::{Entry, Json};
+use comfy_table::{Cell, ColumnConstraint, Row, Table};
+use llm_config_api_types::{Entry, Json, Review};
 use llm_config_client::v1;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::output::{cell, display_or_dash, name, table};
+use crate::output::{cell, display_or_dash, name, or_dash, table};
 
 /// Converts protobuf messages to their printable views.
 pub(crate) fn views<M, V: From<M>>(messages: Vec<M>) -> Vec<V> {
@@ -72,11 +72,10 @@ pub(crate) fn entries_table(entries: &[EntryView]) -> Table {
     })
 }
 
-/// Builds the history table. It has a ROLLOUT column only if a version belongs to a rollout.
+/// Builds the history table.
 pub(crate) fn history_table(versions: &[EntryView]) -> Table {
-    const ROLLOUT_COLUMN: usize = 5;
-    let header = ["VERSION", "REVISION", "VALUE", "UPDATED", "BY", "ROLLOUT", "COMMENT"];
-    let mut table = table(header, versions, |entry| {
+    let header = ["VERSION", "REVISION", "VALUE", "UPDATED", "BY", "ROLLOUT", "COMMENT", "REVIEW"];
+    let table = table(header, versions, |entry| {
         [
             entry.version.to_string(),
             entry.revision.to_string(),
@@ -85,12 +84,29 @@ pub(crate) fn history_table(versions: &[EntryView]) -> Table {
             cell(&entry.updated_by),
             display_or_dash(entry.rollout_id),
             cell(&entry.comment),
+            review_cell(entry.review.as_ref()),
         ]
     });
-    if versions.iter().all(|entry| entry.rollout_id.is_none())
-        && let Some(column) = table.column_mut(ROLLOUT_COLUMN)
-    {
-        column.set_constraint(ColumnConstraint::Hidden);
+    hide_unused(table, &["ROLLOUT", "REVIEW"])
+}
+
+pub(crate) fn review_cell(review: Option<&Review>) -> String {
+    or_dash(&review.map_or_else(String::new, |review| match &review.bypass {
+        Some(reason) => format!("BYPASS: {reason}"),
+        None => format!("approved by {}", review.approved_by.join(", ")),
+    }))
+}
+
+/// Hides each of these columns if it contains only dashes.
+pub(crate) fn hide_unused(mut table: Table, columns: &[&str]) -> Table {
+    let header = table.header().into_iter().flat_map(Row::cell_iter).map(Cell::content);
+    for (index, title) in Vec::from_iter(header).into_iter().enumerate() {
+        if columns.contains(&title.as_str())
+            && table.column_cells_iter(index).flatten().all(|cell| cell.content() == "-")
+            && let Some(column) = table.column_mut(index)
+        {
+            column.set_constraint(ColumnConstraint::Hidden);
+        }
     }
     table
 }

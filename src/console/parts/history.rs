@@ -59,6 +59,7 @@ pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Markup> {
                             a href=(entry_link("e", &Target::of(&entry.address), &[("version", &version)])) { "Version " (version) }
                             @if is_current { (badge("good", "current")) }
                         }
+                        @if entry.bypass().is_some() { (badge("warn", "bypass")) }
                         div.actions {
                             @if !is_current && !entry.deleted() && can_roll_back(call, &entry.address) {
                                 a href=(rollback_link(entry)) aria-label={ "Roll back: version " (version) } { "Roll back" }
@@ -70,6 +71,8 @@ pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Markup> {
                     small {
                         (absolute_time(entry.updated_at_ms)) " by " (text(&entry.updated_by))
                         @if let Some(id) = entry.rollout_id() { ", from " a href=(rollout_link(&entry.address, Some(id))) { "rollout " (id) } }
+                        @if let Some(reason) = entry.bypass() { ", without approval: " (text(reason)) }
+                        @else if let Some(review) = &entry.review { ", approved by " (text(&review.approvers.join(", "))) }
                     }
                 }
             }

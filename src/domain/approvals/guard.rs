@@ -2,7 +2,7 @@
 
 use llm_config_values::rollout::Rollout;
 
-use super::{ApprovalPolicy, Approvals, Approved, Clearance, PolicyScope, above};
+use super::{ApprovalPolicy, Approvals, Approved, Clearance, PolicyScope, Review, above};
 use crate::access::{Action, Need};
 use crate::command::{Command, Operation, Txn};
 use crate::effects;
@@ -52,8 +52,9 @@ pub fn check_ahead<R: Reader + ?Sized>(
 ) -> QueryResult<bool> {
     let is_bypass = |meta: &Meta| {
         let mut guard = Guard::new(command);
-        let checked =
-            writes.iter().try_for_each(|(at, value)| guard.check(reader, meta, at, *value));
+        let checked = writes
+            .iter()
+            .try_for_each(|(at, value)| guard.check(reader, meta, at, *value).map(drop));
         checked.map(|()| guard.bypassed.is_some())
     };
     let active = query::meta(reader)?;
@@ -88,18 +89,33 @@ impl<'c> Guard<'c> {
         }
     }
 
-    /// Rejects a write that an approval policy forbids. `value` is `None` for a delete.
+    /// Returns what to store with a version that passed [`Self::check`].
+    pub(crate) fn review(&self, is_bypass: bool) -> Option<Review> {
+        match self.command.clearance()? {
+            Clearance::Bypass(reason) if is_bypass => {
+                Some(Review { bypass: reason.clone(), ..Review::default() })
+            }
+            Clearance::Approved(approved) if !approved.approvers.is_empty() => {
+                let Approved { proposal, author, approvers, .. } = approved.clone();
+                Some(Review { proposal, author, approvers, bypass: String::new() })
+            }
+            _ => None,
+        }
+    }
+
+    /// Rejects a write that an approval policy forbids. `value` is `None` for a delete. Returns
+    /// whether the write bypasses a policy.
     pub(crate) fn check<R: Reader + ?Sized>(
         &mut self,
         reader: &R,
         meta: &Meta,
         address: &Address,
         value: Option<&Value>,
-    ) -> QueryResult<()> {
-        let command = self.command;
+    ) -> QueryResult<bool> {
+        let (command, mut is_bypass) = (self.command, false);
         // Previews and dry runs have no origin, and are never committed.
         let Some(origin) = command.origin.as_ref().filter(|_| meta.approval_policies > 0) else {
-            return Ok(());
+            return Ok(false);
         };
         let (_, policies) = match &mut self.cached {
             Some(cached) if cached.0 == address.namespace => cached,
@@ -140,7 +156,7 @@ impl<'c> Guard<'c> {
                 Some(Clearance::Bypass(reason)) => {
                     let need = bypass_need(address, environment);
                     if is_allowed(&need)? {
-                        self.bypassed = Some(reason);
+                        (self.bypassed, is_bypass) = (Some(reason.as_str()), true);
                         continue;
                     }
                     format!("{} is missing a permission: {need}", command.actor)
@@ -160,7 +176,7 @@ impl<'c> Guard<'c> {
             );
             return Err(Rejection::Protected { reason, address: Some(address.clone()) }.into());
         }
-        Ok(())
+        Ok(is_bypass)
     }
 
     /// Requires a reason for weakening or deleting a policy. Any policy change already requires the

@@ -16,6 +16,7 @@ use std::fmt;
 use prost::{Message, Oneof};
 
 use crate::access::{Action, Need};
+use crate::feature::Feature;
 use crate::limits;
 use crate::names::{Environment, InvalidArgument, Namespace, check_line};
 
@@ -202,6 +203,29 @@ pub struct Approved {
     /// The name of the proposal's author.
     #[prost(string, tag = "3")]
     pub author: String,
+    /// The proposal's ID. Empty before format 7.
+    #[prost(string, tag = "4")]
+    pub proposal: String,
+    /// The names of the approvers. Empty before format 7.
+    #[prost(string, repeated, tag = "5")]
+    pub approvers: Vec<String>,
+}
+
+/// The proposal that wrote a version, or the reason that its writer bypassed approval.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Review {
+    /// The proposal's ID, or empty for a bypass.
+    #[prost(string, tag = "1")]
+    pub proposal: String,
+    /// The name of the proposal's author.
+    #[prost(string, tag = "2")]
+    pub author: String,
+    /// The names of the people and checks that approved the proposal.
+    #[prost(string, repeated, tag = "3")]
+    pub approvers: Vec<String>,
+    /// The bypass reason, or empty for a proposal.
+    #[prost(string, tag = "4")]
+    pub bypass: String,
 }
 
 impl Clearance {
@@ -211,6 +235,14 @@ impl Clearance {
             .map_err(|_| InvalidArgument::new("bypass", "must be valid UTF-8"))?;
         let clearance = Self::Bypass(reason.trim().to_owned());
         clearance.validate().map(|()| clearance)
+    }
+
+    /// Returns the oldest command format that can represent the clearance.
+    pub(crate) fn format(&self) -> u8 {
+        match self {
+            Self::Approved(approved) if !approved.proposal.is_empty() => Feature::Reviews.format(),
+            _ => Feature::ApprovalPolicies.format(),
+        }
     }
 
     pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {

@@ -240,6 +240,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
                 details,
                 comment,
                 rollout: None,
+                review: None,
             }));
         }
         Ok(versions)

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{Address, COMMAND_FORMAT_OLDEST, DecodeError, address, required, value};
+use crate::approvals::Review;
 use crate::command;
 use crate::details::Details;
 use crate::entry;
@@ -105,6 +106,8 @@ pub(crate) struct Entry {
     sealed: Option<Sealed>,
     #[prost(message, optional, boxed, tag = "13")]
     rollout: Option<Box<Lifecycle>>,
+    #[prost(message, optional, boxed, tag = "14")]
+    review: Option<Box<Review>>,
 }
 
 impl From<&entry::Entry> for Entry {
@@ -124,6 +127,7 @@ impl From<&entry::Entry> for Entry {
             tags,
             comment: entry.comment.clone(),
             rollout: entry.rollout.clone(),
+            review: entry.review.clone(),
         }
     }
 }
@@ -144,6 +148,7 @@ impl TryFrom<Entry> for entry::Entry {
             details: Details { description: entry.description, tags: entry.tags },
             comment: entry.comment,
             rollout: entry.rollout,
+            review: entry.review,
         })
     }
 }
@@ -183,13 +188,19 @@ pub(crate) struct Version {
     sealed: Option<Sealed>,
     #[prost(message, optional, boxed, tag = "11")]
     rollout: Option<Box<Lifecycle>>,
+    #[prost(message, optional, boxed, tag = "12")]
+    review: Option<Box<Review>>,
 }
 
 impl Record for Version {
     const TABLE: &'static str = "versions";
 
     fn format(&self) -> u8 {
-        if self.rollout.is_some() { Feature::RolloutLifecycles.format() } else { Self::FORMAT }
+        match self {
+            Self { review: Some(_), .. } => Feature::Reviews.format(),
+            Self { rollout: Some(_), .. } => Feature::RolloutLifecycles.format(),
+            _ => Self::FORMAT,
+        }
     }
 }
 
@@ -204,6 +215,7 @@ impl Version {
             tags,
             comment: entry.comment.clone(),
             rollout: entry.rollout.clone(),
+            review: entry.review.clone(),
             updated_at_ms: entry.updated_at_ms,
             updated_by: entry.updated_by.clone(),
             created_at_ms: entry.created_at_ms,
@@ -240,6 +252,7 @@ impl Version {
             details: Details { description: self.description, tags: self.tags },
             comment: self.comment,
             rollout: self.rollout,
+            review: self.review,
         })
     }
 }

@@ -187,6 +187,12 @@ impl Proposal {
         serde_json::from_str(value.as_str()).ok()
     }
 
+    /// Returns the names of the approvers whose approvals haven't lapsed.
+    pub(crate) fn approvers(&self) -> impl Iterator<Item = &str> {
+        let approvals = self.approvals.iter().filter(|approval| !approval.lapsed);
+        approvals.map(|approval| approval.by.name.as_str())
+    }
+
     /// Returns whether `entry` contains the same proposal, ignoring approvals.
     pub(crate) fn is_in(&self, entry: &Entry) -> bool {
         let content = |proposal: &Self| {

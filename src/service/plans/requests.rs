@@ -1,7 +1,7 @@
 //! Request and response types for plans. Their fields are documented in `plan.proto`.
 
-use llm_config_domain::Address;
 use llm_config_domain::effects::{Effect, Point, Write};
+use llm_config_domain::{Address, Review};
 
 use crate::approvals::stored::Change;
 use crate::error::ServiceError;
@@ -173,6 +173,7 @@ pub struct Revision {
     pub author: String,
     pub comment: String,
     pub effects: Vec<Effect>,
+    pub review: Option<Review>,
 }
 
 #[derive(Debug, Clone)]

@@ -63,7 +63,9 @@ fn list(
         incomplete |= state.missing().iter().any(|address| order.contains(&address.environment));
         effects.iter_mut().for_each(|effect| effect.environments.retain(|at| at == environment));
         let effects = readable_effects(effects, permissions);
-        versions.retain(|entry| can_read(permissions, &entry.address) && !entry.comment.is_empty());
+        versions.retain(|entry| can_read(permissions, &entry.address));
+        let review = versions.iter().find_map(|entry| entry.review.as_deref()).cloned();
+        versions.retain(|entry| !entry.comment.is_empty());
         if !effects.is_empty() {
             page.items.push(Revision {
                 revision: first.revision,
@@ -71,6 +73,7 @@ fn list(
                 author: first.updated_by.clone(),
                 comment: versions.first().map(|entry| entry.comment.clone()).unwrap_or_default(),
                 effects,
+                review,
             });
         }
     }

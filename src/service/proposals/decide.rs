@@ -4,7 +4,7 @@
 use llm_config_domain::approvals::Approved;
 use llm_config_domain::limits::APPROVALS_MAX;
 use llm_config_domain::{
-    Action, Basis, Clearance, Delete, Environment, Need, Operation, Set, Step, Txn, TxnOp,
+    Action, Basis, Clearance, Delete, Environment, Feature, Need, Operation, Set, Step, Txn, TxnOp,
     UNREACHABLE_VERSION, limits,
 };
 use llm_config_replica::wall_clock_ms;
@@ -69,7 +69,12 @@ impl Service {
                 } else {
                     decline_step(context, change, &comment)
                 };
-                let approved = Approved { received, revision, author: proposal.by.name.clone() };
+                let author = proposal.by.name.clone();
+                let mut approved = Approved { received, revision, author, ..Approved::default() };
+                if !txn.success.is_empty() && self.supports(Feature::Reviews)? {
+                    approved.proposal.clone_from(id);
+                    approved.approvers = proposal.approvers().map(str::to_owned).collect();
+                }
                 let needs = if txn.step == Some(Step::Approve) { &needs[..] } else { &[] };
                 let context = context.based_on(Basis::new(needs, Some(revision)));
                 let context = &context.cleared(Clearance::Approved(approved));
@@ -154,7 +159,7 @@ impl Service {
         }
         let Proposal { comment: proposal_comment, by, approvals, .. } = &change.proposal;
         let approvals = || approvals.iter().filter(|approval| !approval.lapsed);
-        let names: Vec<_> = approvals().map(|approval| approval.by.name.as_str()).collect();
+        let names: Vec<_> = change.proposal.approvers().collect();
         let credit = format!("({id} by {}; {APPROVED}{})", by.name, names.join(", "));
         let mut txn = change.transaction(|edit| match edit.comment.as_str() {
             edit_comment if edit_comment.is_empty() || edit_comment == proposal_comment => {

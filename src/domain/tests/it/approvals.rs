@@ -69,6 +69,7 @@ impl Store {
             received: people(count),
             revision,
             author: "cy".into(),
+            ..Approved::default()
         }))
     }
 
@@ -188,5 +189,20 @@ fn rejects_a_planned_write_if_its_effects_may_have_changed() {
         assert_eq!(command.format(), 7);
         let applied = store.0.apply(0, &Command::decode(command.encode()).unwrap()).unwrap().0;
         assert_eq!(applied.result.is_err(), is_rejected, "{concurrent:?}");
+    }
+}
+
+#[test]
+fn only_the_versions_that_bypass_a_policy_store_the_reason() {
+    for (format, expected) in [(6, None), (7, Some("outage"))] {
+        let mut store = Store::with([Operation::Upgrade(format), policy("shop", "production", 1)]);
+        let write = |environment| {
+            TxnOp::Set(Set::new(address("k", environment), JsonValue::parse(b"1").unwrap()))
+        };
+        let txn = Txn { success: vec![write("production"), write("staging")], ..Txn::default() };
+        store.run(Operation::Txn(txn), Some(Clearance::Bypass("outage".into()))).unwrap();
+        let [production, staging] = ["production", "staging"]
+            .map(|environment| query::get(&store.0, &address("k", environment)).unwrap().unwrap());
+        assert_eq!((production.bypass(), staging.bypass()), (expected, None));
     }
 }
