@@ -50,6 +50,25 @@ pub struct Entry {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Review, required = false)]
     pub review: Option<Review>,
+    /// True if an administrator erased the value, which is now masked. Otherwise omitted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub erased: bool,
+}
+
+document! {
+    /// The result of erasing an entry's old values.
+    Erasure of Erasure {
+        /// The number of erased versions of the entry and of its ended rollouts.
+        versions: u64,
+        /// The IDs of the closed proposals that set the entry.
+        proposals: Vec<String>,
+        /// The version that keeps its value, or 0 if the entry is deleted.
+        current_version: u64,
+        /// The other environments in which the key has a history. They are not affected.
+        other_environments: Vec<String>,
+        revision: u64,
+    }
 }
 
 document! {
@@ -86,6 +105,7 @@ impl From<v1::Entry> for Entry {
             comment,
             rollout_id,
             review,
+            erased,
         } = entry;
         // A version that is only planned has no timestamps.
         let time =
@@ -108,6 +128,7 @@ impl From<v1::Entry> for Entry {
             comment,
             rollout_id: (rollout_id > 0).then_some(rollout_id),
             review: some(review),
+            erased,
         }
     }
 }

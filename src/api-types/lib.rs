@@ -31,7 +31,7 @@ pub use client::{
 };
 pub use cluster::{Addresses, BackupView, ClusterView, MemberView, UpgradeView};
 pub use entry::{
-    Diff, Entry, NamespaceItem, OpBody, OpName, OverriddenView, Resolved, Review, SetBody,
+    Diff, Entry, Erasure, NamespaceItem, OpBody, OpName, OverriddenView, Resolved, Review, SetBody,
     replace_value, set_request,
 };
 pub use identity::{BindingView, UserBlockView, UserView};

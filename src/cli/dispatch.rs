@@ -8,8 +8,8 @@ use llm_config_client::Error;
 use crate::args::{Cli, Command, names};
 use crate::commands::{
     audit, backup, bans, bindings, changes, check, clients, cluster, contexts, debug, diff, edit,
-    entries, export, follow, history, import, keys, login, man, policies, promote, revert, roles,
-    rollback, rollouts, schema, set, status, tokens, txn, users, watch,
+    entries, erase, export, follow, history, import, keys, login, man, policies, promote, revert,
+    roles, rollback, rollouts, schema, set, status, tokens, txn, users, watch,
 };
 use crate::error::{Usage, WaitFailed, at_path, is_write_denied, needs_upgrade, violations};
 use crate::mcp;
@@ -68,6 +68,7 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
         Command::Namespaces(args) => entries::namespaces(session, args).await,
         Command::History(args) => history::run(session, args).await,
         Command::Rollback(args) => rollback::run(session, args).await,
+        Command::Erase(args) => erase::run(session, args).await,
         Command::Diff(args) => diff::run(session, args).await,
         Command::Promote(args) => promote::run(session, args).await,
         Command::Revert(args) => revert::run(session, args).await,

@@ -1,9 +1,9 @@
-//! Plans, which show what applications would receive after a change.
+//! Plans, which show what applications would receive after a change, and erasure.
 
 use crate::client::{Client, Effect};
 use crate::error::Error;
 use crate::newer_calls::newer_calls;
-use crate::services::plans;
+use crate::services::{erasure, plans};
 use crate::v1;
 
 impl Client {
@@ -16,5 +16,12 @@ impl Client {
         write() apply_plan(ApplyPlanRequest) -> ApplyPlanResponse;
         /// Fetches a page of the revisions that changed what an environment serves, newest first.
         read(Effect::Read) list_revisions(ListRevisionsRequest) -> ListRevisionsResponse;
+    }
+
+    newer_calls! {
+        erasure, "erasure";
+        /// Erases the values of an entry's old versions, ended rollouts and closed proposals. This
+        /// cannot be undone.
+        call(Effect::Change) erase(EraseRequest) -> Erasure;
     }
 }

@@ -126,6 +126,8 @@ impl<T> Versioned<T> {
             tags,
             comment,
             rollout_id,
+            review: _,
+            erased: _,
         } = entry;
         Self {
             value,

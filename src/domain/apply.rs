@@ -20,8 +20,8 @@ use crate::bans;
 use crate::basis::{self, Basis};
 use crate::change_log;
 use crate::command::{
-    AuditRetention, BootstrapCluster, Command, Compact, DeleteSchema, Node, Operation, Origin,
-    PutSchema, RemovedNode, Txn, TxnOp,
+    AuditRetention, BootstrapCluster, Command, Compact, Compare, DeleteSchema, Node, Operation,
+    Origin, PutSchema, RemovedNode, Txn, TxnOp,
 };
 use crate::entry::Change;
 use crate::event::{AuditEvent, AuditKind, AuditTarget, REVOKED_TOKEN};
@@ -298,6 +298,7 @@ fn execute_operation<R: Reader + ?Sized>(
         }
         Operation::SetPolicy(set) => approvals::table::set(writer, set),
         Operation::Txn(txn) => transact(writer, txn),
+        Operation::Erase(erase) => erase.apply(writer.store),
         Operation::Compact(compact) => Ok(compact_history(&mut writer.meta, *compact)?),
         Operation::ConfirmBackup(confirm) => Ok(confirm.apply(&mut writer.meta)?),
         Operation::AdvanceNotifications(revision) => {
@@ -407,6 +408,7 @@ fn audit_event(
             (AuditKind::PolicySet, set.audit_detail())
         }
         Operation::SetPolicy(set) => (AuditKind::PolicyDelete, set.audit_detail()),
+        Operation::Erase(_) => (AuditKind::ConfigErase, String::new()),
         Operation::Txn(_) if changes.is_empty() => return None,
         Operation::Txn(_) => {
             let sets = changes.iter().filter(|change| !change.entry.deleted()).count();
@@ -478,6 +480,7 @@ fn audit_event(
             comments.find(|comment| !comment.is_empty()).unwrap_or_default()
         }
         Operation::Identity(IdentityOperation::Block(block)) => &block.reason,
+        Operation::Erase(erase) => &erase.reason,
         Operation::SetPolicy(set) => &set.comment,
         Operation::PutSchema(put) => &put.comment,
         Operation::DeleteSchema(delete) => &delete.comment,
@@ -491,6 +494,9 @@ fn audit_event(
         Operation::SetPolicy(set) => {
             Vec::from_iter(set.scope.need(Action::Bypass).address().map(Into::into))
         }
+        Operation::Erase(erase) => (erase.copies.iter().take(limits::AUDIT_TARGETS_MAX).cloned())
+            .map(|Compare { address, version }| AuditTarget { address, version })
+            .collect(),
         _ => changes.iter().take(limits::AUDIT_TARGETS_MAX).map(target).collect(),
     };
     Some(AuditEvent {

@@ -16,6 +16,7 @@ use crate::approvals::{Clearance, SetPolicy};
 use crate::backups::ConfirmBackup;
 use crate::basis::Basis;
 use crate::details::Details;
+use crate::erasure::Erase;
 use crate::event::AuditEvent;
 use crate::feature::Feature;
 use crate::identity::{IdentityOperation, Profile};
@@ -137,6 +138,8 @@ pub enum Operation {
     Rollback(Rollback),
     /// Compares versions and atomically runs one of two lists of operations.
     Txn(Txn),
+    /// Erases the values of an entry's old versions.
+    Erase(Erase),
     /// Creates, replaces or deletes an approval policy.
     SetPolicy(SetPolicy),
     /// Compacts the change log.
@@ -587,6 +590,9 @@ impl Operation {
                     Need::at(Action::Write, &Address { namespace, key, environment })
                 };
                 Environment::ALL.into_iter().map(at).collect()
+            }
+            Self::Erase(erase) => {
+                vec![Need::Everywhere(Action::Auth), Need::at(Action::Delete, &erase.address)]
             }
             Self::SetPolicy(set) => {
                 [Action::Bypass, Action::Write].map(|action| set.scope.need(action)).into()

@@ -103,6 +103,7 @@ mod tests {
             comment: String::new(),
             rollout: None,
             review: None,
+            is_erased: false,
         }
     }
 

@@ -35,6 +35,8 @@ pub struct Entry {
     pub rollout: Option<Box<Lifecycle>>,
     /// The proposal or the bypass that wrote this version.
     pub review: Option<Box<Review>>,
+    /// Whether the value was [erased](crate::erasure), and is now a placeholder.
+    pub is_erased: bool,
 }
 
 impl Entry {

@@ -86,11 +86,13 @@ pub enum AuditKind {
     ClusterFinalize,
     /// The target size or the read replicas changed.
     ClusterMembershipUpdate,
+    /// The values of the versions below each target's version were erased.
+    ConfigErase,
 }
 
 impl AuditKind {
     /// All kinds, ordered by code.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 40] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -130,6 +132,7 @@ impl AuditKind {
         Self::PolicyBypass,
         Self::ClusterFinalize,
         Self::ClusterMembershipUpdate,
+        Self::ConfigErase,
     ];
 
     /// Returns the name used in the API.
@@ -174,6 +177,7 @@ impl AuditKind {
             Self::PolicyBypass => "policy.bypass",
             Self::ClusterFinalize => "cluster.finalize",
             Self::ClusterMembershipUpdate => "cluster.membership_update",
+            Self::ConfigErase => "config.erase",
         }
     }
 

@@ -91,7 +91,9 @@ features! {
     /// approval, and a string that overrides a secret must be a secret.
     Effects,
     /// A version records its approvers or its bypass reason.
-    Reviews;
+    Reviews,
+    /// The values of old versions can be erased.
+    Erasure;
 }
 
 impl Feature {

@@ -25,6 +25,7 @@ pub mod details;
 mod diff;
 pub mod effects;
 pub mod entry;
+pub mod erasure;
 pub mod event;
 mod feature;
 #[cfg(any(test, feature = "fuzzing"))]

@@ -107,6 +107,12 @@ pub enum Rejection {
         /// The current version, or 0 if the entry does not exist.
         current_version: u64,
     },
+    /// The requested version's value was erased. Only queries return this.
+    #[error("the value was erased")]
+    Erased {
+        /// The revision that wrote the value.
+        revision: u64,
+    },
     /// The requested changes or versions were compacted.
     #[error("revision has been compacted; the oldest available revision is {oldest_revision}")]
     Compacted {

@@ -207,7 +207,7 @@ pub fn own_secrecy<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryRe
     // If the version before the tombstone is no longer stored, assume that it was a secret.
     let last_value =
         stored_version(reader, address, head.numbering().before(head.latest_version, 1))?;
-    Ok(last_value.is_none_or(|entry| entry.is_secret()).then_some(true))
+    Ok(last_value.is_none_or(|entry| entry.is_secret() || entry.is_erased).then_some(true))
 }
 
 /// Returns the highest purged version in the address's namespace and environment. New entries start
@@ -255,13 +255,16 @@ pub fn get<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryResult<Opt
 }
 
 /// Returns a specific version of an entry, which may be a tombstone. Fails with `NotFound` if the
-/// version never existed, or `Compacted` if it is no longer in history.
+/// version never existed, `Compacted` if it is no longer in history, or `Erased`.
 pub fn get_version<R: Reader + ?Sized>(
     reader: &R,
     address: &Address,
     version: u64,
 ) -> QueryResult<Entry> {
-    shown_version(reader, address, version, meta(reader)?.history_limit)
+    match shown_version(reader, address, version, meta(reader)?.history_limit)? {
+        entry if entry.is_erased => Err(Rejection::Erased { revision: entry.revision }.into()),
+        entry => Ok(entry),
+    }
 }
 
 /// Like [`get_version`], but takes the history limit as an argument because the stored metadata is

@@ -319,6 +319,7 @@ pub(crate) fn replay<R: Reader + ?Sized>(
             _ => return Err(Rejection::IdempotencyKeyReused.into()),
         },
         Operation::SetPolicy(_)
+        | Operation::Erase(_)
         | Operation::Bootstrap(_)
         | Operation::CreateToken(_)
         | Operation::RevokeToken(_)
@@ -360,6 +361,7 @@ fn rebuild_tombstone(
         comment: String::new(),
         rollout: None,
         review: None,
+        is_erased: false,
     })
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::access::{Action, Permissions};
 use crate::entry::Entry;
 use crate::keys;
-use crate::names::{Address, Environment, Namespace};
+use crate::names::{Address, Environment, Key, Namespace};
 use crate::query::{self, NamespaceSummary, Page, QueryResult, referenced_version};
 use crate::record::{ChangeRecord, Head, NamespaceCount, Record, Version};
 use crate::store::{self, Order, Reader};
@@ -156,6 +156,16 @@ pub fn latest_versions<R: Reader + ?Sized>(
         }
         Ok(Continue(()))
     })?)
+}
+
+/// Returns the keys in a namespace and environment that have a history, including deleted ones.
+pub fn keys_with_history<R: Reader + ?Sized>(
+    reader: &R,
+    namespace: &Namespace,
+    environment: Environment,
+) -> QueryResult<Vec<Key>> {
+    let range = keys::head_range(namespace, environment, "", None);
+    Ok(store::first(reader, range, usize::MAX, |key, _| keys::head_key(namespace, key))?)
 }
 
 /// Summarizes the most recent revisions. Returns each revision's last change and the number of

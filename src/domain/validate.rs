@@ -39,6 +39,7 @@ impl Command {
             }
             Operation::Compact(_) | Operation::AdvanceNotifications(_) => 0,
             Operation::SetPolicy(set) => prost::Message::encoded_len(&PolicyMessage::from(set)),
+            Operation::Erase(erase) => wire::Erase::from(erase).encoded_len(),
             Operation::ConfirmBackup(confirm) => confirm.copy.len(),
             Operation::BootstrapCluster(cluster) => cluster.cluster_id.len(),
             Operation::RegisterNode(node) | Operation::AddNode(AddNode { node }) => {
@@ -104,6 +105,7 @@ impl Command {
             Operation::Rollback(rollback) => validate_rollback(rollback),
             Operation::Txn(txn) => validate_txn(txn),
             Operation::Compact(_) | Operation::AdvanceNotifications(_) => Ok(()),
+            Operation::Erase(erase) => erase.validate(),
             Operation::ConfirmBackup(confirm) => confirm.validate(),
             Operation::SetPolicy(set) => {
                 set.validate().and(check_text("comment", &set.comment, limits::COMMENT_BYTES_MAX))

@@ -30,7 +30,7 @@ mod result;
 mod schema;
 mod security;
 
-pub(crate) use entry::{Set, Version};
+pub(crate) use entry::{Erase, Set, Version};
 pub(crate) use identity::{Binding, Identity};
 pub(crate) use result::Applied;
 pub(crate) use schema::*;
@@ -93,6 +93,7 @@ impl command::Command {
                 formats.max().unwrap_or(COMMAND_FORMAT_OLDEST)
             }
             Operation::AdvanceNotifications(_) => Feature::Notifications.format(),
+            Operation::Erase(_) => Feature::Erasure.format(),
             Operation::ConfirmBackup(_) => Feature::BackupCopies.format(),
             Operation::StartKeyRotation(_) => Feature::KeyRotation.format(),
             Operation::Sweep => Feature::AuditIndex.format(),
@@ -286,6 +287,13 @@ impl Versioned {
     fn read(self) -> Result<(names::Address, u64), DecodeError> {
         Ok((address(self.address)?, self.version))
     }
+
+    fn compares(list: Vec<Self>) -> Result<Vec<command::Compare>, DecodeError> {
+        let pairs = list.into_iter().map(Self::read);
+        pairs
+            .map(|pair| pair.map(|(address, version)| command::Compare { address, version }))
+            .collect()
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -370,12 +378,8 @@ impl TryFrom<Txn> for command::Txn {
     type Error = DecodeError;
 
     fn try_from(txn: Txn) -> Result<Self, DecodeError> {
-        let compare = |versioned: Versioned| {
-            let (address, version) = versioned.read()?;
-            Ok(command::Compare { address, version })
-        };
         Ok(Self {
-            compare: txn.compare.into_iter().map(compare).collect::<Result<_, DecodeError>>()?,
+            compare: Versioned::compares(txn.compare)?,
             success: txn.success.into_iter().map(TxnOp::try_from).collect::<Result<_, _>>()?,
             failure: txn.failure.into_iter().map(TxnOp::try_from).collect::<Result<_, _>>()?,
             transition: match txn.transition {
@@ -421,7 +425,7 @@ pub(crate) struct Command {
     schemas: Vec<CheckedSchema>,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76, 80, 95"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76, 80, 95, 96"
     )]
     kind: Option<CommandKind>,
 }
@@ -492,6 +496,8 @@ pub(crate) enum CommandKind {
     Sweep(()),
     #[prost(message, tag = "80")]
     UpdateMembership(crate::UpdateMembership),
+    #[prost(message, tag = "96")]
+    Erase(Erase),
 }
 
 impl From<&command::Command> for Command {
@@ -523,6 +529,7 @@ impl From<&Operation> for CommandKind {
                 resealed: rollback.resealed.clone(),
             }),
             Operation::Txn(txn) => Self::Txn(txn.into()),
+            Operation::Erase(erase) => Self::Erase(erase.into()),
             Operation::Compact(compact) => Self::Compact(*compact),
             Operation::AdvanceNotifications(revision) => Self::AdvanceNotifications(*revision),
             Operation::ConfirmBackup(confirm) => Self::ConfirmBackup(confirm.clone()),
@@ -598,6 +605,7 @@ impl TryFrom<CommandKind> for Operation {
                 resealed: rollback.resealed.map(Sealed::validated).transpose()?,
             }),
             CommandKind::Txn(txn) => Self::Txn(txn.try_into()?),
+            CommandKind::Erase(erase) => Self::Erase(erase.try_into()?),
             CommandKind::SetPolicy(set) => Self::SetPolicy(set.try_into()?),
             CommandKind::Compact(compact) => Self::Compact(compact),
             CommandKind::AdvanceNotifications(revision) => Self::AdvanceNotifications(revision),

@@ -138,11 +138,10 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         let old =
             query::shown_version(&*self.store, &rollback.address, rollback.version, history_limit)?;
         self.check_schema(&rollback.address)?;
-        if old.deleted() {
-            let reason = format!(
-                "cannot roll back to version {} because it is a deletion",
-                rollback.version
-            );
+        if old.deleted() || old.is_erased {
+            let why = if old.is_erased { "was erased" } else { "is a deletion" };
+            let reason =
+                format!("cannot roll back to version {} because it {why}", rollback.version);
             return Err(Rejection::from(InvalidArgument::new("version", reason)).into());
         }
         let value = match (old.value, &rollback.resealed) {
@@ -268,6 +267,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             comment: content.comment,
             rollout,
             review: review.map(Box::new),
+            is_erased: false,
         });
         let head = self.store_entry(&entry, oldest_version, had_secrets, gaps)?;
         self.update_counts(address, was_live, !entry.deleted())?;

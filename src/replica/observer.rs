@@ -24,6 +24,9 @@ pub trait Observer: Send + Sync + 'static {
     /// from the old state.
     fn reset(&self, revision: u64);
 
+    /// Called after a batch that erased old values. Implementations must discard their copies.
+    fn erased(&self) {}
+
     /// Clears the cache on behalf of `actor` and returns the number of entries removed. May be
     /// called from any thread.
     fn clear_cache(&self, _actor: &str) -> u64 {

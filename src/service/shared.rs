@@ -179,6 +179,12 @@ impl Observer for Shared {
         self.hub.reset(revision);
     }
 
+    fn erased(&self) {
+        // An outdated resolve stays in the cache until it is replaced or evicted.
+        self.resolved.clear();
+        self.hub.reset(self.published_revision());
+    }
+
     fn clear_cache(&self, actor: &str) -> u64 {
         let entries = self.cache.size().entries as u64;
         self.cache.reset();

@@ -21,6 +21,7 @@ pub fn change(revision: u64, namespace: &str, key: &str, value: Option<&str>) ->
         comment: String::new(),
         rollout: None,
         review: None,
+        is_erased: false,
     })
 }
 

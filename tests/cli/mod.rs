@@ -7,6 +7,7 @@ mod consistency;
 mod contexts;
 mod documents;
 mod edit;
+mod erase;
 mod errors;
 mod file_sync;
 mod files;

@@ -117,6 +117,7 @@ pub(crate) fn brief(entry: &Entry, revealed: Option<&Plaintext>) -> v1::Entry {
         version: entry.version,
         revision: entry.revision,
         rollout_id: entry.rollout_id().unwrap_or_default(),
+        erased: entry.is_erased,
         ..Default::default()
     }
 }

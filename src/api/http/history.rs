@@ -1,15 +1,16 @@
-//! Entry history and diff endpoints.
+//! Entry history, diff and erasure endpoints.
 
 use http::StatusCode;
-use llm_config_api_types::{Diff, Entry};
-use llm_config_service::{DiffRequest, HistoryRequest};
-use serde::Serialize;
+use llm_config_api_types::{Diff, Entry, Erasure};
+use llm_config_service::{DiffRequest, EraseRequest, HistoryRequest};
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::body::JsonBody;
 use super::call::Call;
 use super::configs::target;
-use super::params::{ENV, ENV_FROM, ENV_TO, EnvPage, FROM, KeyPath, TO, parameters};
-use super::problem::ReadErrors;
+use super::params::{ENV, ENV_FROM, ENV_TO, EnvOnly, EnvPage, FROM, KeyPath, TO, parameters};
+use super::problem::{ReadErrors, WriteErrors};
 use super::{HandlerResult, render};
 use crate::convert;
 
@@ -66,4 +67,35 @@ pub(super) async fn diff(call: Call<DiffParameters>) -> HandlerResult {
     let result = call.service.diff(&call.context(), request).await?;
     let revision = result.revision;
     Ok(render::serialized(StatusCode::OK, revision, &Diff::from(convert::diff(result))))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EraseBody {
+    /// The reason for the audit log.
+    reason: String,
+    /// If set, the request fails with 409 unless the entry is at this version.
+    expected_version: Option<u64>,
+    /// Only report what would be erased.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Erase an entry's old values
+///
+/// Erases the values of the entry's old versions, ended rollouts and closed proposals. This cannot
+/// be undone. The current version keeps its value. Requires the cluster-wide `auth` permission, and
+/// `delete` for the entry. Returns 409 if the entry has a rollout or a pending proposal.
+#[utoipa::path(
+    post, path = "/api/v1/configs/{ns}/{key}/erase", tag = "configs", operation_id = "eraseConfig",
+    params(KeyPath, EnvOnly),
+    request_body = EraseBody,
+    responses((status = 200, description = "What was erased", body = Erasure), WriteErrors)
+)]
+pub(super) async fn erase(call: Call<EnvOnly>, body: JsonBody) -> HandlerResult {
+    let EraseBody { reason, expected_version, dry_run } = body.required()?;
+    let target = target(&call.path, call.query.text(ENV))?;
+    let request = EraseRequest { target, reason, expected_version, dry_run };
+    let erasure = call.service.erase(&call.context(), request).await?;
+    Ok(call.respond(StatusCode::OK, &Erasure::from(erasure)))
 }

@@ -58,6 +58,7 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(configs::rollback))
         .routes(routes!(history::history))
         .routes(routes!(history::diff))
+        .routes(routes!(history::erase))
         .routes(routes!(listings::list))
         .routes(routes!(listings::search))
         .routes(routes!(listings::namespaces))

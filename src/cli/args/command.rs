@@ -10,7 +10,7 @@ use super::cluster::{self, Backup, Cluster, DebugArchive, Status};
 use super::contexts::Contexts;
 use super::documents::{self, Check, Edit, Export, Import, Schemas, Txn};
 use super::entries::{
-    self, DeleteEntries, Get, ListEntries, Namespaces, Resolve, Rollback, Set, Watch,
+    self, DeleteEntries, Erase, Get, ListEntries, Namespaces, Resolve, Rollback, Set, Watch,
 };
 use super::global::Global;
 use super::identity::{Bindings, Users};
@@ -103,6 +103,12 @@ pub(crate) enum Command {
     /// Restores all entries in one transaction, and aborts the rollouts that would hide them.
     #[command(after_help = plans::REVERT_EXAMPLES)]
     Revert(Revert),
+    /// Permanently erase the values of an entry's old versions, such as a leaked credential.
+    ///
+    /// Also erases their copies in ended rollouts and closed proposals. The current value keeps
+    /// serving, and the history keeps its authors and comments. Requires the `auth` and `delete`
+    /// permissions, and is audited.
+    Erase(Erase),
     /// Compare two environments, or two versions of an entry.
     ///
     /// Environments include their inherited values. With KEY, prints a line diff, or a JSON Patch

@@ -261,3 +261,18 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "R", default_value_t = 0, hide_default_value = true)]
     pub(crate) from_revision: u64,
 }
+
+#[derive(Debug, Args)]
+pub(crate) struct Erase {
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// Reason to record in the audit log.
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) reason: String,
+    /// Show what would be erased, without erasing it.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Skip the confirmation prompt.
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) yes: bool,
+}

@@ -17,6 +17,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "history",
             "rollback",
             "revert",
+            "erase",
             "diff",
             "promote",
             "resolve",

@@ -51,6 +51,7 @@ impl Command {
             | Self::List(_)
             | Self::History(_)
             | Self::Rollback(_)
+            | Self::Erase(_)
             | Self::Resolve(_)
             | Self::Watch(_)
             | Self::Txn(_)

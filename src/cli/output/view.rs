@@ -79,7 +79,11 @@ pub(crate) fn history_table(versions: &[EntryView]) -> Table {
         [
             entry.version.to_string(),
             entry.revision.to_string(),
-            entry.value.as_ref().map_or("(deleted)".to_owned(), |value| cell(value.as_str())),
+            match &entry.value {
+                None => "(deleted)".to_owned(),
+                Some(_) if entry.erased => "(erased)".to_owned(),
+                Some(value) => cell(value.as_str()),
+            },
             cell(&entry.updated_at),
             cell(&entry.updated_by),
             display_or_dash(entry.rollout_id),

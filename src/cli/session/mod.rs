@@ -48,6 +48,7 @@ impl Session {
             | Command::Txn(_)
             | Command::Promote(_)
             | Command::Revert(_)
+            | Command::Erase(_)
             | Command::Check(_)
             | Command::Cluster(_)
             | Command::Baseline(_)

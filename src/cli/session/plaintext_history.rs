@@ -70,7 +70,7 @@ pub(crate) async fn warn(client: &Client, written: &v1::Entry) {
     // Ignore read errors, since the token may be write-only.
     if client.get(request).await.is_ok_and(|before| !before.secret && !before.deleted) {
         say!(
-            "warning: older versions of {} are still readable in plaintext; rotate any credentials they contain",
+            "warning: older versions of {} are still readable in plaintext; rotate any credentials they contain, and see `llm-config erase`",
             name(&written.key)
         );
     }

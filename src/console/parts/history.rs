@@ -55,12 +55,13 @@ pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Markup> {
                 @let (version, is_current) = (entry.version.to_string(), index == 0 && !call.query.has("cursor"));
                 li {
                     div.heading {
-                        @if entry.deleted() { "Version " (version) (badge("bad", "deleted")) } @else {
+                        @if entry.deleted() { "Version " (version) (badge("bad", "deleted")) }
+                        @else if entry.is_erased { "Version " (version) (badge("bad", "erased")) } @else {
                             a href=(entry_link("e", &Target::of(&entry.address), &[("version", &version)])) { "Version " (version) }
                             @if is_current { (badge("good", "current")) }
                         }
                         @if entry.bypass().is_some() { (badge("warn", "bypass")) }
-                        div.actions {
+                        div.actions hidden[entry.is_erased] {
                             @if !is_current && !entry.deleted() && can_roll_back(call, &entry.address) {
                                 a href=(rollback_link(entry)) aria-label={ "Roll back: version " (version) } { "Roll back" }
                             }
@@ -72,7 +73,7 @@ pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Markup> {
                         (absolute_time(entry.updated_at_ms)) " by " (text(&entry.updated_by))
                         @if let Some(id) = entry.rollout_id() { ", from " a href=(rollout_link(&entry.address, Some(id))) { "rollout " (id) } }
                         @if let Some(reason) = entry.bypass() { ", without approval: " (text(reason)) }
-                        @else if let Some(review) = &entry.review { ", approved by " (text(&review.approvers.join(", "))) }
+                        @else if let Some(review) = &entry.review { ", approved by " (text(review.approvers.join(", "))) }
                     }
                 }
             }

@@ -241,6 +241,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
                 comment,
                 rollout: None,
                 review: None,
+                is_erased: false,
             }));
         }
         Ok(versions)

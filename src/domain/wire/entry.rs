@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 
-use super::{Address, COMMAND_FORMAT_OLDEST, DecodeError, address, required, value};
+use super::{Address, COMMAND_FORMAT_OLDEST, DecodeError, Versioned, address, required, value};
 use crate::approvals::Review;
 use crate::command;
 use crate::details::Details;
 use crate::entry;
+use crate::erasure;
 use crate::feature::Feature;
 use crate::names;
 use crate::record::{Record, corrupt};
@@ -79,6 +80,32 @@ impl TryFrom<Set> for command::Set {
 }
 
 #[derive(Clone, PartialEq, Message)]
+pub(crate) struct Erase {
+    #[prost(message, optional, tag = "1")]
+    address: Option<Address>,
+    #[prost(message, repeated, tag = "2")]
+    copies: Vec<Versioned>,
+    #[prost(string, tag = "3")]
+    reason: String,
+}
+
+impl From<&erasure::Erase> for Erase {
+    fn from(erasure::Erase { address, copies, reason }: &erasure::Erase) -> Self {
+        let copies = copies.iter().map(|copy| Versioned::new(&copy.address, copy.version));
+        Self { address: Some(address.into()), copies: copies.collect(), reason: reason.clone() }
+    }
+}
+
+impl TryFrom<Erase> for erasure::Erase {
+    type Error = DecodeError;
+
+    fn try_from(erase: Erase) -> Result<Self, DecodeError> {
+        let copies = Versioned::compares(erase.copies)?;
+        Ok(Self { address: address(erase.address)?, copies, reason: erase.reason })
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
 pub(crate) struct Entry {
     #[prost(message, optional, tag = "1")]
     address: Option<Address>,
@@ -108,6 +135,8 @@ pub(crate) struct Entry {
     rollout: Option<Box<Lifecycle>>,
     #[prost(message, optional, boxed, tag = "14")]
     review: Option<Box<Review>>,
+    #[prost(bool, tag = "15")]
+    is_erased: bool,
 }
 
 impl From<&entry::Entry> for Entry {
@@ -128,6 +157,7 @@ impl From<&entry::Entry> for Entry {
             comment: entry.comment.clone(),
             rollout: entry.rollout.clone(),
             review: entry.review.clone(),
+            is_erased: entry.is_erased,
         }
     }
 }
@@ -149,6 +179,7 @@ impl TryFrom<Entry> for entry::Entry {
             comment: entry.comment,
             rollout: entry.rollout,
             review: entry.review,
+            is_erased: entry.is_erased,
         })
     }
 }
@@ -190,6 +221,8 @@ pub(crate) struct Version {
     rollout: Option<Box<Lifecycle>>,
     #[prost(message, optional, boxed, tag = "12")]
     review: Option<Box<Review>>,
+    #[prost(bool, tag = "13")]
+    is_erased: bool,
 }
 
 impl Record for Version {
@@ -197,6 +230,7 @@ impl Record for Version {
 
     fn format(&self) -> u8 {
         match self {
+            Self { is_erased: true, .. } => Feature::Erasure.format(),
             Self { review: Some(_), .. } => Feature::Reviews.format(),
             Self { rollout: Some(_), .. } => Feature::RolloutLifecycles.format(),
             _ => Self::FORMAT,
@@ -216,6 +250,7 @@ impl Version {
             comment: entry.comment.clone(),
             rollout: entry.rollout.clone(),
             review: entry.review.clone(),
+            is_erased: entry.is_erased,
             updated_at_ms: entry.updated_at_ms,
             updated_by: entry.updated_by.clone(),
             created_at_ms: entry.created_at_ms,
@@ -253,6 +288,7 @@ impl Version {
             comment: self.comment,
             rollout: self.rollout,
             review: self.review,
+            is_erased: self.is_erased,
         })
     }
 }

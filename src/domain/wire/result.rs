@@ -281,6 +281,7 @@ impl From<&Rejection> for ResultKind {
                 Self::VersionConflict(*current_version)
             }
             Rejection::Compacted { oldest_revision } => Self::Compacted(*oldest_revision),
+            Rejection::Erased { revision } => Self::Compacted(revision + 1),
             Rejection::IdempotencyKeyReused => Self::IdempotencyKeyReused(Unit {}),
             Rejection::IdempotencyTableFull => Self::IdempotencyTableFull(Unit {}),
             Rejection::ClusterAlreadyBootstrapped { cluster_id } => {

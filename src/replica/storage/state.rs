@@ -392,6 +392,7 @@ impl StateMachine {
         let mut revisions: Vec<(u64, Vec<Change>)> = Vec::new();
         let mut registry_changed = false;
         let mut access_changed = false;
+        let mut has_erased = false;
         let mut joint = false;
         let mut count = 0;
         while domain_batch.bytes() + response_bytes < BATCH_BYTES_MAX
@@ -421,6 +422,7 @@ impl StateMachine {
                             | Operation::Upgrade(_)
                     );
                     access_changed |= command.operation.invalidates_caches();
+                    has_erased |= matches!(command.operation, Operation::Erase(_));
                     let (response, changes) =
                         domain_batch.apply(proposal.time_ms, &command).map_err(state_error)?;
                     if !changes.is_empty() {
@@ -465,6 +467,9 @@ impl StateMachine {
         }
         for (revision, changes) in &revisions {
             self.shared.observer.applied(*revision, changes);
+        }
+        if has_erased {
+            self.shared.observer.erased();
         }
         self.shared.publish(&self.record_cache.reader(&state), index)?;
         self.shared.stats.entries.fetch_add(count, Ordering::Relaxed);

@@ -38,6 +38,9 @@ pub struct Proposal {
     pub approvals: Vec<Approval>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) purpose: Option<Purpose>,
+    /// Whether some of the values were erased.
+    #[serde(skip)]
+    pub(crate) is_erased: bool,
 }
 
 /// The kind of plan that a proposal came from, if that changes how it is handled.
@@ -224,8 +227,10 @@ impl Change {
             Err(query::QueryError::Rejected(_)) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        let value = versions.iter().find_map(|version| version.value.as_ref());
-        let proposal = value.and_then(Value::json).and_then(Proposal::read);
+        let proposal = versions.iter().find(|version| !version.deleted()).and_then(|version| {
+            let proposal = Proposal::read(version.value.as_ref()?.json()?)?;
+            Some(Proposal { is_erased: version.is_erased, ..proposal })
+        });
         match proposal.zip(versions.into_iter().next()) {
             Some((proposal, entry)) => Self::evaluate(state, entry, proposal).map(Some),
             None => Ok(None),
@@ -270,11 +275,14 @@ impl Change {
         Ok(change)
     }
 
-    /// Returns whether the revision that deleted the proposal also applied its operations. Users
-    /// can delete a proposal with any comment, so the comment is only used as a fallback when no
-    /// entry's history includes that revision.
+    /// Returns whether the revision that deleted the proposal also applied its operations. Before
+    /// format 7, only the entries' histories show that. Users can delete a proposal with any comment,
+    /// so the comment is the last resort.
     fn was_applied<R: Reader + ?Sized>(&self, state: &R) -> Result<bool> {
-        for edit in &self.proposal.operations {
+        if self.entry.review.as_ref().is_some_and(|review| review.proposal == self.id()) {
+            return Ok(true);
+        }
+        for edit in self.proposal.operations.iter().filter(|_| !self.proposal.is_erased) {
             let value = edit.value.as_deref().map(RawValue::get);
             if let Some(applied) =
                 wrote(state, self.entry.revision, &self.address(&edit.key)?, value)?

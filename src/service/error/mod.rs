@@ -62,6 +62,10 @@ pub enum ServiceError {
     RevisionAhead { revision: u64, newest: u64, oldest_revision: u64 },
     #[error("the cluster was restored from a backup after this revision; reload the current state")]
     RevisionBeforeRestore { oldest_revision: u64 },
+    #[error(
+        "the requested value was erased; use a later version, or revision {oldest_revision} or later"
+    )]
+    Erased { oldest_revision: u64 },
     /// A plan has changed since it was reviewed, or has conflicts.
     #[error("{reason}")]
     PlanConflict { reason: String },
@@ -214,6 +218,7 @@ impl ServiceError {
             E::AccessAtRisk { .. }         => &codes::ACCESS_AT_RISK,
             E::RevisionCompacted { .. }
             | E::RevisionBeforeRestore { .. }
+            | E::Erased { .. }
             | E::RevisionAhead { .. }      => &codes::REVISION_COMPACTED,
             E::PayloadTooLarge { .. }
             | E::LimitReached { .. }       => &codes::PAYLOAD_TOO_LARGE,
@@ -388,6 +393,7 @@ impl ServiceError {
             }
             ServiceError::RevisionCompacted { oldest_revision }
             | ServiceError::RevisionBeforeRestore { oldest_revision }
+            | ServiceError::Erased { oldest_revision }
             | ServiceError::RevisionAhead { oldest_revision, .. } => {
                 vec![("oldest_revision", *oldest_revision)]
             }
@@ -427,6 +433,9 @@ impl ServiceError {
             Rejection::NotFound => ServiceError::NotFound { what: what(), revision: None },
             Rejection::VersionConflict { current_version } => {
                 ServiceError::conflict(current_version)
+            }
+            Rejection::Erased { revision } => {
+                ServiceError::Erased { oldest_revision: revision + 1 }
             }
             Rejection::Compacted { oldest_revision } => {
                 ServiceError::RevisionCompacted { oldest_revision }

@@ -49,7 +49,7 @@ pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Values of the `operation` label.
-pub const OPERATIONS: [&str; 54] = [
+pub const OPERATIONS: [&str; 55] = [
     "set",
     "get",
     "delete",
@@ -64,6 +64,7 @@ pub const OPERATIONS: [&str; 54] = [
     "policies",
     "cluster",
     "compact",
+    "erase",
     "cache_clear",
     "member_add",
     "member_promote",

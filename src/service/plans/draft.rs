@@ -128,9 +128,12 @@ impl Draft {
 }
 
 /// Returns whether two entries have the same value and details. Secrets are never decrypted, so a
-/// secret only equals itself.
+/// secret only equals itself, as does an erased value.
 pub(super) fn is_same(one: Option<&Entry>, other: Option<&Entry>) -> bool {
     let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
+    if one.is_erased || other.is_erased {
+        return one == other;
+    }
     let tree = |entry: &Entry| Tree::parse(entry.value.as_ref().and_then(Value::json)?.as_str());
     one.details == other.details
         && (one.value == other.value

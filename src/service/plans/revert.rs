@@ -264,13 +264,15 @@ impl<'v> Undo<'v> {
         if is_same(old, self.now.stored(address)?.as_deref()) {
             return Ok(false);
         }
-        if self.exposes_secret(address, old)? {
-            let message =
-                "is left as it is: it is now a secret, but the earlier value is plaintext";
-            self.draft.note(Conflict, address, message);
-            return Ok(false);
-        }
-        self.write(address, old).map(|()| true)
+        let why = if old.is_some_and(|old| old.is_erased) {
+            "the earlier value was erased"
+        } else if self.exposes_secret(address, old)? {
+            "it is now a secret, but the earlier value is plaintext"
+        } else {
+            return self.write(address, old).map(|()| true);
+        };
+        self.draft.note(Conflict, address, format!("is left as it is: {why}"));
+        Ok(false)
     }
 
     fn write(&mut self, address: &Address, old: Option<&Entry>) -> Result<()> {

@@ -5,6 +5,7 @@
 //! or leaders cannot apply a proposal twice.
 
 mod decide;
+mod erase;
 mod imports;
 mod overrides;
 mod policies;
@@ -24,6 +25,7 @@ use crate::workflows::{DESCENDANTS, Workflow, WorkflowQuery};
 use crate::{Context, Service};
 
 pub use decide::DecideRequest;
+pub use erase::EraseRequest;
 pub use imports::ImportScope;
 pub(crate) use imports::superseded;
 pub use overrides::Override;

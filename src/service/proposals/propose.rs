@@ -262,6 +262,7 @@ impl Service {
                 by: Person::of(&caller),
                 approvals: vec![],
                 purpose: None,
+                is_erased: false,
             })
         });
         let proposal = proposal.await?;

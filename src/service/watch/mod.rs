@@ -165,7 +165,7 @@ impl WatchHub {
         self.move_head(revision, Some(changes));
     }
 
-    /// Clears the ring after the entire state was replaced. Watchers continue from the change log.
+    /// Clears the ring after stored versions were replaced. Watchers continue from the change log.
     pub fn reset(&self, revision: u64) {
         self.ring.lock().clear();
         self.advance(revision);
@@ -383,6 +383,10 @@ impl Watcher {
     fn select(&self, batch: &WatchBatch) -> Result<Vec<Change>> {
         let mut changes = Vec::new();
         for change in batch.changes.iter().filter(|change| self.accepts(change)) {
+            // The client would serve the placeholder. This error makes it load the current values.
+            if change.entry.is_erased {
+                return Err(ServiceError::Erased { oldest_revision: batch.revision + 1 });
+            }
             // A multi-tenant client reads plaintext only after an event for the secret itself.
             if self.subscription.filter.is_tenant_pattern() {
                 changes.extend(

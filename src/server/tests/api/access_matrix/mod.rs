@@ -51,6 +51,7 @@ PUT /api/v1/configs/{ns}/{key} <- {"value": 1, "env": "{env}"}
 POST /api/v1/configs/{ns}/{key} <- {"value": 1, "env": "{env}"}
 DELETE /api/v1/configs/{ns}/{key} ?env={env}&expected_version=9999
 POST /api/v1/configs/{ns}/{key}/rollback/{version} ?env={env}
+POST /api/v1/configs/{ns}/{key}/erase ?env={env} <- {"reason": "why", "dry_run": true}
 GET /api/v1/configs/{ns}/{key}/history ?env={env}
 GET /api/v1/configs/{ns}/{key}/diff ?env={env}&from=1
 GET /api/v1/configs/{ns}/{key}/diff ?env_from={env}&env_to={env}
@@ -201,6 +202,8 @@ fn grpc_probes() -> Vec<Probe> {
         "ConfigService/DryRun": TxnRequest(success: [get(ns, env)]);
         "ConfigService/Export": ExportRequest(namespace: ns, environment: env);
         "ConfigService/Watch": WatchRequest(namespace: ns, environment: env);
+        "ErasureService/Erase":
+            EraseRequest(namespace: ns, key: KEY, environment: env, reason: "why", dry_run: true);
         "SearchService/Search": SearchRequest(query: KEY);
         "PlanService/GetPlan": PlanRequest(intent: write(ns, env));
         "PlanService/ApplyPlan": ApplyPlanRequest(plan: message!(PlanRequest, intent: write(ns, env)));
