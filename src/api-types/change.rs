@@ -13,7 +13,7 @@ use crate::{CompareBody, Json, JsonObject, OpBody, all, document, non_empty, tim
 pub struct ProposeBody<'a> {
     /// The reason for the proposal. At most 1,024 bytes.
     pub comment: String,
-    /// Between 1 and 1,000 set or delete operations on distinct keys. Secrets are not allowed.
+    /// Between 1 and 1,000 set or delete operations on distinct keys. To propose a secret, apply a plan instead.
     /// `namespace` and `env` are optional, and `expected_version` defaults to the current version.
     #[serde(borrow)]
     #[schema(value_type = Vec<OpBody>)]
@@ -96,6 +96,10 @@ pub struct ChangeOperation {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = serde_json::Value, required = false)]
     pub value: Option<Json>,
+    /// True if the value is a secret, which is masked. Otherwise omitted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = bool, required = false)]
+    pub secret: Option<bool>,
     pub description: String,
     pub tags: Vec<String>,
     pub comment: String,
@@ -109,6 +113,7 @@ fn operations(operations: Vec<v1::TxnOp>) -> Vec<ChangeOperation> {
             op: "set",
             key: set.key,
             value: Some(set.value.into()),
+            secret: set.secret,
             description: set.description,
             tags: set.tags,
             comment: set.comment,
@@ -118,6 +123,7 @@ fn operations(operations: Vec<v1::TxnOp>) -> Vec<ChangeOperation> {
             op: "delete",
             key: delete.key,
             value: None,
+            secret: None,
             description: String::new(),
             tags: Vec::new(),
             comment: delete.comment,

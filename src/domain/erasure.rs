@@ -107,6 +107,7 @@ fn mask_edit(edit: &mut Tree, key: &Key) {
     let Some(Tree::String(name)) = field(edit, "key").cloned() else { return };
     if name == key.as_str() || name.strip_prefix(PREFIX) == Some(key.as_str()) {
         field(edit, "value").into_iter().for_each(|value| mask_value(&name, value));
+        field(edit, "secret").into_iter().for_each(|secret| *secret = Tree::Plain("null".into()));
     }
 }
 

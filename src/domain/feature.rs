@@ -93,7 +93,9 @@ features! {
     /// A version records its approvers or its bypass reason.
     Reviews,
     /// The values of old versions can be erased.
-    Erasure;
+    Erasure,
+    /// A proposal can contain an encrypted secret.
+    ProposedSecrets;
 }
 
 impl Feature {

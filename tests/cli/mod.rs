@@ -21,6 +21,7 @@ mod ops;
 mod plans;
 mod policies;
 mod prometheus;
+mod proposed_secrets;
 mod proxy;
 mod rollouts;
 mod round_trips;

@@ -10,6 +10,7 @@ pub(crate) fn change(change: Change) -> v1::Change {
     let (namespace, environment) = (change.namespace.to_string(), change.environment().to_string());
     let (id, state, decision) = (change.id().to_owned(), change.state(), change.decision());
     let operation = |edit: Edit| {
+        let secret = edit.is_secret().then_some(true);
         let Edit { key, value, description, tags, comment, expected_version, .. } = edit;
         let (namespace, environment) = (namespace.clone(), environment.clone());
         let expected_version = Some(expected_version);
@@ -23,7 +24,7 @@ pub(crate) fn change(change: Change) -> v1::Change {
                 tags,
                 comment,
                 expected_version,
-                secret: None,
+                secret,
             }),
             None => Op::Delete(txn_op::Delete {
                 namespace,

@@ -76,7 +76,7 @@ pub(crate) struct Import {
     #[command(flatten)]
     pub(crate) propose: Propose,
     /// Store the values as encrypted secrets. All values must be strings.
-    #[arg(long, conflicts_with = "propose")]
+    #[arg(long)]
     pub(crate) secret: bool,
     /// Allow empty secrets.
     #[arg(long)]

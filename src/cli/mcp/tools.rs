@@ -483,7 +483,7 @@ async fn operation(scope: &Scope<'_>, operation: Operation) -> anyhow::Result<Op
     let is_secret = entry.secret || json.get() == MASK;
     ensure!(
         !is_secret,
-        "{key} is a secret, and proposals cannot contain secrets; ask the user to set it"
+        "{key} is a secret, and agents' proposals cannot contain secrets; ask the user to set it"
     );
     // The server's error would suggest rereading the entry, which would return the same version.
     ensure!(

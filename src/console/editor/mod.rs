@@ -188,7 +188,7 @@ async fn form(
     };
     let main = html! {
         @if !errors.is_empty() { div.notice.bad #errors role="alert" { strong { "Fix the following errors" } (preview::list(errors)) } }
-        @if draft.secret && plan.needs_approval { p.notice.warn { "Secrets can't be proposed, so this change to a protected environment requires the bypass permission." } }
+        @if draft.secret && plan.needs_approval { p.notice.warn { "Saving this secret in a protected environment requires the bypass permission. To request approval instead, run " code { "llm-config set --secret --propose" } "." } }
         @for found in &plan.notices { @if can_write && warns && found.kind == NoticeKind::Warning && found.new_variables.is_empty() { (plan::notice(found)) } }
         @if draft.is_behind {
             p.notice.warn { "This entry has been updated since the proposal was created. Saving this draft will overwrite the newer changes." }

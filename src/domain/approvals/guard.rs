@@ -273,7 +273,7 @@ fn resolution(operation: &Operation, address: &Address, value: Option<&Value>) -
             "use `llm-config policy` or `llm-config change` instead, or use `--bypass REASON`"
         }
         (_, Some(Value::Sealed(_))) => {
-            "secrets can't be proposed, so adding or restoring one requires `--bypass REASON`"
+            "propose a new secret with `--secret --propose WHY`, or use `--bypass REASON` in an emergency"
         }
         (Operation::Txn(Txn { transition: Some(Transition::Resume), .. }), _) => {
             "the stable value has changed, so abort the rollout and start a new one with `--propose WHY`"

@@ -3,4 +3,5 @@
 pub(crate) mod advisory;
 pub(crate) mod people;
 pub(crate) mod requirements;
+mod secret;
 pub(crate) mod stored;

@@ -12,12 +12,14 @@ use llm_config_domain::{
     Action, Address, Approvals, Compare, Delete, Details, Entry, Environment, JsonValue, Key,
     Namespace, Overlay, Reader, Set, Step, Txn, TxnOp, Value, query,
 };
+use llm_config_values::json::MASK;
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::people::{Approval, Person};
 use super::requirements::Requirements;
+use super::secret::ProposedSecret;
 use crate::access::Caller;
 use crate::core::simulate;
 use crate::error::{Result, ServiceError};
@@ -71,6 +73,9 @@ pub struct Edit {
     /// none.
     #[serde(default)]
     inherited: u64,
+    /// The encrypted value. If it is set, `value` is the mask.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    secret: Option<ProposedSecret>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -131,20 +136,39 @@ impl Edit {
     pub(crate) fn new<R: Reader + ?Sized>(state: &R, op: &TxnOp, version: u64) -> Result<Self> {
         let edit = Self::of(op, version)
             .ok_or_else(|| ServiceError::internal("operation is not a set or delete"))?;
-        Ok(Self { inherited: edit.inherited_now(state, op.address())?, ..edit })
+        let sealed = op.write().and_then(|(_, value)| value?.sealed());
+        let secret = sealed.map(|sealed| ProposedSecret::new(state, op.address(), sealed));
+        let inherited = edit.inherited_now(state, op.address())?;
+        Ok(Self { inherited, secret: secret.transpose()?, ..edit })
+    }
+
+    pub fn is_secret(&self) -> bool {
+        self.secret.is_some()
     }
 
     fn of(op: &TxnOp, expected_version: u64) -> Option<Self> {
         let key = op.address().key.to_string();
         let (op, value, Details { description, tags }, comment) = match op.clone() {
             TxnOp::Set(set) => {
-                let value = RawValue::from_string(set.value.json()?.as_str().to_owned()).ok()?;
+                let json = set.value.json().map_or(MASK, JsonValue::as_str);
+                let value = RawValue::from_string(json.to_owned()).ok()?;
                 (EditKind::Set, Some(value), set.details, set.comment)
             }
             TxnOp::Delete(delete) => (EditKind::Delete, None, Details::default(), delete.comment),
             TxnOp::Get(_) => return None,
         };
-        Some(Self { op, key, value, description, tags, comment, expected_version, inherited: 0 })
+        let (inherited, secret) = (0, None);
+        Some(Self {
+            op,
+            key,
+            value,
+            description,
+            tags,
+            comment,
+            expected_version,
+            inherited,
+            secret,
+        })
     }
 
     /// Returns the revision of the inherited value that this edit affects. `address` provides the
@@ -308,14 +332,13 @@ impl Change {
             let inherited = edit.inherited_now(state, &self.address(&edit.key)?)?;
             let (key, version) = edit.rollout().unwrap_or((&edit.key, edit.expected_version));
             check(key, version, inherited != edit.inherited)?;
-            // A secret that was created and deleted in the meantime leaves the version at 0.
-            let exposes_secret =
-                edit.value.is_some() && query::is_secret(state, &self.address(&edit.key)?)?;
-            check(
-                &edit.key,
-                edit.expected_version,
-                exposes_secret || self.is_hidden(state, edit)?,
-            )?;
+            let address = self.address(&edit.key)?;
+            let is_unsafe = match &edit.secret {
+                Some(secret) => secret.is_outdated(state, &address)?,
+                // A secret that was created and deleted in the meantime leaves the version at 0.
+                None => edit.value.is_some() && query::is_secret(state, &address)?,
+            };
+            check(&edit.key, edit.expected_version, is_unsafe || self.is_hidden(state, edit)?)?;
         }
         self.proposal
             .compare
@@ -418,8 +441,11 @@ impl Change {
             };
             let details =
                 Details { description: edit.description.clone(), tags: edit.tags.clone() };
-            let set = Set::new(address, JsonValue::parse(value.get().as_bytes())?);
-            Ok(TxnOp::Set(Set { details, comment, expected_version, ..set }))
+            let value = match &edit.secret {
+                Some(secret) => Value::Sealed(secret.sealed()),
+                None => JsonValue::parse(value.get().as_bytes())?.into(),
+            };
+            Ok(TxnOp::Set(Set { details, comment, expected_version, ..Set::new(address, value) }))
         };
         let compare = |condition: &Condition| {
             Ok(Compare { address: self.address(&condition.key)?, version: condition.version })

@@ -5,6 +5,7 @@ use llm_config_domain::{
     CheckedSchema, Command, Compare, JsonValue, Operation, Overlay, Reader, Schema, StoreError,
     Txn, TxnOp, apply, query, schemas,
 };
+use llm_config_values::json::MASK;
 
 use crate::error::{Result, ServiceError};
 
@@ -37,7 +38,7 @@ pub(crate) fn simulate_either_branch<R: Reader + ?Sized>(
         // Nothing is stored, so nothing needs to be encrypted.
         set.declassify = true;
         if set.value.is_secret() {
-            set.value = JsonValue::parse(b"null")?.into();
+            set.value = JsonValue::parse(MASK.as_bytes())?.into();
         }
         let schema = schemas::governing(state, &set.address.namespace, &set.address.key)?;
         checked.extend(schema.map(|Schema { namespace, key, version, .. }| CheckedSchema {

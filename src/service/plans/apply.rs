@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use llm_config_domain::effects::{Point, version_at};
 use llm_config_domain::{
-    Action, AuditKind, Command, Delete, Feature, Need, Operation, Outcome, Rollback, TxnOp,
+    Action, AuditKind, Command, Delete, Feature, Need, Operation, Outcome, Rollback, Txn, TxnOp,
     TxnResult, UNREACHABLE_VERSION, applied_at,
 };
 use serde_json::json;
@@ -165,6 +165,7 @@ impl Service {
                 (Some(first), Some(why)) => {
                     let purpose = import.as_ref().map(|import| import.purpose());
                     let purpose = purpose.or(intent.restores().then_some(Purpose::Restore));
+                    let txn = &self.encrypted(context, txn, &prepared.is_secret).await?;
                     let change =
                         self.propose_txn(context, first.address(), why, txn, purpose, identity);
                     revision = proposal.insert(change.await?).entry.revision;
@@ -179,6 +180,19 @@ impl Service {
             }
             return Ok(AppliedPlan { plan: prepared.plan, proposal, revision, replayed: false });
         }
+    }
+
+    /// Validates and encrypts the secrets in a transaction that is about to be proposed.
+    async fn encrypted(&self, context: &Context, txn: &Txn, is_secret: &[bool]) -> Result<Txn> {
+        let mut operation = Operation::Txn(txn.clone());
+        if is_secret.contains(&true) {
+            self.check_values(context, &operation).await?.reject_or_defer(false)?;
+            operation = self.sealed(context, operation, is_secret).await?;
+        }
+        let Operation::Txn(txn) = operation else {
+            return Err(ServiceError::internal("not a transaction"));
+        };
+        Ok(txn)
     }
 
     async fn check_applicable(

@@ -45,10 +45,19 @@ pub(super) struct Draft {
 type Drafter = Box<dyn FnOnce(&View) -> Result<Draft> + Send>;
 
 impl Draft {
-    /// Creates a draft for a transaction that contains no secrets.
+    /// Creates a draft for a transaction whose secrets are already encrypted.
     fn of(txn: Txn) -> Self {
         let needs = advisory::needs(&Operation::Txn(txn.clone()));
-        Self { choices: vec![Some(false); txn.success.len()], needs, txn, ..Self::default() }
+        let choices = txn.success.iter().filter_map(|op| Some(Some(op.write()?.1?.is_secret())));
+        Self { choices: choices.collect(), needs, txn, ..Self::default() }
+    }
+
+    /// Returns the entries whose new values the caller has marked as secrets.
+    pub(super) fn new_secrets(&self) -> Vec<&Address> {
+        let sets = self.txn.success.iter().filter_map(TxnOp::write);
+        let sets = sets.filter_map(|(address, value)| Some((address, value?))).zip(&self.choices);
+        let new = sets.filter(|((_, value), choice)| !value.is_secret() && **choice == Some(true));
+        new.map(|((address, _), _)| address).collect()
     }
 
     pub(super) fn parse(mut ops: Vec<TxnOpRequest>, compare: Vec<CompareRequest>) -> Result<Self> {

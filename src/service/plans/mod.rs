@@ -151,7 +151,9 @@ impl Service {
                 plan.supersedes = superseded(view, &context.caller, draft.import.as_ref(), None)?;
             }
             if options.is_none_or(|options| options.propose.is_some()) {
-                plan.cannot_propose = check_proposable(view, &context.caller, &masked).err();
+                let checked =
+                    check_proposable(view, &context.caller, &masked, &draft.new_secrets());
+                plan.cannot_propose = checked.err();
             }
             self.check_access(context, view, &draft.needs, masked, &basis, &mut plan)?;
         }

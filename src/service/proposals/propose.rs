@@ -4,10 +4,10 @@
 use std::collections::HashSet;
 
 use llm_config_domain::{
-    APPROVAL_POLICY_KEY, Action, Address, Command, Compare, Environment, Operation, Set, Step, Txn,
-    TxnOp, limits, query,
+    APPROVAL_POLICY_KEY, Action, Address, Command, Compare, Environment, Feature, Key, Operation,
+    Set, Step, Txn, TxnOp, limits, query,
 };
-use llm_config_replica::View;
+use llm_config_replica::{ProposeError, View};
 use sha2::{Digest, Sha256};
 
 use super::{ProposalScope, check_comment, rewrite_violation_paths};
@@ -72,7 +72,10 @@ impl ProposalScope {
         }
         let success = each("operations", ops, |mut op| {
             self.complete(match &mut op {
-                TxnOpRequest::Set(set) if set.secret == Some(true) => return Err(no_secrets()),
+                TxnOpRequest::Set(set) if set.secret == Some(true) => {
+                    let reason = "this request cannot contain secrets; propose them by applying a plan instead";
+                    return Err(ServiceError::invalid("secret", reason));
+                }
                 TxnOpRequest::Set(set) => &mut set.target,
                 TxnOpRequest::Delete(delete) => &mut delete.target,
                 TxnOpRequest::Get(_) => {
@@ -274,8 +277,14 @@ impl Service {
     }
 }
 
-/// Explains why the caller can't submit a planned transaction as a proposal.
-pub(crate) fn check_proposable(view: &View, caller: &Caller, operation: &Operation) -> Result<()> {
+/// Explains why the caller can't submit a planned transaction as a proposal. `new_secrets` are the
+/// entries whose values the caller has marked as secrets.
+pub(crate) fn check_proposable(
+    view: &View,
+    caller: &Caller,
+    operation: &Operation,
+    new_secrets: &[&Address],
+) -> Result<()> {
     let (writes, mut keys) = (operation.writes(), HashSet::new());
     let (Operation::Txn(txn), Some((first, _))) = (operation, writes.first()) else {
         return Ok(());
@@ -300,14 +309,14 @@ pub(crate) fn check_proposable(view: &View, caller: &Caller, operation: &Operati
         if !keys.insert(address) {
             return invalid(format!("{} is modified more than once", address.key));
         }
-        if let Some(value) = value
+        if new_secrets.contains(&address) {
+            if !query::meta(view)?.supports(Feature::ProposedSecrets) {
+                return Err(ServiceError::from_propose_error(ProposeError::NotFinalized, false));
+            }
+        } else if let Some(value) = value
             && (value.is_secret() || replaces_secret(view, address)?)
         {
-            let reason = format!(
-                "proposals cannot contain secrets; write or roll back {} directly",
-                address.key
-            );
-            return Err(ServiceError::invalid("secret", reason));
+            return Err(no_secrets(&address.key));
         }
     }
     Ok(())
@@ -321,7 +330,9 @@ fn replaces_secret(view: &View, address: &Address) -> Result<bool> {
 fn edit(view: &View, op: &TxnOp) -> Result<Edit> {
     let address = op.address();
     let version = match op {
-        TxnOp::Set(_) if replaces_secret(view, address)? => return Err(no_secrets()),
+        TxnOp::Set(set) if !set.value.is_secret() && replaces_secret(view, address)? => {
+            return Err(no_secrets(&address.key));
+        }
         TxnOp::Set(set) => current(view, address, set.expected_version)?,
         TxnOp::Delete(delete) => match current(view, address, delete.expected_version)? {
             0 => {
@@ -356,7 +367,9 @@ fn new_id(request_command: &Command) -> String {
     Sha256::digest(seed).iter().take(8).map(letter).collect()
 }
 
-fn no_secrets() -> ServiceError {
-    let reason = "proposals cannot contain secrets because they are visible to all readers; write the secret directly";
+fn no_secrets(key: &Key) -> ServiceError {
+    let reason = format!(
+        "proposals cannot contain secrets unless they are new values that are marked as secrets; propose {key} with `--secret`, or write or roll it back directly"
+    );
     ServiceError::invalid("secret", reason)
 }

@@ -17,6 +17,7 @@ use sha2::{Digest as _, Sha256};
 use crate::core::{ATTEMPTS_MAX, Commit};
 use crate::error::{Result, ServiceError, unexpected};
 use crate::schemas::check::SchemaCheck;
+use crate::secrets::operations::sets;
 use crate::{Context, Service};
 
 impl Service {
@@ -108,14 +109,18 @@ impl Service {
     ) -> Result<Option<Entry>> {
         // A pause keeps the value, and must also succeed if that value is no longer valid.
         let is_pause = matches!(txn.transition, Some(Transition::Pause(_)));
-        let operation = &Operation::Txn(txn);
+        // A proposed secret is encrypted again, because its version or its data key may be outdated.
+        let plain = &self.decrypted(&txn)?;
+        let is_secret =
+            Vec::from_iter(sets(&Operation::Txn(txn)).iter().map(|set| set.value.is_secret()));
         let build = || async {
-            let command = self.command(context, operation.clone(), None)?;
+            let operation = self.sealed(context, plain.clone(), &is_secret).await?;
+            let command = self.command(context, operation, None)?;
             let command = Command { request: request.clone(), ..command };
             self.authorize(context, &command.needs()).await?;
             let check = match is_pause {
                 true => SchemaCheck::default(),
-                false => self.check_values(context, operation).await?,
+                false => self.check_values(context, plain).await?,
             };
             command.validate()?;
             Ok((command, check))
@@ -127,6 +132,9 @@ impl Service {
                 if let Some(TxnResult::Set(entry) | TxnResult::Delete(entry)) = results.last() =>
             {
                 events.iter().for_each(|kind| self.changed(*kind, &commit));
+                if is_secret.contains(&true) {
+                    self.metrics.secret_access("write");
+                }
                 Ok(Some(Arc::unwrap_or_clone(entry.clone())))
             }
             other => Err(unexpected(other)),

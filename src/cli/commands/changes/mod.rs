@@ -5,6 +5,7 @@ mod review;
 use anyhow::ensure;
 use comfy_table::ColumnConstraint;
 use llm_config_api_types::Change;
+use llm_config_client::v1::plan_request::{Intent, Write};
 use llm_config_client::v1::txn_op::Op;
 use llm_config_client::{Client, Environment, proposal, v1};
 
@@ -36,7 +37,18 @@ pub(crate) async fn propose(
     txn: v1::TxnRequest,
     why: String,
 ) -> anyhow::Result<()> {
-    let request = proposal(txn, why).map_err(|error| Usage(format!("--propose: {error}")))?;
+    let request =
+        proposal(txn.clone(), why).map_err(|error| Usage(format!("--propose: {error}")))?;
+    let is_secret = |op: &v1::TxnOp| matches!(&op.op, Some(Op::Set(set)) if set.secret());
+    if txn.success.iter().any(is_secret) {
+        let write = Write { operations: txn.success, compare: txn.compare, import_scope: None };
+        let request = v1::ApplyPlanRequest {
+            propose: Some(request.comment),
+            idempotency_key: txn.idempotency_key,
+            ..plans::apply_request(Intent::Write(write))
+        };
+        return plans::print_proposed(session, session.client.apply_plan(request).await?);
+    }
     print_proposed(session, session.client.propose(request).await?).await
 }
 

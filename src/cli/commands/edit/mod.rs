@@ -29,7 +29,7 @@ pub(crate) async fn run(session: &Session, args: Edit) -> anyhow::Result<()> {
     let (namespace, key) = names::parse(args.namespace, args.key)?;
     let entry = read(session, namespace, key, args.reveal).await?;
     if entry.secret && args.propose.why.is_some() {
-        let reason = "proposals cannot contain secrets; remove --propose";
+        let reason = "proposals cannot contain secrets from an editor; remove --propose, or use `set --secret --propose`";
         return Err(Usage(reason.to_owned()).into());
     }
     if entry.secret && !args.reveal {
