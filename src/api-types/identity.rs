@@ -1,6 +1,6 @@
 //! Role bindings and users.
 
-use crate::{document, non_empty, optional_time, some, time};
+use crate::{TokenView, all, document, non_empty, optional_time, some, time};
 
 document! {
     /// Grants roles to a user, a group or a workload.
@@ -39,6 +39,19 @@ document! {
         groups: Vec<String>,
         /// Null unless the user is blocked.
         block: Option<UserBlockView> => some,
+        /// When the user last signed in or presented a JWT, to within an hour.
+        last_sign_in: Option<String> => optional_time,
+    }
+}
+
+document! {
+    /// The suspension of personal tokens.
+    SuspensionView of TokenSuspension {
+        /// How long personal tokens work after their owner's last sign-in, or 0 if suspension is off.
+        after_seconds: u64,
+        /// The suspended tokens. If suspension is off, the tokens whose owners haven't signed in for
+        /// 30 days. Callers without the `auth` permission see only their own tokens.
+        tokens: Vec<TokenView> => all,
     }
 }
 

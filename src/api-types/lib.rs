@@ -34,7 +34,7 @@ pub use entry::{
     Diff, Entry, Erasure, NamespaceItem, OpBody, OpName, OverriddenView, Resolved, Review, SetBody,
     replace_value, set_request,
 };
-pub use identity::{BindingView, UserBlockView, UserView};
+pub use identity::{BindingView, SuspensionView, UserBlockView, UserView};
 pub use json::{Json, JsonObject, present};
 pub use plan::{AppliedPlan, Effect, Notice, Plan, PlannedWrite, Revision, RevisionList, Served};
 pub use policy::{EffectivePolicyView, OverrideView, PolicyBody, PolicyList, PolicyView};

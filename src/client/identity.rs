@@ -18,6 +18,8 @@ impl Client {
         unblock_user(UnblockUserRequest) -> UnblockUserResponse;
         /// Creates a token that doesn't depend on its creator and never counts as a person.
         create_service_token(CreateTokenRequest) -> CreateTokenResponse;
+        /// Sets how long personal tokens work after their owner's last sign-in.
+        set_token_suspension(SetTokenSuspensionRequest) -> TokenSuspension;
         /// Revokes this client's token if it came from `llm-config login`.
         logout(LogoutRequest) -> LogoutResponse;
     }
@@ -32,6 +34,8 @@ impl Client {
 
     calls! {
         call(Effect::Read) identity;
+        /// Returns when personal tokens are suspended, and the tokens that this affects.
+        get_token_suspension(GetTokenSuspensionRequest) -> TokenSuspension;
         /// Returns the console page that authorizes `llm-config login`. Needs no token.
         get_login_url(GetLoginUrlRequest) -> GetLoginUrlResponse;
     }

@@ -26,6 +26,7 @@ use crate::command::{
 use crate::entry::Change;
 use crate::event::{AuditEvent, AuditKind, AuditTarget, REVOKED_TOKEN};
 use crate::feature::Feature;
+use crate::identity::suspension::{self, SUSPEND_AFTER_MS_DEFAULT, Suspension};
 use crate::identity::{self, IdentityOperation};
 use crate::keys;
 use crate::limits;
@@ -217,6 +218,7 @@ fn execute<R: Reader + ?Sized>(
     meta.last_time_ms = log_time(before, time_ms);
     if meta.is_restore_pending {
         meta.jump(time_ms);
+        suspension::after_restore(overlay, &mut meta)?;
     }
     requests::evict_expired(overlay, &mut meta)?;
     policy::reauthorize(&*overlay, &meta, time_ms, command)?;
@@ -346,6 +348,10 @@ fn execute_operation<R: Reader + ?Sized>(
             }
             if activates(Feature::TokenOwners) {
                 policy::build_index(writer.store)?;
+            }
+            // Only a new cluster skips the earlier formats. Existing tokens must keep working.
+            if activates(Feature::TokenSuspension) && writer.meta.active_format == 0 {
+                Suspension::default().after(SUSPEND_AFTER_MS_DEFAULT).store(writer.store);
             }
             writer.meta.active_format = writer.meta.active_format.max(*format);
             Ok(Outcome::Done)

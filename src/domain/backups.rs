@@ -9,6 +9,7 @@ use prost::Message;
 use crate::command::Operation;
 use crate::event::AuditKind;
 use crate::feature::Feature;
+use crate::identity::IdentityOperation;
 use crate::meta::Meta;
 use crate::names::{InvalidArgument, check_line};
 use crate::outcome::{Outcome, Rejection};
@@ -79,6 +80,7 @@ pub(crate) fn count_change(meta: &mut Meta, operation: &Operation, wrote_entries
         | Operation::AdvanceNotifications(_)
         | Operation::Compact(_)
         | Operation::RegisterNode(_)
+        | Operation::Identity(IdentityOperation::RecordSignIn(_))
         | Operation::Sweep => false,
         Operation::Record(events) => {
             events.iter().any(|event| event.kind != AuditKind::AdminBackup)

@@ -88,11 +88,13 @@ pub enum AuditKind {
     ClusterMembershipUpdate,
     /// The values of the versions below each target's version were erased.
     ConfigErase,
+    /// The period after which personal tokens are suspended was set.
+    AuthTokenSuspension,
 }
 
 impl AuditKind {
     /// All kinds, ordered by code.
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 41] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -133,6 +135,7 @@ impl AuditKind {
         Self::ClusterFinalize,
         Self::ClusterMembershipUpdate,
         Self::ConfigErase,
+        Self::AuthTokenSuspension,
     ];
 
     /// Returns the name used in the API.
@@ -178,6 +181,7 @@ impl AuditKind {
             Self::ClusterFinalize => "cluster.finalize",
             Self::ClusterMembershipUpdate => "cluster.membership_update",
             Self::ConfigErase => "config.erase",
+            Self::AuthTokenSuspension => "auth.token_suspension",
         }
     }
 

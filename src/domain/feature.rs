@@ -95,7 +95,9 @@ features! {
     /// The values of old versions can be erased.
     Erasure,
     /// A proposal can contain an encrypted secret.
-    ProposedSecrets;
+    ProposedSecrets,
+    /// Users have a last sign-in, and the personal tokens of inactive users are suspended.
+    TokenSuspension;
 }
 
 impl Feature {

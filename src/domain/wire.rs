@@ -74,7 +74,7 @@ impl command::Command {
         let authority = self.origin.as_ref().and_then(|origin| origin.authority.as_ref());
         let has_user = authority.is_some_and(|authority| authority.user.is_some());
         let operation = match &self.operation {
-            Operation::Identity(_) => Feature::Users.format(),
+            Operation::Identity(operation) => operation.format(),
             Operation::Record(events) => {
                 events.iter().map(|event| event.kind.format()).fold(2, u8::max)
             }

@@ -16,7 +16,7 @@ use tokio::io::AsyncReadExt as _;
 use crate::logging::say;
 use crate::node::{BOOTSTRAP_CONTENT_TYPE, BOOTSTRAP_ROUTE, RestoredBackup};
 use crate::node_client::{Call, Failed, NodeClient};
-use crate::offline::format_warning;
+use crate::offline::restore_warnings;
 use crate::survey::Survey;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -100,7 +100,7 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
     let cluster_id = poll(command.timeout, started).await?;
     let restored = serde_json::from_slice(&response).map_or(String::new(), |backup| {
         let RestoredBackup { revision, record_format } = backup;
-        format!("restored the backup of revision {revision}\n{}", format_warning(record_format))
+        format!("restored the backup of revision {revision}\n{}", restore_warnings(record_format))
     });
     Ok(format!("created cluster {cluster_id}; the other nodes join it automatically\n{restored}"))
 }

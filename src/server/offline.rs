@@ -15,10 +15,15 @@ const OLDER_FORMAT: &str = "warning: this backup has an older format, so the clu
     numbers until you run `llm-config cluster finalize`.\n";
 const REPEATED_RESTORE: &str = "If you have restored this file on several members before, restore \
     it with a new --cluster-token.\n";
+const UNDONE_ACCESS: &str = "note: the restore undid every access change after the backup was \
+    created. Repeat any token revocations, user blocks, binding and role changes, approval policy \
+    changes and erasures. Sessions have ended. Personal tokens wait for their owner's next sign-in, \
+    unless `llm-config token suspension` is off.\n";
 
-/// Returns the warning to print after restoring a backup, or an empty string.
-pub(crate) fn format_warning(record_format: u8) -> &'static str {
-    if Feature::RestoreJumps.is_in(record_format) { "" } else { OLDER_FORMAT }
+/// Returns the warnings to print after restoring a backup.
+pub(crate) fn restore_warnings(record_format: u8) -> String {
+    let format = if Feature::RestoreJumps.is_in(record_format) { "" } else { OLDER_FORMAT };
+    format!("{UNDONE_ACCESS}{format}")
 }
 
 /// The `backup` subcommands.
@@ -94,8 +99,8 @@ pub fn restore(command: &Restore) -> Result<String, StartError> {
     };
     let Restored { cluster_id, node_id, revision, source, record_format } =
         llm_config_replica::restore(&command.file, &target)?;
-    let warning = format_warning(record_format);
-    let hint = if warning.is_empty() { "" } else { REPEATED_RESTORE };
+    let warning = restore_warnings(record_format);
+    let hint = if Feature::RestoreJumps.is_in(record_format) { "" } else { REPEATED_RESTORE };
     Ok(format!(
         "restored {} into {}\n\
          new cluster   {cluster_id} (restored from cluster {})\n\

@@ -69,6 +69,16 @@ impl Fixture {
     }
 }
 
+/// Removes the fields that later releases added to a response, or to the items that it lists.
+fn remove_added_fields(current: &mut serde_json::Value, released: &serde_json::Value) {
+    let Some((fields, known)) = current.as_object_mut().zip(released.as_object()) else { return };
+    fields.retain(|name, _| known.contains_key(name));
+    let items = fields.get_mut("items").and_then(|items| items.as_array_mut());
+    for (index, item) in items.into_iter().flatten().enumerate() {
+        remove_added_fields(item, &released["items"][index]);
+    }
+}
+
 #[test]
 fn opens_data_directories_from_all_releases() {
     for fixture in fixtures() {
@@ -78,13 +88,8 @@ fn opens_data_directories_from_all_releases() {
         assert_eq!(cluster["cluster_id"], expected["cluster_id"], "{}", fixture.display());
         for (path, response) in expected["answers"].as_object().unwrap() {
             let reply = node.get(path).unwrap();
-            // Ignore fields that were added in later releases.
             let mut current = reply.json();
-            if let (Some(current), Some(fields)) =
-                (current.as_object_mut(), response[1].as_object())
-            {
-                current.retain(|name, _| fields.contains_key(name));
-            }
+            remove_added_fields(&mut current, &response[1]);
             assert_eq!(&json!([reply.status, current]), response, "{path}");
         }
         // Version numbers continue after the delete, and the history is complete.

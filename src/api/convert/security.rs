@@ -6,6 +6,7 @@ use llm_config_domain::{Action, Credential, Environment, Namespace, Scope};
 use llm_config_proto::v1;
 use llm_config_proto::v1::verify_audit_response::Verdict;
 use llm_config_service::auth::access::Caller;
+use llm_config_service::auth::suspension::SuspensionStatus;
 use llm_config_service::auth::users::UserStatus;
 use llm_config_service::{AuditVerdict, KeyRing, KeyState, KeyStatus, Service};
 
@@ -50,8 +51,9 @@ pub(crate) fn binding(binding: Binding) -> v1::Binding {
     }
 }
 
-pub(crate) fn user(UserStatus { profile, block }: UserStatus) -> v1::User {
+pub(crate) fn user(UserStatus { profile, block, last_sign_in_ms }: UserStatus) -> v1::User {
     v1::User {
+        last_sign_in: optional_time(last_sign_in_ms),
         issuer: profile.id.issuer,
         subject: profile.id.subject,
         name: profile.name,
@@ -62,6 +64,11 @@ pub(crate) fn user(UserStatus { profile, block }: UserStatus) -> v1::User {
             created_by: block.created_by,
         }),
     }
+}
+
+pub(crate) fn suspension(status: SuspensionStatus) -> v1::TokenSuspension {
+    let tokens = status.tokens.into_iter().map(token).collect();
+    v1::TokenSuspension { after_seconds: status.after_seconds, tokens }
 }
 
 pub(crate) fn role(role: domain::Role) -> v1::Role {

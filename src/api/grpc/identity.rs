@@ -101,6 +101,23 @@ impl IdentityService for Handlers {
         Ok(created(self.ok(self.0.create_token(&context, request).await)?))
     }
 
+    async fn get_token_suspension(
+        &self,
+        request: Request<v1::GetTokenSuspensionRequest>,
+    ) -> Reply<v1::TokenSuspension> {
+        let (context, _) = self.open(request)?;
+        Ok(Response::new(convert::suspension(self.ok(self.0.token_suspension(&context).await)?)))
+    }
+
+    async fn set_token_suspension(
+        &self,
+        request: Request<v1::SetTokenSuspensionRequest>,
+    ) -> Reply<v1::TokenSuspension> {
+        let (context, message) = self.open(request)?;
+        let status = self.ok(self.0.set_token_suspension(&context, message.after_seconds).await)?;
+        Ok(Response::new(convert::suspension(status)))
+    }
+
     async fn get_login_url(
         &self,
         _request: Request<v1::GetLoginUrlRequest>,

@@ -2,10 +2,10 @@
 
 use axum::response::IntoResponse;
 use http::StatusCode;
-use llm_config_api_types::{BindingView, UserView};
+use llm_config_api_types::{BindingView, SuspensionView, UserView};
 use llm_config_service::auth::bindings::CreateBindingRequest;
 use llm_config_service::auth::users::BlockRequest;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::HandlerResult;
@@ -124,4 +124,34 @@ pub(super) async fn block_user(call: Call<Forceable>, body: JsonBody) -> Handler
 pub(super) async fn unblock_user(call: Call, body: JsonBody) -> HandlerResult {
     let user = call.service.unblock_user(&call.context(), body.required()?).await?;
     Ok(call.respond(StatusCode::OK, &UserView::from(convert::user(user))))
+}
+
+/// Get the suspension of personal tokens
+#[utoipa::path(
+    get, path = "/api/v1/auth/token-suspension", tag = "access", operation_id = "tokenSuspension",
+    responses((status = 200, description = "The setting and the tokens that it affects", body = SuspensionView), ReadErrors)
+)]
+pub(super) async fn suspension(call: Call) -> HandlerResult {
+    let status = call.service.token_suspension(&call.context()).await?;
+    Ok(call.respond(StatusCode::OK, &SuspensionView::from(convert::suspension(status))))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SuspensionBody {
+    /// How long personal tokens work after their owner's last sign-in. 0 turns suspension off.
+    after_seconds: u64,
+}
+
+/// Set the suspension of personal tokens
+#[utoipa::path(
+    put, path = "/api/v1/auth/token-suspension", tag = "access", operation_id = "setTokenSuspension",
+    params(Forceable),
+    request_body = SuspensionBody,
+    responses((status = 200, description = "The setting and the tokens that it affects", body = SuspensionView), WriteErrors)
+)]
+pub(super) async fn set_suspension(call: Call<Forceable>, body: JsonBody) -> HandlerResult {
+    let SuspensionBody { after_seconds } = body.required()?;
+    let status = call.service.set_token_suspension(&context(&call)?, after_seconds).await?;
+    Ok(call.respond(StatusCode::OK, &SuspensionView::from(convert::suspension(status))))
 }

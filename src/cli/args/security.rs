@@ -27,6 +27,20 @@ pub(crate) enum Tokens {
         #[command(flatten)]
         force: ForceAccess,
     },
+    /// Show or set when personal tokens are suspended, and list the affected tokens.
+    ///
+    /// A suspended token works again after its owner signs in. New clusters suspend personal tokens
+    /// after 30 days without a sign-in, and after a restore.
+    Suspension {
+        /// Suspend personal tokens this long after their owner's last sign-in, such as 30d.
+        #[arg(long, value_name = "TIME", value_parser = age)]
+        after: Option<Duration>,
+        /// Never suspend personal tokens.
+        #[arg(long, conflicts_with = "after")]
+        off: bool,
+        #[command(flatten)]
+        force: ForceAccess,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -160,6 +160,9 @@ pub(crate) async fn run(session: &Session, args: Status) -> anyhow::Result<()> {
             "the nodes that responded are waiting for a cluster"
         );
         anyhow::ensure!(view.has_response(), "no endpoint responded");
+        if view.endpoints.iter().all(|endpoint| endpoint.error.is_none()) {
+            super::tokens::mention_inactive_owners(session).await;
+        }
         return Ok(());
     };
     let (output, paint) = (session.output, session.output.paint);

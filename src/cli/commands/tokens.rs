@@ -1,8 +1,10 @@
 //! The `token` and `whoami` commands.
 
+use std::time::Duration;
+
 use anyhow::Context as _;
 use comfy_table::Table;
-use llm_config_api_types::{TokenView, WhoAmIView};
+use llm_config_api_types::{SuspensionView, TokenView, WhoAmIView};
 use llm_config_client::v1;
 
 use crate::args::{CreateToken, Format, Tokens};
@@ -13,6 +15,8 @@ use crate::output::{self, cell, or_all, or_dash, table};
 use crate::session::{Session, pagination};
 
 const PAGE_LIMIT: u32 = 1_000;
+/// The timeout for lookups that only add a warning.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()> {
     match command {
@@ -20,6 +24,11 @@ pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()
         Tokens::List => {
             let tokens: Vec<TokenView> = views(list(session).await?);
             session.output.print(&tokens, |tokens| tokens_table(tokens))
+        }
+        Tokens::Suspension { after, off, force } => {
+            let after_seconds = after.map(|time| time.as_secs()).or(off.then_some(0));
+            let result = suspension(session, after_seconds, force.force).await;
+            result.map_err(|error| needs_upgrade(error, "`token suspension`"))
         }
         Tokens::Revoke { id, force } => {
             let subject = subject(session, &id).await;
@@ -35,6 +44,50 @@ pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()
             }
             Ok(())
         }
+    }
+}
+
+async fn suspension(
+    session: &Session,
+    after_seconds: Option<u64>,
+    force: bool,
+) -> anyhow::Result<()> {
+    let view = SuspensionView::from(match after_seconds {
+        None => session.client.get_token_suspension(v1::GetTokenSuspensionRequest {}).await?,
+        Some(after_seconds) => {
+            let request = v1::SetTokenSuspensionRequest { after_seconds };
+            session.forced(force).set_token_suspension(request).await?
+        }
+    });
+    session.output.print_text(&view, |view| {
+        let (setting, heading) = match view.after_seconds {
+            0 => ("Personal tokens are never suspended.".to_owned(), "`--after 30d` would suspend"),
+            seconds => (
+                format!(
+                    "Personal tokens are suspended {} after their owner's last sign-in.",
+                    output::span(seconds)
+                ),
+                "Suspended",
+            ),
+        };
+        match view.tokens.is_empty() {
+            true => format!("{setting}\n"),
+            false => format!("{setting} {heading}:\n{}\n", tokens_table(&view.tokens).trim_fmt()),
+        }
+    })
+}
+
+/// Warns about the personal tokens that suspension would affect, if it is off.
+pub(super) async fn mention_inactive_owners(session: &Session) {
+    let request = session.client.get_token_suspension(v1::GetTokenSuspensionRequest {});
+    if let Ok(Ok(status)) = tokio::time::timeout(LOOKUP_TIMEOUT, request).await
+        && status.after_seconds == 0
+        && !status.tokens.is_empty()
+    {
+        say!(
+            "warning: the owners of {} haven't signed in for 30 days; see `llm-config token suspension`",
+            output::count(status.tokens.len(), "personal token")
+        );
     }
 }
 
@@ -58,8 +111,7 @@ async fn list(session: &Session) -> anyhow::Result<Vec<v1::Token>> {
 /// Returns the user that a token was created for with `--subject`. A slow lookup is abandoned, because
 /// a revocation can be urgent.
 async fn subject(session: &Session, id: &str) -> Option<String> {
-    let tokens =
-        tokio::time::timeout(std::time::Duration::from_secs(2), list(session)).await.ok()?.ok()?;
+    let tokens = tokio::time::timeout(LOOKUP_TIMEOUT, list(session)).await.ok()?.ok()?;
     TokenView::from(tokens.into_iter().find(|token| token.id == id)?).subject
 }
 
@@ -122,7 +174,7 @@ async fn create(session: &Session, args: CreateToken) -> anyhow::Result<()> {
     }
     if view.owner.is_some() && subject.is_none() {
         say!(
-            "note: this personal token acts for you and stops working when you lose access; for an application, use --service"
+            "note: this personal token acts for you and stops working when you lose access or stop signing in; for an application, use --service"
         );
     }
     Ok(())

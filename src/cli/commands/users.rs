@@ -47,7 +47,7 @@ async fn list(session: &Session, name: String) -> anyhow::Result<()> {
 }
 
 fn users_table(users: &[UserView]) -> Table {
-    table(["NAME", "SUBJECT", "BLOCKED", "GROUPS", "ISSUER"], users, |user| {
+    table(["NAME", "SUBJECT", "BLOCKED", "GROUPS", "ISSUER", "LAST SIGN-IN"], users, |user| {
         let blocked = match &user.block {
             None => "no".to_owned(),
             Some(block) if block.reason.is_empty() => format!("by {}", block.created_by),
@@ -59,6 +59,7 @@ fn users_table(users: &[UserView]) -> Table {
             cell(&blocked),
             or_dash(&user.groups.join(",")),
             cell(&user.issuer),
+            or_dash(user.last_sign_in.as_deref().unwrap_or_default()),
         ]
     })
 }

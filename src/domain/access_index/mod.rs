@@ -142,7 +142,10 @@ impl AccessIndex {
     fn copy_owner(&mut self, state: &dyn Reader, key: &UserKey) -> Result<(), StoreError> {
         let is_owner = self.with_prefix(Kind::Owner, key, None).next().is_some();
         let user = if is_owner { identity::user(state, key)? } else { None };
-        let value = user.map(|user| User { profile: user.profile, ..User::default() }.to_bytes());
+        let value = user.map(|user| {
+            let updated_at_ms = user.last_sign_in_ms();
+            User { profile: user.profile, updated_at_ms, ..User::default() }.to_bytes()
+        });
         self.records.replace(keys::user(key), value);
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Computes the permissions of a user or a personal token.
 
+use super::suspension::Suspension;
 use super::tables::{self, Term};
 use super::{BindingKind, Owner, Profile, UserId};
 use crate::access::{Permissions, Token};
@@ -32,6 +33,8 @@ pub enum Denial {
     Expired(String),
     /// Nothing grants the user a role.
     NoRole,
+    /// The owner of a personal token has to sign in again.
+    Suspended,
 }
 
 /// Returns a user's access at `now_ms`. `named_token` is the subject token for the user's name.
@@ -108,7 +111,14 @@ pub fn evaluate_personal_token<R: Reader + ?Sized>(
 ) -> Result<Result<UserAccess, Denial>, StoreError> {
     let Some(user) = tables::user(reader, &owner.key())? else { return Ok(Err(Denial::NoRole)) };
     let own = token.permissions(grants(reader, &token.roles)?);
-    let access = evaluate(reader, &user.profile, None, now_ms)?;
-    Ok(access
-        .map(|access| UserAccess { permissions: own.limited_to(&access.permissions), ..access }))
+    let suspended_from_ms = Suspension::read(reader)?.starts_at_ms(&user);
+    Ok(match evaluate(reader, &user.profile, None, now_ms)? {
+        Ok(_) if suspended_from_ms <= now_ms => Err(Denial::Suspended),
+        Ok(access) => Ok(UserAccess {
+            permissions: own.limited_to(&access.permissions),
+            valid_until_ms: access.valid_until_ms.min(suspended_from_ms),
+            ..access
+        }),
+        denied => denied,
+    })
 }

@@ -10,6 +10,7 @@
 mod evaluate;
 mod operation;
 mod permissions;
+pub mod suspension;
 mod tables;
 pub(crate) mod write;
 
@@ -81,6 +82,9 @@ pub struct User {
     /// The user's sessions, oldest first. May include expired sessions.
     #[prost(message, repeated, tag = "3")]
     pub sessions: Vec<Session>,
+    /// See [`User::last_sign_in_ms`]. 0 before format 7.
+    #[prost(uint64, tag = "4")]
+    pub authenticated_at_ms: u64,
 }
 
 impl User {

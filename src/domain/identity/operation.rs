@@ -5,6 +5,7 @@ use prost::Message;
 use super::{Binding, BindingKind, Block, Profile, Session, UserId};
 use crate::access::{Action, Need, check_role_name, check_roles};
 use crate::event::{AuditKind, REVOKED_TOKEN};
+use crate::feature::Feature;
 use crate::limits;
 use crate::names::{InvalidArgument, check_line, check_text};
 
@@ -29,6 +30,10 @@ pub enum IdentityOperation {
     CloseSession(UserSession),
     /// Revokes a personal token by ID. The receiving node checks the owner, which never changes.
     RevokeOwnToken(String),
+    /// Records that a stored user has authenticated with the issuer.
+    RecordSignIn(UserId),
+    /// Sets [`super::suspension::Suspension::after_ms`].
+    SetSuspension(u64),
 }
 
 /// Stores a user's claims, and pins the bindings that were created for the user's name.
@@ -60,14 +65,25 @@ impl IdentityOperation {
             | Self::UpdateBinding(_)
             | Self::DeleteBinding(_)
             | Self::Block(_)
+            | Self::SetSuspension(_)
             | Self::Unblock(_) => {
                 vec![Need::Everywhere(Action::Auth)]
             }
             Self::PutUser(_)
             | Self::OpenSession(_)
             | Self::CloseSession(_)
+            | Self::RecordSignIn(_)
             | Self::RevokeOwnToken(_) => Vec::new(),
         }
+    }
+
+    /// Returns the oldest command format that can represent the operation.
+    pub(crate) fn format(&self) -> u8 {
+        let feature = match self {
+            Self::RecordSignIn(_) | Self::SetSuspension(_) => Feature::TokenSuspension,
+            _ => Feature::Users,
+        };
+        feature.format()
     }
 
     /// Returns whether the operation increments the policy revision.
@@ -84,7 +100,8 @@ impl IdentityOperation {
                 check_text("reason", &block.reason, limits::BLOCK_REASON_BYTES_MAX)?;
                 block.user.validate()
             }
-            Self::Unblock(user) => user.validate(),
+            Self::Unblock(user) | Self::RecordSignIn(user) => user.validate(),
+            Self::SetSuspension(_) => Ok(()),
             Self::PutUser(put) => {
                 put.subject_token.as_deref().map_or(Ok(()), check_token_id)?;
                 put.profile.validate()
@@ -120,7 +137,9 @@ impl IdentityOperation {
             Self::DeleteBinding(name) => (AuditKind::AuthBindingDelete, format!("binding {name}")),
             Self::Block(block) => (AuditKind::AuthUserBlock, describe(&block.user)),
             Self::Unblock(user) => (AuditKind::AuthUserUnblock, describe(user)),
-            Self::PutUser(_) => return None,
+            Self::SetSuspension(0) => (AuditKind::AuthTokenSuspension, "off".into()),
+            Self::SetSuspension(ms) => (AuditKind::AuthTokenSuspension, format!("after {ms} ms")),
+            Self::PutUser(_) | Self::RecordSignIn(_) => return None,
             Self::OpenSession(target) => (AuditKind::AuthSignIn, client(target).into()),
             Self::CloseSession(target) => (AuditKind::AuthSignOut, client(target).into()),
             Self::RevokeOwnToken(id) => {

@@ -27,6 +27,8 @@ pub(super) enum Term {
     Pin,
     /// An issuer that has had a binding. These rows are never deleted.
     Issuer,
+    /// The setting for [`super::suspension`].
+    Suspension,
 }
 
 impl Term {
@@ -55,7 +57,11 @@ impl Record for Reference {
 
 impl Record for User {
     const TABLE: &'static str = "users";
-    const FORMAT: u8 = Feature::Users.format();
+
+    fn format(&self) -> u8 {
+        if self.authenticated_at_ms > 0 { Feature::TokenSuspension } else { Feature::Users }
+            .format()
+    }
 }
 
 impl Record for Block {

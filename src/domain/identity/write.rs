@@ -1,5 +1,6 @@
 //! Applies identity operations and maintains the indexes.
 
+use super::suspension::Suspension;
 use super::tables::{self, Reference, Term};
 use super::{
     Binding, Block, IdentityOperation, Owner, Profile, PutUser, User, UserId, UserSession,
@@ -64,6 +65,12 @@ pub(crate) fn apply<R: Reader + ?Sized>(
             user.sessions.retain(|other| other.hash != session.hash);
             store_user(store, &user);
         }
+        IdentityOperation::RecordSignIn(user) => {
+            let user = tables::user(store, &user.key())?.ok_or(Rejection::NotFound)?;
+            let authenticated_at_ms = Suspension::read(store)?.sign_in_time_ms(meta);
+            store_user(store, &User { authenticated_at_ms, ..user });
+        }
+        IdentityOperation::SetSuspension(ms) => Suspension::read(store)?.after(*ms).store(store),
         IdentityOperation::RevokeOwnToken(id) => return policy::revoke_token(writer, id),
     }
     meta.policy_revision += u64::from(operation.changes_policy());

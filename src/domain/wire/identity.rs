@@ -83,7 +83,7 @@ impl TryFrom<Binding> for identity::Binding {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Identity {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     kind: Option<Kind>,
 }
 
@@ -107,6 +107,10 @@ enum Kind {
     RevokeOwnToken(String),
     #[prost(message, tag = "9")]
     UpdateBinding(Binding),
+    #[prost(message, tag = "10")]
+    RecordSignIn(UserId),
+    #[prost(uint64, tag = "11")]
+    SetSuspension(u64),
 }
 
 impl From<&IdentityOperation> for Identity {
@@ -121,6 +125,8 @@ impl From<&IdentityOperation> for Identity {
             IdentityOperation::OpenSession(value) => Kind::OpenSession(value),
             IdentityOperation::CloseSession(value) => Kind::CloseSession(value),
             IdentityOperation::RevokeOwnToken(value) => Kind::RevokeOwnToken(value),
+            IdentityOperation::RecordSignIn(value) => Kind::RecordSignIn(value),
+            IdentityOperation::SetSuspension(value) => Kind::SetSuspension(value),
         };
         Self { kind: Some(kind) }
     }
@@ -140,6 +146,8 @@ impl TryFrom<Identity> for IdentityOperation {
             Kind::OpenSession(value) => Self::OpenSession(value),
             Kind::CloseSession(value) => Self::CloseSession(value),
             Kind::RevokeOwnToken(value) => Self::RevokeOwnToken(value),
+            Kind::RecordSignIn(value) => Self::RecordSignIn(value),
+            Kind::SetSuspension(value) => Self::SetSuspension(value),
         })
     }
 }

@@ -391,7 +391,8 @@ impl StateMachine {
         let mut response_bytes = 0;
         let mut revisions: Vec<(u64, Vec<Change>)> = Vec::new();
         let mut registry_changed = false;
-        let mut access_changed = false;
+        // The first command after a restore suspends personal tokens.
+        let mut access_changed = self.shared.progress().is_restore_pending;
         let mut has_erased = false;
         let mut joint = false;
         let mut count = 0;

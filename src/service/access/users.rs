@@ -130,7 +130,7 @@ impl Access {
             Denial::Expired(token) => {
                 format!("access for {name} has expired (token {token}); contact an administrator")
             }
-            Denial::NoRole => {
+            Denial::NoRole | Denial::Suspended => {
                 let mut message = format!(
                     "{name} has no role assigned (issuer {issuer_name}, subject {}); an administrator can assign one with `llm-config binding create`",
                     id.subject
@@ -163,6 +163,7 @@ impl Policy {
                 .map_err(|denial| match denial {
                     Denial::Blocked | Denial::Expired(_) => "the token's owner is blocked",
                     Denial::NoRole => "the token's owner has no role assigned",
+                    Denial::Suspended => "this personal token is suspended until its owner signs in again, for example with `llm-config login`; for an application, use a service token",
                 })?;
         // Start with the owner's name, so that a token can't pose as another user in the history.
         let mut name = format!("{} via {}", profile.display_name(), token.name);

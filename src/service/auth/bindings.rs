@@ -117,7 +117,7 @@ impl Service {
         Ok(match self.find_user(&binding.issuer, &name)? {
             Some(user) => {
                 (binding.subject, binding.user_name) =
-                    (user.id.subject, normalize_name(&user.name));
+                    (user.profile.id.subject, normalize_name(&user.profile.name));
                 None
             }
             None if name.contains('@') => {

@@ -147,8 +147,8 @@ impl Service {
             self.admin_page(context, "users", "", page, AccessIndex::block_page).await?;
         let view = self.replica().view();
         let status = |block: Block| {
-            let profile = identity::user(&view, &block.user.key())?.unwrap_or_default().profile;
-            Ok(UserStatus { profile, block: Some(block) })
+            let user = identity::user(&view, &block.user.key())?.unwrap_or_default();
+            Ok(UserStatus::of(user, Some(block)))
         };
         let items = items.into_iter().map(status).collect::<Result<_>>()?;
         Ok(Listed { items, next_cursor, revision })

@@ -8,6 +8,7 @@ mod list;
 mod lockout;
 pub(crate) mod manage;
 pub mod sessions;
+pub mod suspension;
 pub mod tokens;
 pub mod users;
 

@@ -20,8 +20,8 @@ use crate::access::{Claims, Refusal, fingerprint, new_token};
 use crate::error::{Result, ServiceError};
 use crate::{Context, Service};
 
-/// How long a sign-in lasts, and therefore how long a session can keep outdated groups.
-pub const SESSION_LIFETIME_MS: u64 = 8 * 3_600_000;
+pub use llm_config_domain::identity::suspension::SESSION_LIFETIME_MS;
+
 const PREFIX: &str = "lcs_";
 const KEY_END: usize = PREFIX.len() + 32;
 const CODE_BYTES: usize = KEY_END + 40;

@@ -1,7 +1,7 @@
 //! Records users when they sign in, finds them by name, and blocks them.
 
 use llm_config_domain::identity::{
-    self, Block, Denial, IdentityOperation, Owner, Profile, PutUser, UserId, UserKey,
+    self, Block, Denial, IdentityOperation, Owner, Profile, PutUser, User, UserId, UserKey,
 };
 use llm_config_domain::{AuditKind, Operation, Reader, limits, policy, query};
 use llm_config_replica::wall_clock_ms;
@@ -33,11 +33,19 @@ pub struct BlockRequest {
 pub struct UserStatus {
     pub profile: Profile,
     pub block: Option<Block>,
+    /// 0 if the user has never signed in.
+    pub last_sign_in_ms: u64,
+}
+
+impl UserStatus {
+    pub(super) fn of(user: User, block: Option<Block>) -> Self {
+        Self { last_sign_in_ms: user.last_sign_in_ms(), profile: user.profile, block }
+    }
 }
 
 /// Also reports an expired subject token as a block.
-fn status(state: &dyn Reader, profile: Profile) -> Result<UserStatus> {
-    let user = Profile { id: profile.id.clone(), ..Profile::default() };
+fn status(state: &dyn Reader, stored: User) -> Result<UserStatus> {
+    let user = Profile { id: stored.profile.id.clone(), ..Profile::default() };
     let block = match identity::evaluate(state, &user, None, wall_clock_ms())? {
         Err(Denial::Expired(id)) => policy::token(state, &id)?.map(|token| Block {
             user: user.id,
@@ -47,7 +55,7 @@ fn status(state: &dyn Reader, profile: Profile) -> Result<UserStatus> {
         }),
         _ => identity::block(state, &user.id.key())?,
     };
-    Ok(UserStatus { profile, block })
+    Ok(UserStatus::of(stored, block))
 }
 
 /// Adds the groups and roles of `claimed` that `stored` is missing. Returns `None` if there are none.
@@ -89,7 +97,7 @@ impl Service {
                     let last = users.get(limits::PAGE_LIMIT_DEFAULT - 1);
                     next_cursor = last.map(|user| hex::encode(user.profile.id.key()));
                 }
-                let items = users.into_iter().map(|user| status(view, user.profile));
+                let items = users.into_iter().map(|user| status(view, user));
                 let items = items.collect::<Result<_>>()?;
                 Ok(Listed { items, next_cursor, revision })
             })
@@ -105,9 +113,9 @@ impl Service {
         request: BlockRequest,
     ) -> Result<(UserStatus, Vec<String>)> {
         let work = async {
-            let profile = self.block_target(context, &request).await?;
+            let user = self.block_target(context, &request).await?;
             let block = Block {
-                user: profile.id.clone(),
+                user: user.profile.id.clone(),
                 reason: request.reason,
                 created_at_ms: wall_clock_ms(),
                 created_by: context.caller.name.to_string(),
@@ -115,8 +123,8 @@ impl Service {
             let operation = Operation::Identity(IdentityOperation::Block(block.clone()));
             self.prevent_lockout(context, &operation).await?;
             self.administer(context, operation, AuditKind::AuthUserBlock, "").await?;
-            let names = self.personal_tokens(Some(&profile.id)).map(|token| token.name).collect();
-            Ok((UserStatus { profile, block: Some(block) }, names))
+            let names = self.personal_tokens(Some(&block.user)).map(|token| token.name).collect();
+            Ok((UserStatus::of(user, Some(block)), names))
         };
         self.counted(context, "user_block", work).await
     }
@@ -127,7 +135,8 @@ impl Service {
         request: BlockRequest,
     ) -> Result<UserStatus> {
         let work = async {
-            let profile = self.block_target(context, &request).await?;
+            let user = self.block_target(context, &request).await?;
+            let profile = &user.profile;
             if !request.reason.is_empty() {
                 return Err(ServiceError::invalid("reason", "only applies to a block"));
             }
@@ -137,12 +146,12 @@ impl Service {
             );
             let operation = Operation::Identity(IdentityOperation::Unblock(profile.id.clone()));
             self.administer(context, operation, AuditKind::AuthUserUnblock, &what).await?;
-            Ok(UserStatus { profile, block: None })
+            Ok(UserStatus::of(user, None))
         };
         self.counted(context, "user_unblock", work).await
     }
 
-    async fn block_target(&self, context: &Context, request: &BlockRequest) -> Result<Profile> {
+    async fn block_target(&self, context: &Context, request: &BlockRequest) -> Result<User> {
         self.authorize(context, &[AUTH]).await?;
         if request.user.is_empty() == request.subject.is_empty() {
             return Err(ServiceError::invalid("user", "specify either user or subject"));
@@ -151,8 +160,9 @@ impl Service {
         self.catch_up(context.deadline).await?;
         if request.user.is_empty() {
             let id = UserId { issuer, subject: request.subject.clone() };
-            let user = identity::user(&self.replica().view(), &id.key())?.unwrap_or_default();
-            return Ok(Profile { id, ..user.profile });
+            let mut user = identity::user(&self.replica().view(), &id.key())?.unwrap_or_default();
+            user.profile.id = id;
+            return Ok(user);
         }
         self.find_user(&issuer, &request.user)?.ok_or_else(|| ServiceError::NotFound {
             what: format!(
@@ -164,11 +174,11 @@ impl Service {
     }
 
     /// Finds a known user by subject or name.
-    pub(super) fn find_user(&self, issuer: &str, name: &str) -> Result<Option<Profile>> {
+    pub(super) fn find_user(&self, issuer: &str, name: &str) -> Result<Option<User>> {
         let (view, id) =
             (self.replica().view(), UserId { issuer: issuer.into(), subject: name.into() });
         if let Some(user) = identity::user(&view, &id.key())? {
-            return Ok(Some(user.profile));
+            return Ok(Some(user));
         }
         let mut users = identity::users_named(&view, issuer, name)?;
         if users.len() > 1 {
@@ -178,7 +188,7 @@ impl Service {
             );
             return Err(ServiceError::invalid("user", reason));
         }
-        Ok(users.pop().map(|user| user.profile))
+        Ok(users.pop())
     }
 
     /// Stores the claims of a sign-in, even if they remove the user's access.
@@ -187,17 +197,24 @@ impl Service {
             return Err(ServiceError::not_ready("some members run an older release"));
         }
         self.catch_up(self.deadline(Some(LEADER_TIMEOUT))).await?;
-        self.store_user(claims, true).await.map(|()| claims.profile.id.clone())
+        self.store_user(claims, true).await?;
+        self.record_authentication(&claims.profile).await.map(|()| claims.profile.id.clone())
     }
 
-    /// Records the user of a JWT on first use. Authentication doesn't depend on this write.
+    /// Records the user of a JWT. Authentication doesn't depend on these writes.
     pub(super) async fn remember_user(&self, claims: &Claims) {
-        let is_connected =
-            || self.replica().leader_contact_age().is_some_and(|age| age < LEADER_TIMEOUT);
-        if !claims.profile.name.is_empty()
-            && self.supports_sessions()
-            && is_connected()
-            && let Err(error) = self.store_user(claims, false).await
+        let record = async {
+            if !claims.profile.name.is_empty() {
+                self.store_user(claims, false).await?;
+            }
+            match claims.session {
+                Some(_) => Ok(()),
+                None => self.record_authentication(&claims.profile).await,
+            }
+        };
+        if self.supports_sessions()
+            && self.replica().leader_contact_age().is_some_and(|age| age < LEADER_TIMEOUT)
+            && let Err(error) = record.await
         {
             tracing::debug!(%error, "failed to record a user");
         }

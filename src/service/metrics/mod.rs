@@ -49,7 +49,7 @@ pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Values of the `operation` label.
-pub const OPERATIONS: [&str; 55] = [
+pub const OPERATIONS: [&str; 56] = [
     "set",
     "get",
     "delete",
@@ -77,6 +77,7 @@ pub const OPERATIONS: [&str; 55] = [
     "token_create",
     "tokens",
     "token_revoke",
+    "token_suspension",
     "binding_create",
     "bindings",
     "binding_delete",

@@ -27,7 +27,7 @@ pub(super) async fn users(call: &ConsoleCall, failed_form: Option<&Fields>) -> R
     })
 }
 
-fn block_row(UserStatus { profile, block }: &UserStatus) -> Option<[Markup; 4]> {
+fn block_row(UserStatus { profile, block, .. }: &UserStatus) -> Option<[Markup; 4]> {
     let (block, id, name) = (block.as_ref()?, &profile.id, profile.display_name());
     Some([
         html! { (text(name)) small { (text(&id.subject)) " at " (text(&id.issuer)) } },

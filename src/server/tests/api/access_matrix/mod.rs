@@ -123,6 +123,8 @@ DELETE /api/v1/auth/tokens/{id}
 POST /api/v1/auth/bindings <- {"name": "created", "group": "g", "roles": ["viewer"]}
 GET /api/v1/auth/bindings
 DELETE /api/v1/auth/bindings/{name}
+GET /api/v1/auth/token-suspension
+PUT /api/v1/auth/token-suspension <- {"after_seconds": 0}
 GET /api/v1/auth/users
 POST /api/v1/auth/users/block <- {"user": "unknown"}
 POST /api/v1/auth/users/unblock <- {"user": "unknown"}
@@ -271,6 +273,8 @@ fn grpc_probes() -> Vec<Probe> {
             CreateBindingRequest(name: "created", group: "g".to_owned(), roles: ["viewer".into()]);
         "IdentityService/ListBindings": ListBindingsRequest();
         "IdentityService/DeleteBinding": DeleteBindingRequest(name: "unknown");
+        "IdentityService/GetTokenSuspension": GetTokenSuspensionRequest();
+        "IdentityService/SetTokenSuspension": SetTokenSuspensionRequest();
         "IdentityService/ListUsers": ListUsersRequest();
         "IdentityService/BlockUser": BlockUserRequest(user: "unknown");
         "IdentityService/UnblockUser": UnblockUserRequest(user: "unknown");

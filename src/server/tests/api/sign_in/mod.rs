@@ -5,6 +5,7 @@ mod flow;
 mod owners;
 mod sessions;
 mod subject_tokens;
+mod suspension;
 
 use std::collections::HashMap;
 use std::sync::Arc;
