@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use bytes::Bytes;
 
 use super::AccessIndex;
-use super::rows::{Kind, credential_term};
+use super::rows::{Kind, aliases, credential_term};
 use crate::access::{Credential, Token};
 use crate::command::Authorization;
 use crate::identity::{self, Profile, normalize_name};
@@ -25,6 +25,10 @@ impl<'a> Dependency<'a> {
         }
     }
 
+    pub(super) fn on_alias(alias: &'a str) -> Self {
+        Self(Some(Kind::Blocked), alias.as_bytes())
+    }
+
     pub(super) fn on_credential(credential: &'a Credential) -> Self {
         let (kind, term) = credential_term(credential);
         Self(Some(kind), term)
@@ -33,7 +37,11 @@ impl<'a> Dependency<'a> {
 
 impl AccessIndex {
     /// Visits the dependencies of a caller who presented the token with this ID.
-    pub fn token_dependencies(&self, id: &str, now_ms: u64, visit: impl FnMut(Dependency<'_>)) {
+    pub fn token_dependencies(&self, id: &str, now_ms: u64, mut visit: impl FnMut(Dependency<'_>)) {
+        let key = self.token(id).and_then(|token| Some(token.personal_owner()?.key()));
+        if let Some(owner) = key.and_then(|key| identity::user(self, &key).ok()?) {
+            aliases(&owner.profile).for_each(|alias| visit(Dependency::on_alias(&alias)));
+        }
         let authority = Authorization { token_id: Some(id.into()), ..Authorization::default() };
         let recorder = Recorder { index: self, visit: RefCell::new(visit) };
         drop(policy::current_permissions(&recorder, &authority, now_ms));
@@ -49,6 +57,7 @@ impl AccessIndex {
         mut visit: impl FnMut(Dependency<'_>),
     ) {
         visit(Dependency::on_record(&keys::user(&profile.id.key())));
+        aliases(profile).for_each(|alias| visit(Dependency::on_alias(&alias)));
         visit(Dependency::on_credential(&Credential::Subject(normalize_name(&profile.name))));
         let recorder = Recorder { index: self, visit: RefCell::new(visit) };
         drop(identity::evaluate(&recorder, profile, named_token, now_ms));

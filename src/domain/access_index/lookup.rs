@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::AccessIndex;
-use super::rows::{ANY_NAMESPACE, Kind, credential_term, holder_term};
+use super::rows::{ANY_NAMESPACE, Kind, aliases, credential_term, holder_term};
 use crate::access::{Action, Credential, Need, Permissions, Role, Scope, Token};
 use crate::command::{Ban, Operation};
-use crate::identity::{UserId, normalize_name};
+use crate::identity::{Profile, UserId, normalize_name};
 use crate::store::Reader as _;
 use crate::{bans, keys, policy};
 
@@ -70,6 +70,17 @@ impl AccessIndex {
     pub fn removable_token_ids(&self, time_ms: u64) -> impl Iterator<Item = &str> {
         let rows = self.with_term(Kind::Expiry, b"", 0);
         rows.take_while(move |row| row.time_ms <= time_ms).map(|row| &*row.id)
+    }
+
+    /// Returns the blocked users whose name or subject is this user's name or subject, each with that
+    /// name or subject.
+    pub fn blocked_namesakes(&self, profile: &Profile) -> impl Iterator<Item = (String, UserId)> {
+        aliases(profile).flat_map(|alias| {
+            self.with_term(Kind::Blocked, alias.as_bytes(), 0).filter_map(move |row| {
+                let (issuer, subject) = row.id.split_once('\n')?;
+                Some((alias.clone(), UserId { issuer: issuer.into(), subject: subject.into() }))
+            })
+        })
     }
 
     /// Looks up a built-in or custom role.

@@ -1,7 +1,7 @@
 //! A node's in-memory copy of the access policy, which is updated one record at a time.
 //!
 //! The copy contains the stored bytes of all tokens, roles, bindings, blocks and bans, and the
-//! profiles of the users who own personal tokens. It is a [`Reader`], so requests are authorized by
+//! profiles of the users who own personal tokens or are blocked. It is a [`Reader`], so requests are authorized by
 //! the same functions as commands.
 //!
 //! Each record is also filed in a sorted set of rows, for example under its credential and its name.
@@ -22,7 +22,7 @@ use bytes::Bytes;
 
 use crate::access::{Role, Token};
 use crate::command::Ban;
-use crate::identity::{self, User, UserKey};
+use crate::identity::{self, Block, User, UserKey};
 use crate::record::Record as _;
 use crate::store::{MemoryStore, Order, Reader, StoreError, Visit};
 use crate::{keys, wire};
@@ -83,7 +83,7 @@ impl AccessIndex {
     ) -> Result<(), StoreError> {
         match key {
             [keys::USERS, user @ ..] if let Ok(user) = user.try_into() => {
-                self.copy_owner(state, user)?;
+                self.copy_user(state, user, report)?;
             }
             [table, ..] if TABLES.contains(table) => {
                 let old = self.records.replace(key.to_vec(), value.map(Bytes::copy_from_slice));
@@ -125,6 +125,10 @@ impl AccessIndex {
                 report(Update::Ban(&ban, is_added));
                 vec![Row::new(Kind::Ban, b"", ban.until_ms, ban.address.into())]
             }
+            keys::BLOCKS => {
+                owner = Some(Block::from_bytes(record)?.user.key());
+                Vec::new()
+            }
             keys::ROLES => rows::for_role(&wire::Role::read(record)?),
             keys::BINDINGS => rows::for_binding(&wire::Binding::read(record)?),
             _ => Vec::new(),
@@ -135,14 +139,31 @@ impl AccessIndex {
                 false => self.rows.remove(&row),
             };
         }
-        owner.map_or(Ok(()), |owner| self.copy_owner(state, &owner))
+        owner.map_or(Ok(()), |owner| self.copy_user(state, &owner, report))
     }
 
-    /// Copies the user's profile if the user owns a personal token, and otherwise drops the copy.
-    fn copy_owner(&mut self, state: &dyn Reader, key: &UserKey) -> Result<(), StoreError> {
+    /// Copies the user's profile if the user owns a personal token or is blocked, and otherwise drops
+    /// the copy.
+    fn copy_user(
+        &mut self,
+        state: &dyn Reader,
+        key: &UserKey,
+        report: Report<'_>,
+    ) -> Result<(), StoreError> {
         let is_owner = self.with_prefix(Kind::Owner, key, None).next().is_some();
-        let user = if is_owner { identity::user(state, key)? } else { None };
-        let value = user.map(|user| {
+        let is_blocked = identity::block(self, key)?.is_some();
+        let new = if is_owner || is_blocked { identity::user(state, key)? } else { None };
+        for (user, is_added) in [(&identity::user(self, key)?, false), (&new, is_blocked)] {
+            let Some(User { profile, .. }) = user else { continue };
+            for alias in rows::aliases(profile) {
+                let id = [&*profile.id.issuer, &profile.id.subject].join("\n");
+                let row = Row::new(Kind::Blocked, alias.as_bytes(), 0, id.into());
+                if if is_added { self.rows.insert(row) } else { self.rows.remove(&row) } {
+                    report(Update::Changed(Dependency::on_alias(&alias)));
+                }
+            }
+        }
+        let value = new.map(|user| {
             let updated_at_ms = user.last_sign_in_ms();
             User { profile: user.profile, updated_at_ms, ..User::default() }.to_bytes()
         });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::AccessIndex;
 use crate::access::{Action, Credential, Role, Scope, Token};
-use crate::identity::Binding;
+use crate::identity::{Binding, Profile, normalize_name};
 use crate::names::Namespace;
 
 /// The term for a scope that isn't restricted to namespaces.
@@ -34,6 +34,8 @@ pub(super) enum Kind {
     BindingRole,
     /// Roles by the namespace in which they grant an action.
     Grant(Action),
+    /// Blocked users by subject and by name.
+    Blocked,
     /// Bans by expiration time.
     Ban,
 }
@@ -142,6 +144,12 @@ pub(super) fn for_token(token: &Token) -> Vec<Row> {
 pub(super) fn for_binding(binding: &Binding) -> Vec<Row> {
     let Binding { name, roles, scope, expires_at_ms, .. } = binding;
     for_holder(Kind::BindingRole, &name.as_str().into(), roles, scope, *expires_at_ms)
+}
+
+/// Returns the names that a user is known by.
+pub(super) fn aliases(profile: &Profile) -> impl Iterator<Item = String> {
+    let names = [&profile.id.subject, &profile.name].into_iter().filter(|name| !name.is_empty());
+    names.map(|name| normalize_name(name))
 }
 
 pub(super) fn for_role(role: &Role) -> Vec<Row> {

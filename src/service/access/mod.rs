@@ -6,6 +6,7 @@
 
 mod bootstrap;
 mod caller;
+mod issuers;
 pub mod peer;
 mod policy;
 mod subscribers;

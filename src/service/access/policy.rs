@@ -11,6 +11,7 @@ use lru::LruCache;
 use parking_lot::RwLock;
 
 use super::Caller;
+use super::issuers::Issuers;
 use super::peer::ClientCertificate;
 use super::token::{fingerprint, id_of};
 
@@ -31,6 +32,7 @@ pub(crate) struct Policy {
     pub(crate) index: AccessIndex,
     /// The metadata of the state that `index` is a copy of, or `None` until it is loaded.
     pub(super) meta: Option<Meta>,
+    pub(super) issuers: Issuers,
     principals: RwLock<HashMap<String, Arc<Principal>>>,
     /// Applications keep sending a revoked token until they are reconfigured. Maps IDs to names.
     revoked: LruCache<String, Option<String>>,
@@ -38,8 +40,8 @@ pub(crate) struct Policy {
 
 impl Default for Policy {
     fn default() -> Self {
-        let (index, principals) = Default::default();
-        Self { index, meta: None, principals, revoked: LruCache::unbounded() }
+        let (index, issuers, principals) = Default::default();
+        Self { index, meta: None, issuers, principals, revoked: LruCache::unbounded() }
     }
 }
 
@@ -54,7 +56,8 @@ impl Policy {
     }
 
     pub(crate) fn has_had_bindings(&self, issuer: &str) -> bool {
-        identity::has_had_bindings(&self.index, issuer) != Ok(false)
+        self.issuers.former_had_bindings
+            || identity::has_had_bindings(&self.index, issuer) != Ok(false)
     }
 
     pub(crate) fn binding_rights(&self, binding: &Binding) -> Permissions {

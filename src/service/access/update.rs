@@ -8,6 +8,7 @@ use llm_config_oidc::JwtVerifier;
 use llm_config_replica::{Op, wall_clock_ms};
 
 use super::Access;
+use super::issuers::Issuers;
 use super::policy::Policy;
 
 impl Access {
@@ -66,13 +67,14 @@ impl Access {
         self.inner.metrics.tokens(std::iter::empty());
         let mut index = AccessIndex::load(state, &mut |update| self.update_metrics(&update))?;
         let mut removed = if meta.tokens > 0 { recently_revoked(state)? } else { Vec::new() };
+        let issuers = Issuers::load(state, self.issuer())?;
         let is_removed = |id: &&str| !index.has_token(id);
         removed.extend(self.policy().index.token_ids().filter(is_removed).map(str::to_owned));
         {
             // Swap the indexes, so that requests don't wait while the old index is freed.
             let mut policy = self.inner.policy.write();
             std::mem::swap(&mut policy.index, &mut index);
-            policy.meta = Some(meta);
+            (policy.meta, policy.issuers) = (Some(meta), issuers);
             policy.remember_revoked(removed.into_iter().map(|id| (id, None)).collect());
         }
         if loaded.is_none() {

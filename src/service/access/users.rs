@@ -72,6 +72,12 @@ impl Access {
             let (count, max) = (profile.roles.len(), limits::PRINCIPAL_ROLES_MAX);
             return Err(format!("the token has too many roles: {count} (maximum {max})"));
         }
+        if let Some(UserId { issuer, subject }) = policy.blocked_identity(profile) {
+            let name = profile.display_name();
+            return Err(format!(
+                "{name} is blocked, as user {subject} of {issuer}; contact an administrator"
+            ));
+        }
         let named_token = self.named_token(&policy, profile);
         let access = identity::evaluate(&policy.index, profile, named_token.as_ref(), now_ms)
             .map_err(unreadable)?
@@ -157,6 +163,9 @@ impl Policy {
         let Some(owner) = token.personal_owner() else {
             return Ok(Caller::from_token(token, self.token_rights(token), self.revision()));
         };
+        if !self.issuers.has(&owner.issuer) {
+            return Err("this node does not trust the issuer of the token's owner; sign in and create a new token".into());
+        }
         let UserAccess { permissions, profile, valid_until_ms, .. } =
             identity::evaluate_personal_token(&self.index, token, owner, now_ms)
                 .map_err(unreadable)?
@@ -165,6 +174,9 @@ impl Policy {
                     Denial::NoRole => "the token's owner has no role assigned",
                     Denial::Suspended => "this personal token is suspended until its owner signs in again, for example with `llm-config login`; for an application, use a service token",
                 })?;
+        if self.blocked_identity(&profile).is_some() {
+            return Err("the token's owner is blocked".into());
+        }
         // Start with the owner's name, so that a token can't pose as another user in the history.
         let mut name = format!("{} via {}", profile.display_name(), token.name);
         name.truncate(name.floor_char_boundary(limits::ACTOR_BYTES_MAX));

@@ -156,8 +156,19 @@ impl Service {
         if request.user.is_empty() == request.subject.is_empty() {
             return Err(ServiceError::invalid("user", "specify either user or subject"));
         }
-        let issuer = self.issuer_url(&request.issuer)?;
         self.catch_up(context.deadline).await?;
+        let issuer = match self.issuer_url(&request.issuer) {
+            // The blocks of an issuer that was replaced still apply.
+            Err(_)
+                if let Ok(Some(_)) = self.find_user(
+                    &request.issuer,
+                    &format!("{}{}", request.user, request.subject),
+                ) =>
+            {
+                request.issuer.clone()
+            }
+            result => result?,
+        };
         if request.user.is_empty() {
             let id = UserId { issuer, subject: request.subject.clone() };
             let mut user = identity::user(&self.replica().view(), &id.key())?.unwrap_or_default();

@@ -1,0 +1,54 @@
+//! The rules that keep access changes in effect when an issuer's URL changes. They depend on this
+//! node's options, so the state machine can't apply them.
+
+use llm_config_domain::identity::{self, BindingKind, Profile, UserId};
+use llm_config_domain::{Reader, StoreError};
+use llm_config_oidc::JwtVerifier;
+
+use super::policy::Policy;
+
+#[derive(Default)]
+pub(super) struct Issuers {
+    configured: Vec<String>,
+    /// Whether an earlier `--jwt-issuer` had role bindings.
+    pub(super) former_had_bindings: bool,
+}
+
+impl Issuers {
+    pub(super) fn load(state: &dyn Reader, jwt: Option<&JwtVerifier>) -> Result<Self, StoreError> {
+        let urls = jwt.into_iter().flat_map(JwtVerifier::issuers).map(|(_, url)| url.to_owned());
+        let mut issuers = Self { configured: urls.collect(), former_had_bindings: false };
+        let Some(main) = jwt.and_then(JwtVerifier::default_issuer) else { return Ok(issuers) };
+        if identity::has_had_bindings(state, main)? {
+            return Ok(issuers);
+        }
+        // Bindings for workloads alone have never turned off the main issuer's role names.
+        let mut found = identity::bindings(state)?
+            .iter()
+            .any(|binding| binding.kind != BindingKind::Workload && !issuers.has(&binding.issuer));
+        for user in identity::users(state, None, usize::MAX)? {
+            let issuer = &user.profile.id.issuer;
+            // Only the main issuer's users have sessions.
+            let was_main =
+                !user.sessions.is_empty() || user.updated_at_ms > 0 && !issuers.has(issuer);
+            found = found || was_main && identity::has_had_bindings(state, issuer)?;
+        }
+        issuers.former_had_bindings = found;
+        Ok(issuers)
+    }
+
+    pub(super) fn has(&self, url: &str) -> bool {
+        self.configured.iter().any(|configured| configured == url)
+    }
+}
+
+impl Policy {
+    /// Returns another identity of this user that is blocked. An email address is the same person at
+    /// every issuer. Other names and subjects only carry over from an issuer that was replaced.
+    pub(super) fn blocked_identity(&self, profile: &Profile) -> Option<UserId> {
+        self.index.blocked_namesakes(profile).find_map(|(name, id)| {
+            let is_same_user = name.contains('@') || !self.issuers.has(&id.issuer);
+            (is_same_user && id != profile.id).then_some(id)
+        })
+    }
+}
