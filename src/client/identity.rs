@@ -16,6 +16,8 @@ impl Client {
         block_user(BlockUserRequest) -> BlockUserResponse;
         /// Unblocks a user.
         unblock_user(UnblockUserRequest) -> UnblockUserResponse;
+        /// Forgets a user, and revokes their personal tokens.
+        delete_user(DeleteUserRequest) -> User;
         /// Creates a token that doesn't depend on its creator and never counts as a person.
         create_service_token(CreateTokenRequest) -> CreateTokenResponse;
         /// Sets how long personal tokens work after their owner's last sign-in.

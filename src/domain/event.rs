@@ -90,11 +90,13 @@ pub enum AuditKind {
     ConfigErase,
     /// The period after which personal tokens are suspended was set.
     AuthTokenSuspension,
+    /// A user was deleted.
+    AuthUserDelete,
 }
 
 impl AuditKind {
     /// All kinds, ordered by code.
-    pub const ALL: [Self; 41] = [
+    pub const ALL: [Self; 42] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -136,6 +138,7 @@ impl AuditKind {
         Self::ClusterMembershipUpdate,
         Self::ConfigErase,
         Self::AuthTokenSuspension,
+        Self::AuthUserDelete,
     ];
 
     /// Returns the name used in the API.
@@ -182,6 +185,7 @@ impl AuditKind {
             Self::ClusterMembershipUpdate => "cluster.membership_update",
             Self::ConfigErase => "config.erase",
             Self::AuthTokenSuspension => "auth.token_suspension",
+            Self::AuthUserDelete => "auth.user_delete",
         }
     }
 

@@ -97,7 +97,9 @@ features! {
     /// A proposal can contain an encrypted secret.
     ProposedSecrets,
     /// Users have a last sign-in, and the personal tokens of inactive users are suspended.
-    TokenSuspension;
+    TokenSuspension,
+    /// Users can be deleted.
+    UserDeletion;
 }
 
 impl Feature {

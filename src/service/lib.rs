@@ -86,8 +86,8 @@ pub use llm_config_settings as settings;
 pub use notifications::{Notifier, Webhook};
 pub use plans::requests::*;
 pub use proposals::{
-    DecideRequest, EffectivePolicy, EraseRequest, GetPolicyRequest, ImportScope, Override,
-    Policies, ProposeRequest, SetPolicyRequest,
+    BlockedUser, DecideRequest, EffectivePolicy, EraseRequest, GetPolicyRequest, ImportScope,
+    Override, Policies, ProposeRequest, SetPolicyRequest,
 };
 pub use request::{
     Consistency, ListRequest, Listed, PageOptions, ReadOptions, Target, environment,

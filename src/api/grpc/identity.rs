@@ -2,10 +2,10 @@
 
 use llm_config_proto::v1;
 use llm_config_proto::v1::identity_service_server::IdentityService;
-use llm_config_service::CreateTokenRequest;
 use llm_config_service::auth::access::bearer;
 use llm_config_service::auth::bindings::CreateBindingRequest;
 use llm_config_service::auth::users::BlockRequest;
+use llm_config_service::{BlockedUser, CreateTokenRequest};
 use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply};
@@ -75,10 +75,12 @@ impl IdentityService for Handlers {
         let (context, v1::BlockUserRequest { user, subject, issuer, reason }) =
             self.open(request)?;
         let request = BlockRequest { user, subject, issuer, reason };
-        let (user, disabled_tokens) = self.ok(self.0.block_user(&context, request).await)?;
+        let BlockedUser { user, disabled_tokens, notes } =
+            self.ok(self.0.block_user(&context, request).await)?;
         Ok(Response::new(v1::BlockUserResponse {
             user: Some(convert::user(user)),
             disabled_tokens,
+            notes,
         }))
     }
 
@@ -90,6 +92,12 @@ impl IdentityService for Handlers {
         let request = BlockRequest { user, issuer, ..BlockRequest::default() };
         let user = self.ok(self.0.unblock_user(&context, request).await)?;
         Ok(Response::new(v1::UnblockUserResponse { user: Some(convert::user(user)) }))
+    }
+
+    async fn delete_user(&self, request: Request<v1::DeleteUserRequest>) -> Reply<v1::User> {
+        let (context, v1::DeleteUserRequest { user, issuer }) = self.open(request)?;
+        let request = BlockRequest { user, issuer, ..BlockRequest::default() };
+        Ok(Response::new(convert::user(self.ok(self.0.delete_user(&context, request).await)?)))
     }
 
     async fn create_service_token(

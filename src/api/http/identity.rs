@@ -46,6 +46,8 @@ pub(super) struct BlockedUser {
     user: UserView,
     /// The names of the personal tokens that stopped working.
     disabled_tokens: Vec<String>,
+    /// The other tokens and the pending proposals that the user created. The block doesn't affect them.
+    notes: Vec<String>,
 }
 
 /// Create a role binding
@@ -109,10 +111,10 @@ pub(super) async fn users(call: Call<UserParameters>) -> HandlerResult {
     responses((status = 200, description = "The user is blocked", body = BlockedUser), WriteErrors)
 )]
 pub(super) async fn block_user(call: Call<Forceable>, body: JsonBody) -> HandlerResult {
-    let (user, disabled_tokens) =
+    let llm_config_service::BlockedUser { user, disabled_tokens, notes } =
         call.service.block_user(&context(&call)?, body.required()?).await?;
     let user = convert::user(user).into();
-    Ok(call.respond(StatusCode::OK, &BlockedUser { user, disabled_tokens }))
+    Ok(call.respond(StatusCode::OK, &BlockedUser { user, disabled_tokens, notes }))
 }
 
 /// Unblock a user
@@ -123,6 +125,21 @@ pub(super) async fn block_user(call: Call<Forceable>, body: JsonBody) -> Handler
 )]
 pub(super) async fn unblock_user(call: Call, body: JsonBody) -> HandlerResult {
     let user = call.service.unblock_user(&call.context(), body.required()?).await?;
+    Ok(call.respond(StatusCode::OK, &UserView::from(convert::user(user))))
+}
+
+/// Delete a user
+///
+/// Forgets the user's name, groups and sessions, and revokes their personal tokens. A block stays in
+/// effect for the subject.
+#[utoipa::path(
+    post, path = "/api/v1/auth/users/delete", tag = "access", operation_id = "deleteUser",
+    params(Forceable),
+    request_body = BlockRequest,
+    responses((status = 200, description = "The deleted user", body = UserView), WriteErrors)
+)]
+pub(super) async fn delete_user(call: Call<Forceable>, body: JsonBody) -> HandlerResult {
+    let user = call.service.delete_user(&context(&call)?, body.required()?).await?;
     Ok(call.respond(StatusCode::OK, &UserView::from(convert::user(user))))
 }
 

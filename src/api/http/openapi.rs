@@ -110,6 +110,7 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(identity::users))
         .routes(routes!(identity::block_user))
         .routes(routes!(identity::unblock_user))
+        .routes(routes!(identity::delete_user))
         .routes(routes!(security::roles))
         .routes(routes!(security::role, security::put_role, security::delete_role))
         .routes(routes!(security::who_am_i))

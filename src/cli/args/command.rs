@@ -224,7 +224,7 @@ pub(crate) enum Command {
     /// Grant roles to SSO users, groups and workloads.
     #[command(subcommand)]
     Binding(Bindings),
-    /// List, block and unblock SSO users.
+    /// List, block, unblock and delete SSO users.
     #[command(subcommand)]
     User(Users),
     /// Manage roles and their permissions.

@@ -99,4 +99,17 @@ pub(crate) enum Users {
         #[command(flatten)]
         issuer: Issuer,
     },
+    /// Forget a user, so that their name can belong to a new account.
+    ///
+    /// Closes their sessions and revokes their personal tokens. This doesn't prevent a new sign-in;
+    /// use `user block` for that. A block stays in effect for the old account.
+    Delete {
+        /// Name or subject from `user list`.
+        #[arg(value_name = "USER")]
+        user: String,
+        #[command(flatten)]
+        issuer: Issuer,
+        #[command(flatten)]
+        force: ForceAccess,
+    },
 }

@@ -20,7 +20,12 @@ pub(crate) async fn run(session: &Session, command: Users) -> anyhow::Result<()>
             for token in response.disabled_tokens {
                 say!("note: the personal token {token} no longer works");
             }
+            response.notes.iter().for_each(|note| say!("warning: {note}"));
             response.user
+        }
+        Users::Delete { user, issuer, force } => {
+            let request = v1::DeleteUserRequest { user, issuer: issuer.issuer };
+            Some(session.forced(force.force).delete_user(request).await?)
         }
         Users::Unblock { user, issuer } => {
             let request = v1::UnblockUserRequest { user, issuer: issuer.issuer };

@@ -34,6 +34,8 @@ pub enum IdentityOperation {
     RecordSignIn(UserId),
     /// Sets [`super::suspension::Suspension::after_ms`].
     SetSuspension(u64),
+    /// Deletes a user's claims and sessions. A block stays, for the subject alone.
+    DeleteUser(UserId),
 }
 
 /// Stores a user's claims, and pins the bindings that were created for the user's name.
@@ -66,6 +68,7 @@ impl IdentityOperation {
             | Self::DeleteBinding(_)
             | Self::Block(_)
             | Self::SetSuspension(_)
+            | Self::DeleteUser(_)
             | Self::Unblock(_) => {
                 vec![Need::Everywhere(Action::Auth)]
             }
@@ -81,6 +84,7 @@ impl IdentityOperation {
     pub(crate) fn format(&self) -> u8 {
         let feature = match self {
             Self::RecordSignIn(_) | Self::SetSuspension(_) => Feature::TokenSuspension,
+            Self::DeleteUser(_) => Feature::UserDeletion,
             _ => Feature::Users,
         };
         feature.format()
@@ -100,7 +104,9 @@ impl IdentityOperation {
                 check_text("reason", &block.reason, limits::BLOCK_REASON_BYTES_MAX)?;
                 block.user.validate()
             }
-            Self::Unblock(user) | Self::RecordSignIn(user) => user.validate(),
+            Self::Unblock(user) | Self::RecordSignIn(user) | Self::DeleteUser(user) => {
+                user.validate()
+            }
             Self::SetSuspension(_) => Ok(()),
             Self::PutUser(put) => {
                 put.subject_token.as_deref().map_or(Ok(()), check_token_id)?;
@@ -137,6 +143,7 @@ impl IdentityOperation {
             Self::DeleteBinding(name) => (AuditKind::AuthBindingDelete, format!("binding {name}")),
             Self::Block(block) => (AuditKind::AuthUserBlock, describe(&block.user)),
             Self::Unblock(user) => (AuditKind::AuthUserUnblock, describe(user)),
+            Self::DeleteUser(user) => (AuditKind::AuthUserDelete, describe(user)),
             Self::SetSuspension(0) => (AuditKind::AuthTokenSuspension, "off".into()),
             Self::SetSuspension(ms) => (AuditKind::AuthTokenSuspension, format!("after {ms} ms")),
             Self::PutUser(_) | Self::RecordSignIn(_) => return None,

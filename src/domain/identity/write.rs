@@ -71,6 +71,7 @@ pub(crate) fn apply<R: Reader + ?Sized>(
             store_user(store, &User { authenticated_at_ms, ..user });
         }
         IdentityOperation::SetSuspension(ms) => Suspension::read(store)?.after(*ms).store(store),
+        IdentityOperation::DeleteUser(id) => delete_user(store, meta, id)?,
         IdentityOperation::RevokeOwnToken(id) => return policy::revoke_token(writer, id),
     }
     meta.policy_revision += u64::from(operation.changes_policy());
@@ -133,6 +134,27 @@ fn find_or_add_user<R: Reader + ?Sized>(
 
 fn store_user<R: Reader + ?Sized>(store: &mut Overlay<'_, R>, user: &User) {
     store.put(keys::user(&user.profile.id.key()), user.to_bytes());
+}
+
+fn delete_user<R: Reader + ?Sized>(
+    store: &mut Overlay<'_, R>,
+    meta: &mut Meta,
+    id: &UserId,
+) -> QueryResult<()> {
+    let user = tables::user(store, &id.key())?.ok_or(Rejection::NotFound)?;
+    let key = keys::user(&id.key());
+    for term in
+        [Term::Name.hash(&id.issuer, &user.profile.name), Term::Subject.hash("", &id.subject)]
+    {
+        store.delete(keys::index(keys::USER_INDEX, &term, &key));
+    }
+    store.delete(key);
+    meta.users = meta.users.saturating_sub(1);
+    if tables::block(store, &id.key())?.is_some() {
+        let user = find_or_add_user(store, meta, id, u64::MAX)?;
+        store_user(store, &user);
+    }
+    Ok(())
 }
 
 fn put_user<R: Reader + ?Sized>(

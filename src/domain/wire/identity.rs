@@ -83,7 +83,7 @@ impl TryFrom<Binding> for identity::Binding {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Identity {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     kind: Option<Kind>,
 }
 
@@ -111,6 +111,8 @@ enum Kind {
     RecordSignIn(UserId),
     #[prost(uint64, tag = "11")]
     SetSuspension(u64),
+    #[prost(message, tag = "12")]
+    DeleteUser(UserId),
 }
 
 impl From<&IdentityOperation> for Identity {
@@ -127,6 +129,7 @@ impl From<&IdentityOperation> for Identity {
             IdentityOperation::RevokeOwnToken(value) => Kind::RevokeOwnToken(value),
             IdentityOperation::RecordSignIn(value) => Kind::RecordSignIn(value),
             IdentityOperation::SetSuspension(value) => Kind::SetSuspension(value),
+            IdentityOperation::DeleteUser(value) => Kind::DeleteUser(value),
         };
         Self { kind: Some(kind) }
     }
@@ -148,6 +151,7 @@ impl TryFrom<Identity> for IdentityOperation {
             Kind::RevokeOwnToken(value) => Self::RevokeOwnToken(value),
             Kind::RecordSignIn(value) => Self::RecordSignIn(value),
             Kind::SetSuspension(value) => Self::SetSuspension(value),
+            Kind::DeleteUser(value) => Self::DeleteUser(value),
         })
     }
 }

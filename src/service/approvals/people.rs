@@ -73,6 +73,13 @@ impl Person {
         }
     }
 
+    pub(crate) fn is_user(&self, id: &UserId) -> bool {
+        match &self.user {
+            Some((issuer, subject)) => *issuer == id.issuer && *subject == id.subject,
+            None => self.legacy_subject() == Some(&id.subject),
+        }
+    }
+
     fn legacy_subject(&self) -> Option<&str> {
         self.principal.strip_prefix("jwt:")
     }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::manage::{AUTH, expiration, scope};
-use crate::error::{Result, ServiceError};
+use crate::error::{Result, ServiceError, format_timestamp};
 use crate::{Context, Service};
 
 /// A request to create a role binding. Set exactly one of `user`, `group` and `workload`.
@@ -111,14 +111,19 @@ impl Service {
         self.counted(context, "binding_create", work).await
     }
 
-    /// Replaces a user's name with their subject. Returns a note if the user is unknown.
+    /// Replaces a user's name with their subject. Returns a note unless the subject was specified.
     fn resolve_user(&self, binding: &mut Binding) -> Result<Option<String>> {
         let name = binding.subject.clone();
         Ok(match self.find_user(&binding.issuer, &name)? {
             Some(user) => {
+                let note = (user.profile.id.subject != name).then(|| format!(
+                    "the binding belongs to the account {}, which last signed in at {}; if {name} now has another account, delete this binding and run `llm-config user delete {name}` first",
+                    user.profile.id.subject,
+                    format_timestamp(user.last_sign_in_ms())
+                ));
                 (binding.subject, binding.user_name) =
                     (user.profile.id.subject, normalize_name(&user.profile.name));
-                None
+                note
             }
             None if name.contains('@') => {
                 (binding.subject, binding.user_name) = (String::new(), normalize_name(&name));

@@ -43,6 +43,11 @@ impl Service {
             {
                 return at_risk("you would block yourself");
             }
+            Operation::Identity(IdentityOperation::DeleteUser(user))
+                if context.caller.user.as_deref() == Some(user) =>
+            {
+                return at_risk("you would delete yourself");
+            }
             Operation::Identity(_) => None,
             Operation::RevokeToken(id)
                 if let Some(token) = self.stored_token(id)
@@ -77,6 +82,7 @@ impl Service {
                 Owner::Unowned | Owner::Service => return None,
             },
             Operation::Identity(IdentityOperation::Block(block)) => Some(block.user.clone()),
+            Operation::Identity(IdentityOperation::DeleteUser(user)) => Some(user.clone()),
             Operation::Identity(
                 IdentityOperation::DeleteBinding(name)
                 | IdentityOperation::UpdateBinding(Binding { name, .. }),
@@ -122,8 +128,10 @@ impl Preview<'_> {
     /// Returns `None` if the token doesn't belong to a known user.
     fn owner_permissions(&self, token: &Token) -> Result<Option<[Permissions; 2]>> {
         let Owner::User(id) = &token.owner else { return Ok(None) };
-        let user = identity::user(self.states[0], &id.key())?;
-        user.map(|user| self.user_permissions(&user.profile)).transpose()
+        let Some(user) = identity::user(self.states[0], &id.key())? else { return Ok(None) };
+        let [before, after] = self.user_permissions(&user.profile)?;
+        let is_deleted = identity::user(self.states[1], &id.key())?.is_none();
+        Ok(Some([before, if is_deleted { Permissions::default() } else { after }]))
     }
 
     fn check_caller(&self, profile: &Profile) -> Result<()> {

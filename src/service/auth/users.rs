@@ -1,4 +1,4 @@
-//! Records users when they sign in, finds them by name, and blocks them.
+//! Records users when they sign in, finds them by name, and blocks or deletes them.
 
 use llm_config_domain::identity::{
     self, Block, Denial, IdentityOperation, Owner, Profile, PutUser, User, UserId, UserKey,
@@ -15,7 +15,7 @@ use crate::error::{Result, ServiceError};
 use crate::request::Listed;
 use crate::{Context, Service};
 
-/// A request to block or unblock a user. Set either `user` or `subject`.
+/// A request to block, unblock or delete a user. Set either `user` or `subject`.
 #[derive(Debug, Clone, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schema(as = BlockBody)]
@@ -107,26 +107,23 @@ impl Service {
     }
 
     /// Blocks a user. Also returns the names of the personal tokens that stop working.
-    pub async fn block_user(
+    pub(crate) async fn block(
         &self,
         context: &Context,
         request: BlockRequest,
     ) -> Result<(UserStatus, Vec<String>)> {
-        let work = async {
-            let user = self.block_target(context, &request).await?;
-            let block = Block {
-                user: user.profile.id.clone(),
-                reason: request.reason,
-                created_at_ms: wall_clock_ms(),
-                created_by: context.caller.name.to_string(),
-            };
-            let operation = Operation::Identity(IdentityOperation::Block(block.clone()));
-            self.prevent_lockout(context, &operation).await?;
-            self.administer(context, operation, AuditKind::AuthUserBlock, "").await?;
-            let names = self.personal_tokens(Some(&block.user)).map(|token| token.name).collect();
-            Ok((UserStatus::of(user, Some(block)), names))
+        let user = self.block_target(context, &request).await?;
+        let block = Block {
+            user: user.profile.id.clone(),
+            reason: request.reason,
+            created_at_ms: wall_clock_ms(),
+            created_by: context.caller.name.to_string(),
         };
-        self.counted(context, "user_block", work).await
+        let operation = Operation::Identity(IdentityOperation::Block(block.clone()));
+        self.prevent_lockout(context, &operation).await?;
+        self.administer(context, operation, AuditKind::AuthUserBlock, "").await?;
+        let names = self.personal_tokens(Some(&block.user)).map(|token| token.name).collect();
+        Ok((UserStatus::of(user, Some(block)), names))
     }
 
     pub async fn unblock_user(
@@ -149,6 +146,33 @@ impl Service {
             Ok(UserStatus::of(user, None))
         };
         self.counted(context, "user_unblock", work).await
+    }
+
+    /// Forgets a user, so that their name can belong to a new account. Also revokes their personal
+    /// tokens, which would otherwise work again if the old account signed in.
+    pub async fn delete_user(
+        &self,
+        context: &Context,
+        request: BlockRequest,
+    ) -> Result<UserStatus> {
+        let work = async {
+            let user = self.block_target(context, &request).await?;
+            let id = &user.profile.id;
+            if !request.reason.is_empty() {
+                return Err(ServiceError::invalid("reason", "only applies to a block"));
+            }
+            let operation = Operation::Identity(IdentityOperation::DeleteUser(id.clone()));
+            self.prevent_lockout(context, &operation).await?;
+            let what = format!("user {} not found", id.subject);
+            self.administer(context, operation, AuditKind::AuthUserDelete, &what).await?;
+            for token in self.personal_tokens(Some(id)) {
+                let operation = Operation::RevokeToken(token.id);
+                self.administer(context, operation, AuditKind::AuthTokenRevoke, "").await?;
+            }
+            let block = identity::block(&self.replica().view(), &id.key())?;
+            Ok(UserStatus::of(user, block))
+        };
+        self.counted(context, "user_delete", work).await
     }
 
     async fn block_target(&self, context: &Context, request: &BlockRequest) -> Result<User> {

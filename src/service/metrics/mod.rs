@@ -49,7 +49,7 @@ pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Values of the `operation` label.
-pub const OPERATIONS: [&str; 56] = [
+pub const OPERATIONS: [&str; 57] = [
     "set",
     "get",
     "delete",
@@ -84,6 +84,7 @@ pub const OPERATIONS: [&str; 56] = [
     "users",
     "user_block",
     "user_unblock",
+    "user_delete",
     "role_put",
     "roles",
     "role_delete",

@@ -22,7 +22,7 @@ const LIMIT_SCOPES: [&str; 2] = ["principal", "address"];
 const SECRET_ACCESS: [&str; 2] = ["reveal", "write"];
 
 /// Known audit record types. Any other type is counted as [`OTHER`] to limit cardinality.
-const AUDIT_TYPES: [&str; 40] = [
+const AUDIT_TYPES: [&str; 41] = [
     "access.denied",
     "admin.audit_retention",
     "admin.backup",
@@ -39,6 +39,7 @@ const AUDIT_TYPES: [&str; 40] = [
     "auth.token_revoke",
     "auth.token_suspension",
     "auth.user_block",
+    "auth.user_delete",
     "auth.user_unblock",
     "change.approve",
     "change.decline",

@@ -7,6 +7,7 @@
 mod decide;
 mod erase;
 mod imports;
+mod offboarding;
 mod overrides;
 mod policies;
 mod propose;
@@ -28,6 +29,7 @@ pub use decide::DecideRequest;
 pub use erase::EraseRequest;
 pub use imports::ImportScope;
 pub(crate) use imports::superseded;
+pub use offboarding::BlockedUser;
 pub use overrides::Override;
 pub use policies::{EffectivePolicy, GetPolicyRequest, Policies, SetPolicyRequest};
 pub(crate) use propose::check_proposable;

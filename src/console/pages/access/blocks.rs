@@ -1,5 +1,6 @@
 //! Blocked users and banned addresses.
 
+use llm_config_service::BlockedUser;
 use llm_config_service::auth::users::{BlockRequest, UserStatus};
 use llm_config_service::error::Result;
 use maud::{Markup, html};
@@ -49,9 +50,11 @@ pub(super) fn block_request(form: &Fields) -> BlockRequest {
 }
 
 pub(super) async fn block(call: &ConsoleCall) -> Result<Notice> {
-    let (user, tokens) =
+    let BlockedUser { user, disabled_tokens, notes } =
         call.service.block_user(&call.context(), block_request(&call.form)).await?;
-    let notes = tokens.iter().map(|name| format!("the personal token {name} no longer works"));
+    let disabled =
+        disabled_tokens.iter().map(|name| format!("the personal token {name} no longer works"));
+    let notes = disabled.chain(notes);
     Ok(Notice::Done(format!("Blocked {}.", user.profile.display_name()), notes.collect()))
 }
 

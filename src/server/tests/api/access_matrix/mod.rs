@@ -128,6 +128,7 @@ PUT /api/v1/auth/token-suspension <- {"after_seconds": 0}
 GET /api/v1/auth/users
 POST /api/v1/auth/users/block <- {"user": "unknown"}
 POST /api/v1/auth/users/unblock <- {"user": "unknown"}
+POST /api/v1/auth/users/delete <- {"user": "unknown"}
 GET /api/v1/auth/roles
 GET /api/v1/auth/roles/{name}
 PUT /api/v1/auth/roles/{name} <- {"grants": [{"actions": ["read"], "namespaces": ["{ns}"], "environments": ["{env}"]}]}
@@ -277,6 +278,7 @@ fn grpc_probes() -> Vec<Probe> {
         "IdentityService/SetTokenSuspension": SetTokenSuspensionRequest();
         "IdentityService/ListUsers": ListUsersRequest();
         "IdentityService/BlockUser": BlockUserRequest(user: "unknown");
+        "IdentityService/DeleteUser": DeleteUserRequest(user: "unknown");
         "IdentityService/UnblockUser": UnblockUserRequest(user: "unknown");
         "IdentityService/CreateServiceToken": CreateTokenRequest(name: "created", roles: ["viewer".into()]);
         "IdentityService/GetLoginUrl without a token": GetLoginUrlRequest();

@@ -2,6 +2,7 @@
 
 mod bindings;
 mod flow;
+mod offboarding;
 mod owners;
 mod sessions;
 mod subject_tokens;

@@ -1,0 +1,75 @@
+//! Blocks a user, and finds the tokens and proposals that the block doesn't affect.
+
+use llm_config_domain::identity::Profile;
+use llm_config_domain::{Action, Address, Credential, Need, Permissions, Value, policy, query};
+use llm_config_replica::{View, wall_clock_ms};
+
+use crate::approvals::stored::Proposal;
+use crate::auth::users::{BlockRequest, UserStatus};
+use crate::error::Result;
+use crate::workflows::Workflow;
+use crate::{Context, Service};
+
+/// The fields are documented in `identity.proto`.
+pub struct BlockedUser {
+    pub user: UserStatus,
+    pub disabled_tokens: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+impl Service {
+    pub async fn block_user(
+        &self,
+        context: &Context,
+        request: BlockRequest,
+    ) -> Result<BlockedUser> {
+        let work = async {
+            let (user, disabled_tokens) = self.block(context, request).await?;
+            let find = async {
+                let (pending, profile) =
+                    (self.active(Workflow::Proposal).await?, user.profile.clone());
+                let permissions = self.rights(context)?;
+                let read = move |view: &View, _| leftovers(view, &permissions, &profile, &pending);
+                self.on_view(context, read).await
+            };
+            // The block is already in effect.
+            let notes = find.await.unwrap_or_else(|error| {
+                vec![format!("cannot list the user's tokens and proposals: {error}; block the user again to retry")]
+            });
+            Ok(BlockedUser { user, disabled_tokens, notes })
+        };
+        self.counted(context, "user_block", work).await
+    }
+}
+
+fn leftovers(
+    view: &View,
+    permissions: &Permissions,
+    profile: &Profile,
+    pending: &[(Address, u64)],
+) -> Result<Vec<String>> {
+    let (name, mut notes) = (profile.display_name(), Vec::new());
+    for token in policy::tokens(view)? {
+        if token.created_by.split(" via ").next() == Some(name)
+            && token.personal_owner().is_none()
+            && !matches!(token.credential, Credential::Subject(_))
+            && !token.is_expired(wall_clock_ms())
+        {
+            let (token, id) = (token.name, token.id);
+            notes.push(format!("the token {token} that {name} created still works; to end that, run `llm-config token revoke {id}`"));
+        }
+    }
+    for (address, _) in pending {
+        let value = query::get(view, address)?.and_then(|entry| entry.value);
+        let proposal = value.as_ref().and_then(Value::json).and_then(Proposal::read);
+        if proposal.is_some_and(|proposal| proposal.by.is_user(&profile.id))
+            && permissions.satisfies(&Need::at(Action::Read, address))
+        {
+            let id = &address.key;
+            notes.push(format!(
+                "a proposal by {name} is still pending; see `llm-config change show {id}`"
+            ));
+        }
+    }
+    Ok(notes)
+}
