@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 
 use crate::formats::warnings::Warnings;
 use crate::formats::yaml;
-use crate::output::redact::is_credential;
+use crate::output::redact::visit_credentials;
 
 pub(crate) const MODELS: &str = "model_list";
 const NAME: &str = "model_name";
@@ -27,8 +27,10 @@ pub(crate) fn has(key: &str) -> bool {
     key.starts_with(KEY) || !key.contains('/')
 }
 
-pub(crate) fn read(file: Tree, warnings: &mut Warnings) -> anyhow::Result<Tree> {
-    warn_about_credentials(&file, "", warnings);
+pub(crate) fn read(mut file: Tree, warnings: &mut Warnings) -> anyhow::Result<Tree> {
+    visit_credentials(&mut file, "", &mut |path, _| {
+        warnings.add_at(path.to_owned(), PLAINTEXT_CREDENTIAL)
+    });
     let Tree::Object(sections) = file else { bail!("expected an object of sections") };
     let mut entries = Vec::new();
     for (section, value) in sections {
@@ -47,27 +49,6 @@ pub(crate) fn read(file: Tree, warnings: &mut Warnings) -> anyhow::Result<Tree> 
         }
     }
     Ok(Tree::Object(entries))
-}
-
-/// Warns about literal API keys and passwords.
-fn warn_about_credentials(tree: &Tree, path: &str, warnings: &mut Warnings) {
-    match tree {
-        Tree::Array(items) => {
-            for (index, item) in items.iter().enumerate() {
-                warn_about_credentials(item, &format!("{path}[{index}]"), warnings);
-            }
-        }
-        Tree::Object(fields) => {
-            for (name, value) in fields {
-                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-                warn_about_credentials(value, &path, warnings);
-            }
-        }
-        Tree::String(text) if is_credential(path, text) => {
-            warnings.add_at(path.to_owned(), PLAINTEXT_CREDENTIAL);
-        }
-        Tree::Plain(_) | Tree::String(_) => {}
-    }
 }
 
 /// Groups deployments by model name, preserving their order.

@@ -126,7 +126,7 @@ fn warn_about_plaintext(import: &Import, entries: &Entries, secrets: &HashSet<St
     let is_credential = |(key, value): &&(String, Box<RawValue>)| {
         // The LiteLLM reader has already warned about nested credentials.
         (value.get().starts_with('"') || !matches!(import.format, Some(FileFormat::Litellm)))
-            && output::redact::has_credential(key, value)
+            && !output::redact::credential_paths(key, value).is_empty()
     };
     let keys = entries.iter().filter(is_credential).map(|(key, _)| key.as_str());
     let keys: Vec<_> = keys.filter(|key| !secrets.contains(*key)).collect();
