@@ -5,6 +5,7 @@ mod backups_off_site;
 mod commands;
 mod consistency;
 mod contexts;
+mod detect_secrets;
 mod documents;
 mod edit;
 mod erase;

@@ -35,9 +35,9 @@ pub(super) const IMPORT_EXAMPLES: &str = "\
 Examples:
   llm-config import shop/assistant models.yaml --env production --dry-run
   llm-config import shop/assistant models.yaml --env production --comment 'May prices'
-  llm-config import shop/assistant .env --replace
+  llm-config import shop/assistant .env --detect-secrets --replace
   llm-config import shop/assistant models.yaml --replace --prefix bedrock/
-  llm-config import gateway config.yaml --format litellm --env production";
+  llm-config import gateway config.yaml --format litellm --detect-secrets";
 
 pub(super) const EXPORT_EXAMPLES: &str = "\
 Examples:
@@ -75,7 +75,14 @@ pub(crate) struct Import {
     pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) propose: Propose,
-    /// Store the values as encrypted secrets. All values must be strings.
+    /// Encrypt the credentials in the file as secrets, and leave the other values readable.
+    ///
+    /// With --format litellm, each credential moves to a secret and is replaced with
+    /// `os.environ/NAME`. Without this option, you are asked if a terminal is attached. Pass
+    /// --detect-secrets=false to store credentials in plaintext without being asked.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with = "secret")]
+    pub(crate) detect_secrets: Option<bool>,
+    /// Store all values as encrypted secrets. All values must be strings.
     #[arg(long)]
     pub(crate) secret: bool,
     /// Allow empty secrets.

@@ -31,6 +31,19 @@ pub(crate) fn read<T>(
     limit: u64,
     parse: impl FnOnce(&str) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
+    let (value, warnings) = read_with_warnings(file, format, layout, limit, parse)?;
+    warnings.print(file);
+    Ok(value)
+}
+
+/// Like [`read`], but leaves the warnings to the caller.
+pub(crate) fn read_with_warnings<T>(
+    file: &Path,
+    format: Option<FileFormat>,
+    layout: Layout,
+    limit: u64,
+    parse: impl FnOnce(&str) -> anyhow::Result<T>,
+) -> anyhow::Result<(T, Warnings)> {
     let text = input::text(file, limit)?;
     let path = file.display();
     let mut warnings = Warnings::default();
@@ -40,10 +53,7 @@ pub(crate) fn read<T>(
         Some(TooLarge::Value(_)) => error.context(path.to_string()),
         _ => Usage(format!("{path}: {error:#}")).into(),
     })?;
-    for warning in warnings.messages() {
-        say!("{path}: {warning}");
-    }
-    Ok(value)
+    Ok((value, warnings))
 }
 
 /// Converts a document to JSON text, detecting the format if `format` is `None`.

@@ -18,7 +18,7 @@ pub(crate) const MODELS: &str = "model_list";
 const NAME: &str = "model_name";
 pub(crate) const KEY: &str = "model/";
 
-const PLAINTEXT_CREDENTIAL: &str = "this credential is visible to anyone who can read the entry; use os.environ/NAME and set NAME in LiteLLM's environment";
+pub(crate) const PLAINTEXT_CREDENTIAL: &str = "this credential is visible to anyone who can read the entry; import with --detect-secrets to encrypt it";
 const INCLUDE: &str = "included files are not imported automatically; import them separately";
 const NO_MODELS: &str = "skipped because the list is empty";
 

@@ -1,6 +1,7 @@
 //! Warnings about input values that are ambiguous or probably unintended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use crate::output;
 
@@ -19,6 +20,15 @@ impl Warnings {
     /// Records a warning at a path such as `model_list[0].litellm_params`.
     pub(crate) fn add_at(&mut self, path: String, warning: &'static str) {
         self.paths.entry(warning).or_default().push(path);
+    }
+
+    /// Removes a warning that was recorded at paths.
+    pub(crate) fn remove(&mut self, warning: &str) {
+        self.paths.remove(warning);
+    }
+
+    pub(crate) fn print(&self, file: &Path) {
+        self.messages().for_each(|warning| say!("{}: {warning}", file.display()));
     }
 
     /// Returns one message per warning, listing its first few locations.

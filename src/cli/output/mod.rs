@@ -179,9 +179,14 @@ pub(crate) fn say_if_terminal(text: &str) {
     }
 }
 
+/// Returns true if a user can respond to a prompt.
+pub(crate) fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Prompts for confirmation. Returns false if there is no terminal.
 pub(crate) fn confirm(question: &str) -> anyhow::Result<bool> {
-    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+    if !is_interactive() {
         return Ok(false);
     }
     let mut stderr = io::stderr().lock();

@@ -1,11 +1,12 @@
 //! The `import` and `delete --prefix` commands. Both read a snapshot of the namespace, then write
 //! in a transaction that is conditional on the snapshot's versions.
 
+mod credentials;
 mod plan;
 mod submit;
 mod workflows;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use anyhow::{Context as _, bail, ensure};
 use llm_config_client::v1::plan_request::ImportScope;
@@ -13,7 +14,7 @@ use llm_config_client::{Client, v1};
 use llm_config_values::json::Tree;
 use serde_json::value::RawValue;
 
-use crate::args::{DeleteEntries, FileFormat, Import};
+use crate::args::{DeleteEntries, Import};
 use crate::commands::clients::Written;
 use crate::commands::export::{self, Snapshot};
 use crate::commands::plans::report;
@@ -21,6 +22,7 @@ use crate::commands::txn::OPERATIONS_MAX;
 use crate::commands::value;
 use crate::error::{Usage, rejected_operation};
 use crate::formats::document::{self, Entries};
+use crate::formats::litellm;
 use crate::formats::size::Layout;
 use crate::output;
 use crate::session::Session;
@@ -63,14 +65,14 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         !import.is_swapped(),
         Usage("pass the namespace first: llm-config import NS FILE".to_owned())
     );
-    let entries = document::read(
+    let (entries, mut warnings) = document::read_with_warnings(
         import.file(),
         import.format,
         Layout::Entries,
         FILE_BYTES_MAX,
         document::entries,
     )?;
-    let (entries, rollouts) = workflows::separate(entries, import);
+    let (mut entries, rollouts) = workflows::separate(entries, import);
     // Check the raw text first to avoid parsing most values.
     let is_corrupt = |value: &RawValue| {
         let text = value.get();
@@ -85,11 +87,21 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
             list(corrupt_keys.into_iter())
         );
     }
+    let (namespace, environment) = (&import.namespace(), &session.global.environment_name());
+    let before = snapshot(&session.client, namespace, environment).await?;
+    let detected = &credentials::encrypt(&mut entries, &before, import)?;
+    if !detected.is_empty() {
+        warnings.remove(litellm::PLAINTEXT_CREDENTIAL);
+    }
+    warnings.print(import.file());
+    credentials::report_secrets(&entries, detected, &before);
     let destination = Destination {
-        namespace: &import.namespace(),
-        environment: &session.global.environment_name(),
+        namespace,
+        environment,
         comment: &import.comment.text,
         secret: import.secret,
+        detected,
+        is_proposed: import.propose.why.is_some(),
     };
     let scope = Scope {
         prefix: &import.prefix,
@@ -114,34 +126,13 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         dry_run: import.dry_run,
         propose: import.propose.why.as_deref(),
     };
-    let mut progress = Progress::default();
-    let result = apply(session, &entries, destination, options, &mut progress).await;
+    let mut progress =
+        Progress { secrets: detected.iter().cloned().collect(), ..Progress::default() };
+    let result = apply(session, &entries, before, destination, options, &mut progress).await;
     if !import.secret && (result.is_ok() || !progress.keys.is_empty()) {
-        warn_about_plaintext(import, &entries, &progress.secrets);
+        credentials::warn_about_plaintext(import, &entries, &progress.secrets);
     }
     result
-}
-
-fn warn_about_plaintext(import: &Import, entries: &Entries, secrets: &HashSet<String>) {
-    let is_credential = |(key, value): &&(String, Box<RawValue>)| {
-        // The LiteLLM reader has already warned about nested credentials.
-        (value.get().starts_with('"') || !matches!(import.format, Some(FileFormat::Litellm)))
-            && !output::redact::credential_paths(key, value).is_empty()
-    };
-    let keys = entries.iter().filter(is_credential).map(|(key, _)| key.as_str());
-    let keys: Vec<_> = keys.filter(|key| !secrets.contains(*key)).collect();
-    if !keys.is_empty() {
-        say!("{}", plaintext_warning(&keys));
-    }
-}
-
-/// Returns the warning for credentials that are imported without `--secret`.
-fn plaintext_warning(keys: &[&str]) -> String {
-    format!(
-        "warning: these credentials are stored in plaintext and visible to anyone with read \
-         access, including in the history: {}; rotate them and import them with --secret",
-        list(keys.iter().copied())
-    )
 }
 
 /// Deletes all entries with a key prefix.
@@ -153,7 +144,10 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
         environment: &session.global.environment_name(),
         comment: &args.write.comment.text,
         secret: false,
+        detected: &BTreeSet::new(),
+        is_proposed: args.propose.why.is_some(),
     };
+    let before = snapshot(&session.client, destination.namespace, destination.environment).await?;
     let options = ApplyOptions {
         deletes: Some(Scope {
             prefix,
@@ -170,18 +164,17 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
         propose: args.propose.why.as_deref(),
         import_scope: None,
     };
-    apply(session, &Entries::new(), destination, options, &mut Progress::default()).await
+    apply(session, &Entries::new(), before, destination, options, &mut Progress::default()).await
 }
 
 async fn apply(
     session: &Session,
     entries: &Entries,
+    mut before: Snapshot,
     destination: Destination<'_>,
     options: ApplyOptions<'_>,
     progress: &mut Progress,
 ) -> anyhow::Result<()> {
-    let client = &session.client;
-    let mut before = snapshot(client, destination).await?;
     progress.secrets.extend(
         before.entries.values().filter(|entry| entry.secret).map(|entry| entry.key.clone()),
     );
@@ -251,7 +244,8 @@ async fn apply(
             report_secrets();
             return Ok(());
         }
-        let after = snapshot(client, destination).await?;
+        let after =
+            snapshot(&session.client, destination.namespace, destination.environment).await?;
         let conflicts = describe_changes(&before, &after);
         attempts += 1;
         if attempts == ATTEMPTS {
@@ -268,10 +262,8 @@ async fn apply(
     }
 }
 
-async fn snapshot(client: &Client, destination: Destination<'_>) -> anyhow::Result<Snapshot> {
-    export::snapshot(client, destination.namespace, destination.environment)
-        .await
-        .context("cannot read the stored entries")
+async fn snapshot(client: &Client, namespace: &str, environment: &str) -> anyhow::Result<Snapshot> {
+    export::snapshot(client, namespace, environment).await.context("cannot read the stored entries")
 }
 
 /// Writes each part in order. Returns false as soon as a version comparison fails.
@@ -380,13 +372,6 @@ fn list<'a>(keys: impl Iterator<Item = &'a str>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn plaintext_warning_says_how_to_recover() {
-        let warning = plaintext_warning(&["OPENAI_API_KEY"]);
-        assert!(warning.contains("\"OPENAI_API_KEY\""), "{warning}");
-        assert!(warning.ends_with("rotate them and import them with --secret"), "{warning}");
-    }
 
     #[test]
     fn lists_concurrent_changes_with_authors() {

@@ -1,7 +1,7 @@
 //! Computes the operations for an import. Secrets cannot be compared, so they are always rewritten
 //! unless they are masked in the file.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use llm_config_api_types::replace_value;
 use llm_config_client::v1;
@@ -27,6 +27,9 @@ pub(super) struct Destination<'a> {
     pub(super) comment: &'a str,
     /// Whether to store the values as secrets.
     pub(super) secret: bool,
+    /// The keys of the credentials to store as secrets.
+    pub(super) detected: &'a BTreeSet<String>,
+    pub(super) is_proposed: bool,
 }
 
 /// A write or delete that is conditional on the entry's version in the snapshot.
@@ -139,7 +142,11 @@ pub(super) fn plan(
             }
             continue;
         }
-        if (secret || destination.secret) && value::is_blank(value.get().as_bytes()) {
+        // Declaring an existing secret would rotate it without approval, which only `--secret` means.
+        let is_detected =
+            destination.detected.contains(key) && (!secret || destination.is_proposed);
+        let is_declared = destination.secret || is_detected;
+        if (secret || is_declared) && value::is_blank(value.get().as_bytes()) {
             plan.blank.push(key.clone());
         }
         let entry = current.cloned().unwrap_or_default();
@@ -148,7 +155,7 @@ pub(super) fn plan(
             key: key.clone(),
             environment: destination.environment.to_owned(),
             value: value.get().to_owned().into(),
-            secret: secret || destination.secret,
+            secret: secret || is_declared,
             ..entry.clone()
         };
         if plan.preview.add(current, new) {
@@ -157,7 +164,7 @@ pub(super) fn plan(
                 key: key.clone(),
                 environment: destination.environment.to_owned(),
                 comment: destination.comment.to_owned(),
-                secret: destination.secret.then_some(true),
+                secret: is_declared.then_some(true),
                 ..replace_value(entry, json::compact(value))
             };
             plan.steps.push(step(destination, key, current, Op::Set(set)));
@@ -256,8 +263,14 @@ mod tests {
 
     use super::*;
 
-    const DESTINATION: Destination<'_> =
-        Destination { namespace: "n", environment: "base", comment: "why", secret: false };
+    const DESTINATION: Destination<'_> = Destination {
+        namespace: "n",
+        environment: "base",
+        comment: "why",
+        secret: false,
+        detected: &BTreeSet::new(),
+        is_proposed: false,
+    };
 
     const ALL: Scope<'_> =
         Scope { prefix: "", format: None, rollouts: false, proposals: false, secrets: true };

@@ -1,0 +1,206 @@
+//! Finds the credentials in an imported file, and turns them into secrets or warns about them.
+
+use std::collections::{BTreeSet, HashSet};
+
+use anyhow::ensure;
+use llm_config_values::json::Tree;
+use serde_json::value::RawValue;
+
+use super::list;
+use crate::args::{FileFormat, Import};
+use crate::commands::export::Snapshot;
+use crate::formats::document::Entries;
+use crate::output::redact::{VARIABLE, credential_paths, visit_credentials};
+use crate::output::{self, confirm};
+
+/// Returns the keys to store as secrets. Without `--detect-secrets`, asks a terminal user first.
+pub(super) fn encrypt(
+    entries: &mut Entries,
+    stored: &Snapshot,
+    import: &Import,
+) -> anyhow::Result<BTreeSet<String>> {
+    let is_litellm = import.format == Some(FileFormat::Litellm);
+    let is_secret = |key: &str| stored.entries.get(key).is_some_and(|entry| entry.secret);
+    let all_secrets = |entries: &mut Entries| {
+        let mut secrets = extract(entries, is_litellm)?;
+        secrets.extend(entries.iter().map(|(key, _)| key.clone()).filter(|key| is_secret(key)));
+        Ok(secrets)
+    };
+    if import.detect_secrets == Some(true) {
+        return all_secrets(entries);
+    }
+    let is_decided = import.detect_secrets.is_some() || import.secret || import.yes;
+    if is_decided || import.dry_run || !output::is_interactive() {
+        return Ok(BTreeSet::new());
+    }
+    let plaintext = entries.iter().filter(|(key, _)| !is_secret(key));
+    let paths: Vec<String> =
+        plaintext.flat_map(|(key, value)| credential_paths(key, value)).collect();
+    if paths.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    say!("the file contains credentials: {}", list(paths.iter().map(String::as_str)));
+    if confirm("encrypt them as secrets?")? {
+        return all_secrets(entries);
+    }
+    ensure!(
+        confirm("store them in plaintext, visible to anyone with read access?")?,
+        "nothing was written"
+    );
+    Ok(BTreeSet::new())
+}
+
+/// Returns the keys of the entries that are credentials. In a LiteLLM file, first moves each nested
+/// credential to a new entry and leaves a reference to it.
+fn extract(entries: &mut Entries, is_litellm: bool) -> anyhow::Result<BTreeSet<String>> {
+    let (mut moved, mut secrets, mut unsupported) = (Vec::new(), BTreeSet::new(), Vec::new());
+    // A reference that is already in the file must keep its value.
+    let references = entries.iter().flat_map(|(_, value)| value.get().split(VARIABLE).skip(1));
+    let names = references.filter_map(|rest| rest.split('"').next());
+    let mut taken: HashSet<String> =
+        names.chain(entries.iter().map(|(key, _)| key.as_str())).map(str::to_owned).collect();
+    for (key, value) in entries.iter_mut() {
+        let Some(mut tree) = Tree::of(value) else { continue };
+        let count = moved.len();
+        visit_credentials(&mut tree, key, &mut |path, credential| match credential {
+            // LiteLLM resolves references only in the fields of an object.
+            Tree::Plain(text) | Tree::String(text) if is_litellm && !path.ends_with(']') => {
+                let name = variable_name(path, &mut taken);
+                let reference = Tree::String(format!("{VARIABLE}{name}"));
+                moved.push((name, Tree::String(std::mem::take(text))));
+                *credential = reference;
+            }
+            Tree::String(_) if path == key => drop(secrets.insert(key.clone())),
+            _ => unsupported.push(path.to_owned()),
+        });
+        if moved.len() > count {
+            *value = RawValue::from_string(tree.compact())?;
+        }
+    }
+    ensure!(
+        unsupported.is_empty(),
+        "cannot encrypt {}, because a secret is a string with its own key; quote each value and move it to the top level of the file, or pass --format litellm for a LiteLLM file. Nothing was written",
+        list(unsupported.iter().map(String::as_str))
+    );
+    for (name, credential) in moved {
+        entries.push((name.clone(), RawValue::from_string(credential.compact())?));
+        secrets.insert(name);
+    }
+    Ok(secrets)
+}
+
+/// Names a variable after the credential's path, as in `MODEL_CHAT_API_KEY`. A provider's usual name
+/// would also change the key of every deployment that relies on LiteLLM's defaults.
+fn variable_name(path: &str, taken: &mut HashSet<String>) -> String {
+    let path = path.replace(".litellm_params.", ".").to_ascii_uppercase();
+    let without_indexes = path.split(['[', ']']).step_by(2);
+    let words =
+        without_indexes.flat_map(|part| part.split(|char: char| !char.is_ascii_alphanumeric()));
+    let base = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_");
+    let (mut name, mut number) = (base.clone(), 1);
+    while !taken.insert(name.clone()) {
+        number += 1;
+        name = format!("{base}_{number}");
+    }
+    name
+}
+
+/// Lists the new secrets, and warns about the plaintext credentials that an import leaves behind.
+pub(super) fn report_secrets(entries: &Entries, secrets: &BTreeSet<String>, before: &Snapshot) {
+    if secrets.is_empty() {
+        return;
+    }
+    say!("secrets in the file: {}", list(secrets.iter().map(String::as_str)));
+    let replaced = entries.iter().filter_map(|(key, _)| before.entries.get(key));
+    let leaked: Vec<&str> = replaced
+        .filter(|old| !old.secret)
+        .filter(|old| {
+            let value = serde_json::from_slice::<&RawValue>(&old.value);
+            value.is_ok_and(|value| !credential_paths(&old.key, value).is_empty())
+        })
+        .map(|old| old.key.as_str())
+        .collect();
+    if !leaked.is_empty() {
+        say!(
+            "warning: older versions of {} contain credentials in plaintext; rotate them, and see `llm-config erase`",
+            list(leaked.into_iter())
+        );
+    }
+}
+
+pub(super) fn warn_about_plaintext(import: &Import, entries: &Entries, secrets: &HashSet<String>) {
+    let is_credential = |(key, value): &&(String, Box<RawValue>)| {
+        // The LiteLLM reader has already warned about nested credentials.
+        (value.get().starts_with('"') || import.format != Some(FileFormat::Litellm))
+            && !credential_paths(key, value).is_empty()
+    };
+    let keys = entries.iter().filter(is_credential).map(|(key, _)| key.as_str());
+    let keys: Vec<_> = keys.filter(|key| !secrets.contains(*key)).collect();
+    if !keys.is_empty() {
+        say!("{}", plaintext_warning(&keys));
+        say!("hint: --detect-secrets encrypts only the credentials");
+    }
+}
+
+/// Returns the warning for credentials that are imported without `--secret`.
+fn plaintext_warning(keys: &[&str]) -> String {
+    format!(
+        "warning: these credentials are stored in plaintext and visible to anyone with read \
+         access, including in the history: {}; rotate them and import them with --secret",
+        list(keys.iter().copied())
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::formats::document;
+
+    #[test]
+    fn plaintext_warning_says_how_to_recover() {
+        let warning = plaintext_warning(&["OPENAI_API_KEY"]);
+        assert!(warning.contains("\"OPENAI_API_KEY\""), "{warning}");
+        assert!(warning.ends_with("rotate them and import them with --secret"), "{warning}");
+    }
+
+    #[test]
+    fn each_litellm_credential_gets_an_unused_variable() {
+        let file = r#"{
+            "model/gpt-4.1": [
+                {"litellm_params": {"api_key": "os.environ/MODEL_GPT_4_1_API_KEY"}},
+                {"litellm_params": {"api_key": "a", "rpm": 1e3}}
+            ],
+            "model/gpt-4-1": [{"litellm_params": {"api_key": "b"}}],
+            "general_settings": {"master_key": 1234}
+        }"#;
+        let mut entries = document::entries(file).unwrap();
+        assert_eq!(extract(&mut entries, true).unwrap().len(), 3);
+        let lines: Vec<String> =
+            entries.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        assert!(
+            lines[0].ends_with(r#""os.environ/MODEL_GPT_4_1_API_KEY_2","rpm":1e3}}]"#),
+            "{lines:?}"
+        );
+        assert_eq!(
+            lines[3..],
+            [
+                r#"MODEL_GPT_4_1_API_KEY_2="a""#,
+                r#"MODEL_GPT_4_1_API_KEY_3="b""#,
+                r#"GENERAL_SETTINGS_MASTER_KEY="1234""#
+            ]
+        );
+    }
+
+    #[test]
+    fn rejects_credentials_that_cannot_be_secrets() {
+        for (file, is_litellm, path) in [
+            (r#"{"client": {"api_key": "SECRET"}}"#, false, "client.api_key"),
+            (r#"{"password": 1234}"#, false, "password"),
+            (r#"{"settings": {"api_keys": ["SECRET"]}}"#, true, "settings.api_keys[0]"),
+        ] {
+            let error =
+                extract(&mut document::entries(file).unwrap(), is_litellm).unwrap_err().to_string();
+            assert!(error.contains(&format!("{path:?}")) && !error.contains("SECRET"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Tests `import --detect-secrets`, and the question that a terminal user gets without it.
+
+use std::fs::File;
+use std::io::Write as _;
+
+use rustix::pty::{self, OpenptFlags};
+
+use super::harness::Cli;
+
+const DOTENV: &str = "MODEL=gpt\nHF_TOKEN=SECRET\nDB=postgres://me:SECRET@db/x\n";
+const LITELLM: &str = "\
+model_list: [{model_name: chat, litellm_params: {model: openai/gpt, api_key: sk-SECRET}}]
+general_settings: {master_key: sk-SECRET-2}
+";
+
+#[test]
+fn encrypts_only_the_credentials() {
+    let cli = Cli::start();
+    cli.write(".env", DOTENV);
+    cli.ok("import n .env --detect-secrets --dry-run")
+        .prints("gpt")
+        .omits("SECRET")
+        .omits("warning");
+    cli.ok("import n .env --detect-secrets").says("\"DB\", \"HF_TOKEN\"").omits("warning");
+    cli.ok("history n --output json").prints("gpt").omits("SECRET");
+    cli.ok("get n HF_TOKEN --reveal").prints("SECRET");
+}
+
+#[test]
+fn moves_litellm_keys_to_secrets() {
+    let cli = Cli::start();
+    cli.write("config.yaml", LITELLM);
+    cli.ok("schema put n model/* --kind model");
+    let import = "import n config.yaml --format litellm --detect-secrets";
+    cli.ok(import).says("4 added").omits("SECRET").omits("visible");
+    let export = cli.ok("export n --format litellm").prints("os.environ/MODEL_CHAT_API_KEY");
+    cli.ok("get n MODEL_CHAT_API_KEY --reveal").prints("sk-SECRET");
+    cli.write("config.yaml", &export.omits("SECRET").stdout);
+    cli.ok(&format!("{import} --replace --yes")).says("0 changed, 0 deleted, 2 unchanged");
+}
+
+#[test]
+fn warns_about_the_plaintext_versions_that_it_replaces() {
+    let cli = Cli::start();
+    cli.write("config.yaml", LITELLM);
+    cli.ok("import n config.yaml --format litellm").says("--detect-secrets");
+    let import = cli.ok("import n config.yaml --format litellm --detect-secrets");
+    import.says("older versions of \"model/chat\", \"general_settings\"").omits("SECRET");
+}
+
+#[test]
+fn protected_secrets_change_only_through_a_proposal() {
+    let cli = Cli::secured();
+    cli.add_token("reviewer", "--role editor");
+    cli.ok("set n HF_TOKEN live --string --secret --env production");
+    cli.ok("policy set n --env production --approvals 1");
+    cli.write(".env", "HF_TOKEN=placeholder\n");
+    cli.fails("import n .env --detect-secrets --env production", 1, "is protected");
+
+    cli.ok("set n UNUSUAL live --string --secret --env production --bypass setup");
+    cli.write(".env", format!("{DOTENV}UNUSUAL=SECRET\n"));
+    let id = cli.ok("import n .env --detect-secrets --env production --propose why").stdout;
+    cli.ok(&format!("change show {id}")).prints("gpt").omits("SECRET");
+    cli.ok(&format!("change approve {id} --token-file reviewer"));
+    cli.ok("get n DB --env production --reveal").prints("SECRET");
+}
+
+/// Runs a command in a terminal, types `answers`, and returns whether the command succeeds.
+fn answer(cli: &Cli, line: &str, answers: &str) -> bool {
+    let terminal = pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+    pty::unlockpt(&terminal).unwrap();
+    let device = pty::ptsname(&terminal, Vec::new()).unwrap().into_string().unwrap();
+    let open = || File::options().read(true).write(true).open(&device).unwrap();
+    let (stdin, stderr, mut terminal) = (open(), open(), File::from(terminal));
+    terminal.write_all(answers.as_bytes()).unwrap();
+    cli.command(line).stdin(stdin).stderr(stderr).status().unwrap().success()
+}
+
+#[test]
+fn asks_a_terminal_user_before_writing() {
+    let cli = Cli::start();
+    cli.write(".env", DOTENV);
+    assert!(!answer(&cli, "import n .env", "\n\n"));
+    assert_eq!(cli.revision(), 0);
+    for (namespace, options, answers, is_secret) in [
+        ("a", "", "y\n", true),
+        ("b", "", "n\ny\n", false),
+        ("c", "--detect-secrets=false", "\n\n", false),
+    ] {
+        assert!(answer(&cli, &format!("import {namespace} .env {options}"), answers));
+        let entry = cli.json(&format!("get {namespace} HF_TOKEN"));
+        assert_eq!(entry["secret"] == true, is_secret, "{namespace}");
+    }
+}
