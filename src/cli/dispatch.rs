@@ -9,9 +9,11 @@ use crate::args::{Cli, Command, names};
 use crate::commands::{
     audit, backup, bans, bindings, changes, check, clients, cluster, contexts, debug, diff, edit,
     entries, erase, export, follow, history, import, keys, login, man, policies, promote, revert,
-    roles, rollback, rollouts, schema, set, status, tokens, txn, users, watch,
+    roles, rollback, rollouts, run, schema, set, status, tokens, txn, users, watch,
 };
-use crate::error::{Usage, WaitFailed, at_path, is_write_denied, needs_upgrade, violations};
+use crate::error::{
+    CannotRun, Usage, WaitFailed, at_path, is_write_denied, needs_upgrade, violations,
+};
 use crate::mcp;
 use crate::ops::{self, baseline};
 use crate::output::{Output, with_option_names};
@@ -73,6 +75,7 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
         Command::Promote(args) => promote::run(session, args).await,
         Command::Revert(args) => revert::run(session, args).await,
         Command::Resolve(args) => entries::resolve(session, args).await,
+        Command::Run(args) => run::run(session, args).await,
         Command::Watch(args) => watch::run(session, args).await,
         Command::Edit(args) => edit::run(session, args).await,
         Command::Txn(args) => txn::run(session, args).await,
@@ -135,6 +138,9 @@ fn report(error: &anyhow::Error) -> u8 {
 fn exit_code(error: &anyhow::Error) -> u8 {
     if error.is::<WaitFailed>() {
         return 3;
+    }
+    if let Some(CannotRun(error)) = error.downcast_ref() {
+        return if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
     }
     let usage = error.chain().any(|cause| {
         cause.is::<Usage>()

@@ -29,6 +29,18 @@ impl fmt::Display for WaitFailed {
 
 impl std::error::Error for WaitFailed {}
 
+/// A program that `run` can't start (exit code 127 if it doesn't exist, and 126 otherwise).
+#[derive(Debug)]
+pub(crate) struct CannotRun(pub(crate) std::io::Error);
+
+impl fmt::Display for CannotRun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl std::error::Error for CannotRun {}
+
 pub(crate) fn rejection(error: &anyhow::Error) -> Option<&Rejection> {
     error.chain().find_map(|cause| cause.downcast_ref::<Error>()?.rejection())
 }

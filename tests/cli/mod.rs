@@ -26,6 +26,7 @@ mod proposed_secrets;
 mod proxy;
 mod rollouts;
 mod round_trips;
+mod run;
 mod set;
 mod wait;
 mod workflows;

@@ -18,6 +18,7 @@ use super::operations::{Baseline, Ops};
 use super::plans::{self, Diff, History, Promote, Revert};
 use super::policies::{self, Policies};
 use super::rollouts::Rollouts;
+use super::run::{self, Run};
 use super::security::{Audit, Bans, Keys, Roles, Tokens};
 
 /// Command-line interface for LLM Config Manager.
@@ -152,6 +153,13 @@ pub(crate) enum Command {
     /// All entries are read at the same revision. Secrets, rollouts and proposals are omitted.
     #[command(after_help = documents::EXPORT_EXAMPLES)]
     Export(Export),
+    /// Run a program with a namespace's values and secrets as environment variables.
+    ///
+    /// The program replaces this process, and nothing is written to disk. Secrets require the
+    /// `reveal` permission. Anyone who can write to the namespace controls the program. Exits with
+    /// code 127 if the program doesn't exist, or 126 if it can't be started.
+    #[command(after_help = run::EXAMPLES)]
+    Run(Run),
     /// List, review, approve and reject proposals.
     ///
     /// To create a proposal, add `--propose WHY` to set, edit, delete, rollback, txn, import,

@@ -25,7 +25,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "txn",
         ],
     ),
-    ("Import and export", &["import", "export"]),
+    ("Import and export", &["import", "export", "run"]),
     ("Validation", &["schema", "check"]),
     ("Approvals and rollouts", &["change", "policy", "rollout", "clients"]),
     (

@@ -57,6 +57,7 @@ impl Command {
             | Self::Txn(_)
             | Self::Import(_)
             | Self::Export(_)
+            | Self::Run(_)
             | Self::Change(_)
             | Self::Policy(_)
             | Self::Rollout(_)
@@ -83,6 +84,7 @@ impl Command {
             | Self::Token(Tokens::Revoke { .. })
             | Self::Cluster(Cluster::DebugLogs { .. })
             | Self::Debug(_)
+            | Self::Run(_)
             | Self::Login { .. }
             | Self::Logout
             | Self::Mcp { .. }

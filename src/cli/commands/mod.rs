@@ -28,6 +28,7 @@ pub(crate) mod revert;
 pub(crate) mod roles;
 pub(crate) mod rollback;
 pub(crate) mod rollouts;
+pub(crate) mod run;
 pub(crate) mod schema;
 pub(crate) mod set;
 pub(crate) mod status;

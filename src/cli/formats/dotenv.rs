@@ -145,13 +145,17 @@ fn unescape<'t>(text: &'t str, escapes: &BTreeSet<Escape>) -> Option<(String, &'
     }
 }
 
+pub(crate) fn is_variable_name(key: &str) -> bool {
+    !key.starts_with(|char: char| char.is_ascii_digit())
+        && key.chars().all(|char| char.is_ascii_alphanumeric() || char == '_')
+}
+
 /// Writes one assignment per entry. Keys are never renamed, so that an import restores them.
 pub(crate) fn write(entries: &BTreeMap<String, Box<RawValue>>) -> anyhow::Result<String> {
     let (mut assignments, mut escapes) = (String::new(), BTreeSet::new());
     for (key, value) in entries {
         ensure!(
-            !key.starts_with(|char: char| char.is_ascii_digit())
-                && key.chars().all(|char| char.is_ascii_alphanumeric() || char == '_'),
+            is_variable_name(key),
             "{key:?} is not a valid variable name; use letters, digits and `_` without a leading \
              digit, or move the entry to another namespace"
         );

@@ -1,0 +1,99 @@
+//! The `run` command, which replaces itself with a program that has a namespace's values in its
+//! environment.
+
+use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use llm_config_client::v1;
+use llm_config_values::json;
+
+use crate::args::Run;
+use crate::commands::workflow::Workflow;
+use crate::error::CannotRun;
+use crate::formats::dotenv::is_variable_name;
+use crate::output::{self, view::raw};
+use crate::session::{Session, layers};
+
+/// Patterns for the variables that load code, choose proxies or CAs, or redirect this CLI.
+const RESTRICTED: &str = "PATH HOME SHELL IFS PS4 *OPTS PROMPT_COMMAND BASH_* ZDOTDIR XDG_* EDITOR \
+    VISUAL PAGER BROWSER LD_* DYLD_* GCONV_PATH GLIBC_* LOCPATH NLSPATH HOSTALIASES LOCALDOMAIN \
+    RES_OPTIONS NODE_* NPM_CONFIG_* npm_config_* BUN_* DENO_* PYTHON* PIP_* UV_* *_CMD_ARGS PERL* \
+    RUBY* GEM_* BUNDLE_* CLASSPATH JAVA_* _JAVA_* JDK_* DOTNET_* CORECLR_* LUA_* PHP* GIT_* \
+    *_PROXY *_proxy SSL* OPENSSL_* *_CA_BUNDLE GRPC_DEFAULT_SSL_* GODEBUG LLM_CONFIG_*";
+/// Common settings that match a restricted pattern but are harmless.
+const UNRESTRICTED: [&str; 3] = ["NODE_ENV", "PYTHONUNBUFFERED", "PYTHONDONTWRITEBYTECODE"];
+/// Linux's limit on `NAME=VALUE`, without the terminating NUL.
+const ASSIGNMENT_BYTES: usize = (128 << 10) - 1;
+
+pub(crate) async fn run(session: &Session, args: Run) -> anyhow::Result<()> {
+    let mut request = v1::ResolveRequest {
+        namespace: args.namespace.clone(),
+        environment: session.global.environment(),
+        read: args.read.options(),
+        reveal: false,
+    };
+    let mut values = layers::resolve(&session.client, request.clone(), None).await?.values;
+    // Revealing needs a permission and a quorum, so do it only when the program gets a secret.
+    if values.iter().any(|value| value.secret && is_selected(&args, value)) {
+        request.reveal = true;
+        let revealed = session.client.resolve(request).await;
+        values =
+            revealed.context("cannot reveal the secrets; use --only to leave them out")?.values;
+    }
+    values.retain(|value| is_selected(&args, value));
+    let source = format!("{} ({})", args.namespace, session.global.environment_name());
+    for pattern in &args.only {
+        let is_found = values.iter().any(|value| matches(pattern, &value.key));
+        ensure!(is_found, "no key in {source} matches {pattern:?}; the program was not started");
+    }
+    ensure!(!values.is_empty(), "{source} has no values; the program was not started");
+
+    let (mut variables, mut skipped) = (Vec::new(), BTreeMap::<_, Vec<String>>::new());
+    for value in &values {
+        let json =
+            raw(&value.value).with_context(|| format!("invalid value for {:?}", value.key))?;
+        let text = serde_json::from_str(json.get()).unwrap_or_else(|_| json::compact(&json));
+        match obstacle(&args, &value.key, &text) {
+            Some(reason) => skipped.entry(reason).or_default().push(format!("{:?}", value.key)),
+            None => variables.push((&value.key, text)),
+        }
+    }
+    for (reason, keys) in skipped {
+        say!("warning: skipped {}: {reason}", output::list(keys.into_iter()));
+    }
+    let (program, arguments) = args.command.split_first().context("no program to run")?;
+    let error = Command::new(program).args(arguments).envs(variables).exec();
+    Err(anyhow::Error::new(CannotRun(error)).context(format!("cannot run {}", program.display())))
+}
+
+fn is_selected(args: &Run, value: &v1::ResolvedValue) -> bool {
+    Workflow::of(&args.namespace, &value.key, &value.value).is_none()
+        && (args.only.is_empty() || args.only.iter().any(|pattern| matches(pattern, &value.key)))
+}
+
+/// Matches a name against a pattern that can contain one `*`.
+fn matches(pattern: &str, name: &str) -> bool {
+    match pattern.split_once('*') {
+        Some((start, end)) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => name == pattern,
+    }
+}
+
+/// Returns why a value isn't passed to the program.
+fn obstacle(args: &Run, name: &str, text: &str) -> Option<&'static str> {
+    let is_restricted = RESTRICTED.split(' ').any(|pattern| matches(pattern, name))
+        && !UNRESTRICTED.contains(&name);
+    if !is_variable_name(name) {
+        Some("not a variable name, which has only letters, digits and `_`, and no leading digit")
+    } else if text.contains('\0') || name.len() + 1 + text.len() > ASSIGNMENT_BYTES {
+        Some("a variable can't contain NUL or exceed 128 KiB")
+    } else if is_restricted && !args.allow.iter().any(|allowed| allowed == name) {
+        Some("can load code or choose proxies and CAs; pass --allow NAME to set it")
+    } else if !args.overrides && std::env::var_os(name).is_some_and(|current| current != text) {
+        Some("already set to another value; pass --override to replace it")
+    } else {
+        None
+    }
+}

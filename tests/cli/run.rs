@@ -1,0 +1,71 @@
+//! Tests `run`.
+
+use std::os::unix::process::ExitStatusExt as _;
+
+use super::harness::{Cli, run};
+
+#[test]
+fn program_gets_resolved_values_and_secrets() {
+    let cli = Cli::start();
+    cli.pipe(
+        "import shop -",
+        r#"{"TEXT": "it's \"$5\"\nmore", "LIMITS": {"rpm": 1.50}, "MODEL": "a"}"#,
+    )
+    .ok();
+    cli.ok("set shop API_KEY sk-live --string --secret --env production");
+    cli.ok("set acme MODEL b --string");
+    cli.ok("rollout start acme MODEL \"c\"");
+    let printed = cli.ok("run acme,shop -e production -- printenv TEXT LIMITS API_KEY MODEL");
+    printed.prints_only("it's \"$5\"\nmore\n{\"rpm\":1.50}\nsk-live\nb\n");
+    cli.ok("audit list --type secret.reveal").prints("shop");
+    cli.ok("run shop -e production --only MODEL,LIM* -- env").prints("LIMITS=").omits("API_KEY");
+}
+
+#[test]
+fn skips_unsafe_existing_and_invalid_variables() {
+    let cli = Cli::start();
+    let large = "x".repeat(128 << 10);
+    let file = format!(
+        r#"{{"NODE_OPTIONS": "stored", "https_proxy": "stored", "PORT": "stored", "a-b": "stored",
+            "NUL": "stored\u0000", "LARGE": "stored{large}", "NODE_ENV": "test"}}"#
+    );
+    cli.pipe("import n -", &file).ok();
+    let env = |options: &str| {
+        let mut command = cli.command(&format!("run n {options} -- env"));
+        run(command.env("PORT", "80").env_remove("NODE_OPTIONS").env_remove("NODE_ENV"), "").ok()
+    };
+    env("")
+        .prints("PORT=80")
+        .prints("NODE_ENV=test")
+        .omits("stored")
+        .says("\"NODE_OPTIONS\", \"https_proxy\": can load code")
+        .says("\"PORT\": already set")
+        .says("\"a-b\": not a variable name")
+        .says("\"LARGE\", \"NUL\": a variable can't");
+    env("--override").prints("PORT=stored").omits("https_proxy=stored");
+    env("--allow NODE_OPTIONS").prints("NODE_OPTIONS=stored").prints("PORT=80");
+}
+
+#[test]
+fn exit_codes_and_signals_pass_through() {
+    let cli = Cli::start();
+    cli.ok("set n A 1");
+    let shell = |script: &str| cli.command("run n -- sh -c").arg(script).status().unwrap();
+    assert_eq!(shell("exit 42").code(), Some(42));
+    // The CLI itself ignores SIGPIPE, which a program must not inherit.
+    assert_eq!(shell("kill -PIPE $$").signal(), Some(13));
+    cli.fails("run n -- ./missing", 127, "cannot run ./missing");
+    cli.fails("run n -- /", 126, "cannot run /");
+}
+
+#[test]
+fn program_does_not_start_without_its_values() {
+    let cli = Cli::secured();
+    cli.add_token("viewer", "--service --role viewer");
+    cli.ok("set n MODEL 1");
+    cli.ok("set n API_KEY sk-live --string --secret");
+    cli.fails("run typo -- true", 1, "typo (base) has no values");
+    cli.fails("run n --only MODEL,TYPO -- true", 1, "matches \"TYPO\"");
+    cli.fails("run n --token-file viewer -- true", 1, "cannot reveal the secrets");
+    cli.ok("run n --token-file viewer --only MODEL -- printenv MODEL").prints_only("1\n");
+}
