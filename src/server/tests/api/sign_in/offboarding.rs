@@ -34,3 +34,33 @@ async fn block_covers_an_email_address_until_the_user_is_deleted() {
     let [old, new] = ["u-1", "u-2"].map(|subject| issuer.token(&json!({"sub": subject})));
     assert_eq!([role_of(&node, &new).await, role_of(&node, &old).await], ["viewer", "none"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_issuer_url_keeps_blocks_and_grants_no_role_by_group_name() {
+    let (old, node) = start().await;
+    bind(&node, "old", "editor", json!({"group": "editor"})).await;
+    session(&node, &old, json!({})).await;
+    let ben = json!({"sub": "u-2", "email": "ben@example.com"});
+    let body = json!({"name": "laptop", "roles": ["editor"]});
+    let created = node.post_as(&session(&node, &old, ben.clone()).await, TOKENS, &body).await;
+    let laptop = created.expect(201)["token"].as_str().unwrap().to_owned();
+    node.post_as(ROOT, BLOCK, &json!({"user": "ada@example.com"})).await.expect(200);
+    node.stop().await;
+
+    let (new, SingleNode { api, dir }) = (Issuer::start(ClientAuth::Basic).await, node);
+    drop(api);
+    let node = single_node_in(dir, |options| {
+        secure(options);
+        options.security.jwt = Some(settings(&new.url, None));
+    })
+    .await;
+    node.wait_until_token_accepted(ROOT).await;
+    let stranger = new.token(&json!({"sub": "u-3", "email": null, "groups": ["admin"]}));
+    assert_eq!([role_of(&node, &stranger).await, role_of(&node, &laptop).await], ["none"; 2]);
+    bind(&node, "new", "editor", json!({"group": "editor"})).await;
+    assert_eq!(role_of(&node, &new.token(&ben)).await, "editor");
+    let ada = new.token(&json!({"sub": "another"}));
+    assert_eq!(role_of(&node, &ada).await, "none");
+    node.post_as(ROOT, UNBLOCK, &json!({"user": "u-1", "issuer": old.url})).await.expect(200);
+    assert_eq!(role_of(&node, &ada).await, "editor");
+}

@@ -30,7 +30,8 @@ use llm_config_server::watch::WatchLimits;
 use llm_config_tests::own_ip;
 pub use llm_config_tests::{assert_contains, has};
 pub use secured::{
-    ROOT, secured, secured_cluster, secured_cluster_with, secured_with, unfinalized, with_token,
+    ROOT, secure, secured, secured_cluster, secured_cluster_with, secured_with, unfinalized,
+    with_token,
 };
 pub use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -243,7 +244,7 @@ pub async fn single_node_with(configure: impl FnOnce(&mut Options)) -> SingleNod
     single_node_in(tempfile::tempdir().unwrap(), configure).await
 }
 
-async fn single_node_in(dir: TempDir, configure: impl FnOnce(&mut Options)) -> SingleNode {
+pub async fn single_node_in(dir: TempDir, configure: impl FnOnce(&mut Options)) -> SingleNode {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let cluster = [(1, listener.local_addr().unwrap().to_string())].into();
     let api = Api::start(1, listener, cluster, dir.path(), &Options::with(configure)).await;

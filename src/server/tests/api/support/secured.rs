@@ -9,7 +9,7 @@ pub const ROOT: &str = "test-bootstrap-admin-token-0123456789-0123456789";
 const JSON: (&str, &str) = ("content-type", "application/json");
 
 /// Enables authentication and configures a master key.
-fn secure(options: &mut Options) {
+pub fn secure(options: &mut Options) {
     options.auth = true;
     options.security.master_key_file = Some("master-key".into());
     // Disable bans, because polling with a token that has not replicated yet looks like guessing.
