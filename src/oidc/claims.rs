@@ -10,6 +10,52 @@ use super::{JwtError, JwtIdentity};
 
 const SUBJECT_BYTES_MAX: usize = 200;
 
+/// The claims of a verified token.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Claims(Map<String, Value>);
+
+/// Who a token was issued to, as far as its claims show.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Holder {
+    /// A user who signed in at the issuer, or who has a verified email address.
+    Person,
+    /// A service account, an OAuth client or a CI job.
+    Service,
+    Unknown,
+}
+
+impl Claims {
+    /// Returns the text of a string, number or boolean claim. `path` is a name or a dotted path.
+    pub fn text(&self, path: &str) -> Option<String> {
+        match find(&self.0, path)? {
+            Value::String(text) => Some(text.clone()),
+            value @ (Value::Number(_) | Value::Bool(_)) => Some(value.to_string()),
+            _ => None,
+        }
+    }
+
+    pub fn holder(&self) -> Holder {
+        let text = |name| self.0.get(name).and_then(Value::as_str).unwrap_or_default();
+        let has = |name| self.0.contains_key(name);
+        // A client that authenticates as itself is its token's subject (RFC 9068).
+        let is_service = ["client_id", "cid", "azp"].map(text).contains(&text("sub"))
+            || text("gty") == "client-credentials" // Auth0
+            || text("sub").ends_with("@clients")
+            || text("idtyp") == "app" // Entra ID
+            || text("preferred_username").starts_with("service-account-") // Keycloak
+            || text("email").ends_with(".gserviceaccount.com")
+            || text("sub").starts_with("system:serviceaccount:")
+            || has("job_workflow_ref"); // GitHub Actions
+        if is_service {
+            Holder::Service
+        } else if has("nonce") || has("auth_time") || is_verified(&self.0) == Some(true) {
+            Holder::Person
+        } else {
+            Holder::Unknown
+        }
+    }
+}
+
 pub(super) fn identity(
     claims: &Map<String, Value>,
     settings: &JwtSettings,
@@ -26,6 +72,7 @@ pub(super) fn identity(
         name: name(claims, &settings.name_claim),
         groups_overage: has_overage(claims, &settings.roles_claim),
         expires_at_ms: expires_at_ms(claims, leeway),
+        claims: Claims(claims.clone()),
         ..JwtIdentity::default()
     };
     read_groups(&mut identity, claims, settings);
@@ -181,6 +228,26 @@ mod tests {
 
     fn roles_of(claims: Value, name: &str) -> Vec<String> {
         read(claims, name).unwrap().roles
+    }
+
+    #[test]
+    fn distinguishes_service_accounts_from_people() {
+        let google = json!({"email": "ci@shop.iam.gserviceaccount.com", "email_verified": true});
+        for (claims, expected) in [
+            (json!({"preferred_username": "service-account-ci"}), Holder::Service),
+            (json!({"cid": "ann"}), Holder::Service),
+            (json!({"idtyp": "app"}), Holder::Service),
+            (google, Holder::Service),
+            (json!({"azp": "console", "auth_time": 1}), Holder::Person),
+            (json!({"email": "ann@example.com", "email_verified": true}), Holder::Person),
+            (json!({"preferred_username": "ann"}), Holder::Unknown),
+        ] {
+            assert_eq!(
+                read(claims.clone(), "roles").unwrap().claims.holder(),
+                expected,
+                "{claims}"
+            );
+        }
     }
 
     #[test]

@@ -31,6 +31,7 @@ use issuer::Issuer;
 use key_cache::{INTERVALS, Intervals};
 use unverified::Unverified;
 
+pub use claims::{Claims, Holder};
 pub use error::JwtError;
 pub use key_cache::RefreshObserver;
 pub use sign_in::{Attempt, BACK, SignIn, SignInError, SignedIn, error_code};
@@ -65,6 +66,8 @@ pub struct JwtIdentity {
     /// The time at which the token stops being accepted (`exp` plus leeway), in milliseconds since
     /// the Unix epoch.
     pub expires_at_ms: u64,
+    /// All of the token's claims.
+    pub claims: Claims,
 }
 
 /// Verifies tokens from all configured issuers.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use llm_config_domain::identity::{self, Denial, Profile, Session, UserAccess, UserId};
 use llm_config_domain::{Authorization, Feature, StoreError, Token, limits};
-use llm_config_oidc::{GROUPS_OVERAGE_HINT, JwtIdentity, JwtVerifier};
+use llm_config_oidc::{GROUPS_OVERAGE_HINT, Holder, JwtIdentity, JwtVerifier};
 
 use super::Access;
 use super::caller::{Caller, CallerKind, Proof};
@@ -18,6 +18,7 @@ pub(crate) struct Claims {
     pub(crate) session: Option<Session>,
     /// Whether the issuer omitted the groups because there are too many.
     pub(crate) groups_overage: bool,
+    pub(crate) holder: Holder,
 }
 
 impl Access {
@@ -49,6 +50,7 @@ impl Access {
             expires_at_ms: jwt.expires_at_ms,
             session: None,
             groups_overage: jwt.groups_overage,
+            holder: jwt.claims.holder(),
         }
     }
 
@@ -89,9 +91,11 @@ impl Access {
             && self
                 .issuer()
                 .is_some_and(|jwt| jwt.sign_in().is_some() || jwt.name_claim() == "email")
+            && claims.holder == Holder::Person
             && (claims.session.is_some() || !profile.name.is_empty());
         let has_legacy_access = access.subject_token.is_some() || !access.profile.roles.is_empty();
         let is_person = access.workload.is_none()
+            && claims.holder != Holder::Service
             && (access.has_user_binding || is_sso_user || has_legacy_access);
         let token = access.subject_token.as_ref();
         let assigned_name = access.workload.as_deref().or(token.map(|token| token.name.as_str()));

@@ -59,8 +59,13 @@ impl Person {
     pub fn is(&self, caller: &Caller) -> bool {
         match (&self.user, &caller.user) {
             _ if caller.principal.is_empty() => false,
-            (Some((issuer, subject)), Some(user)) => {
-                *issuer == user.issuer && *subject == user.subject
+            (Some(_), Some(user)) if self.is_user(user) => true,
+            // Okta and Entra ID give one person a different subject in each kind of token.
+            (Some((issuer, _)), Some(user)) => {
+                let [name, other] = [&*self.name, &*caller.name].map(owner_name);
+                caller.kind != CallerKind::Service
+                    && name.eq_ignore_ascii_case(other)
+                    && (*issuer == user.issuer || name.contains('@'))
             }
             (None, Some(user)) if self.legacy_subject() == Some(&user.subject) => true,
             _ => {
@@ -83,6 +88,11 @@ impl Person {
     fn legacy_subject(&self) -> Option<&str> {
         self.principal.strip_prefix("jwt:")
     }
+}
+
+/// Removes the token's name from the name of a caller with a personal token.
+fn owner_name(name: &str) -> &str {
+    name.split_once(" via ").map_or(name, |(owner, _)| owner)
 }
 
 fn is_mailbox_of(name: &str, email: &str) -> bool {

@@ -203,6 +203,7 @@ impl Service {
                 expires_at_ms: session.expires_at_ms,
                 session: Some(session),
                 groups_overage: false,
+                holder: llm_config_oidc::Holder::Person,
             }))
         };
         if let Some(claims) = read()? {

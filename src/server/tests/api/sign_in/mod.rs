@@ -1,6 +1,7 @@
 //! Tests single sign-on, bindings and token owners against a mock OIDC issuer.
 
 mod bindings;
+mod callers;
 mod flow;
 mod offboarding;
 mod owners;
