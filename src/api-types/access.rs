@@ -99,6 +99,11 @@ document! {
         principal: String,
         /// The authentication method: `none`, `token` or `issuer`.
         method: String,
+        /// `person` or `service`. A personal token belongs to a person.
+        kind: String,
+        /// How the caller's approval of a proposal counts: as a `reviewer`, as the `check` with the
+        /// caller's name, or `none`.
+        approval: String,
         grants: Vec<GrantView> => all,
         /// Restricts all grants to these namespaces. If empty, there is no restriction.
         namespaces: Vec<String>,

@@ -89,8 +89,10 @@ fn grant(grant: &domain::Grant) -> v1::Grant {
     }
 }
 
-pub(crate) fn who_am_i(caller: &Caller) -> v1::WhoAmIResponse {
+pub(crate) fn who_am_i((caller, approval): (Caller, &str)) -> v1::WhoAmIResponse {
     v1::WhoAmIResponse {
+        kind: if caller.is_service() { "service" } else { "person" }.to_owned(),
+        approval: approval.to_owned(),
         name: caller.name.to_string(),
         principal: caller.principal.to_string(),
         method: caller.method().to_owned(),

@@ -111,7 +111,7 @@ impl SecurityService for Handlers {
     async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Reply<v1::WhoAmIResponse> {
         let (context, _) = self.open(request)?;
         let caller = self.ok(self.0.who_am_i(&context).await)?;
-        Ok(Response::new(convert::who_am_i(&caller)))
+        Ok(Response::new(convert::who_am_i(caller)))
     }
 
     async fn list_bans(

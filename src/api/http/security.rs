@@ -184,7 +184,7 @@ pub(super) async fn delete_role(call: Call<Forceable>) -> HandlerResult {
 )]
 pub(super) async fn who_am_i(call: Call) -> HandlerResult {
     let caller = call.service.who_am_i(&call.context()).await?;
-    Ok(call.respond(StatusCode::OK, &WhoAmIView::from(convert::who_am_i(&caller))))
+    Ok(call.respond(StatusCode::OK, &WhoAmIView::from(convert::who_am_i(caller))))
 }
 
 /// List banned addresses

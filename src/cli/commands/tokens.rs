@@ -242,6 +242,15 @@ pub(crate) async fn who_am_i(session: &Session) -> anyhow::Result<()> {
             ("authentication", cell(&identity.method)),
             ("expires", or_never(&identity.expires_at)),
         ];
+        // Older servers don't report these fields.
+        if !identity.kind.is_empty() {
+            let approval = match identity.approval.as_str() {
+                "reviewer" => "counts as a reviewer",
+                "check" => "counts only as the check with this name",
+                _ => "doesn't count",
+            };
+            fields.extend([("kind", cell(&identity.kind)), ("approval", approval.to_owned())]);
+        }
         fields.extend(identity.grants.iter().map(|grant| ("permission", roles::grant(grant))));
         fields.push(("allowed namespaces", or_all(&identity.namespaces)));
         fields.push(("allowed environments", or_all(&identity.environments)));

@@ -34,7 +34,8 @@ impl Scope {
 }
 
 impl Grant {
-    pub(crate) fn includes(&self, action: Action) -> bool {
+    /// Returns whether the grant allows `action` anywhere.
+    pub fn includes(&self, action: Action) -> bool {
         self.actions.iter().any(|own| *own == action || Some(*own) == action.implied_by())
     }
 

@@ -136,6 +136,10 @@ impl Caller {
         Caller { source: self.source, request_id: Arc::clone(&self.request_id), ..current }
     }
 
+    pub fn is_service(&self) -> bool {
+        self.kind == CallerKind::Service
+    }
+
     pub fn method(&self) -> &'static str {
         match self.proof {
             Proof::Anonymous => "none",

@@ -1,7 +1,7 @@
 //! The authors and approvers of proposals.
 
 use llm_config_domain::identity::{self, Profile, UserId};
-use llm_config_domain::{Action, Authorization, Environment, Namespace, Reader, policy};
+use llm_config_domain::{Action, Authorization, Environment, Namespace, Reader, approvals, policy};
 use llm_config_replica::wall_clock_ms;
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +97,21 @@ fn owner_name(name: &str) -> &str {
 
 fn is_mailbox_of(name: &str, email: &str) -> bool {
     email.split_once('@').is_some_and(|(mailbox, _)| name.eq_ignore_ascii_case(mailbox))
+}
+
+/// Returns how a caller's approval counts: as a `reviewer`, as a `check`, or `none`.
+pub(crate) fn approval_kind<R: Reader + ?Sized>(
+    state: &R,
+    caller: &Caller,
+) -> Result<&'static str> {
+    let can_approve = caller.rights.grants.iter().any(|grant| grant.includes(Action::Approve));
+    Ok(match (caller.kind, caller.has_assigned_name) {
+        _ if !can_approve => "none",
+        (CallerKind::Service, true) => "check",
+        (CallerKind::Person, true) if approvals::is_check(state, &caller.name)? => "check",
+        (CallerKind::Person, _) => "reviewer",
+        (CallerKind::Service | CallerKind::Agent, _) => "none",
+    })
 }
 
 impl Approval {

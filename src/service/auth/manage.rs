@@ -3,14 +3,14 @@
 
 use llm_config_domain::access_index::PageQuery;
 use llm_config_domain::{
-    Action, AuditKind, Environment, Grant, Namespace, Need, Operation, Permissions, Role, Scope,
-    Token,
+    Action, AuditKind, Environment, Grant, Namespace, Need, Operation, Permissions, Reader, Role,
+    Scope, Token, approvals,
 };
 use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use crate::access::Caller;
+use crate::access::{Caller, CallerKind};
 use crate::error::{Result, ServiceError};
 use crate::{Context, Service};
 
@@ -84,6 +84,18 @@ pub struct GrantRequest {
     pub environments: Vec<String>,
 }
 
+/// Returns how a caller's approval counts: as a `reviewer`, as a `check`, or `none`.
+fn approval_kind<R: Reader + ?Sized>(state: &R, caller: &Caller) -> Result<&'static str> {
+    let can_approve = caller.rights.grants.iter().any(|grant| grant.includes(Action::Approve));
+    Ok(match (caller.kind, caller.has_assigned_name) {
+        _ if !can_approve => "none",
+        (CallerKind::Service, true) => "check",
+        (CallerKind::Person, true) if approvals::is_check(state, &caller.name)? => "check",
+        (CallerKind::Person, _) => "reviewer",
+        (CallerKind::Service | CallerKind::Agent, _) => "none",
+    })
+}
+
 impl Service {
     pub async fn put_role(&self, context: &Context, request: PutRoleRequest) -> Result<Role> {
         let work = async {
@@ -122,9 +134,13 @@ impl Service {
         self.counted(context, "role_delete", work).await
     }
 
-    pub async fn who_am_i(&self, context: &Context) -> Result<Caller> {
-        let authorization = self.authorize(context, &[]).await;
-        self.count(context, "whoami", authorization.map(|()| context.caller.clone()))
+    /// Returns the caller, and how the caller's approval counts.
+    pub async fn who_am_i(&self, context: &Context) -> Result<(Caller, &'static str)> {
+        let work = async {
+            self.authorize(context, &[]).await?;
+            Ok((context.caller.clone(), approval_kind(&self.replica().view(), &context.caller)?))
+        };
+        self.counted(context, "whoami", work).await
     }
 
     pub async fn lift_ban(&self, context: &Context, address: &str) -> Result<()> {

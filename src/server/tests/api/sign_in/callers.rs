@@ -28,3 +28,23 @@ async fn person_with_two_subjects_counts_once() {
     approve(&node, &signed_in, &other).await.expect(200);
     assert_contains(&approve(&node, &access_token, &other).await.text(), "twice");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn whoami_says_how_an_approval_counts() {
+    let (issuer, node) = start().await;
+    let ada = session(&node, &issuer, json!({})).await;
+    let create = async |creator: &str, body: Value| {
+        let body = merged(json!({"name": "token", "roles": ["editor"]}), &body);
+        let created = node.post_as(creator, TOKENS, &body).await.expect(201);
+        created["token"].as_str().unwrap().to_owned()
+    };
+    for (token, kind, approval) in [
+        (ada.clone(), "person", "reviewer"),
+        (create(&ada, json!({})).await, "person", "none"),
+        (issuer.token(&json!({"groups": ["viewer"]})), "person", "none"),
+        (create(ROOT, json!({"service": true})).await, "service", "check"),
+        (issuer.token(&json!({"sub": "u-2", "idtyp": "app"})), "service", "none"),
+    ] {
+        has(&node.get_as(&token, WHOAMI).await.json(), json!({"kind": kind, "approval": approval}));
+    }
+}
