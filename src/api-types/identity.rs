@@ -1,5 +1,7 @@
 //! Role bindings and users.
 
+use std::collections::BTreeMap;
+
 use crate::{TokenView, all, document, non_empty, optional_time, some, time};
 
 document! {
@@ -12,6 +14,10 @@ document! {
         kind: String,
         /// The `sub` claim or the group name. Null until a user named `user_name` signs in.
         subject: Option<String> => non_empty,
+        /// The claims that a workload must have besides its subject. Omitted if there are none.
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        #[schema(required = false)]
+        claims: BTreeMap<String, String> => BTreeMap::from_iter,
         /// The user's name when the binding was created, if it was known.
         user_name: Option<String> => non_empty,
         roles: Vec<String>,

@@ -10,6 +10,8 @@ impl Client {
         call(Effect::Change) identity;
         /// Grants roles to a user, a group or a workload.
         create_binding(CreateBindingRequest) -> CreateBindingResponse;
+        /// Creates a workload binding that also requires claims.
+        create_workload_binding(CreateWorkloadBindingRequest) -> CreateBindingResponse;
         /// Deletes a role binding.
         delete_binding(DeleteBindingRequest) -> DeleteBindingResponse;
         /// Rejects a user's JWTs and personal tokens, and closes the user's sessions.

@@ -99,7 +99,9 @@ features! {
     /// Users have a last sign-in, and the personal tokens of inactive users are suspended.
     TokenSuspension,
     /// Users can be deleted.
-    UserDeletion;
+    UserDeletion,
+    /// A workload binding can require claims.
+    WorkloadClaims;
 }
 
 impl Feature {

@@ -137,6 +137,10 @@ pub const USER_SESSIONS_MAX: usize = 32;
 pub const USER_GROUPS_MAX: usize = 1_000;
 /// The maximum length of an issuer URL, a subject or a group name.
 pub const CLAIM_BYTES_MAX: usize = 1024;
+/// The maximum number of claims that a workload binding requires.
+pub const BINDING_CLAIMS_MAX: usize = 4;
+/// The maximum length of such a claim's name or value.
+pub const BINDING_CLAIM_BYTES_MAX: usize = 256;
 /// The maximum length of the reason that a user is blocked.
 pub const BLOCK_REASON_BYTES_MAX: usize = 256;
 

@@ -41,6 +41,7 @@ pub(crate) fn binding(binding: Binding) -> v1::Binding {
         issuer: binding.issuer,
         kind: binding.kind.as_str().to_owned(),
         subject: binding.subject,
+        claims: binding.claims.into_iter().collect(),
         user_name: binding.user_name,
         roles: binding.roles,
         namespaces: namespaces(&binding.scope),

@@ -18,8 +18,21 @@ impl IdentityService for Handlers {
         &self,
         request: Request<v1::CreateBindingRequest>,
     ) -> Reply<v1::CreateBindingResponse> {
-        let (context, message) = self.open(request)?;
+        let wrap = |binding| v1::CreateWorkloadBindingRequest {
+            binding: Some(binding),
+            ..Default::default()
+        };
+        self.create_workload_binding(request.map(wrap)).await
+    }
+
+    async fn create_workload_binding(
+        &self,
+        request: Request<v1::CreateWorkloadBindingRequest>,
+    ) -> Reply<v1::CreateBindingResponse> {
+        let (context, v1::CreateWorkloadBindingRequest { binding, claims }) = self.open(request)?;
+        let message = binding.unwrap_or_default();
         let request = CreateBindingRequest {
+            claims: claims.into_iter().collect(),
             name: message.name,
             user: message.user,
             group: message.group,

@@ -13,7 +13,7 @@ pub(crate) enum Bindings {
     ///
     /// Callers have the combined permissions of all their bindings. After an issuer's first binding,
     /// its groups no longer grant the roles that they are named after.
-    Create(CreateBinding),
+    Create(Box<CreateBinding>),
     /// List role bindings.
     List,
     /// Delete a role binding.
@@ -41,6 +41,9 @@ pub(crate) struct CreateBinding {
     /// The `sub` claim of an application or a CI job.
     #[arg(long, value_name = "SUBJECT", group = "grantee")]
     pub(crate) workload: Option<String>,
+    /// Another claim that the workload must have, such as GitHub's `workflow_ref`. Can be repeated.
+    #[arg(long = "claim", value_name = "NAME=VALUE", conflicts_with_all = ["user", "group"], value_parser = claim)]
+    pub(crate) claims: Vec<(String, String)>,
     #[command(flatten)]
     pub(crate) issuer: Issuer,
     /// Role to grant. Can be repeated.
@@ -58,6 +61,11 @@ pub(crate) struct CreateBinding {
     pub(crate) expires_in: Option<Duration>,
     #[command(flatten)]
     pub(crate) force: ForceAccess,
+}
+
+fn claim(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 #[derive(Debug, Args)]

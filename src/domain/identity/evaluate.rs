@@ -1,5 +1,7 @@
 //! Computes the permissions of a user or a personal token.
 
+use std::cmp::Reverse;
+
 use super::suspension::Suspension;
 use super::tables::{self, Term};
 use super::{BindingKind, Owner, Profile, UserId};
@@ -16,7 +18,7 @@ pub struct UserAccess {
     pub profile: Profile,
     /// The subject token that replaces the user's groups.
     pub subject_token: Option<Token>,
-    /// The name of the first workload binding for the subject.
+    /// The name of the first workload binding among those that match the most claims.
     pub workload: Option<String>,
     /// Whether a user binding applies.
     pub has_user_binding: bool,
@@ -58,7 +60,10 @@ pub fn evaluate<R: Reader + ?Sized>(
 
     let mut parts = Vec::new();
     let mut relevant = Profile { id: id.clone(), name: name.clone(), ..Profile::default() };
-    let mut bindings = tables::bindings_for(reader, id.key())?;
+    let mut bindings = tables::bindings_of(reader, id)?;
+    bindings.retain(|binding| {
+        binding.claims.iter().all(|(claim, value)| profile.claims.get(claim) == Some(value))
+    });
     if !tokens.is_empty() {
         for token in &tokens {
             parts.push(token.permissions(grants(reader, &token.roles)?));
@@ -82,6 +87,7 @@ pub fn evaluate<R: Reader + ?Sized>(
     }
     bindings.retain(|binding| !binding.is_expired(now_ms));
     for binding in &bindings {
+        relevant.claims.extend(binding.claims.clone());
         let (grants, within) = (grants(reader, &binding.roles)?, binding.scope.clone());
         parts.push(Permissions::new(grants, within).with_inherited_reads());
     }
@@ -91,7 +97,10 @@ pub fn evaluate<R: Reader + ?Sized>(
     }
     let expirations = bindings.iter().map(|binding| binding.expires_at_ms);
     let expirations = expirations.chain(tokens.iter().map(|token| token.expires_at_ms));
-    let first = |kind| bindings.iter().find(|binding| binding.kind == kind);
+    let first = |kind| {
+        let of_kind = bindings.iter().filter(|binding| binding.kind == kind);
+        of_kind.min_by_key(|binding| Reverse(binding.claims.len()))
+    };
     Ok(Ok(UserAccess {
         permissions,
         profile: relevant,

@@ -14,6 +14,8 @@ pub mod suspension;
 mod tables;
 pub(crate) mod write;
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 
 use crate::access::Scope;
@@ -21,7 +23,7 @@ use crate::access::Scope;
 pub use evaluate::{Denial, UserAccess, evaluate, evaluate_personal_token};
 pub use operation::{IdentityOperation, PutUser, UserSession};
 pub use tables::{
-    binding, bindings, block, has_had_bindings, has_pending_bindings, is_bound_group,
+    binding, bindings, bindings_of, block, has_had_bindings, has_pending_bindings, is_bound_group,
     subject_token, user, users, users_named, users_with_subject,
 };
 
@@ -61,6 +63,9 @@ pub struct Profile {
     /// The claim values that match role names. Ignored once the issuer has had a binding.
     #[prost(string, repeated, tag = "4")]
     pub roles: Vec<String>,
+    /// The claims that a workload binding for this subject requires. Never stored with a user.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub claims: BTreeMap<String, String>,
 }
 
 impl Profile {
@@ -158,6 +163,8 @@ pub struct Binding {
     pub kind: BindingKind,
     /// The subject or group name. Empty until a user named `user_name` signs in.
     pub subject: String,
+    /// The claims that a workload must have besides its subject.
+    pub claims: BTreeMap<String, String>,
     /// The user's name when the binding was created, if it was known.
     pub user_name: String,
     /// The names of the granted roles.
@@ -182,7 +189,8 @@ impl Binding {
     /// this text, so it must not change.
     pub fn grantee(&self) -> String {
         let name = if self.user_name.is_empty() { &self.subject } else { &self.user_name };
-        format!("{} {name}", self.kind.as_str())
+        let claims = self.claims.iter().map(|(claim, value)| format!(", {claim}={value}"));
+        format!("{} {name}{}", self.kind.as_str(), claims.collect::<String>())
     }
 }
 

@@ -85,6 +85,7 @@ impl IdentityOperation {
         let feature = match self {
             Self::RecordSignIn(_) | Self::SetSuspension(_) => Feature::TokenSuspension,
             Self::DeleteUser(_) => Feature::UserDeletion,
+            Self::CreateBinding(binding) if !binding.claims.is_empty() => Feature::WorkloadClaims,
             _ => Feature::Users,
         };
         feature.format()
@@ -185,6 +186,17 @@ impl Binding {
         let is_pending = self.kind == BindingKind::User && self.subject.is_empty();
         let value = if is_pending { &self.user_name } else { &self.subject };
         check_line(self.kind.as_str(), value, limits::CLAIM_BYTES_MAX)?;
+        let max = if self.kind == BindingKind::Workload { limits::BINDING_CLAIMS_MAX } else { 0 };
+        if self.claims.len() > max {
+            let reason = format!(
+                "only a workload binding can have claims, at most {}",
+                limits::BINDING_CLAIMS_MAX
+            );
+            return Err(InvalidArgument::new("claims", reason));
+        }
+        for text in self.claims.iter().flat_map(|(claim, value)| [claim, value]) {
+            check_line("claims", text, limits::BINDING_CLAIM_BYTES_MAX)?;
+        }
         check_roles(&self.roles)?;
         self.scope.validate()
     }

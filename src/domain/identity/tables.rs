@@ -98,6 +98,14 @@ pub(super) fn bindings_for<R: Reader + ?Sized>(
     lookup(reader, keys::GRANT_INDEX, term, wire::Binding::read)
 }
 
+/// Returns the user and workload bindings for a subject, sorted by name.
+pub fn bindings_of<R: Reader + ?Sized>(
+    reader: &R,
+    id: &UserId,
+) -> Result<Vec<Binding>, StoreError> {
+    bindings_for(reader, id.key())
+}
+
 pub(super) fn pinned_tokens<R: Reader + ?Sized>(
     reader: &R,
     id: &UserId,

@@ -1,5 +1,7 @@
 //! Encodings for role bindings and identity operations.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 
 use super::{Scope, required};
@@ -32,11 +34,17 @@ pub(crate) struct Binding {
     created_at_ms: u64,
     #[prost(string, tag = "10")]
     created_by: String,
+    #[prost(btree_map = "string, string", tag = "11")]
+    claims: BTreeMap<String, String>,
 }
 
 impl Record for Binding {
     const TABLE: &'static str = "bindings";
     const FORMAT: u8 = Feature::Users.format();
+
+    fn format(&self) -> u8 {
+        if self.claims.is_empty() { Self::FORMAT } else { Feature::WorkloadClaims.format() }
+    }
 }
 
 impl From<&identity::Binding> for Binding {
@@ -47,6 +55,7 @@ impl From<&identity::Binding> for Binding {
             name: binding.name.clone(),
             issuer: binding.issuer.clone(),
             subject: binding.subject.clone(),
+            claims: binding.claims.clone(),
             user_name: binding.user_name.clone(),
             roles: binding.roles.clone(),
             expires_at_ms: binding.expires_at_ms,
@@ -72,6 +81,7 @@ impl TryFrom<Binding> for identity::Binding {
             name: binding.name,
             issuer: binding.issuer,
             subject: binding.subject,
+            claims: binding.claims,
             user_name: binding.user_name,
             roles: binding.roles,
             expires_at_ms: binding.expires_at_ms,

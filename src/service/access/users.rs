@@ -45,8 +45,12 @@ impl Access {
             groups.truncate(limits::USER_GROUPS_MAX);
         }
         let (id, name) = (UserId { issuer, subject }, jwt.name.unwrap_or_default());
+        let bindings = identity::bindings_of(&policy.index, &id).unwrap_or_default();
+        let claims = (bindings.into_iter().flat_map(|binding| binding.claims))
+            .filter(|(claim, value)| jwt.claims.text(claim).as_ref() == Some(value))
+            .collect();
         Claims {
-            profile: Profile { id, name, groups, roles },
+            profile: Profile { id, name, groups, roles, claims },
             expires_at_ms: jwt.expires_at_ms,
             session: None,
             groups_overage: jwt.groups_overage,
@@ -145,6 +149,10 @@ impl Access {
                     "{name} has no role assigned (issuer {issuer_name}, subject {}); an administrator can assign one with `llm-config binding create`",
                     id.subject
                 );
+                let bindings = identity::bindings_of(&self.policy().index, id).unwrap_or_default();
+                if bindings.iter().any(|binding| !binding.claims.is_empty()) {
+                    message += "; the bindings for this subject require other claims";
+                }
                 if claims.groups_overage {
                     message += &format!("; {GROUPS_OVERAGE_HINT}");
                 }

@@ -1,7 +1,9 @@
 //! The authors and approvers of proposals.
 
+use std::collections::BTreeMap;
+
 use llm_config_domain::identity::{self, Profile, UserId};
-use llm_config_domain::{Action, Authorization, Environment, Namespace, Reader, approvals, policy};
+use llm_config_domain::{Action, Authorization, Environment, Namespace, Reader, policy};
 use llm_config_replica::wall_clock_ms;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +17,9 @@ pub struct Person {
     /// The issuer and subject of the user, or of the token's owner. Older releases don't record them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<(String, String)>,
+    /// The claims that distinguish a workload from others with the same subject.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    claims: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -50,6 +55,8 @@ impl Person {
             name: caller.name.to_string(),
             principal: caller.principal.to_string(),
             user: caller.user.as_ref().map(|user| (user.issuer.clone(), user.subject.clone())),
+            claims: (caller.authority().and_then(|authority| authority.user.as_ref()))
+                .map_or_else(BTreeMap::new, |profile| profile.claims.clone()),
         }
     }
 
@@ -59,7 +66,9 @@ impl Person {
     pub fn is(&self, caller: &Caller) -> bool {
         match (&self.user, &caller.user) {
             _ if caller.principal.is_empty() => false,
-            (Some(_), Some(user)) if self.is_user(user) => true,
+            (Some(_), Some(user)) if self.is_user(user) => {
+                *self.name == *caller.name || self.claims == Self::of(caller).claims
+            }
             // Okta and Entra ID give one person a different subject in each kind of token.
             (Some((issuer, _)), Some(user)) => {
                 let [name, other] = [&*self.name, &*caller.name].map(owner_name);
@@ -97,21 +106,6 @@ fn owner_name(name: &str) -> &str {
 
 fn is_mailbox_of(name: &str, email: &str) -> bool {
     email.split_once('@').is_some_and(|(mailbox, _)| name.eq_ignore_ascii_case(mailbox))
-}
-
-/// Returns how a caller's approval counts: as a `reviewer`, as a `check`, or `none`.
-pub(crate) fn approval_kind<R: Reader + ?Sized>(
-    state: &R,
-    caller: &Caller,
-) -> Result<&'static str> {
-    let can_approve = caller.rights.grants.iter().any(|grant| grant.includes(Action::Approve));
-    Ok(match (caller.kind, caller.has_assigned_name) {
-        _ if !can_approve => "none",
-        (CallerKind::Service, true) => "check",
-        (CallerKind::Person, true) if approvals::is_check(state, &caller.name)? => "check",
-        (CallerKind::Person, _) => "reviewer",
-        (CallerKind::Service | CallerKind::Agent, _) => "none",
-    })
 }
 
 impl Approval {
@@ -189,13 +183,15 @@ impl Approval {
             }
             (None, _) => return Ok(None),
         };
+        let claims = self.by.claims.clone();
         Ok(Some(match identity::user(state, &id.key())? {
-            Some(user) if user.updated_at_ms > self.time_ms => user.profile,
+            Some(user) if user.updated_at_ms > self.time_ms => Profile { claims, ..user.profile },
             _ => Profile {
                 id,
                 groups: self.groups.clone(),
                 roles: self.roles.clone(),
                 name: String::new(),
+                claims,
             },
         }))
     }

@@ -1,7 +1,11 @@
 //! Manages role bindings.
 
-use llm_config_domain::identity::{self, Binding, BindingKind, IdentityOperation, normalize_name};
-use llm_config_domain::{AuditKind, Operation};
+use std::collections::BTreeMap;
+
+use llm_config_domain::identity::{
+    self, Binding, BindingKind, IdentityOperation, UserId, normalize_name,
+};
+use llm_config_domain::{AuditKind, Operation, approvals};
 use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -23,6 +27,9 @@ pub struct CreateBindingRequest {
     pub group: Option<String>,
     /// The `sub` claim of an application or a CI job.
     pub workload: Option<String>,
+    /// Further claims that the workload must have, by name or dotted path.
+    #[serde(default)]
+    pub claims: BTreeMap<String, String>,
     /// The issuer's name or URL. Defaults to the issuer that is used for sign-in.
     #[serde(default)]
     pub issuer: String,
@@ -75,6 +82,7 @@ impl Service {
                 issuer: self.issuer_url(&request.issuer)?,
                 kind,
                 subject,
+                claims: request.claims,
                 user_name: String::new(),
                 roles: request.roles,
                 scope: scope(&request.namespaces, &request.environments)?,
@@ -96,7 +104,10 @@ impl Service {
             if kind == BindingKind::User {
                 notes.extend(self.resolve_user(&mut binding)?);
             }
-            if binding.subject.contains('*') {
+            if kind == BindingKind::Workload {
+                notes.extend(self.check_shared_subject(context, &binding)?);
+            }
+            if binding.claims.values().chain([&binding.subject]).any(|text| text.contains('*')) {
                 notes.push("`*` is not a wildcard; the claim must match exactly".into());
             }
             if access.is_default_issuer(&binding.issuer)
@@ -109,6 +120,29 @@ impl Service {
             Ok((binding, notes))
         };
         self.counted(context, "binding_create", work).await
+    }
+
+    /// Returns a note if another binding matches the same jobs. They get one name, so the new binding
+    /// must not take it from a required check.
+    fn check_shared_subject(&self, context: &Context, binding: &Binding) -> Result<Option<String>> {
+        let id = UserId { issuer: binding.issuer.clone(), subject: binding.subject.clone() };
+        let view = self.replica().view();
+        let Some(other) = identity::bindings_of(&view, &id)?.into_iter().find(|other| {
+            other.kind == binding.kind
+                && other.claims == binding.claims
+                && other.name != binding.name
+        }) else {
+            return Ok(None);
+        };
+        let (old, name) = (&other.name, binding.name.as_str().min(&other.name));
+        let note = format!(
+            "binding {old} matches the same jobs, so all of them get the roles of both bindings and the name {name}; use `--claim` to tell them apart"
+        );
+        if name != old && !context.force && approvals::is_check(&view, old)? {
+            let reason = format!("the check {old} could no longer pass: {note}");
+            return Err(ServiceError::AccessAtRisk { reason });
+        }
+        Ok(Some(note))
     }
 
     /// Replaces a user's name with their subject. Returns a note unless the subject was specified.

@@ -294,6 +294,7 @@ impl Service {
                 profile.clone()
             }
         };
+        let profile = Profile { claims: Default::default(), ..profile };
         let put = PutUser { profile, subject_token: unpinned.map(|token| token.id.clone()) };
         let context = Context { deadline: self.deadline(Some(LEADER_TIMEOUT)), ..self.as_system() };
         let (operation, key) = (IdentityOperation::PutUser(put), uuid::Uuid::now_v7().to_string());

@@ -18,6 +18,7 @@ pub fn operations() -> Vec<Operation> {
         issuer: ISSUER.into(),
         kind: BindingKind::Group,
         subject: "Platform Team".into(),
+        claims: [].into(),
         user_name: String::new(),
         roles: vec!["editor".into()],
         scope: Scope::default(),
@@ -26,7 +27,8 @@ pub fn operations() -> Vec<Operation> {
         created_by: String::new(),
     };
     let (name, groups) = ("cy@example.com".into(), vec![binding.subject.clone()]);
-    let profile = Profile { id: user("u-3"), name, groups, roles: Vec::new() };
+    let profile =
+        Profile { id: user("u-3"), name, groups, roles: Vec::new(), ..Profile::default() };
     let session = Session { hash: vec![8; 32], expires_at_ms: 1 << 42, is_cli: true };
     let identities = [
         IdentityOperation::CreateBinding(binding),

@@ -62,6 +62,7 @@ fn form(call: &ConsoleCall, form: &Fields) -> Markup {
                     (select("Type", "kind", form.text("kind"), KINDS))
                 }
                 (input("Email address, group or subject", "grantee", form.text("grantee")))
+                (input("Required claim of a workload (optional, NAME=VALUE)", "claim", form.text("claim")))
                 (grant_fields(call, form))
                 button.main name="do" value="bind" { "Create binding" }
             }
@@ -99,7 +100,12 @@ pub(super) async fn create(call: &ConsoleCall) -> Result<Notice> {
     let field = |name| call.form.text(name).trim().to_owned();
     let [user, group, workload] =
         KINDS.map(|(kind, _)| (field("kind") == kind).then(|| field("grantee")));
+    let claim = Some(field("claim")).filter(|claim| !claim.is_empty()).map(|claim| {
+        let (name, value) = claim.split_once('=').unwrap_or((&claim, ""));
+        (name.to_owned(), value.to_owned())
+    });
     let request = CreateBindingRequest {
+        claims: claim.into_iter().collect(),
         name: field("binding"),
         user,
         group,

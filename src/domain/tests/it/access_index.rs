@@ -25,7 +25,13 @@ const NOW_MS: u64 = 100;
 
 fn profile(name: &str, group: &str) -> Profile {
     let id = UserId { subject: name.into(), ..ada().id };
-    Profile { id, name: name.into(), groups: vec![group.into()], roles: vec![group.into()] }
+    Profile {
+        id,
+        name: name.into(),
+        groups: vec![group.into()],
+        roles: vec![group.into()],
+        ..Profile::default()
+    }
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
@@ -69,6 +75,7 @@ fn operation() -> impl Strategy<Value = Operation> {
                 issuer: user.issuer,
                 kind: if variant == 0 { BindingKind::Group } else { BindingKind::User },
                 subject: if variant == 1 { String::new() } else { user.subject },
+                claims: [].into(),
                 user_name: other,
                 roles,
                 scope,

@@ -13,7 +13,13 @@ use crate::security::{bootstrapped_store, run, set};
 
 pub(crate) fn ada() -> Profile {
     let id = UserId { issuer: "https://id.example".into(), subject: "u-1".into() };
-    Profile { id, name: "ada".into(), groups: vec!["Team".into()], roles: vec!["admin".into()] }
+    Profile {
+        id,
+        name: "ada".into(),
+        groups: vec!["Team".into()],
+        roles: vec!["admin".into()],
+        ..Profile::default()
+    }
 }
 
 pub(crate) fn scope(namespace: &str, environment: Environment) -> Scope {
@@ -29,6 +35,7 @@ pub(crate) fn binding(role: &str, scope: Scope) -> IdentityOperation {
         issuer: ada().id.issuer,
         kind: BindingKind::Group,
         subject: "Team".into(),
+        claims: [].into(),
         user_name: String::new(),
         roles: vec![role.into()],
         scope,

@@ -270,6 +270,13 @@ fn grpc_probes() -> Vec<Probe> {
         "BackupCopyService/GetBackupState": GetBackupStateRequest();
         "BackupCopyService/StreamBackup": CreateBackupRequest();
         "BackupCopyService/ConfirmBackup": ConfirmBackupRequest();
+        "IdentityService/CreateWorkloadBinding":
+            CreateWorkloadBindingRequest(binding: v1::CreateBindingRequest {
+                name: "job".into(),
+                workload: Some("job".into()),
+                roles: vec!["viewer".into()],
+                ..Default::default()
+            });
         "IdentityService/CreateBinding":
             CreateBindingRequest(name: "created", group: "g".to_owned(), roles: ["viewer".into()]);
         "IdentityService/ListBindings": ListBindingsRequest();

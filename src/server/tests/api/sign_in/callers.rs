@@ -13,7 +13,7 @@ async fn service_account_never_counts_as_a_reviewer() {
         json!({"sub": "u-2", "client_id": "u-2", "email": null}),
     ] {
         let approved = approve(&node, &issuer.token(&claims), &proposal).await.expect(200);
-        assert_eq!(approved["waits_for"][0], "2 approvals", "{claims}");
+        assert_eq!(approved["waits_for"], json!(["evals", "2 approvals"]), "{claims}");
     }
 }
 
@@ -47,4 +47,49 @@ async fn whoami_says_how_an_approval_counts() {
     ] {
         has(&node.get_as(&token, WHOAMI).await.json(), json!({"kind": kind, "approval": approval}));
     }
+}
+
+const REPOSITORY: &str = "repo:acme@1/shop@2:ref:refs/heads/main";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn workflows_with_one_subject_are_distinct_callers() {
+    let (issuer, node) = start().await;
+    for name in ["evals", "sync"] {
+        let fields = json!({"workload": REPOSITORY, "claims": {"job.file": name}});
+        assert!(
+            !bind(&node, name, "editor", fields).await["notes"].to_string().contains("same jobs")
+        );
+    }
+    let [evals, sync, other] = ["evals", "sync", "other"]
+        .map(|name| issuer.token(&json!({"sub": REPOSITORY, "job": {"file": name}})));
+    assert_contains(&node.get_as(&other, WHOAMI).await.text(), "require other claims");
+    let proposal = propose(&node, &sync).await;
+    assert_contains(&approve(&node, &sync, &proposal).await.text(), "their own proposal");
+    approve(&node, &evals, &proposal).await.expect(200);
+    assert_eq!(node.get_as(ROOT, &proposal).await.json()["waits_for"], json!(["2 approvals"]));
+    node.delete_as(ROOT, &format!("{BINDINGS}/evals")).await.expect(204);
+    assert_contains(&node.get_as(ROOT, &proposal).await.json()["waits_for"].to_string(), "evals");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_binding_cannot_silently_rename_a_required_check() {
+    let (issuer, node) = start().await;
+    bind(&node, "evals", "editor", json!({"workload": REPOSITORY})).await;
+    let policy = json!({"approvals": 1, "checks": ["evals"]});
+    assert!(
+        node.put_as(ROOT, "/api/v1/policies/shop?env=production", &policy)
+            .await
+            .status
+            .is_success()
+    );
+    let deploy = json!({"name": "deploy", "roles": ["viewer"], "workload": REPOSITORY});
+    node.post_as(ROOT, BINDINGS, &deploy).await.problem(409, "ACCESS_AT_RISK");
+    let claims = json!({"claims": {"workflow": "deploy"}});
+    node.post_as(ROOT, BINDINGS, &merged(deploy, &claims)).await.expect(201);
+    for name in ["deploy", "evals"] {
+        let job = issuer.token(&json!({"sub": REPOSITORY, "workflow": name}));
+        assert_eq!(node.get_as(&job, WHOAMI).await.json()["name"], name);
+    }
+    let group = merged(json!({"name": "g", "roles": ["viewer"], "group": "g"}), &claims);
+    assert_contains(&node.post_as(ROOT, BINDINGS, &group).await.text(), "only a workload binding");
 }
