@@ -5,6 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use http::{Request, StatusCode, header};
 use llm_config_settings::{JwtSettings, SignInSettings, is_safe_url};
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
@@ -72,7 +73,8 @@ pub struct SignedIn {
 /// The console's OpenID Connect client.
 pub struct SignIn {
     settings: SignInSettings,
-    secret: Option<Zeroizing<String>>,
+    /// The client secret that was last read successfully.
+    secret: Mutex<Option<Zeroizing<String>>>,
     discovery: Discovery,
     name_claim: String,
     roles_claim: String,
@@ -84,7 +86,7 @@ impl SignIn {
         let secret = settings.secret_file.as_deref().map(read_credential).transpose();
         Ok(Self {
             settings: settings.clone(),
-            secret: secret.map_err(|reason| {
+            secret: secret.map(Mutex::new).map_err(|reason| {
                 format!("--sign-in-secret-file {reason}; the file must contain the client secret")
             })?,
             discovery: Discovery::new(jwt)?,
@@ -225,6 +227,19 @@ impl SignIn {
         }
     }
 
+    /// Rereads the client secret, so that it can be rotated without a restart.
+    async fn secret(&self) -> Option<Zeroizing<String>> {
+        let file = self.settings.secret_file.clone()?;
+        match tokio::task::spawn_blocking(move || read_credential(&file)).await {
+            Ok(Ok(secret)) => *self.secret.lock() = Some(secret),
+            Ok(Err(reason)) => {
+                tracing::warn!("--sign-in-secret-file {reason}; using the previous secret")
+            }
+            Err(_) => {}
+        }
+        self.secret.lock().clone()
+    }
+
     async fn exchange(
         &self,
         attempt: &Attempt<'_>,
@@ -232,6 +247,7 @@ impl SignIn {
     ) -> Result<(StatusCode, Value), String> {
         let issuer = self.discovery.metadata().await?;
         let endpoint = issuer.token_endpoint.as_ref().ok_or(SIGN_IN_UNSUPPORTED)?;
+        let secret = &self.secret().await;
         let post = |basic: Option<String>| async move {
             let mut request = Request::post(endpoint)
                 .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
@@ -246,7 +262,7 @@ impl SignIn {
                 Some(basic) => request = request.header(header::AUTHORIZATION, basic),
                 None => {
                     form.push(("client_id", self.settings.client.clone()));
-                    form.extend(self.secret.iter().map(|text| ("client_secret", text.to_string())));
+                    form.extend(secret.iter().map(|text| ("client_secret", text.to_string())));
                 }
             }
             let result = self.discovery.remote.send(request, encoded(&form)).await;
@@ -256,7 +272,7 @@ impl SignIn {
         let methods = issuer.token_endpoint_auth_methods_supported.as_ref();
         let has_basic = methods
             .is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
-        if let Some(secret) = self.secret.as_ref().filter(|_| has_basic) {
+        if let Some(secret) = secret.as_ref().filter(|_| has_basic) {
             let [client, secret] =
                 [&self.settings.client, &**secret].map(|text| utf8_percent_encode(text, ENCODED));
             let basic = format!("Basic {}", STANDARD.encode(format!("{client}:{secret}")));

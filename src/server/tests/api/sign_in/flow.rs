@@ -241,3 +241,18 @@ async fn node_with_an_issuer_is_not_ready_before_its_bootstrap_token() {
     wait_until("the node is ready", async || node.service.ready()).await;
     node.get_as(ROOT, WHOAMI).await.expect(200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rotated_client_secret_needs_no_restart() {
+    let (issuer, file) =
+        (Issuer::start(ClientAuth::Basic).await, tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, "expired").unwrap();
+    let jwt = Some(settings(&issuer.url, Some(file.path().to_owned())));
+    let node = secured_with(|options| options.security.jwt = jwt).await;
+    node.wait_until_upgraded().await;
+    assert_eq!(Browser::default().sign_in(&node, &issuer, json!({})).await.status, 503);
+    for content in [SECRET, ""] {
+        std::fs::write(&file, content).unwrap();
+        session(&node, &issuer, json!({})).await;
+    }
+}
