@@ -158,3 +158,28 @@ fn denied_requests_are_found_by_namespace_and_key() {
     cli.fails("set shop/bot color 2 --token-file ada", 1, "is protected");
     wait_until("the rejected write is recorded", || denials("--key color") == 1);
 }
+
+#[test]
+fn listed_steps_of_an_approved_rollout_need_no_further_approval() {
+    let cli = Cli::start();
+    cli.ok("txn --set n manual 1 --set n timed 1 --set n bypassed 1");
+    cli.ok("policy set n --env production --approvals 1");
+    cli.ok("rollout start n bypassed 2 --steps 5,50 --bypass why");
+    for (key, schedule) in [("manual", ""), ("timed", "--every 1h")] {
+        let id =
+            cli.ok(&format!("rollout start n {key} 2 --steps 5,50,100 {schedule} --propose why"));
+        cli.ok(&format!("change approve {}", id.stdout.trim()));
+    }
+    cli.ok("rollout advance n manual").says("running at 50%");
+    for command in [
+        "advance n manual --percent 60",
+        "promote n manual",
+        "advance n timed",
+        "advance n bypassed",
+    ] {
+        cli.fails(&format!("rollout {command}"), 1, "is protected");
+    }
+    cli.ok("set n manual 3 --bypass hotfix");
+    cli.fails("rollout advance n manual --force", 1, "error");
+    assert_eq!(cli.json("rollout get n manual")["percent"], 50.0);
+}

@@ -12,7 +12,7 @@ use crate::names::{Address, Environment, Namespace};
 use crate::outcome::Rejection;
 use crate::policy::current_permissions;
 use crate::query::{self, QueryResult};
-use crate::rollouts::{Transition, lifecycle, rollout, subject};
+use crate::rollouts::{Transition, lifecycle, rollout, stable_change, subject};
 use crate::sealed::Value;
 use crate::store::Reader;
 use crate::wire::COMMAND_FORMAT;
@@ -142,7 +142,10 @@ impl<'c> Guard<'c> {
                             &address.in_environment(environment),
                         ))?
                 }
-                false => is_exempt(reader, &command.operation, address, value)?,
+                false => {
+                    is_exempt(reader, &command.operation, address, value)?
+                        || is_approved_step(reader, meta, address, value)?
+                }
             };
             if is_exempt {
                 continue;
@@ -228,6 +231,31 @@ fn is_exempt<R: Reader + ?Sized>(
         }
         _ => false,
     })
+}
+
+/// Returns whether a write takes the next step of a running rollout whose reviewers approved manual
+/// steps. Only format 7 records approvers.
+fn is_approved_step<R: Reader + ?Sized>(
+    reader: &R,
+    meta: &Meta,
+    address: &Address,
+    value: Option<&Value>,
+) -> QueryResult<bool> {
+    let json = value.and_then(Value::json).filter(|_| subject(address).is_some());
+    let Some(new) = json.and_then(|json| Rollout::read(json.as_bytes())) else { return Ok(false) };
+    let Some(current) = query::get(reader, address)? else { return Ok(false) };
+    let Some((old, lifecycle)) = rollout(&current).zip(current.rollout.as_deref()) else {
+        return Ok(false);
+    };
+    let start = query::stored_version(reader, address, lifecycle.id)?;
+    Ok(start.and_then(|start| start.review).is_some_and(|review| !review.approvers.is_empty())
+        && old.every.is_none()
+        && old.next_share() == Some(&new.share)
+        && (old.value.get(), old.from, &old.steps, old.every, old.bake, &old.abort_on)
+            == (new.value.get(), new.from, &new.steps, new.every, new.bake, &new.abort_on)
+        && lifecycle.paused.is_empty()
+        && lifecycle.resumed_revision > meta.restored_revision
+        && stable_change(reader, &current, lifecycle)?.is_none())
 }
 
 /// Returns whether the value that `environments` resolve to was set or deleted after `revision`.
