@@ -147,11 +147,15 @@ initial-cluster: 1=127.0.0.1:50061
 #   {github: {issuer: https://token.actions.githubusercontent.com, audience: https://config.example}}
 #extra-issuers: null
 
-# Proposal notifications: files containing the webhook URL, the signing secret, and the CA bundle
+# Notifications: files containing the webhook URL, the signing secret, and the CA bundle
 # for verifying the receiver.
 #webhook-url-file: null
 #webhook-secret-file: null
 #webhook-ca: null
+
+# The events to send, separated by commas: proposals (the default), bypasses, policies, secrets,
+# rollouts, production.
+#webhook-events: null
 
 # Maximum requests per second for each principal and each client address, with bursts of up to twice
 # the rate. 0 disables the limit.

@@ -308,6 +308,11 @@ fn execute_operation<R: Reader + ?Sized>(
             meta.notify_from = meta.notify_from.max((*revision).min(meta.revision + 1));
             Ok(Outcome::Done)
         }
+        Operation::AdvanceAuditNotifications(sequence) => {
+            let meta = &mut writer.meta;
+            meta.notify_audit_from = meta.notify_audit_from.max((*sequence).min(meta.audit.next));
+            Ok(Outcome::Done)
+        }
         Operation::AddNode(add) => {
             store_node(writer, &add.node)?;
             Ok(Outcome::NodeAdded)
@@ -423,7 +428,9 @@ fn audit_event(
             let kind = if is_rollback { AuditKind::ConfigRollback } else { AuditKind::ConfigTxn };
             (kind, format!("{sets} set, {deletes} deleted"))
         }
-        Operation::AdvanceNotifications(_) | Operation::ConfirmBackup(_) => return None,
+        Operation::AdvanceNotifications(_)
+        | Operation::AdvanceAuditNotifications(_)
+        | Operation::ConfirmBackup(_) => return None,
         Operation::Compact(compact) => {
             (AuditKind::AdminCompact, format!("changes before revision {}", compact.revision))
         }

@@ -78,6 +78,7 @@ pub(crate) fn count_change(meta: &mut Meta, operation: &Operation, wrote_entries
     let is_change = match operation {
         Operation::ConfirmBackup(_)
         | Operation::AdvanceNotifications(_)
+        | Operation::AdvanceAuditNotifications(_)
         | Operation::Compact(_)
         | Operation::RegisterNode(_)
         | Operation::Identity(IdentityOperation::RecordSignIn(_))

@@ -146,6 +146,8 @@ pub enum Operation {
     Compact(Compact),
     /// Records that the notifications for all earlier revisions have been handled.
     AdvanceNotifications(u64),
+    /// Records that the notifications for all earlier audit records have been handled.
+    AdvanceAuditNotifications(u64),
     /// Records that a backup was verified at its destination.
     ConfirmBackup(ConfirmBackup),
     /// Bootstraps the cluster by assigning its ID. Succeeds only once.
@@ -602,7 +604,9 @@ impl Operation {
                 vec![Need::Everywhere(Action::Cluster)]
             }
             Self::ConfirmBackup(_) => vec![Need::Everywhere(Action::Backup)],
-            Self::AdvanceNotifications(_) | Self::Sweep => Vec::new(),
+            Self::AdvanceNotifications(_) | Self::AdvanceAuditNotifications(_) | Self::Sweep => {
+                Vec::new()
+            }
             Self::Identity(operation) => operation.needs(),
             // A personal token never exceeds its owner's permissions.
             Self::CreateToken(token) if token.personal_owner().is_some() => Vec::new(),

@@ -101,7 +101,9 @@ features! {
     /// Users can be deleted.
     UserDeletion,
     /// A workload binding can require claims.
-    WorkloadClaims;
+    WorkloadClaims,
+    /// The webhook's position in the audit log is replicated.
+    AuditNotifications;
 }
 
 impl Feature {

@@ -17,6 +17,8 @@ pub struct Meta {
     pub oldest_revision: u64,
     /// The first revision with undelivered webhook notifications, or 0 if they were never enabled.
     pub notify_from: u64,
+    /// Like `notify_from`, but the sequence number of an audit record.
+    pub notify_audit_from: u64,
     /// The current log time. Only moves backward after a large forward jump; see
     /// [`limits::TIME_STEP_BACK_MS`].
     pub last_time_ms: u64,

@@ -406,6 +406,8 @@ pub(crate) struct MetaRecord {
     oldest_revision: u64,
     #[prost(uint64, tag = "61")]
     notify_from: u64,
+    #[prost(uint64, tag = "97")]
+    notify_audit_from: u64,
     #[prost(message, optional, tag = "95")]
     backups: Option<crate::backups::BackupMeta>,
     #[prost(uint64, tag = "5")]
@@ -493,6 +495,7 @@ impl Meta {
             history_limit: record.history_limit,
             oldest_revision: record.oldest_revision,
             notify_from: record.notify_from,
+            notify_audit_from: record.notify_audit_from,
             backups: record.backups.unwrap_or_default(),
             last_time_ms: record.last_time_ms,
             active: active
@@ -530,6 +533,7 @@ impl Meta {
             history_limit: self.history_limit,
             oldest_revision: self.oldest_revision,
             notify_from: self.notify_from,
+            notify_audit_from: self.notify_audit_from,
             backups: (self.backups.changes > 0).then(|| self.backups.clone()),
             last_time_ms: self.last_time_ms,
             active: self.active.to_vec(),

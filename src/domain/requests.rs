@@ -299,7 +299,9 @@ pub(crate) fn replay<R: Reader + ?Sized>(
             Outcome::Txn { succeeded: record.flag, results }
         }
         Operation::Compact(_) => Outcome::Compacted,
-        Operation::AdvanceNotifications(_) => Outcome::Done,
+        Operation::AdvanceNotifications(_) | Operation::AdvanceAuditNotifications(_) => {
+            Outcome::Done
+        }
         Operation::BootstrapCluster(_) => Outcome::ClusterBootstrapped,
         Operation::RegisterNode(_) => Outcome::Registered,
         Operation::AddNode(_) => Outcome::NodeAdded,

@@ -37,7 +37,9 @@ impl Command {
                     + ops
                     + txn.transition.as_ref().map_or(0, |_| limits::PAUSE_REASON_BYTES_MAX)
             }
-            Operation::Compact(_) | Operation::AdvanceNotifications(_) => 0,
+            Operation::Compact(_)
+            | Operation::AdvanceNotifications(_)
+            | Operation::AdvanceAuditNotifications(_) => 0,
             Operation::SetPolicy(set) => prost::Message::encoded_len(&PolicyMessage::from(set)),
             Operation::Erase(erase) => wire::Erase::from(erase).encoded_len(),
             Operation::ConfirmBackup(confirm) => confirm.copy.len(),
@@ -104,7 +106,9 @@ impl Command {
             }
             Operation::Rollback(rollback) => validate_rollback(rollback),
             Operation::Txn(txn) => validate_txn(txn),
-            Operation::Compact(_) | Operation::AdvanceNotifications(_) => Ok(()),
+            Operation::Compact(_)
+            | Operation::AdvanceNotifications(_)
+            | Operation::AdvanceAuditNotifications(_) => Ok(()),
             Operation::Erase(erase) => erase.validate(),
             Operation::ConfirmBackup(confirm) => confirm.validate(),
             Operation::SetPolicy(set) => {

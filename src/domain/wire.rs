@@ -93,6 +93,7 @@ impl command::Command {
                 formats.max().unwrap_or(COMMAND_FORMAT_OLDEST)
             }
             Operation::AdvanceNotifications(_) => Feature::Notifications.format(),
+            Operation::AdvanceAuditNotifications(_) => Feature::AuditNotifications.format(),
             Operation::Erase(_) => Feature::Erasure.format(),
             Operation::ConfirmBackup(_) => Feature::BackupCopies.format(),
             Operation::StartKeyRotation(_) => Feature::KeyRotation.format(),
@@ -425,7 +426,7 @@ pub(crate) struct Command {
     schemas: Vec<CheckedSchema>,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76, 80, 95, 96"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 37, 50, 75, 76, 80, 95, 96, 97"
     )]
     kind: Option<CommandKind>,
 }
@@ -444,6 +445,8 @@ pub(crate) enum CommandKind {
     Compact(Compact),
     #[prost(uint64, tag = "50")]
     AdvanceNotifications(u64),
+    #[prost(uint64, tag = "97")]
+    AdvanceAuditNotifications(u64),
     #[prost(message, tag = "95")]
     ConfirmBackup(ConfirmBackup),
     #[prost(message, tag = "15")]
@@ -531,6 +534,7 @@ impl From<&Operation> for CommandKind {
             Operation::Txn(txn) => Self::Txn(txn.into()),
             Operation::Erase(erase) => Self::Erase(erase.into()),
             Operation::Compact(compact) => Self::Compact(*compact),
+            Operation::AdvanceAuditNotifications(next) => Self::AdvanceAuditNotifications(*next),
             Operation::AdvanceNotifications(revision) => Self::AdvanceNotifications(*revision),
             Operation::ConfirmBackup(confirm) => Self::ConfirmBackup(confirm.clone()),
             Operation::BootstrapCluster(found) => Self::BootstrapCluster(found.clone()),
@@ -608,6 +612,7 @@ impl TryFrom<CommandKind> for Operation {
             CommandKind::Erase(erase) => Self::Erase(erase.try_into()?),
             CommandKind::SetPolicy(set) => Self::SetPolicy(set.try_into()?),
             CommandKind::Compact(compact) => Self::Compact(compact),
+            CommandKind::AdvanceAuditNotifications(next) => Self::AdvanceAuditNotifications(next),
             CommandKind::AdvanceNotifications(revision) => Self::AdvanceNotifications(revision),
             CommandKind::ConfirmBackup(confirm) => Self::ConfirmBackup(confirm),
             CommandKind::BootstrapCluster(found) => Self::BootstrapCluster(found),

@@ -37,7 +37,7 @@ pub use security::{
     BAN_DURATION_MAX, BanSettings, CertificateFiles, ClientTls, LimitSettings, RaftTls,
     SecuritySettings,
 };
-pub use webhook::WebhookSettings;
+pub use webhook::{WebhookEvents, WebhookSettings};
 
 const DATA_DIR_DEFAULT: &str = "/var/lib/llm-config";
 const HTTP_ADDR_DEFAULT: &str = "127.0.0.1:8080";

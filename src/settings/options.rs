@@ -213,11 +213,13 @@ options! {
     }
     "Notifications" {
         webhook_url_file "webhook-url-file" "LLM_CONFIG_WEBHOOK_URL_FILE" "FILE"
-            "File containing the URL to send proposal notifications to, such as a Slack incoming webhook. Set it on every node" []
+            "File containing the URL to send notifications to, such as a Slack incoming webhook. Set it on every node" []
         webhook_secret_file "webhook-secret-file" "LLM_CONFIG_WEBHOOK_SECRET_FILE" "FILE"
             "File containing the base64-encoded secret for signing notifications. Required with --webhook-url-file" []
         webhook_ca "webhook-ca" "LLM_CONFIG_WEBHOOK_CA" "FILE"
             "CA bundle (PEM) for verifying the webhook receiver [default: system CA certificates]" []
+        webhook_events "webhook-events" "LLM_CONFIG_WEBHOOK_EVENTS" "GROUP[,…]"
+            "Events to send to the webhook: proposals, bypasses, policies, secrets, rollouts, production [default: proposals]" []
     }
     "Secrets" {
         master_key_file "master-key-file" "LLM_CONFIG_MASTER_KEY_FILE" "FILE"

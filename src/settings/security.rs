@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::issuer::{JwtSettings, console_url, url_path};
 use super::options::{Input, RawOptions};
-use super::webhook::WebhookSettings;
+use super::webhook::{WebhookEvents, WebhookSettings};
 use super::{SettingsError, extra_issuers, joined, optional, parse};
 
 /// The default rate limit, well above what a single application needs.
@@ -32,6 +32,8 @@ pub struct SecuritySettings {
     pub jwt: Option<JwtSettings>,
     pub extra_issuers: Vec<JwtSettings>,
     pub webhook: Option<WebhookSettings>,
+    /// If `None`, the webhook receives only proposals.
+    pub webhook_events: Option<Vec<WebhookEvents>>,
     pub limits: LimitSettings,
     pub bans: BanSettings,
     pub limit_exempt: Vec<IpNet>,
@@ -96,6 +98,7 @@ impl SecuritySettings {
             jwt: None,
             extra_issuers: Vec::new(),
             webhook: None,
+            webhook_events: None,
             limits: LimitSettings { principal: 0, address: 0 },
             bans: BanSettings { failures: BAN_FAILURES_DEFAULT, duration: BAN_DURATION_DEFAULT },
             limit_exempt: Vec::new(),
@@ -129,6 +132,7 @@ impl SecuritySettings {
             jwt: JwtSettings::interpret(raw)?,
             extra_issuers: optional(&raw.extra_issuers, extra_issuers::parse)?.unwrap_or_default(),
             webhook: WebhookSettings::interpret(raw)?,
+            webhook_events: WebhookEvents::interpret(raw)?,
             limits: LimitSettings {
                 principal: limit(&raw.rate_limit)?,
                 address: limit(&raw.rate_limit_address)?,
@@ -184,6 +188,7 @@ impl SecuritySettings {
             .chain(JwtSettings::fields(self.jwt.as_ref()))
             .chain(others)
             .chain(WebhookSettings::fields(self.webhook.as_ref()))
+            .chain([("webhook-events", WebhookEvents::field(self.webhook_events.as_deref()))])
     }
 }
 

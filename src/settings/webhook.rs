@@ -1,4 +1,4 @@
-//! Settings for proposal notifications. Chat services treat the webhook URL as a credential, so it
+//! Settings for notifications. Chat services treat the webhook URL as a credential, so it
 //! is read from a file.
 
 use std::path::PathBuf;
@@ -9,6 +9,51 @@ use super::issuer::{console_url, reject_without};
 use super::options::RawOptions;
 use super::security::file;
 use super::{SettingsError, optional};
+
+/// A group of events that the webhook can receive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WebhookEvents {
+    Proposals,
+    Bypasses,
+    Policies,
+    Secrets,
+    Rollouts,
+    Production,
+}
+
+impl WebhookEvents {
+    const NAMES: [(Self, &str); 6] = [
+        (Self::Proposals, "proposals"),
+        (Self::Bypasses, "bypasses"),
+        (Self::Policies, "policies"),
+        (Self::Secrets, "secrets"),
+        (Self::Rollouts, "rollouts"),
+        (Self::Production, "production"),
+    ];
+
+    pub(super) fn interpret(raw: &RawOptions) -> Result<Option<Vec<Self>>, SettingsError> {
+        let parse = |text: &str| {
+            let find = |name: &str| Self::NAMES.into_iter().find(|known| known.1 == name.trim());
+            let events = text.split(',').map(|name| find(name).map(|known| known.0).ok_or(name));
+            events.collect::<Result<_, _>>().map_err(|name| {
+                let names = Self::NAMES.map(|known| known.1).join(", ");
+                format!("unknown event group {name:?}; expected one of: {names}")
+            })
+        };
+        if raw.webhook_url_file.is_none() {
+            reject_without("--webhook-url-file", [&raw.webhook_events])?;
+        }
+        optional(&raw.webhook_events, parse)
+    }
+
+    /// Returns the setting as a configuration file value.
+    pub(super) fn field(events: Option<&[Self]>) -> Value {
+        json!(events.map(|events| {
+            let selected = Self::NAMES.iter().filter(|known| events.contains(&known.0));
+            selected.map(|known| known.1).collect::<Vec<_>>().join(",")
+        }))
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WebhookSettings {

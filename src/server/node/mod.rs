@@ -154,7 +154,13 @@ impl Node {
         guards::warn_if_plaintext(settings);
         let guards = guards::guards(settings, &metrics, &running)?;
         let webhook = settings.security.webhook.as_ref().map(Webhook::new);
-        let notifier = webhook.transpose().map_err(StartError::Usage)?.map(Notifier::new);
+        let notifier =
+            webhook.transpose().map_err(StartError::Usage)?.map(|webhook| {
+                match &settings.security.webhook_events {
+                    Some(events) => Notifier::with_events(webhook, events),
+                    None => Notifier::new(webhook),
+                }
+            });
         let bootstrap = if settings.auth {
             let token_file = settings.security.bootstrap_token_file.clone();
             Some(Bootstrap::new(token_file, &settings.data_dir)?)

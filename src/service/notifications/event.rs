@@ -7,6 +7,7 @@ use llm_config_replica::View;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
+use super::audited;
 use crate::approvals::stored::{Change, ChangeState};
 use crate::error::{Result, ServiceError};
 
@@ -15,12 +16,17 @@ const PAGE_REVISIONS: usize = 256;
 pub(super) struct Event {
     /// The same on every node and for every attempt.
     pub(super) id: String,
-    pub(super) revision: u64,
+    /// The revision of a proposal's step, or the sequence number of an audit record.
+    pub(super) position: u64,
     pub(super) time_ms: u64,
-    /// `created`, `approved`, `applied` or `declined`.
-    pub(super) action: &'static str,
     pub(super) actor: String,
-    pub(super) proposal: Summary,
+    pub(super) subject: Subject,
+}
+
+pub(super) enum Subject {
+    /// The action is `created`, `approved`, `applied` or `declined`.
+    Proposal(&'static str, Summary),
+    Audited(audited::Kind, audited::Summary),
 }
 
 /// The parts of a proposal that may leave the cluster. Values are never included.
@@ -44,11 +50,10 @@ pub(super) fn read_page(view: &View, from_revision: u64) -> Result<(VecDeque<Eve
         let entry = &change.entry;
         events.extend(step(view, entry)?.map(|(action, proposal)| Event {
             id: format!("{cluster}-{}-{index}", entry.revision),
-            revision: entry.revision,
+            position: entry.revision,
             time_ms: entry.updated_at_ms,
-            action,
             actor: entry.updated_by.clone(),
-            proposal,
+            subject: Subject::Proposal(action, proposal),
         }));
     }
     Ok((events, page.last().map_or(meta.revision, |last| last.revision) + 1))

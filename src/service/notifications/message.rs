@@ -3,7 +3,7 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
-use super::event::{Event, Summary};
+use super::event::{Event, Subject, Summary};
 
 const KEYS_SHOWN_MAX: usize = 5;
 const CHARACTERS_SHOWN_MAX: usize = 500;
@@ -11,35 +11,62 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
 const ZERO_WIDTH_SPACE: char = '\u{200b}';
 
 pub(super) fn body(event: &Event, console_url: Option<&str>) -> String {
-    let Event { action, actor, proposal, .. } = event;
-    let Summary { id, namespace, environment, reason, keys, .. } = proposal;
-    let url = console_url.map(|console| {
-        let [namespace, id] = [namespace, id].map(|text| utf8_percent_encode(text, ENCODED));
-        format!("{console}/console/change/{namespace}/{id}?env={environment}")
-    });
-    let mut shown: Vec<_> = keys.iter().take(KEYS_SHOWN_MAX).map(|key| literal(key)).collect();
-    if keys.len() > KEYS_SHOWN_MAX {
-        shown.push(format!("and {} more", keys.len() - KEYS_SHOWN_MAX));
-    }
-    let [actor, id, namespace, reason] = [actor, id, namespace, reason].map(|text| literal(text));
-    let mut lines = vec![
-        format!("{actor} {action} proposal {id} for {namespace} in {environment}"),
-        format!("Reason: {reason}"),
-        format!("Keys: {}", shown.join(", ")),
-    ];
+    let actor = literal(&event.actor);
+    let (name, field, details, mut lines, path) = match &event.subject {
+        Subject::Proposal(action, proposal) => {
+            let Summary { id, namespace, environment, reason, keys, .. } = proposal;
+            let lines = vec![
+                format!(
+                    "{actor} {action} proposal {} for {} in {environment}",
+                    literal(id),
+                    literal(namespace)
+                ),
+                format!("Reason: {}", literal(reason)),
+                key_line(keys, keys.len()),
+            ];
+            let [namespace, id] = [namespace, id].map(|text| utf8_percent_encode(text, ENCODED));
+            let path = format!("change/{namespace}/{id}?env={environment}");
+            (format!("proposal.{action}"), "proposal", json!(proposal), lines, path)
+        }
+        Subject::Audited(kind, change) => {
+            let (_, name, action) = kind.describe();
+            let environment = if change.environment.is_empty() { "" } else { " in " };
+            let namespace = literal(&change.namespace);
+            let mut lines =
+                vec![format!("{actor} {action} {namespace}{environment}{}", change.environment)];
+            lines.extend(change.policy.iter().map(|policy| format!("Policy: {}", literal(policy))));
+            lines.extend(
+                (!change.reason.is_empty()).then(|| format!("Reason: {}", literal(&change.reason))),
+            );
+            lines.extend((change.key_count > 0).then(|| key_line(&change.keys, change.key_count)));
+            let path = change
+                .revision
+                .map_or("audit".to_owned(), |revision| format!("revision?revision={revision}"));
+            (name.to_owned(), "change", json!(change), lines, path)
+        }
+    };
+    let url = console_url.map(|console| format!("{console}/console/{path}"));
     lines.extend(url.iter().map(|url| format!("<{url}|Open in the console>")));
     let time =
         i64::try_from(event.time_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     let body = json!({
         "text": lines.join("\n"),
         // Standard Webhooks suggests `type`, but Mattermost reads that field as the type of the post.
-        "event": format!("proposal.{action}"),
+        "event": name,
         "timestamp": time.map(|time| time.to_string()),
         "actor": event.actor,
-        "proposal": proposal,
+        (field): details,
         "url": url,
     });
     body.to_string()
+}
+
+fn key_line(keys: &[String], count: usize) -> String {
+    let mut shown: Vec<_> = keys.iter().take(KEYS_SHOWN_MAX).map(|key| literal(key)).collect();
+    if count > KEYS_SHOWN_MAX {
+        shown.push(format!("and {} more", count - KEYS_SHOWN_MAX));
+    }
+    format!("Keys: {}", shown.join(", "))
 }
 
 /// Makes user input inert in both Slack and Mattermost, which have no escape syntax in common.

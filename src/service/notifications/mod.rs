@@ -1,25 +1,27 @@
-//! Sends a webhook notification for each step of a proposal.
+//! Sends webhook notifications for the steps of proposals, and for selected audit events.
 //!
-//! The change log is the queue, so writes never wait for the receiver. The leader reads the log,
-//! sends the events in order, and replicates its position (`Meta::notify_from`). The next leader
-//! continues from there. If leadership changes between a delivery and that update, the event is sent
-//! again with the same ID.
+//! The change log and the audit log are the queues, so writes never wait for the receiver. The leader
+//! reads each log, sends its events in order, and replicates its position. The next leader continues
+//! from there. If leadership changes between a delivery and that update, the event is sent again with
+//! the same ID.
 
+mod audited;
 mod event;
+mod feed;
 mod message;
 mod webhook;
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
-use llm_config_domain::{Command, Feature, Operation, query};
+use llm_config_domain::{Feature, query};
 use llm_config_replica::{Role, wall_clock_ms};
 use tokio_util::sync::CancellationToken;
 
 use crate::Service;
 use crate::error::Result;
+use crate::settings::WebhookEvents;
 use crate::util::ticks::next_round;
-use event::Event;
+use feed::{Feed, Log};
 
 pub use webhook::Webhook;
 
@@ -34,22 +36,22 @@ pub struct Notifier {
     webhook: Webhook,
     /// When notifications are first enabled, events before this time are skipped.
     started_at_ms: u64,
-    /// The first revision that hasn't been read.
-    next_revision: u64,
-    /// The undelivered events from one page of the change log.
-    queue: VecDeque<Event>,
+    feeds: Vec<Feed>,
     backoff: Duration,
 }
 
 impl Notifier {
+    /// Returns a notifier for proposals only.
     pub fn new(webhook: Webhook) -> Self {
-        Self {
-            webhook,
-            started_at_ms: wall_clock_ms(),
-            next_revision: 0,
-            queue: VecDeque::new(),
-            backoff: Duration::ZERO,
-        }
+        Self::with_events(webhook, &[WebhookEvents::Proposals])
+    }
+
+    pub fn with_events(webhook: Webhook, groups: &[WebhookEvents]) -> Self {
+        let is_proposals = |group: &WebhookEvents| *group == WebhookEvents::Proposals;
+        let changes = groups.iter().any(is_proposals).then_some(Log::Changes);
+        let audit = (!groups.iter().all(is_proposals)).then(|| Log::Audit(groups.to_vec()));
+        let feeds = changes.into_iter().chain(audit).map(Feed::new).collect();
+        Self { webhook, started_at_ms: wall_clock_ms(), feeds, backoff: Duration::ZERO }
     }
 
     pub async fn run(mut self, service: Service, closing: CancellationToken) {
@@ -67,8 +69,11 @@ impl Notifier {
     /// Makes at most one delivery attempt, and returns the delay until the next round.
     pub async fn run_round(&mut self, service: &Service, now_ms: u64) -> Result<Duration> {
         let replica = service.replica();
-        let is_idle = self.queue.is_empty() && self.next_revision > replica.applied_revision();
-        if is_idle || !replica.ready() || replica.status().role != Role::Leader {
+        if !replica.ready() || replica.status().role != Role::Leader {
+            return Ok(ROUND_INTERVAL);
+        }
+        let meta = query::meta(&replica.view())?;
+        if self.feeds.iter().all(|feed| feed.queue.is_empty() && !feed.has_unread(&meta)) {
             return Ok(ROUND_INTERVAL);
         }
         // A new or deposed leader may not have applied the latest position yet.
@@ -77,57 +82,31 @@ impl Notifier {
         if !meta.supports(Feature::Notifications) {
             return Ok(ROUND_INTERVAL);
         }
-        self.queue.retain(|event| event.revision >= meta.notify_from);
-        if self.queue.is_empty() {
-            // The cluster that a backup came from has already sent the events in that backup.
-            let from = self.next_revision.max(meta.notify_from).max(meta.restored_revision + 1);
-            let read = move |view: &_, _| event::read_page(view, from);
-            (self.queue, self.next_revision) = service.on_view(&service.as_system(), read).await?;
-            self.queue.retain(|event| meta.notify_from > 0 || event.time_ms >= self.started_at_ms);
+        for feed in &mut self.feeds {
+            feed.fill(service, &meta, self.started_at_ms).await?;
+            let (position, is_skipping) =
+                (feed.position(), feed.queue.is_empty() && feed.has_unread(&meta));
+            drop_expired(feed, service, now_ms);
+            if !is_skipping && (feed.recorded(&meta) == 0 || feed.position() > position) {
+                feed.record_position(service, &meta).await;
+            }
         }
-        if self.queue.is_empty() && self.next_revision <= meta.revision {
-            return Ok(Duration::ZERO);
-        }
-        let position = self.position();
-        if meta.notify_from == 0 {
-            self.record_position(service).await;
-        }
-        self.drop_expired(service, now_ms);
-        let delay = self.deliver_next(service).await;
-        if self.position() > position {
-            self.record_position(service).await;
+        let times = self.feeds.iter().map(|feed| feed.queue.front().map(|event| event.time_ms));
+        let Some((_, index)) = times.zip(0..).filter(|(time_ms, _)| time_ms.is_some()).min() else {
+            let has_unread = self.feeds.iter().any(|feed| feed.has_unread(&meta));
+            return Ok(if has_unread { Duration::ZERO } else { ROUND_INTERVAL });
+        };
+        let position = self.feeds[index].position();
+        let delay = self.deliver_next(service, index).await;
+        if self.feeds[index].position() > position {
+            self.feeds[index].record_position(service, &meta).await;
         }
         Ok(delay)
     }
 
-    /// Replicates the position. Deliveries continue if this fails, for example on a full disk.
-    async fn record_position(&self, service: &Service) {
-        if let Err(error) = service.submit(&service.as_system(), self.advance()).await {
-            tracing::warn!(reason = %error, "failed to record the delivered notifications");
-        }
-    }
-
-    /// Returns the first revision that may have undelivered events.
-    fn position(&self) -> u64 {
-        self.queue.front().map_or(self.next_revision, |event| event.revision)
-    }
-
-    fn advance(&self) -> Command {
-        Command::new("system", Operation::AdvanceNotifications(self.position()))
-    }
-
-    fn drop_expired(&mut self, service: &Service, now_ms: u64) {
-        let queued = self.queue.len();
-        self.queue.retain(|event| now_ms.saturating_sub(event.time_ms) <= AGE_MS_MAX);
-        let count = queued - self.queue.len();
-        if count > 0 {
-            service.metrics().webhook.dropped.inc_by(count as u64);
-            tracing::warn!(count, "dropping notifications that were not delivered within an hour");
-        }
-    }
-
-    async fn deliver_next(&mut self, service: &Service) -> Duration {
-        let Some(event) = self.queue.front() else { return ROUND_INTERVAL };
+    async fn deliver_next(&mut self, service: &Service, feed: usize) -> Duration {
+        let queue = &mut self.feeds[feed].queue;
+        let Some(event) = queue.front() else { return ROUND_INTERVAL };
         let metrics = &service.metrics().webhook;
         match self.webhook.send(event).await {
             Ok(()) => metrics.delivered.inc(),
@@ -148,8 +127,18 @@ impl Notifier {
                 metrics.dropped.inc();
             }
         }
-        self.queue.pop_front();
+        queue.pop_front();
         self.backoff = Duration::ZERO;
         ROUND_INTERVAL
+    }
+}
+
+fn drop_expired(feed: &mut Feed, service: &Service, now_ms: u64) {
+    let queued = feed.queue.len();
+    feed.queue.retain(|event| now_ms.saturating_sub(event.time_ms) <= AGE_MS_MAX);
+    let count = queued - feed.queue.len();
+    if count > 0 {
+        service.metrics().webhook.dropped.inc_by(count as u64);
+        tracing::warn!(count, "dropping notifications that were not delivered within an hour");
     }
 }

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use llm_config_replica::{Role, wall_clock_ms};
 use llm_config_server::service::{Notifier, Webhook};
-use llm_config_server::settings::WebhookSettings;
+use llm_config_server::settings::{WebhookEvents, WebhookSettings};
 use parking_lot::Mutex;
 
 use crate::support::*;
@@ -52,10 +52,14 @@ impl Receiver {
     }
 
     fn notifier(&self) -> Notifier {
+        Notifier::new(self.webhook())
+    }
+
+    fn webhook(&self) -> Webhook {
         let [url_file, secret_file] = ["url", "secret"].map(|name| self.dir.path().join(name));
         let settings =
             WebhookSettings { url_file, secret_file, ca: None, console_url: Some(CONSOLE.into()) };
-        Notifier::new(Webhook::new(&settings).unwrap())
+        Webhook::new(&settings).unwrap()
     }
 
     /// Runs ten rounds while responding with `status`, and returns the messages.
@@ -149,4 +153,77 @@ async fn next_leader_sends_only_undelivered_events() {
     let next = wait_for("a new leader", async || others.iter().find(is_leader)).await;
     next.wait_until_ready().await;
     assert_eq!(receiver.collect(&mut receiver.notifier(), next, 200).await, json!([attempts[0]]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn announces_exceptions_only_if_configured_and_only_once() {
+    use WebhookEvents::{Bypasses, Policies, Rollouts, Secrets};
+    let (node, receiver) = (secured().await, Receiver::start().await);
+    node.wait_until_upgraded().await;
+    let notifier =
+        || Notifier::with_events(receiver.webhook(), &[Bypasses, Policies, Secrets, Rollouts]);
+    let (mut default, mut configured) = (receiver.notifier(), notifier());
+    let (secret, candidate) =
+        (json!({"value": "private", "secret": true}), json!({"value": "private"}));
+    for (method, path, body) in [
+        (Method::PUT, "configs/shop/key", &secret),
+        (Method::PUT, "configs/shop/model", &candidate),
+        (Method::PUT, "policies/shop?env=production", &json!({"approvals": 1})),
+        (Method::PUT, "configs/shop/key", &secret),
+        (Method::POST, "rollouts/shop/model/start", &json!({"value": "private 2"})),
+        (Method::POST, "rollouts/shop/model/pause", &json!({"comment": "errors"})),
+        (Method::POST, "rollouts/shop/model/abort", &json!({})),
+    ] {
+        let bearer = format!("Bearer {ROOT}");
+        let headers = [
+            ("authorization", &*bearer),
+            ("content-type", "application/json"),
+            ("x-config-bypass", "incident"),
+        ];
+        let response = node
+            .call(request(method, &format!("/api/v1/{path}"), &headers, &body.to_string()))
+            .await;
+        assert!(response.status.is_success(), "{path}: {}", response.text());
+        // Whether a secret is protected is decided when its event is read.
+        if path.ends_with("model") {
+            assert_eq!(receiver.collect(&mut configured, &node, 200).await, json!([]));
+        }
+    }
+    assert_eq!(receiver.collect(&mut default, &node, 200).await, json!([]));
+    let messages = receiver.collect(&mut configured, &node, 200).await;
+    let events = [
+        "policy.changed",
+        "secret.changed",
+        "policy.bypassed",
+        "rollout.paused",
+        "rollout.aborted",
+    ];
+    assert_eq!(column(&messages, "event"), events);
+    has(
+        &messages[2]["change"],
+        json!({"namespace": "shop", "reason": "incident", "keys": ["rollout/model"]}),
+    );
+    assert_contains(messages[3]["text"].as_str().unwrap(), "errors");
+    assert!(!messages.to_string().contains("private"), "{messages}");
+    assert_eq!(receiver.collect(&mut notifier(), &node, 200).await, json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn announces_the_writes_that_production_serves() {
+    let (node, receiver) = (single_node().await, Receiver::start().await);
+    node.wait_until_upgraded().await;
+    let mut notifier = Notifier::with_events(receiver.webhook(), &[WebhookEvents::Production]);
+    for (key, environment) in [("a", "production"), ("a", "base"), ("b", "staging"), ("b", "base")]
+    {
+        node.create(&format!("shop/{key}"), environment, json!(1)).await;
+    }
+    propose(&node, "not selected").await;
+    let import: Vec<Value> = (0..300).map(|index| set_op(&format!("k{index}"), json!(1))).collect();
+    node.post("/api/v1/txn", json!({"success": import})).await.expect(200);
+    let messages = receiver.collect(&mut notifier, &node, 200).await;
+    let changes = column(&messages, "change").into();
+    assert_eq!(column(&changes, "revision"), [1, 4, 6]);
+    assert_eq!(column(&changes, "key_count"), [1, 1, 300]);
+    let page = messages[0]["url"].as_str().unwrap().strip_prefix(CONSOLE).unwrap();
+    assert_eq!(node.get(page).await.status, 200);
 }

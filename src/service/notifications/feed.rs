@@ -1,0 +1,94 @@
+//! Reads the undelivered events of one log, and replicates how far their delivery has come.
+
+use std::collections::VecDeque;
+
+use llm_config_domain::{Command, Feature, Meta, Operation};
+
+use super::event::{self, Event};
+use super::{AGE_MS_MAX, audited};
+use crate::Service;
+use crate::error::Result;
+use crate::settings::WebhookEvents;
+
+#[derive(Clone)]
+pub(super) enum Log {
+    /// The change log, which has the steps of proposals.
+    Changes,
+    /// The audit log, from which these groups of events are sent.
+    Audit(Vec<WebhookEvents>),
+}
+
+pub(super) struct Feed {
+    log: Log,
+    /// The first position that hasn't been read.
+    next: u64,
+    /// The undelivered events from one page of the log.
+    pub(super) queue: VecDeque<Event>,
+}
+
+impl Feed {
+    pub(super) fn new(log: Log) -> Self {
+        Self { log, next: 0, queue: VecDeque::new() }
+    }
+
+    /// Returns the replicated position, which is 0 until the feed is first enabled.
+    pub(super) fn recorded(&self, meta: &Meta) -> u64 {
+        match self.log {
+            Log::Changes => meta.notify_from,
+            Log::Audit(_) => meta.notify_audit_from,
+        }
+    }
+
+    /// Returns whether the log continues after the pages that were read.
+    pub(super) fn has_unread(&self, meta: &Meta) -> bool {
+        match self.log {
+            Log::Changes => self.next <= meta.revision,
+            Log::Audit(_) => self.next < meta.audit.next,
+        }
+    }
+
+    /// Returns the first position that may have undelivered events.
+    pub(super) fn position(&self) -> u64 {
+        self.queue.front().map_or(self.next, |event| event.position)
+    }
+
+    /// Reads the next page if the queue is empty. A new feed skips the events before `started_at_ms`.
+    pub(super) async fn fill(
+        &mut self,
+        service: &Service,
+        meta: &Meta,
+        started_at_ms: u64,
+    ) -> Result<()> {
+        let recorded = self.recorded(meta);
+        self.queue.retain(|event| event.position >= recorded);
+        if !self.queue.is_empty() {
+            return Ok(());
+        }
+        let (log, from, restored) =
+            (self.log.clone(), self.next.max(recorded), meta.restored_revision);
+        let read = move |view: &_, _| match log {
+            // The cluster that a backup came from has already sent the events in that backup.
+            Log::Changes => event::read_page(view, from.max(restored + 1)),
+            Log::Audit(groups) => {
+                audited::read_page(view, from, started_at_ms.saturating_sub(AGE_MS_MAX), &groups)
+            }
+        };
+        (self.queue, self.next) = service.on_view(&service.as_system(), read).await?;
+        self.queue.retain(|event| recorded > 0 || event.time_ms >= started_at_ms);
+        Ok(())
+    }
+
+    /// Replicates the position. Deliveries continue if this fails, for example on a full disk.
+    pub(super) async fn record_position(&self, service: &Service, meta: &Meta) {
+        let operation = match self.log {
+            Log::Changes => Operation::AdvanceNotifications(self.position()),
+            Log::Audit(_) if !meta.supports(Feature::AuditNotifications) => return,
+            Log::Audit(_) => Operation::AdvanceAuditNotifications(self.position()),
+        };
+        if let Err(error) =
+            service.submit(&service.as_system(), Command::new("system", operation)).await
+        {
+            tracing::warn!(reason = %error, "failed to record the delivered notifications");
+        }
+    }
+}
