@@ -194,6 +194,13 @@ class Reveal(Action):
 
 
 @dataclass
+class Erase(Action):
+    """Erases the values of an entry's old versions."""
+
+    place: Place
+
+
+@dataclass
 class Browse(Action):
     """Reads an entry in several ways without `reveal`."""
 

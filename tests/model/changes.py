@@ -33,6 +33,7 @@ def changes_of(state: State, write: a.EntryWrite | a.BulkWrite, require: Callabl
                 promote(state, changes, source, target, prune)
         case a.Rollback(place, version):
             if require(old := dict(enumerate(state.versions(place), 1)).get(version), "the version has no value"):
+                require(not (old and old.is_erased), "the version was erased")
                 require(restore(state, changes, place, old), "a secret becomes plaintext", 3)
         case a.Revert(place, version):
             revision = state.revision_of(place, version)
@@ -82,8 +83,8 @@ def promote(state: State, changes: Changes, source: Value | None, target: Place,
 
 
 def restore(state: State, changes: Changes, place: Place, old: Value | None) -> bool:
-    """Makes every user receive `old`, unless that would turn a secret into plaintext."""
-    if old and not old.is_secret and state.was_secret(place):
+    """Makes every user receive `old`, unless it was erased or would turn a secret into plaintext."""
+    if old and (old.is_erased or (not old.is_secret and state.was_secret(place))):
         changes.has_conflict = True
         return False
     changes.edits[place] = old
@@ -94,7 +95,7 @@ def restore(state: State, changes: Changes, place: Place, old: Value | None) -> 
 def identity(state: State, place: Place) -> object:
     """Plans never compare the content of secrets, which would tell callers without `reveal` something about them."""
     value = state.stored(place)
-    return (place, len(state.versions(place))) if is_secret(value) else value
+    return (place, len(state.versions(place))) if value and (value.is_secret or value.is_erased) else value
 
 
 def revert(state: State, changes: Changes, before: State, after: State) -> set[Place]:
@@ -115,6 +116,7 @@ def serve_again(state: State, changes: Changes, then: State, place: Place) -> No
     """Restores what `place` served then, without writing to the environments that it inherits from."""
     old, parent = then.stable(place), place.parent()
     wanted = identity(then, then.path(place)[-1])
+    is_copyable = old and (old.is_erased or not old.is_secret)
     if not then.stored(place) and wanted == (parent and identity(state, state.path(parent)[-1])):
         if state.stored(place):
             restore(state, changes, place, None)
@@ -122,7 +124,7 @@ def serve_again(state: State, changes: Changes, then: State, place: Place) -> No
             is_shielded = place not in changes.aborts and state.shares_rollout(then, place)
             changes.has_conflict |= not is_shielded
             changes.may_have_conflict |= is_shielded
-    elif then.stored(place) or (old and not old.is_secret and not (parent and is_secret(state.stable(parent)))):
+    elif then.stored(place) or (is_copyable and not (parent and is_secret(state.stable(parent)))):
         if wanted != identity(state, place):
             restore(state, changes, place, old)
     else:

@@ -172,6 +172,8 @@ class Checker(ExitStack):
                 yield from self.check_served()
             if expected.needs_bypass and not expected.objections and self.bypass_records() == bypasses:
                 yield self.violation(2, "the bypass was not audited")
+            if isinstance(action, a.Erase) and (left := observe.old_values(self.deployment, action.place)):
+                yield self.violation(9, "left old values", str(left))
             if isinstance(action, a.Approve) and action.title not in self.state.proposals:
                 result = self.resolved(action.title)
                 if reviewed != result:

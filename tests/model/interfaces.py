@@ -32,6 +32,11 @@ def numbered(action: Any, state: State) -> Any:
     return action
 
 
+def first_readable(state: State, place: Place) -> int:
+    versions = enumerate(state.versions(place), 1)
+    return state.number(place, next(position for position, value in versions if value and not value.is_erased))
+
+
 def commands(action: a.Action, state: State, scopes: dict[str, tuple[str, str]]) -> dict[str, str]:
     """`scopes` has the namespace and environment of each proposal."""
     action = numbered(action, state)
@@ -103,8 +108,10 @@ def cli(action: a.Action, state: State) -> str | None:
             return f"{run} user {verb(action)} {user}@example.com"
         case a.Reveal(Place(namespace, environment, key)):
             return f"{run} get {namespace} {key} --env {environment} --reveal"
+        case a.Erase(Place(namespace, environment, key)):
+            return f"{run} erase {namespace} {key} --env {environment} --reason {REASON} --yes"
         case a.Browse(Place(namespace, environment, key) as place):
-            first = state.number(place, 1)
+            first = first_readable(state, place)
             reads = [f"{name} {namespace} {key}" for name in ("get", "history", f"diff --from {first} --to {first}")]
             reads += [f"{name} {namespace}" for name in ("list", "export --resolve", "resolve")]
             return " && ".join(f"{run} {read} --env {environment}" for read in reads)
@@ -235,8 +242,10 @@ def http(action: a.Action, state: State) -> str | None:
             return call("POST", f"auth/users/{verb(action)}", user=f"{user}@example.com")
         case a.Reveal(place):
             return call("GET", url("configs", place) + "&reveal=true")
+        case a.Erase(place):
+            return call("POST", url("configs", place, "/erase"), reason=REASON)
         case a.Browse(place):
-            diff = url("configs", place, "/diff") + f"&from={state.number(place, 1)}"
+            diff = url("configs", place, "/diff") + f"&from={first_readable(state, place)}"
             paths = [url("configs", place, "/history"), diff, "audit"]
             return " && ".join(call("GET", path) for path in paths)
     return None

@@ -121,7 +121,7 @@ class Machine(RuleBasedStateMachine):
         state = self.state
         options = [self.edit, self.use_secret, self.start_rollout, self.administer] * 3
         options += [self.import_file, self.import_file, self.roll_back]
-        options += [self.promote, self.promote, *[self.revert] * 4, self.read_history] * has_plans()
+        options += [self.promote, self.promote, *[self.revert] * 4, self.read_history, self.erase] * has_plans()
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
         self.pick(options)()
@@ -158,6 +158,12 @@ class Machine(RuleBasedStateMachine):
 
     def read_history(self) -> None:
         self.perform(a.History(self.scope()))
+
+    def erase(self) -> None:
+        edited = [place for place, versions in self.state.history.items() if len(versions) > 1]
+        self.perform(a.Erase(self.place(likely=[*edited, *self.state.rollout_updates])), callers=["admin", "ada"])
+        if self.one_in(2):
+            self.pick([self.roll_back, self.revert, self.read_history])()
 
     def use_secret(self) -> None:
         kind = self.pick([a.Set, a.Set, a.Set, a.Reveal, a.Reveal, a.Browse])

@@ -101,6 +101,15 @@ class Expectation:
                 if not any(before.can(action.by, "reveal", env) for env in before.readers(place)):
                     self.require(not (value and value.is_secret), "the caller's environments don't use the secret", 3)
                     self.may_fail = True
+            case a.Erase(place):
+                self.require_permission("auth", *ENVIRONMENTS)
+                self.require_permission("delete", place.environment)
+                self.require(place not in before.rollouts, "a running rollout has a copy")
+                pending = before.proposals.values()
+                self.require(not any(has_copy(proposal, place) for proposal in pending), "a proposal has a copy")
+                # Without versions, there is something to erase only if a rollout or a proposal has ended.
+                self.may_fail = not before.versions(place)
+                after.erase(place)
             case a.Backup():
                 self.require_permission("backup", *ENVIRONMENTS)
                 after.backup = before
@@ -159,7 +168,7 @@ class Expectation:
         is_computed = isinstance(write, a.PromoteFrom | a.Revert | a.RevertTo)
         keys = KEYS if is_computed else [place.key for place in plan.changes.edits]
         for place in (Place(write.scope[0], environment, key) for environment in ENVIRONMENTS for key in keys):
-            self.may_fail |= state.versions(place) != basis.versions(place) or has_rollout_moved(basis, state, place)
+            self.may_fail |= state.has_changed(basis, place) or has_rollout_moved(basis, state, place)
         self.may_fail |= (state.policies, state.maximums) != (basis.policies, basis.maximums)
 
     def apply(self, write: a.Write, changes: Changes) -> None:
@@ -256,11 +265,11 @@ class Expectation:
             if place in changes.edits or isinstance(write, a.Promote):
                 # An entry that was created and deleted again is still as the author saw it.
                 is_absent = not (basis.stored(place) or state.stored(place) or state.was_secret(place))
-                self.require(is_absent or state.versions(place) == basis.versions(place), "the proposal is outdated")
+                self.require(is_absent or not state.has_changed(basis, place), "the proposal is outdated")
             if place in changes.edits and isinstance(write, UNDOING):
                 self.require(changes.aborts.issuperset(state.rollouts_over(place)), "a new rollout hides the value", 5)
             # A change to an inherited value can also outdate a proposal.
-            self.may_fail |= any(state.versions(other) != basis.versions(other) for other in place.lookup_order())
+            self.may_fail |= any(state.has_changed(basis, other) for other in place.lookup_order())
             if isinstance(write, ROLLOUT_ACTIONS) or place in changes.aborts:
                 then, now = basis.rollouts.get(place), state.rollouts.get(place)
                 self.require((then and then.number) == (now and now.number), "the rollout has ended", 6)
@@ -279,6 +288,12 @@ class Expectation:
             # After a policy is weakened, the proposal can already have enough approvals.
             self.require(write.propose not in self.after.proposals, "the caller's approval doesn't count", 2)
             self.require_permission("approve", environment)
+
+
+def has_copy(proposal: Proposal, place: Place) -> bool:
+    write = proposal.write
+    is_step = isinstance(write, a.Start | a.Advance | a.Promote) and write.place == place
+    return is_step or bool(proposal.changes.edits.get(place))
 
 
 def has_rollout_moved(basis: State, state: State, place: Place) -> bool:

@@ -4,6 +4,7 @@ import json
 import time
 from contextlib import suppress
 from typing import Any
+from urllib.error import HTTPError
 
 from deployment import Deployment
 from llm_config import LlmConfigError, Prompt
@@ -78,6 +79,25 @@ def actual_reads(deployment: Deployment) -> Facts:
             flags = deployment.call("POST", path, {"context": {"targetingKey": user}})["flags"]
             facts |= {("OpenFeature", *view, flag["key"], user): flag.get("value") for flag in flags}
     return facts
+
+
+def old_values(deployment: Deployment, place: Place) -> list[Any]:
+    """Returns the values that are still readable in an entry's old versions, ended rollouts and closed proposals."""
+
+    def history(namespace: str, key: str) -> list[Any]:
+        with suppress(HTTPError):
+            versions = deployment.items(f"configs/{namespace}/{key}/history?env={place.environment}&limit=1000")
+            return [version["value"] for version in versions[1:] if not version.get("deleted")]
+        return []
+
+    values = history(place.namespace, place.key)
+    values += [rollout["value"] for rollout in history(place.namespace, f"rollout%2F{place.key}")]
+    for identifier in deployment.proposal_ids.values():
+        versions = history(f"{place.namespace}%2F.changes", identifier)
+        for edit in (edit for version in versions for edit in version["operations"]):
+            if edit["key"] in (place.key, f"rollout/{place.key}") and (value := edit.get("value")):
+                values += [value if edit["key"] == place.key else value["value"], edit.get("secret") or MASK]
+    return [value for value in values if value != MASK]
 
 
 def differences(expected: Facts, actual: Facts) -> Differences:

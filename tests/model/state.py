@@ -1,7 +1,7 @@
 """What a user believes the store contains, and what applications should therefore receive."""
 
 from copy import deepcopy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from actions import BulkWrite, EntryWrite
@@ -12,6 +12,7 @@ from world import ENVIRONMENTS, GRANTS, KEYS, LAYERS, LOOKUP_ORDER, MASK, PLACES
 class Value(NamedTuple):
     data: Any
     is_secret: bool = False
+    is_erased: bool = False
 
 
 def is_secret(value: Value | None) -> bool:
@@ -31,6 +32,8 @@ class Rollout:
     is_paused: bool = False
     # Whether the stable value has changed since the rollout was started or resumed.
     is_outdated: bool = False
+    # Whether a proposal started the rollout.
+    is_approved: bool = False
 
     @property
     def is_usable(self) -> bool:
@@ -131,6 +134,9 @@ class State:
     def versions(self, place: Place) -> list[Value | None]:
         return self.history.get(place, [])
 
+    def has_changed(self, earlier: "State", place: Place) -> bool:
+        return len(self.versions(place)) != len(earlier.versions(place))
+
     def number(self, place: Place, position: int | None = None) -> int:
         """Returns the number of the latest version, or of the version at a position. Actions use positions."""
         position = len(self.versions(place)) if position is None else position
@@ -229,3 +235,15 @@ class State:
         for other in self.rollouts_over(place):
             self.rollouts[other].is_paused = self.rollouts[other].is_outdated = True
         self.history.setdefault(place, []).append(value)
+
+    def erase(self, place: Place) -> None:
+        """Masks the ended rollouts and every version but the latest, also in the earlier revisions."""
+        versions = self.versions(place)
+        versions[:-1] = [value and Value(MASK, value.is_secret, is_erased=True) for value in versions[:-1]]
+
+        def masked(state: State) -> State:
+            history = state.history | {place: versions[: len(state.versions(place))]}
+            ended = {place: replace(state.rollouts[place], candidate=MASK)} if place in state.rollouts else {}
+            return replace(state, history=history, rollouts=state.rollouts | ended)
+
+        self.revisions = tuple(map(masked, self.revisions))
