@@ -151,9 +151,10 @@ class Expectation:
         changes = self.changes
         self.require_permission("propose", write.scope[1])
         self.require(all(place[:2] == write.scope for place in changes.places), "the proposal spans environments")
-        self.require(not any(map(is_secret, changes.edits.values())), "a secret is proposed", 3)
-        # The manual says that proposals cannot set or override secrets.
-        self.may_fail |= any(value and self.before.is_secret(place) for place, value in changes.edits.items())
+        # The manual says that a proposal can only set or override a secret with `--secret`.
+        if not (isinstance(write, a.Set) and write.secret):
+            self.require(not any(map(is_secret, changes.edits.values())), "a secret is proposed by accident", 3)
+            self.may_fail |= any(value and self.before.is_secret(place) for place, value in changes.edits.items())
         self.after = self.before.copy()
         self.after.proposals[write.propose] = Proposal(write, changes, self.before)
 
@@ -193,6 +194,7 @@ class Expectation:
             self.require(stable, "there is no stable value")
             self.require(not state.is_secret(place), "a secret is rolled out", 3)
             state.rollouts[place] = Rollout(number, write.value, write.percent, write.timed)
+            state.rollouts[place].is_approved = bool(write.propose)
         if not self.require(place in state.rollouts, "there is no rollout", 6):
             return
         rollout = state.rollouts[place]
@@ -222,6 +224,10 @@ class Expectation:
         """Applies guarantee 2 to a direct write in a protected namespace."""
         before, (namespace, environment) = self.before, write.scope
         if isinstance(write, a.Abort | a.Pause):
+            return
+        # Reviewers approved the steps along with the rollout, but not skipping its timer.
+        rollout = before.rollouts.get(write.place) if isinstance(write, a.Advance) else None
+        if rollout and rollout.is_approved and not rollout.is_timed:
             return
         # Aborts and explicit rotations need no approval, even as a part of another write.
         exempt, protected = before.copy(), []
