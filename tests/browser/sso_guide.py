@@ -1,4 +1,4 @@
-"""Runs the CLI commands and the workflow step in docs/operations/sign-in.md, with a mock of GitHub's token service."""
+"""Follows the SSO guide and the GitOps guide in one repository, with a mock of GitHub's token service."""
 
 import json
 import threading
@@ -20,6 +20,7 @@ from .sign_in import new_user
 from .terminal import Terminal, doc_block
 
 GUIDE = "operations/sign-in.md"
+GITOPS = "guides/import-export.md"
 CLUSTER = "https://config.example"
 
 
@@ -31,8 +32,10 @@ def mock_github() -> Iterator[str]:
         def do_GET(self) -> None:
             body: object = {"issuer": url, "jwks_uri": url, "keys": [key.as_dict(private=False)]}
             if query := parse_qs(self.path.partition("?")[2]):
-                subject = f"repo:{query['repository'][0]}:ref:refs/heads/main"
+                repository, workflow = query["repository"][0], query["workflow"][0]
+                subject = f"repo:{repository}:" + ("pull_request" if workflow == "preview" else "ref:refs/heads/main")
                 claims = {"iss": url, "sub": subject, "aud": query["audience"][0], "exp": int(time.time()) + 300}
+                claims["workflow_ref"] = f"{repository}/.github/workflows/{workflow}.yml@refs/heads/main"
                 body = {"value": jwt.encode({"alg": "RS256"}, claims, key)}
             self.send_response_only(200)
             self.end_headers()
@@ -55,7 +58,8 @@ def follow(browser: Browser, inspector: Inspector) -> None:
         running(*options, f"--extra-issuers={{github: {{issuer: {github}, audience: {CLUSTER}}}}}") as nodes,
     ):
         setup = doc_block(GUIDE, "policy set").replace(CLUSTER, nodes.console_url)
-        assert len((doc_block(GUIDE, "helm upgrade") + setup + "llm-config login").splitlines()) <= 10
+        commands = doc_block(GUIDE, "helm upgrade") + setup + "llm-config login"
+        assert len(commands.replace("\\\n", "").splitlines()) <= 10
         Terminal(nodes).run(setup.replace("secrets/bootstrap-token", str(nodes.directory / "root")))
         ada, ben, carol = terminals = [Terminal(nodes) for _ in groups]
         for name, terminal in zip(groups, terminals, strict=True):
@@ -67,14 +71,29 @@ def follow(browser: Browser, inspector: Inspector) -> None:
         ada.run(write, error="--propose")
         proposal = ada.run(f"{write} --propose higher").strip()
         step = doc_block(GUIDE, "workflow_dispatch", "yaml").partition("run: |")[2]
-        for repository, error in (("stranger/shop", "no role"), ("acme/shop", "")):
-            url = f"{github}/token?repository={repository}"
-            job = Terminal(
+
+        def job(workflow: str, proposal: str = "", repository: str = "acme/shop") -> Terminal:
+            url = f"{github}/token?repository={repository}&workflow={workflow}"
+            return Terminal(
                 nodes, PROPOSAL=proposal, ACTIONS_ID_TOKEN_REQUEST_URL=url, ACTIONS_ID_TOKEN_REQUEST_TOKEN="job"
             )
-            job.run(step, error)
+
+        job("evals", proposal, "stranger/shop").run(step, "no role")
+        job("evals", proposal).run(step)
         approve = f"llm-config change approve shop {proposal} --env production"
         ada.run(approve, error="own proposal")
         assert "waiting for 1 approval" in ben.run(f"{approve} 2>&1")
         carol.run(approve)
         assert nodes.call("GET", "configs/shop/limit?env=production")["value"] == 7
+
+        carol.run(doc_block(GITOPS, "binding create"))
+        prepare = step.partition("llm-config change")[0] + "cd; echo 'model: chat' >assistant.yaml\n"
+        _, preview, _, sync = doc_block(GITOPS, "Sync from Git").splitlines()
+        assert "chat" in job("preview").run(prepare + preview)
+        proposal = job("sync").run(f"{prepare}{sync} --propose merged").strip()
+        job("sync", proposal).run(step, "permission")
+        job("release", proposal).run(step, "require other claims")
+        job("evals", proposal).run(step)
+        for reviewer in (ada, ben):
+            reviewer.run(f"llm-config change approve {proposal}")
+        assert nodes.call("GET", "configs/shop%2Fassistant/model?env=production")["value"] == "chat"
