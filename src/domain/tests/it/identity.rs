@@ -170,3 +170,26 @@ fn oldest_session_is_closed_at_the_limit() {
     let user = identity::user(&store, &ada().id.key()).unwrap().unwrap();
     assert!(user.session(&[0; 32]).is_none() && user.session(&[1; 32]).is_some());
 }
+
+#[test]
+fn personal_token_waits_for_a_sign_in_after_a_restore_if_suspension_is_on() {
+    let mut store = store();
+    let is_suspended = |store: &MemoryStore| {
+        let agent = policy::token(store, "agent").unwrap().unwrap();
+        let access = identity::evaluate_personal_token(store, &agent, &ada().id, 2).unwrap();
+        access.err() == Some(identity::Denial::Suspended)
+    };
+    let restore = |backup: &MemoryStore| {
+        let mut store = crate::restore::restored(backup);
+        submit(&mut store, set("k", "1"));
+        store
+    };
+    submit(&mut store, Operation::Upgrade(Feature::TokenSuspension.format()));
+    assert!(!is_suspended(&restore(&store)), "an upgraded cluster must opt in");
+
+    submit(&mut store, Operation::Identity(IdentityOperation::SetSuspension(500)));
+    let mut restored = restore(&store);
+    assert_eq!([&store, &restored].map(is_suspended), [false, true]);
+    submit(&mut restored, Operation::Identity(IdentityOperation::RecordSignIn(ada().id)));
+    assert!(!is_suspended(&restored));
+}

@@ -34,7 +34,7 @@ fn new_store() -> MemoryStore {
     store
 }
 
-fn restored(backup: &MemoryStore) -> MemoryStore {
+pub(crate) fn restored(backup: &MemoryStore) -> MemoryStore {
     let (mut store, mut writes) = (MemoryStore::default(), Writes::new());
     let scan = backup.scan(&[0x10], &[0xff], Order::Ascending, &mut |key, value| {
         writes.insert(key.to_vec(), restore::adopt(key, value, "restored")?);
