@@ -76,7 +76,7 @@ impl Person {
                     && name.eq_ignore_ascii_case(other)
                     && (*issuer == user.issuer || name.contains('@'))
             }
-            (None, Some(user)) if self.legacy_subject() == Some(&user.subject) => true,
+            (None, Some(user)) if self.is_user(user) => true,
             _ => {
                 *self.principal == *caller.principal
                     || self.name.eq_ignore_ascii_case(&caller.name)
@@ -100,7 +100,7 @@ impl Person {
 }
 
 /// Removes the token's name from the name of a caller with a personal token.
-fn owner_name(name: &str) -> &str {
+pub(crate) fn owner_name(name: &str) -> &str {
     name.split_once(" via ").map_or(name, |(owner, _)| owner)
 }
 

@@ -4,6 +4,7 @@ use llm_config_domain::identity::Profile;
 use llm_config_domain::{Action, Address, Credential, Need, Permissions, Value, policy, query};
 use llm_config_replica::{View, wall_clock_ms};
 
+use crate::approvals::people::owner_name;
 use crate::approvals::stored::Proposal;
 use crate::auth::users::{BlockRequest, UserStatus};
 use crate::error::Result;
@@ -50,7 +51,7 @@ fn leftovers(
 ) -> Result<Vec<String>> {
     let (name, mut notes) = (profile.display_name(), Vec::new());
     for token in policy::tokens(view)? {
-        if token.created_by.split(" via ").next() == Some(name)
+        if owner_name(&token.created_by) == name
             && token.personal_owner().is_none()
             && !matches!(token.credential, Credential::Subject(_))
             && !token.is_expired(wall_clock_ms())
