@@ -107,7 +107,7 @@ services:
         for file in bootstrap-token master-key; do
           # A symlink's target is only visible on the host.
           if [ -L $$file ]; then continue; fi
-          # Compose v1 creates a directory if a node starts while the file is missing.
+          # `docker run --volume` leaves a directory in place of a missing file.
           if [ -d $$file ]; then rmdir $$file; fi
           if [ ! -s $$file ]; then missing=$$file; fi
         done

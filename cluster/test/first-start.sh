@@ -95,8 +95,11 @@ verify_first_start() {
     log "the first start built the image and generated the secrets"
 }
 
+# Usage: expect_missing_key [COMMAND...]
+# Runs the command between the failed start and the `secrets` service.
 expect_missing_key() {
     if docker compose up --detach "${nodes[@]}" &>/dev/null; then fail "started without the master key"; fi
+    "$@"
     [[ $(docker compose run --rm secrets 2>&1 </dev/null) == *'master-key is missing'* ]] || fail "the service must report the missing key"
     [[ ! -e secrets/master-key ]] || fail "the master key was replaced"
 }
@@ -118,7 +121,7 @@ verify_existing_secrets() {
     # Without the `bootstrap` volume, only the token shows that a cluster existed.
     down --volumes
     cp -p keys/bootstrap-token secrets
-    expect_missing_key
+    expect_missing_key mkdir secrets/master-key
     log "existing secrets work, and a missing master key is an error"
 }
 
