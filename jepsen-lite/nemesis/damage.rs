@@ -54,7 +54,10 @@ pub fn save(lab: &mut Lab, slot: u8, name: &str) -> anyhow::Result<PathBuf> {
 /// fix.
 pub fn is_explained(status: ExitStatus, started: bool, log: &str, data: &Path) -> bool {
     let reason = log.lines().rfind(|line| line.contains("ERROR ")).unwrap_or_default();
-    let mentions_file = reason.contains(&format!("{}/", data.display()));
+    // The server reports missing pointer files by name, after the directory.
+    let mentions_file = ["/", ": CURRENT-"]
+        .iter()
+        .any(|file| reason.contains(&format!("{}{file}", data.display())));
     let suggests_fix = ["replace", "restore", "use "].iter().any(|word| reason.contains(word));
     !log.contains("panicked at")
         && match status.code() {
@@ -218,11 +221,13 @@ mod tests {
         };
         let good = "INFO starting\nERROR /run/x/data/log: Corruption: bad; restore it or replace this node\n";
         assert!(of(3, false, good) && of(3, true, good));
+        assert!(of(3, false, "ERROR /run/x/data: CURRENT-STATE is missing; replace the node"));
         assert!(of(1, true, "ERROR state machine read a corrupt table"));
         for (code, started, log) in [
             (1, false, good),
             (2, false, good),
             (3, false, "ERROR Corruption: bad; replace the node"),
+            (3, false, "ERROR /run/x/data: Corruption: bad; replace the node"),
             (3, false, "ERROR /run/x/data/log: Corruption: bad"),
             (3, false, "INFO starting"),
             (1, true, "thread 'x' panicked at y\nERROR z"),
