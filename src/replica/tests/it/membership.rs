@@ -184,7 +184,9 @@ async fn partial_replace_reports_unknown_outcome() {
     let old = follower(&cluster, cluster.leader().await);
     let replace = MemberChange::Replace { old, new: 4 };
     let voter_ids: Vec<u64> = (1..=4).filter(|id| *id != old).collect();
+    let deadline = test_deadline();
     loop {
+        assert!(Instant::now() < deadline, "timed out waiting for the voter swap");
         let soon = Instant::now() + Duration::from_secs(1);
         let leader = cluster.node(cluster.leader().await);
         match leader.change_members(replace.clone(), false, ACTOR, soon).await {
