@@ -83,6 +83,7 @@ def join_from_snapshot(company: Company) -> None:
     node = Node(4, host, ports, cluster.directory / "node-4", cluster.directory / "node-4.log", options, VARIABLES)
     cluster.nodes.append(node)
     node.start()
+    until(lambda: node.passes("live"), "node 4 is listening")
     company.run(f"cluster add --id 4 --raft {host}:{ports.raft} --http {node.address} --grpc {host}:{ports.grpc}")
     node.wait_until_ready()
     until(lambda: any(metrics(node, 'llm_config_raft_snapshot_duration_seconds_count{op="install"}')), "a snapshot")
