@@ -7,8 +7,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory as _, Error, FromArgMatches as _, Parser as _};
 
 use super::command::Cli;
-use super::help;
 use super::shared::POSITIONAL_NAMESPACE;
+use super::{help, suggestions};
 
 const LOOKS_LIKE_OPTION: &str = "looks like an option; to pass it as a value, put `--` before it";
 
@@ -37,19 +37,20 @@ impl Cli {
         }
         // Only the strict parser suggests corrections for a mistyped option.
         match Self::try_parse_from(&args) {
-            Err(strict) if !is_about_long_option(&strict) => Err(with_grouped_help(error, &args)),
+            Err(strict) if !is_about_long_option(&strict) => Err(with_better_help(error, &args)),
             result => result,
         }
     }
 }
 
-/// If `error` is a help page, renders it again with the commands grouped into sections.
-fn with_grouped_help(error: Error, args: &[OsString]) -> Error {
+/// Groups the commands of a help page into sections, and removes misleading suggestions.
+fn with_better_help(error: Error, args: &[OsString]) -> Error {
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             let command = help::with_sections(lenient(Cli::command()));
             command.try_get_matches_from(args).err().unwrap_or(error)
         }
+        ErrorKind::InvalidSubcommand => suggestions::only_for_typos(error),
         _ => error,
     }
 }

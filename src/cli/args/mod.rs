@@ -22,6 +22,7 @@ mod run;
 mod scope;
 mod security;
 mod shared;
+mod suggestions;
 mod units;
 
 pub(crate) use changes::{ChangeTarget, Changes, Decide, ProposeOrWait};
