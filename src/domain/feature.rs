@@ -141,8 +141,11 @@ mod tests {
             "[Proposals, SubjectTokens]",
             "[RolloutLifecycles]",
             "[ApprovalPolicies, Users, TokenOwners, LargeTables, KeyRotation, AuditIndex, BanIndex, Notifications, Tenants]",
+            "[Finalization, RestoreJumps, TargetSize, BackupCopies, Effects, Reviews, Erasure, ProposedSecrets, \
+             TokenSuspension, UserDeletion, WorkloadClaims, AuditNotifications, CustomEnvironments, RolloutUsers, \
+             ChildSchemas]",
         ];
-        assert_eq!([3, 4, 5, 6].map(introduced_by), released);
+        assert_eq!([3, 4, 5, 6, 7].map(introduced_by), released);
         assert_eq!(Feature::ALL.last().unwrap().format(), crate::COMMAND_FORMAT);
     }
 }
