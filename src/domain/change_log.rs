@@ -143,6 +143,40 @@ pub(crate) fn evict<R: Reader + ?Sized>(
     Ok(())
 }
 
+/// Returns the lowest compaction revision that deletes at least `bytes` of keys and values, or `None`
+/// if compacting the whole log would delete less.
+///
+/// A row's own size says little, because compaction keeps the history of existing entries. This
+/// function therefore runs the eviction of each revision, and discards its writes.
+pub fn compaction_that_frees<R: Reader + ?Sized>(
+    reader: &R,
+    bytes: u64,
+) -> Result<Option<u64>, StoreError> {
+    let mut meta = Meta::from_record(reader.get(&keys::meta())?)?;
+    // A log that is over its limits would be trimmed by a whole batch instead of one revision.
+    meta.change_log_entries = 0;
+    meta.change_log_bytes = 0;
+    let mut freed_bytes = 0;
+    while meta.change_log_start <= meta.revision {
+        let mut scratch = Overlay::new(reader);
+        meta.oldest_revision = meta.change_log_start + 1;
+        while meta.change_log_start < meta.oldest_revision {
+            evict(&mut scratch, &mut meta, 0)?;
+        }
+        for (key, new_value) in scratch.into_writes() {
+            if new_value.is_none()
+                && let Some(old_value) = reader.get(&key)?
+            {
+                freed_bytes += (key.len() + old_value.len()) as u64;
+            }
+        }
+        if freed_bytes >= bytes {
+            return Ok(Some(meta.oldest_revision));
+        }
+    }
+    Ok(None)
+}
+
 /// Removes up to `budget` versions that precede a tombstone, oldest first, and returns whether all
 /// of them are gone. The log no longer references these versions. The tombstone is kept because it
 /// records who deleted the entry and is needed to replay the delete.
@@ -213,7 +247,7 @@ fn oldest_rows<R: Reader + ?Sized>(
 mod tests {
     use super::*;
     use crate::JsonValue;
-    use crate::command::{BootstrapCluster, Command, Operation, Set};
+    use crate::command::{BootstrapCluster, Command, Delete, Operation, Set};
     use crate::store::MemoryStore;
 
     const VERSIONS: u8 = 0x11;
@@ -253,6 +287,27 @@ mod tests {
             query::changes(&store, meta.oldest_revision, 1).unwrap()[0].revision,
             meta.oldest_revision
         );
+    }
+
+    #[test]
+    fn only_deleted_and_expired_versions_count_as_freed() {
+        let mut store = MemoryStore::default();
+        let cluster = BootstrapCluster { cluster_id: "c".into(), history_limit: 2 };
+        run(&mut store, &[Command::new("test", Operation::BootstrapCluster(cluster))]);
+        let address = |key| Address::parse("ns", key, "base").unwrap();
+        let value = JsonValue::parse(format!("{:?}", "x".repeat(10_000)).as_bytes()).unwrap();
+        for key in ["kept", "edited", "edited", "edited", "deleted"] {
+            let set = Set::new(address(key), value.clone());
+            run(&mut store, &[Command::new("test", Operation::Set(set))]);
+        }
+        let delete =
+            Delete { address: address("deleted"), expected_version: None, comment: String::new() };
+        run(&mut store, &[Command::new("test", Operation::Delete(delete)), set("later")]);
+
+        // Revision 2 wrote the expired version, and revision 6 is the deletion.
+        assert_eq!(compaction_that_frees(&store, 10_000).unwrap(), Some(3));
+        assert_eq!(compaction_that_frees(&store, 20_000).unwrap(), Some(7));
+        assert_eq!(compaction_that_frees(&store, 30_000).unwrap(), None);
     }
 
     #[test]

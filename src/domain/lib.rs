@@ -68,6 +68,7 @@ pub use apply::{Batch, apply, should_cache};
 pub use approvals::{ApprovalPolicy, Approvals, Clearance, PolicyScope, Review, SetPolicy};
 pub use audit::AuditQuery;
 pub use basis::Basis;
+pub use change_log::compaction_that_frees;
 pub use command::{
     AddNode, AuditRetention, Authorization, Ban, BanOrder, BootstrapCluster, CheckedSchema,
     Command, Compact, Compare, DecodeError, Delete, DeleteSchema, DropDataKey, Node, Operation,

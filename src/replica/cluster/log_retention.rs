@@ -1,19 +1,17 @@
 //! Reclaims disk space by taking snapshots, purging the log, and compacting the state database.
-//! When the cluster is out of space, the change log is compacted as well.
 //!
-//! Each node cleans up its local files independently. Replicated data is only deleted through
-//! commands proposed by the leader.
+//! Each node cleans up its local files independently, which loses no data. If the node is still full
+//! afterward, [`super::discard`] decides whether to delete history.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use llm_config_domain::{Command, Compact, Operation, query};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
+use crate::cluster::discard::Discard;
 use crate::node::Node;
 use crate::platform;
-use crate::requests::propose;
 use crate::storage::space::Measurement;
 use crate::storage::{rocks, usage};
 
@@ -29,18 +27,8 @@ const POLL: Duration = Duration::from_millis(10);
 /// to `REFRESH_TIMEOUT` for a fresh snapshot.
 const REPLAYED_MAX: u64 = 1_000;
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of consecutive rounds a peer must be full before the change log is compacted, which is
-/// irreversible. A peer that is installing a snapshot temporarily stores two copies of the state,
-/// and its "full" report remains valid for several seconds.
-const PEER_FULL_ROUNDS: u32 = 8;
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of compaction commands per round. Each command deletes a bounded number of
-/// records.
-const COMPACT_COMMANDS_MAX: usize = 2_000;
 /// When space is low, the log is shrunk to `1 / KEEP_DIVISOR` of its size after a snapshot.
 const KEEP_DIVISOR: u64 = 16;
-/// The actor recorded for commands proposed by this module.
-const ACTOR: &str = "system";
 
 /// Measures the node's disk usage, which determines whether writes are accepted.
 pub(crate) async fn measure(node: &Arc<Node>) {
@@ -103,10 +91,7 @@ struct Cleanup {
     /// The applied index in the previous round.
     last_applied: u64,
     was_full: bool,
-    /// Number of consecutive rounds in which a peer was full.
-    peer_full_rounds: u32,
-    /// Whether the change log is being compacted to reclaim space.
-    compacting_changes: bool,
+    discard: Discard,
     /// Set when any node is full. Once writes stop, a final cleanup reclaims the space of data
     /// deleted in the meantime.
     cleanup_due: bool,
@@ -115,22 +100,17 @@ struct Cleanup {
 impl Cleanup {
     async fn round(&mut self, node: &Arc<Node>) {
         let full = node.full().is_some();
-        let peer_full = node.full_peer().is_some();
-        let any_full = full || peer_full;
-        self.peer_full_rounds = if peer_full { self.peer_full_rounds.saturating_add(1) } else { 0 };
-        let stays_full = node.blocks_writes() || self.peer_full_rounds >= PEER_FULL_ROUNDS;
-        self.compacting_changes |= stays_full;
+        if !full {
+            self.discard.record_space();
+        }
+        let any_full = full || node.full_peer().is_some();
         self.cleanup_due |= any_full;
-        let applied_index = node.local.state.progress().index;
-        let quiet = std::mem::replace(&mut self.last_applied, applied_index) == applied_index;
+        let index = node.local.state.progress().index;
+        let quiet = std::mem::replace(&mut self.last_applied, index) == index;
         // Run an extra cleanup when space becomes available and another when writes stop, since
         // more can be reclaimed at those points.
         let space_recovered = std::mem::replace(&mut self.was_full, any_full) && !any_full;
         let final_round = space_recovered || (self.cleanup_due && !any_full && quiet);
-        if (stays_full || (final_round && self.compacting_changes)) && node.leads() {
-            compact_changes(node).await;
-        }
-        let index = node.local.state.progress().index;
         let idle = index == self.index;
         if !idle {
             self.backoff = MEASURE_INTERVAL;
@@ -143,33 +123,17 @@ impl Cleanup {
         if retry || near || final_round {
             self.backoff = (self.backoff * 2).min(NEARLY_FULL_INTERVAL);
             self.cleanup_due &= any_full || !quiet;
-            self.compacting_changes &= self.cleanup_due;
             compact_state(node).await;
             shrink_log(node, node.space.measured().log_bytes / KEEP_DIVISOR).await;
             (self.since, self.index) = (Some(Instant::now()), index);
             measure(node).await;
             let used_bytes = node.space.measured().used_bytes;
             tracing::info!(used_bytes, "cleaned up storage due to low disk space");
+            self.discard.after_cleanup(node).await;
         } else if !idle && node.space.measured().log_bytes > node.local.tuning.log_bytes_max {
             shrink_log(node, node.local.tuning.log_bytes_max / 4).await;
             self.index = index;
             measure(node).await;
-        }
-    }
-}
-
-/// Compacts the entire change log, including the history of deleted entries. Watches that resume
-/// from an older revision fail, while up-to-date watches are unaffected.
-async fn compact_changes(node: &Arc<Node>) {
-    for _ in 0..COMPACT_COMMANDS_MAX {
-        let Ok(meta) = query::meta(&node.local.state.view()) else { return };
-        if meta.cluster_id.is_none() || meta.change_log_start > meta.revision {
-            return;
-        }
-        let operation = Operation::Compact(Compact { revision: meta.revision + 1 });
-        let command = Command::new(ACTOR, operation);
-        if propose::propose(node, &command, Instant::now() + PROPOSE_TIMEOUT).await.is_err() {
-            return;
         }
     }
 }

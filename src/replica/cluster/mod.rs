@@ -36,6 +36,7 @@ pub(crate) mod caches;
 pub(crate) mod clients;
 pub(crate) mod comparison;
 pub(crate) mod confirmed;
+mod discard;
 pub(crate) mod disk_stall;
 pub(crate) mod election;
 pub(crate) mod full_disk;

@@ -128,6 +128,19 @@ impl Space {
         }
     }
 
+    /// Returns how much the store must shrink before this node is no longer full.
+    pub(crate) fn shortfall_bytes(&self) -> u64 {
+        let measurement = self.measured();
+        let (used_bytes, free_bytes) = measurement.estimate(measurement.appended_bytes);
+        let over_quota = match self.quota_bytes {
+            0 => 0,
+            quota => used_bytes.saturating_sub(quota - margin(&self.quota_full, quota)),
+        };
+        let reserve = self.reserve();
+        let required_free_bytes = reserve.saturating_add(margin(&self.disk_full, reserve));
+        over_quota.max(required_free_bytes.saturating_sub(free_bytes))
+    }
+
     fn reserve(&self) -> u64 {
         self.reserve_bytes.max(self.snapshot_bytes.load(Ordering::Relaxed))
     }

@@ -80,6 +80,14 @@ impl StateDb {
         self.db().write_opt(rocks::write_batch(ops), &options).map_err(rocks::io_error)
     }
 
+    /// Returns whether a view has been open for more than a second, as it is during a backup.
+    pub(crate) fn has_long_lived_view(&self) -> bool {
+        match self.db().property_int_value("rocksdb.oldest-snapshot-time") {
+            Ok(Some(0) | None) | Err(_) => false,
+            Ok(Some(opened_at_s)) => opened_at_s + 1 < platform::wall_clock_ms() / 1_000,
+        }
+    }
+
     pub(crate) fn retire(&self) {
         self.obsolete.store(true, Ordering::Release);
     }

@@ -35,12 +35,18 @@ async fn propose(replica: &Replica, command: Command) -> Result<(), ProposeError
     })
 }
 
+/// The entries alone exceed the quota. Otherwise, node 3 could recover at any time by purging its log.
 async fn start_with_quota_on_node_3() -> Cluster {
-    let mut cluster = Cluster::prepare(3);
-    let no_quota = || Tuning { storage_quota_bytes: 0, ..tuning() };
-    for (id, tuning) in [(1, no_quota()), (2, no_quota()), (3, tuning())] {
-        cluster.start_node_tuned(id, tuning).await.unwrap();
+    let mut cluster = Cluster::start_tuned(3, &Tuning { storage_quota_bytes: 0, ..tuning() }).await;
+    for number in 0..20 {
+        propose(cluster.node(1), large(number)).await.unwrap();
     }
+    cluster.converged().await;
+    cluster.stop_node(3).await;
+    cluster
+        .start_node_tuned(3, Tuning { storage_quota_bytes: 16 << 20, ..tuning() })
+        .await
+        .unwrap();
     cluster.all_ready().await;
     cluster
 }
@@ -225,5 +231,79 @@ async fn full_node_with_the_latest_entries_hands_them_over() {
     eventually("node 3 is paused", || cluster.node(3).is_paused()).await;
     wait_until_writable(cluster.node(1)).await;
     query::get(&cluster.node(1).view(), &address("latest")).unwrap();
+    cluster.stop().await;
+}
+
+fn oldest_revision(replica: &Replica) -> u64 {
+    query::meta(&replica.view()).unwrap().oldest_revision
+}
+
+/// Waits until a full node has had several chances to discard history. Each cleanup takes a snapshot.
+async fn wait_for_cleanups(replica: &Replica) {
+    let before = replica.stats().snapshots_built;
+    eventually("four cleanups", || replica.stats().snapshots_built >= before + 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disk_beside_a_stopped_voter_keeps_history() {
+    let mut cluster = Cluster::start_tuned(3, &tuning()).await;
+    propose(cluster.node(1), set("prompt", 1)).await.unwrap();
+    propose(cluster.node(1), delete("prompt")).await.unwrap();
+    restart_with_full_disk(&mut cluster, 3).await;
+    eventually("node 3 is paused", || cluster.node(3).is_paused()).await;
+    cluster.stop_node(2).await;
+    wait_for_cleanups(cluster.node(3)).await;
+    cluster.start_node(2).await.unwrap();
+    wait_until_writable(cluster.node(1)).await;
+    assert_eq!(oldest_revision(cluster.node(1)), 1);
+    cluster.stop().await;
+}
+
+/// Starts a node with 30 MB of deleted entries, and restarts it with a quota.
+async fn start_with_deleted_entries(storage_quota_bytes: u64) -> Cluster {
+    let mut cluster = Cluster::start_tuned(1, &Tuning { storage_quota_bytes: 0, ..tuning() }).await;
+    for number in 0..30 {
+        propose(cluster.node(1), set_large(&key(number))).await.unwrap();
+        propose(cluster.node(1), delete(&key(number))).await.unwrap();
+    }
+    for number in 30..33 {
+        propose(cluster.node(1), set_large(&key(number))).await.unwrap();
+    }
+    cluster.stop_node(1).await;
+    cluster.start_node_tuned(1, Tuning { storage_quota_bytes, ..tuning() }).await.unwrap();
+    cluster.all_ready().await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quota_discards_only_the_oldest_history_and_audits_it() {
+    let cluster = start_with_deleted_entries(30 << 20).await;
+    let node = cluster.node(1);
+    wait_until_writable(node).await;
+    let oldest = oldest_revision(node);
+    assert!((2..=31).contains(&oldest), "half of the history fits, but it starts at {oldest}");
+    let query = AuditQuery { kind: Some(AuditKind::AdminCompact), ..AuditQuery::default() };
+    let records = audit::records(&node.view(), &query).unwrap().page.items;
+    let detail = format!("changes before revision {oldest}");
+    assert!(records.iter().any(|it| it.event.actor == "system" && it.event.detail == detail));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quota_below_the_live_data_keeps_history() {
+    let cluster = start_with_deleted_entries(1 << 20).await;
+    wait_for_cleanups(cluster.node(1)).await;
+    assert_eq!(oldest_revision(cluster.node(1)), 1);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn history_is_kept_while_a_backup_pins_its_space() {
+    let cluster = start_with_deleted_entries(30 << 20).await;
+    let node = cluster.node(1);
+    let backup_view = node.view();
+    wait_for_cleanups(node).await;
+    assert_eq!(oldest_revision(node), 1);
+    drop(backup_view);
     cluster.stop().await;
 }
