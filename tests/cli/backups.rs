@@ -88,6 +88,27 @@ fn retention_deletes_only_this_clusters_scheduled_backups() {
 }
 
 #[test]
+fn keep_days_deletes_only_frequent_backups() {
+    let cli = Cli::start();
+    let [manual, cluster_id] = create(&cli, "");
+    let name = |day: i64, extension: &str| {
+        let time = jiff::Timestamp::from_second(1_700_000_000 - day * 86_400).unwrap();
+        let sort_key = 9_999_999_999 - time.as_second();
+        format!("{sort_key}-{}-{cluster_id}-r0{extension}", time.strftime("%Y%m%dT%H%M%SZ"))
+    };
+    let nightly = Vec::from_iter((0..366).map(|day| name(day, ".backup")));
+    let frequent = Vec::from_iter((0..40).map(|day| name(day, ".frequent.backup")));
+    for name in nightly.iter().chain(&frequent) {
+        write_backup(&cli, name, &cluster_id);
+    }
+
+    let run = cli.ok("backup create --to store --keep-days 14");
+    // The new backup sorts first, and is one of the 30 that are always kept.
+    assert_eq!(files(&cli)[1..], sorted(nightly.iter().chain(&frequent[..29]).chain([&manual])));
+    run.says("other backups kept: 367");
+}
+
+#[test]
 fn wrong_dates_neither_delete_nor_hide_backups() {
     let cli = Cli::start();
     let [first, cluster_id] = create(&cli, "");

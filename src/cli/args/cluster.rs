@@ -237,7 +237,8 @@ pub(crate) struct CreateBackup {
     #[arg(long, value_name = "AGE", conflicts_with_all = ["file", "keep"], value_parser = age)]
     pub(crate) max_age: Option<Duration>,
     /// After a successful backup, thin out this cluster's backups in --to. Keeps the newest 30, one
-    /// an hour for a day, and one a day for at least N days.
+    /// an hour for a day, and one a day for at least N days. Only deletes backups that were created
+    /// with this option.
     #[arg(long, value_name = "N", conflicts_with_all = ["file", "keep", "max_age"], value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     pub(crate) keep_days: Option<usize>,
     /// Skip the backup if --to has a verified backup of the current state from the last 12 hours.

@@ -56,6 +56,13 @@ pub(super) async fn run(session: &Session, args: &CreateBackup) -> anyhow::Resul
         result.with_context(|| format!("created {}, but cannot delete {name}", backup.name))?;
         say!("deleted {name}");
     }
+    let regular_count = retention::count_regular(&earlier, &manifest);
+    if is_frequent && regular_count > 0 {
+        say!(
+            "note: --keep-days only deletes *.frequent.backup files; other backups kept: \
+             {regular_count}. If no other job expires them, delete them when you no longer need them"
+        );
+    }
     session.output.print(&backup, |backup| catalog::to_table([backup]))
 }
 

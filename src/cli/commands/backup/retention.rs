@@ -21,7 +21,8 @@ pub(super) fn expired<'a>(
     if let Some(days) = args.keep_days {
         let mut keeps = thinning(days);
         keeps(created_at_s);
-        backups.filter(|backup| !keeps(backup.created_at_s)).collect()
+        // The other backups may belong to a job with a longer retention.
+        backups.filter(|backup| backup.is_frequent() && !keeps(backup.created_at_s)).collect()
     } else if let Some(age) = args.max_age {
         // A backup must be old by both the node's clock and this machine's.
         let oldest_s = created_at_s.min(now_s()).saturating_sub(age.as_secs());
@@ -31,6 +32,12 @@ pub(super) fn expired<'a>(
         backups.by_ref().filter(|backup| !backup.is_frequent()).take(kept).for_each(drop);
         backups.collect()
     }
+}
+
+/// Returns the number of the cluster's backups that only `--keep` and `--max-age` delete.
+pub(super) fn count_regular(earlier: &[Stored], manifest: &Manifest) -> usize {
+    let backups = managed(earlier, &manifest.cluster_id, manifest.created_at_ms / 1_000);
+    backups.filter(|backup| !backup.is_frequent()).count()
 }
 
 /// Returns a function that takes creation times, newest first, and decides whether to keep each backup.
