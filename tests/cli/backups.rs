@@ -18,9 +18,13 @@ const TIMER_NAME: &str = "llm-config-20231115T020000Z.backup";
 const SECRET: &str = "secret-for-the-tests";
 
 fn write_backup(cli: &Cli, name: &str, cluster_id: &str) {
+    write_backup_at(cli, name, cluster_id, 900);
+}
+
+fn write_backup_at(cli: &Cli, name: &str, cluster_id: &str, revision: u64) {
     let manifest = json!({
         "product_version": "0.2.0", "cluster_id": cluster_id, "node_id": 1, "voters": {},
-        "revision": 900, "applied_term": 1, "applied_index": 1, "created_at_ms": 0,
+        "revision": revision, "applied_term": 1, "applied_index": 1, "created_at_ms": 0,
         "history_limit": 1,
     });
     let manifest: Manifest = serde_json::from_value(manifest).unwrap();
@@ -115,11 +119,29 @@ fn wrong_dates_neither_delete_nor_hide_backups() {
     let postdated = format!("0999999999-22550314T160000Z-{cluster_id}-r0.backup");
     let store = cli.dir().join("store");
     fs::rename(store.join(first), store.join(&postdated)).unwrap();
-    write_backup(&cli, CHART_NAME, &cluster_id);
-    write_backup(&cli, TIMER_NAME, &cluster_id);
+    write_backup_at(&cli, CHART_NAME, &cluster_id, 0);
+    write_backup_at(&cli, TIMER_NAME, &cluster_id, 0);
     let [second, _] = create(&cli, "--max-age 1d");
     assert_eq!(files(&cli), [&postdated, &second, CHART_NAME, TIMER_NAME]);
     cli.ok("backup download --from store latest copy").says(&second);
+}
+
+#[test]
+fn outdated_survivor_neither_hides_nor_deletes_newer_backup() {
+    let cli = Cli::start();
+    cli.ok("set app key 1");
+    let [_, cluster_id] = create(&cli, "");
+    write_backup_at(&cli, CHART_NAME, &cluster_id, 21);
+    write_backup_at(&cli, TIMER_NAME, &cluster_id, 21);
+    let download = cli.ok("backup download --from store latest copy");
+    download.says(TIMER_NAME).says("has a lower revision");
+
+    let run = cli.ok("backup create --to store --consistency cached --keep 1");
+    assert_eq!(files(&cli).len(), 4);
+    run.says("only at revision 1").says(TIMER_NAME);
+
+    write_backup(&cli, "other.backup", OTHER_CLUSTER);
+    cli.fails("backup download --from store latest copy", 1, "is ambiguous").says(TIMER_NAME);
 }
 
 #[test]

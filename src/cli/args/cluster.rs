@@ -258,7 +258,8 @@ pub(crate) struct DownloadBackup {
     /// Directory or `s3://BUCKET/PREFIX` that contains the backup.
     #[arg(long, value_name = "LOCATION")]
     pub(crate) from: String,
-    /// Name from `backup list --from`, or `latest` if all backups there are from one cluster.
+    /// Name from `backup list --from`, or `latest` for the highest revision if all backups there are
+    /// from one cluster.
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
     /// Output file, or `-` for stdout. An existing file is overwritten.

@@ -4,6 +4,7 @@
 //! so the newest sorts first. For any other `*.backup` file, the manifest identifies the cluster.
 //! The systemd timer links or copies each backup to `llm-config-{YYYYMMDDTHHMMSSZ}.backup`, its alias.
 
+use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use jiff::Timestamp;
@@ -186,19 +187,33 @@ pub(super) fn now_s() -> u64 {
     Timestamp::now().as_second().try_into().unwrap_or_default()
 }
 
-/// Returns the newest backup, unless there are backups of several clusters. A backup doesn't record
-/// whether its cluster replaced the earlier one on purpose, so only the operator can choose.
+/// Returns the backup with the newest data of `backup`'s cluster. `backups` is sorted newest first.
+///
+/// The revision matters more than the time, because a recent backup can come from an outdated node.
+fn latest_of_cluster<'a>(backups: &'a [Stored], backup: &'a Stored) -> &'a Stored {
+    let now_s = now_s();
+    let candidates = backups.iter().filter(|other| other.cluster_id == backup.cluster_id);
+    // A postdated backup sorts first, even if it is older.
+    let rank = |other: &&Stored| (Reverse(other.revision), other.is_postdated(now_s));
+    candidates.min_by_key(rank).unwrap_or(backup)
+}
+
+/// Returns a backup of the same cluster that has a higher revision than `backup`.
+pub(super) fn more_current<'a>(backups: &'a [Stored], backup: &'a Stored) -> Option<&'a Stored> {
+    let latest = latest_of_cluster(backups, backup);
+    if latest.revision > backup.revision { Some(latest) } else { None }
+}
+
+/// Returns the backup with the newest data, unless there are backups of several clusters. A backup
+/// doesn't record whether its cluster replaced the earlier one on purpose, so only the operator can
+/// choose.
 pub(super) fn latest(backups: &[Stored]) -> anyhow::Result<&Stored> {
     let mut clusters = HashSet::new();
-    let newest: Vec<_> =
-        backups.iter().filter(|backup| clusters.insert(&backup.cluster_id)).collect();
+    let one_per_cluster = backups.iter().filter(|backup| clusters.insert(&backup.cluster_id));
+    let newest: Vec<_> = one_per_cluster.map(|backup| latest_of_cluster(backups, backup)).collect();
     match newest[..] {
         [] => anyhow::bail!("no backups found; check the location"),
-        [first] => {
-            // A postdated backup sorts first, even if it is older.
-            let dated = backups.iter().find(|backup| !backup.is_postdated(now_s()));
-            Ok(dated.filter(|backup| backup.revision >= first.revision).unwrap_or(first))
-        }
+        [only] => Ok(only),
         _ => anyhow::bail!(
             "`latest` is ambiguous because the backups are from more than one cluster; specify one of these names instead. \
              They are the newest backup of each cluster:\n{}\n\

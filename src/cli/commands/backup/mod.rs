@@ -53,7 +53,15 @@ async fn download(args: &DownloadBackup) -> anyhow::Result<()> {
     }
     let location = Location::open(&args.from)?;
     let name = match args.name.as_str() {
-        "latest" => catalog::latest(&location.list().await?)?.name.clone(),
+        "latest" => {
+            let backups = location.list().await?;
+            let latest = catalog::latest(&backups)?;
+            if catalog::more_current(&backups, &backups[0]).is_some() {
+                let skipped = crate::output::sanitize(&backups[0].name);
+                say!("note: skipping {skipped}, which was created later but has a lower revision");
+            }
+            latest.name.clone()
+        }
         name => name.to_owned(),
     };
     let result = transfer::into_file(location.read(&name).await?, &args.file).await;
