@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use llm_config_archive::{ArchiveError, Summary};
 use llm_config_domain::Feature;
 use llm_config_replica::{Recovery, RestoreTarget, Restored, StartError};
@@ -137,14 +137,25 @@ fn to_start_error(file: &Path, error: &ArchiveError) -> StartError {
     }
 }
 
+fn timestamp(time_ms: u64) -> Timestamp {
+    let time = i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or(Timestamp::MAX)
+}
+
+/// Formats a time and its age, such as `2026-01-31T12:00:00Z (26h 5m ago)`.
+fn format_with_age(time: Timestamp) -> String {
+    let age = SignedDuration::from_secs(Timestamp::now().duration_since(time).as_secs());
+    if age.is_negative() {
+        return format!("{time:.0} (ahead of this machine's clock)");
+    }
+    format!("{time:.0} ({age:#} ago)")
+}
+
 fn format_summary(summary: &Summary) -> String {
     let manifest = &summary.manifest;
     let voters: Vec<_> =
         manifest.voters.iter().map(|(id, address)| format!("{id}={address}")).collect();
-    let created_at = i64::try_from(manifest.created_at_ms)
-        .ok()
-        .and_then(|ms| Timestamp::from_millisecond(ms).ok())
-        .unwrap_or(Timestamp::MAX);
+    let created_at = timestamp(manifest.created_at_ms);
     let lines = [
         ("cluster", manifest.cluster_id.clone()),
         ("node", manifest.node_id.to_string()),
@@ -183,6 +194,7 @@ fn report(recovery: &Recovery, output: Option<&Path>, yes: bool) -> String {
         ("applied", format!("index {}, revision {}", recovery.applied_index, recovery.revision)),
         ("committed", format!("index {} (last known to this node)", recovery.committed_index)),
         ("last", format!("index {}, term {}", recovery.last_index, recovery.last_term)),
+        ("written", format_with_age(timestamp(recovery.written_at_ms))),
     ] {
         let _written = writeln!(text, "{name:<10} {value}");
     }
@@ -191,6 +203,8 @@ fn report(recovery: &Recovery, output: Option<&Path>, yes: bool) -> String {
         "\nMAY BE LOST: writes that were acknowledged by the lost nodes but never replicated to \
          this node. If several nodes survived, recover from the most up-to-date node: the one with \
          the highest last term, then the highest last index.\n\
+         MAY BE OUTDATED: a backup that was created after the `written` time can have newer data. \
+         Compare its revision with the revision of the --output file, and restore the higher one.\n\
          MAY APPEAR: {} entries at the end of the log are not known to be committed. They are \
          included in the backup, so writes that failed with an unknown outcome may take effect.",
         recovery.uncommitted,

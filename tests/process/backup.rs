@@ -322,6 +322,26 @@ fn recovers_from_last_node_after_quorum_loss() {
 }
 
 #[test]
+fn recover_reports_the_time_of_the_newest_write() {
+    let mut cluster = Cluster::started(1);
+    let started_at_s = jiff::Timestamp::now().as_second();
+    let now_s = || jiff::Timestamp::now().as_second();
+    llm_config_tests::wait_until("the next second", || now_s() > started_at_s);
+    // The state isn't flushed before the kill, so only the log has this write.
+    cluster.nodes[0].put_with_retry("key", "1");
+    cluster.nodes[0].kill();
+    let killed_at_s = now_s();
+    llm_config_tests::wait_until("the next second", || now_s() > killed_at_s);
+
+    let (_, stdout, _) = recover(&cluster.nodes[0].data_dir, &[]);
+    let line = stdout.lines().find_map(|line| line.strip_prefix("written")).expect(&stdout);
+    let (time, age) = line.trim().split_once(' ').unwrap();
+    let written_at_s = time.parse::<jiff::Timestamp>().unwrap().as_second();
+    assert!(started_at_s < written_at_s && written_at_s <= killed_at_s, "{line}");
+    assert!(age.ends_with(" ago)"), "{line}");
+}
+
+#[test]
 fn recover_rejects_running_node_and_missing_directory() {
     let cluster = Cluster::started(1);
     let (code, _, stderr) = recover(&cluster.nodes[0].data_dir, &[]);

@@ -67,6 +67,8 @@ pub struct Recovery {
     pub uncommitted: u64,
     /// The revision of the on-disk state. The backup's revision is recorded in its manifest.
     pub revision: u64,
+    /// The time of the newest command in the log or the state, in milliseconds since the Unix epoch.
+    pub written_at_ms: u64,
     /// The voters recorded in the on-disk state.
     pub voters: BTreeMap<u64, String>,
     /// Non-fatal problems found in the directory.
@@ -150,6 +152,7 @@ struct Base {
     path: PathBuf,
     meta: SnapshotMeta,
     revision: u64,
+    last_time_ms: u64,
     cluster_id: Option<String>,
 }
 
@@ -184,7 +187,13 @@ impl Base {
         let get = |key: &[u8]| Ok(db.get(key).map_err(rocks::io_error)?.map(Bytes::from));
         let meta = snapshot::read_applied(get)?;
         let store = query::meta(&ReadOnlyDb(&db)).map_err(io::Error::other)?;
-        Ok(Self { path, meta, revision: store.revision, cluster_id: store.cluster_id })
+        Ok(Self {
+            path,
+            meta,
+            revision: store.revision,
+            last_time_ms: store.last_time_ms,
+            cluster_id: store.cluster_id,
+        })
     }
 
     fn index(&self) -> u64 {
@@ -200,7 +209,7 @@ impl Base {
         identity: &Identity,
         engine: &dyn Engine,
         log: &Inspection,
-        warnings: Vec<String>,
+        mut warnings: Vec<String>,
     ) -> io::Result<Recovery> {
         let stored_id = self.cluster_id.clone().or_else(|| identity.cluster_id.clone());
         let cluster_id = match stored_id {
@@ -226,11 +235,28 @@ impl Base {
             last_index,
             uncommitted: last_index.saturating_sub(committed_index),
             revision: self.revision,
+            written_at_ms: last_command_time_ms(engine, self, &mut warnings),
             voters: backup::voters(&self.meta),
             warnings,
             archive: None,
         })
     }
+}
+
+/// Returns the time of the newest readable command. The state is flushed rarely, so the log is often
+/// much newer.
+fn last_command_time_ms(engine: &dyn Engine, base: &Base, warnings: &mut Vec<String>) -> u64 {
+    let mut time_ms = base.last_time_ms;
+    let result = engine.scan(&keys::entry(base.next_index()), keys::END, &mut |key, value| {
+        if let EntryPayload::Normal(proposal) = decode_entry(key, value)?.payload {
+            time_ms = proposal.time_ms;
+        }
+        Ok(ControlFlow::Continue(()))
+    });
+    if let Err(error) = result {
+        warnings.push(format!("failed to read the log: {error}"));
+    }
+    time_ms
 }
 
 /// Reads the cluster ID from the log. The node may have been killed before the ID was written to
