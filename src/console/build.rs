@@ -1,4 +1,4 @@
-//! Lists the pages of the manual for `pages/manual.rs` to embed.
+//! Lists the pages of the manual for `pages/manual.rs`.
 
 use std::error::Error;
 use std::path::Path;
@@ -18,9 +18,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             // The other files describe the repository, and are not in the Docker build context.
             Some(_) => continue,
         };
-        let source =
-            format!(r#"include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../{file}"))"#);
-        chapters += &format!("Chapter {{ name: {name:?}, file: {file:?}, source: {source} }},\n");
+        chapters += &format!("chapter!({name:?}, {file:?}),\n");
     }
     fs::write(Path::new(&env::var("OUT_DIR")?).join("chapters.rs"), format!("&[{chapters}]"))?;
     Ok(())

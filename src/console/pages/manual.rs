@@ -1,4 +1,7 @@
-//! The manual. It is embedded in the binary, so it matches the running version and works offline.
+//! The manual. Release binaries embed it, so it matches the running version and works offline.
+
+use std::borrow::Cow;
+use std::io;
 
 use llm_config_api::http::HandlerResult;
 use llm_config_service::error::ServiceError;
@@ -14,7 +17,28 @@ struct Chapter {
     name: &'static str,
     /// The path in the repository, which relative links refer to.
     file: &'static str,
-    source: &'static str,
+    read: fn() -> io::Result<Cow<'static, str>>,
+}
+
+/// Release builds embed each page. Debug builds read it from the source tree, so that editing the
+/// manual doesn't rebuild the server.
+macro_rules! chapter {
+    ($name:literal, $file:literal) => {
+        Chapter {
+            name: $name,
+            file: $file,
+            #[cfg(debug_assertions)]
+            read: || std::fs::read_to_string(source_path!($file)).map(Cow::Owned),
+            #[cfg(not(debug_assertions))]
+            read: || Ok(Cow::Borrowed(include_str!(source_path!($file)))),
+        }
+    };
+}
+
+macro_rules! source_path {
+    ($file:literal) => {
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../", $file)
+    };
 }
 
 static CHAPTERS: &[Chapter] = include!(concat!(env!("OUT_DIR"), "/chapters.rs"));
@@ -33,7 +57,12 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         let what = "This page is not in the manual. Select “Manual” to see the contents.".into();
         ServiceError::NotFound { what, revision: None }
     })?;
-    let (title, main) = article(chapter.file, chapter.source);
+    let source = (chapter.read)().map_err(|error| {
+        let what =
+            format!("This debug build can't read {} from its source tree: {error}.", chapter.file);
+        ServiceError::NotFound { what, revision: None }
+    })?;
+    let (title, main) = article(chapter.file, &source);
     Ok(Page::new(title).breadcrumb("Manual", link(&["manual"], &[])).render(&call, &main))
 }
 
