@@ -22,6 +22,7 @@ mod finalize;
 mod hung_disk;
 mod import;
 mod live;
+mod master_keys;
 mod members;
 mod members_crash;
 mod outbound;

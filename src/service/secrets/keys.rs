@@ -1,6 +1,7 @@
 //! Requests that inspect the key ring or start a rotation.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use llm_config_domain::{
@@ -13,8 +14,8 @@ use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use super::index::KeyStatus;
-use super::values::{master_id, stored, unavailable, wrapped};
-use super::{DIGEST_OWNER, KeyError, MasterKeyId, name_of};
+use super::values::{master_id, next_key, stored, unavailable, wrapped};
+use super::{DIGEST_OWNER, KeyError, MasterKey, name_of};
 use crate::auth::manage::AUTH;
 use crate::error::{Result, ServiceError};
 use crate::{Context, Service};
@@ -148,8 +149,9 @@ impl Service {
     ) -> Result<usize> {
         let work = async {
             self.authorize(context, &[AUTH]).await?;
-            let masters = self.inner.guards.keys.masters();
-            let masters = masters.ok_or_else(|| unavailable(KeyError::NoMasterKey))?;
+            if self.inner.guards.keys.masters().is_none() {
+                return Err(unavailable(KeyError::NoMasterKey));
+            }
             self.catch_up(context.deadline).await?;
             let meta = query::meta(&self.replica().view())?;
             let latest = namespace.as_deref().map(|name| self.latest_key(name)).transpose()?;
@@ -168,14 +170,13 @@ impl Service {
             self.audit_before(context, AuditKind::AdminKeysRotate, Vec::new(), detail).await?;
             match (rotation, latest) {
                 (Rotation::Master, _) => self.rewrap_data_keys(context, namespace).await,
-                (Rotation::Data, None) => {
-                    self.rotate_all(context, meta, masters.current().id(), request).await
-                }
+                (Rotation::Data, None) => self.rotate_all(context, meta, request).await,
                 (Rotation::Data, Some(key)) => {
                     if !self.is_discarded(context, &key).await? && key.owner == DIGEST_OWNER {
                         return Ok(0);
                     }
-                    let next = self.next_key(&key.owner, key.version)?;
+                    let master = self.wrapping_key(context.deadline).await?;
+                    let next = next_key(&master, &key.owner, key.version)?;
                     self.submit_once(context, Operation::AddDataKey(next), request)
                         .await
                         .map(|()| 1)
@@ -192,30 +193,26 @@ impl Service {
         key.ok_or(ServiceError::NotFound { what, revision: Some(revision) })
     }
 
-    async fn rotate_all(
-        &self,
-        context: &Context,
-        meta: Meta,
-        master: MasterKeyId,
-        request: RequestId,
-    ) -> Result<usize> {
+    async fn rotate_all(&self, context: &Context, meta: Meta, request: RequestId) -> Result<usize> {
         let needed: Vec<_> = self.inner.shared.key_index.lock().needed_masters().collect();
         for (_, owner) in needed {
             self.is_discarded(context, &self.latest_key(&owner)?).await?;
         }
+        let master = self.wrapping_key(context.deadline).await?;
         let mut count = self.local_key_status().namespaces;
         let digest_key = key_ring::latest(&self.replica().view(), DIGEST_OWNER)?;
         if let Some(key) = digest_key
             && self.is_discarded(context, &key).await?
         {
-            let next = self.next_key(DIGEST_OWNER, key.version)?;
+            let next = next_key(&master, DIGEST_OWNER, key.version)?;
             self.update_keys(context.deadline, vec![Operation::AddDataKey(next)]).await?;
             count += 1;
         }
         if !meta.supports(Feature::KeyRotation) {
-            return self.replace_all_keys(context).await.map(|()| count);
+            return self.replace_all_keys(context, master).await.map(|()| count);
         }
-        let (last, master_id) = (meta.key_rotation, master.to_bytes().to_vec());
+        let last = meta.key_rotation;
+        let master_id = master.id().to_bytes().to_vec();
         let now_ms = query::meta(&self.replica().view())?.last_time_ms;
         let is_retry = self.has_due_keys(last.generation)?
             && last.master_id == master_id
@@ -248,8 +245,8 @@ impl Service {
 
     /// Replaces all data keys within the request, because older members can't mark keys as due. A
     /// retry on this node skips the keys that have been replaced.
-    async fn replace_all_keys(&self, context: &Context) -> Result<()> {
-        let additions = self.read_key_ring(|service, view| {
+    async fn replace_all_keys(&self, context: &Context, master: Arc<MasterKey>) -> Result<()> {
+        let additions = self.read_key_ring(move |service, view| {
             let keys = key_ring::data_keys(view)?;
             let latest = newest(&keys).filter(|key| key.owner != DIGEST_OWNER);
             let latest: BTreeSet<_> = latest.map(|key| (key.owner.clone(), key.version)).collect();
@@ -258,7 +255,7 @@ impl Service {
             let (_, due) = rotation.get_or_insert_with(|| (Instant::now(), latest.clone()));
             due.intersection(&latest)
                 .map(|(owner, version)| {
-                    service.next_key(owner, *version).map(Operation::AddDataKey)
+                    next_key(&master, owner, *version).map(Operation::AddDataKey)
                 })
                 .collect()
         });

@@ -5,5 +5,6 @@ pub(crate) mod keys;
 pub(crate) mod operations;
 mod retire;
 pub(crate) mod values;
+mod wrapping;
 
 pub use llm_config_crypto::*;

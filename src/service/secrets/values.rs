@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::future::try_join_all;
+use futures::future::{FutureExt as _, try_join_all};
 use llm_config_domain::{
     Action, Address, AuditKind, AuditTarget, Command, DataKey as StoredKey, Entry, Environment,
     JsonValue, MASK, Need, Operation, Rejection, RequestId, Sealed, Value, key_ring, limits, query,
 };
 
 use super::{
-    DIGEST_OWNER, DataKey, KeyError, MasterKeyId, Place, Plaintext, SecretError, WrappedKey,
-    keyed_digest, open, seal,
+    DIGEST_OWNER, DataKey, KeyError, MasterKey, MasterKeyId, Place, Plaintext, SecretError,
+    WrappedKey, keyed_digest, open, seal, wrap,
 };
 use crate::core::{ATTEMPTS_MAX, SYSTEM_ACTOR};
 use crate::error::{Result, ServiceError};
@@ -95,39 +95,39 @@ impl Service {
         owners: BTreeSet<&str>,
     ) -> Result<BTreeMap<String, StoredKey>> {
         for _ in 0..ATTEMPTS_MAX {
-            let (mut current, mut additions) = (BTreeMap::new(), Vec::new());
+            let mut current = BTreeMap::new();
+            let mut outdated = Vec::new();
             let view = self.replica().view();
             let rotation = query::meta(&view)?.key_rotation;
             for owner in &owners {
                 match key_ring::latest(&view, owner)? {
-                    None => additions.push(Operation::AddDataKey(self.next_key(owner, 0)?)),
-                    Some(key) if key.is_due(rotation.generation) => {
-                        let next = self.next_key(owner, key.version)?;
-                        // A node with the wrong key file would lock the other nodes out.
-                        if next.master_id != rotation.master_id {
-                            self.unwrapped(&key)?;
-                        }
-                        additions.push(Operation::AddDataKey(next));
+                    Some(key) if !key.is_due(rotation.generation) => {
+                        current.insert(key.owner.clone(), key);
                     }
-                    Some(key) => drop(current.insert(key.owner.clone(), key)),
+                    latest => outdated.push((*owner, latest)),
                 }
                 tokio::task::consume_budget().await;
             }
             drop(view);
-            if additions.is_empty() {
+            if outdated.is_empty() {
                 return Ok(current);
             }
-            self.update_keys(deadline, additions).await?;
+            let master = self.wrapping_key(deadline).boxed().await?;
+            let mut additions = Vec::new();
+            for (owner, latest) in outdated {
+                let next = next_key(&master, owner, latest.as_ref().map_or(0, |key| key.version))?;
+                // Only the rotation's own master key can replace a key that this node can't read.
+                if let Some(latest) = &latest
+                    && next.master_id != rotation.master_id
+                {
+                    self.unwrapped(latest)?;
+                }
+                additions.push(Operation::AddDataKey(next));
+                tokio::task::consume_budget().await;
+            }
+            self.update_keys(deadline, additions).boxed().await?;
         }
         Err(ServiceError::overloaded("key rotation is in progress"))
-    }
-
-    /// Generates the key that follows version `latest`.
-    pub(super) fn next_key(&self, owner: &str, latest: u32) -> Result<StoredKey> {
-        let version = latest.checked_add(1);
-        let version = version.ok_or_else(|| ServiceError::internal("data key version overflow"))?;
-        let (_, record) = self.inner.guards.keys.make(owner, version).map_err(unavailable)?;
-        Ok(stored(owner, version, record))
     }
 
     /// Submits key ring updates in any order, and waits until this node has applied them.
@@ -216,6 +216,14 @@ impl Service {
             .await?
             .pop())
     }
+}
+
+/// Generates the key that follows version `latest`. `master` must come from `wrapping_key`.
+pub(super) fn next_key(master: &MasterKey, owner: &str, latest: u32) -> Result<StoredKey> {
+    let version = latest.checked_add(1);
+    let version = version.ok_or_else(|| ServiceError::internal("data key version overflow"))?;
+    let record = DataKey::random(version).and_then(|key| wrap(master, owner, &key));
+    Ok(stored(owner, version, record.map_err(|fault| unavailable(fault.into()))?))
 }
 
 /// Encrypts a value for a specific entry version.
