@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use http::HeaderMap;
 use llm_config_domain::{AuditKind, Command, Operation};
 use llm_config_replica::wall_clock_ms;
@@ -126,14 +127,14 @@ impl Service {
         // The futures are boxed to keep the common case, a built-in token, small.
         let claims = match credentials.authorization.and_then(bearer) {
             Some(text) if is_session_token(text) && access.is_required() => {
-                Box::pin(self.session_claims(text, now_ms)).await?
+                self.session_claims(text, now_ms).boxed().await?
             }
             _ => match access.verify(credentials, now_ms).await? {
                 Verified::Caller(caller) => return Ok(caller),
                 Verified::User(claims) => claims,
             },
         };
-        Box::pin(self.remember_user(&claims)).await;
+        self.remember_user(&claims).boxed().await;
         access.admit_user(claims, now_ms)
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use llm_config_domain::{
     Action, Address, AuditEvent, AuditKind, AuditTarget, Command, Need, Operation, Permissions,
 };
@@ -92,7 +93,8 @@ impl Core {
         let detail = format!("{}: {what}{separator}{error}", error.status().as_u16());
         let targets = Vec::from_iter(address.map(AuditTarget::from));
         let event = self.event(caller, AuditKind::AccessDenied, targets, detail);
-        self.recorder.record(event).await;
+        // Every request can be denied. The box keeps this rare path out of their futures.
+        self.recorder.record(event).boxed().await;
     }
 
     fn event(
@@ -130,7 +132,7 @@ impl Core {
         let command = Command::new(caller.name.to_string(), Operation::Record(vec![event]))
             .from_origin(caller.origin(self.replica.node_id()))
             .with_request_id(uuid::Uuid::now_v7().to_string());
-        match self.submit(context, command).await {
+        match self.submit(context, command).boxed().await {
             Ok(Ok(_)) => {
                 self.metrics.audit_event(kind.as_str());
                 Ok(())

@@ -1,5 +1,6 @@
 //! Checks that the environments in a request exist. Parsing a name only checks its syntax.
 
+use futures::FutureExt as _;
 use llm_config_domain::{Environment, environments};
 
 use super::{Context, Core};
@@ -27,7 +28,7 @@ impl Core {
         let mut missing = Vec::from_iter(named.into_iter().filter(|at| !self.has_environment(at)));
         if !missing.is_empty() {
             // It might have just been added. The box keeps the future of every request small.
-            Box::pin(self.try_catch_up(context)).await?;
+            self.try_catch_up(context).boxed().await?;
             missing.retain(|environment| !self.has_environment(environment));
         }
         let Some(unknown) = missing.first() else { return Ok(()) };

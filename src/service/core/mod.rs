@@ -12,6 +12,7 @@ mod submit;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::{BoxFuture, FutureExt as _};
 use llm_config_domain::{Basis, Clearance, Environment, Feature, query};
 use llm_config_replica::{Replica, View};
 
@@ -38,16 +39,22 @@ pub struct Core {
 }
 
 impl Core {
-    pub(crate) async fn counted<T>(
-        &self,
-        context: &Context,
+    /// Runs a use case, and counts its result.
+    ///
+    /// The box hides the use case's nested futures. Otherwise, the compiler analyzes them again for
+    /// every handler that awaits them, which dominates the build time of the API and the console.
+    pub(crate) fn counted<'a, T>(
+        &'a self,
+        context: &'a Context,
         operation: &'static str,
-        work: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
+        work: impl Future<Output = Result<T>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T>> {
         note_operation(operation);
-        self.count(context, operation, work.await)
+        Box::pin(work.map(move |result| self.count(context, operation, result)))
     }
 
+    /// Like [`Self::counted`], but also counts errors by environment. It doesn't allocate, because
+    /// cached reads use it. Callers outside the hot paths box `work` themselves.
     pub(crate) async fn counted_in<T>(
         &self,
         context: &Context,

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use llm_config_domain::{
     Action, Entry, Environment, Key, KeyFilter, ListQuery, Namespace, Need, query,
 };
@@ -65,7 +66,7 @@ impl Service {
                 _slot: slot,
             })
         };
-        self.counted_in(context, "export", env_label, work).await
+        self.counted_in(context, "export", env_label, work.boxed()).await
     }
 }
 

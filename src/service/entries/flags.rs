@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use llm_config_domain::{
     Address, Entry, Environment, JsonValue, Key, Layers, Namespace, ResolvedValue,
 };
@@ -212,7 +213,7 @@ impl Service {
                 self.await_published(context, revision).await?;
                 return Ok(FlagsAnswer { flags: None, digest, revision });
             }
-            let resolution = Box::pin(self.resolution(context, &lookup)).await?;
+            let resolution = self.resolution(context, &lookup).boxed().await?;
             let summary = Arc::clone(&resolution.summary);
             let revision = lookup.revision(&summary);
             let flags = Flags { service: self.clone(), scope: lookup.scope, target, resolution };

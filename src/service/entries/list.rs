@@ -3,6 +3,7 @@
 //! Pages are limited by both item count and size, so a short page does not mean that the listing is
 //! complete.
 
+use futures::FutureExt as _;
 use llm_config_domain::query::{self, parent_prefix};
 use llm_config_domain::{
     Action, Entry, Environment, Key, KeyFilter, ListQuery, Namespace, NamespaceSummary, Need, Page,
@@ -72,7 +73,7 @@ impl Service {
             }
             Ok(listed)
         };
-        self.counted_in(context, "list", env_label, work).await
+        self.counted_in(context, "list", env_label, work.boxed()).await
     }
 
     pub async fn namespaces(
@@ -128,7 +129,7 @@ impl Service {
             })
             .await
         };
-        self.counted_in(context, "history", env_label, work).await
+        self.counted_in(context, "history", env_label, work.boxed()).await
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use llm_config_domain::{Address, Environment, Key, Layers, ResolvedValue, Value, key_ring};
 use llm_config_proto::v1::OverriddenEntries;
 use llm_config_values::rollout::PREFIX;
@@ -119,7 +120,7 @@ impl Service {
                     (summary, None)
                 }
                 _ => {
-                    let resolution = Box::pin(self.resolution(context, &lookup)).await?;
+                    let resolution = self.resolution(context, &lookup).boxed().await?;
                     (Arc::clone(&resolution.summary), Some(resolution))
                 }
             };
@@ -127,7 +128,7 @@ impl Service {
             self.await_published(context, revision).await?;
             let mut revealed = BTreeMap::new();
             if !summary.secrets.is_empty() {
-                revealed = Box::pin(self.reveal_resolved(context, &summary, &lookup)).await?;
+                revealed = self.reveal_resolved(context, &summary, &lookup).boxed().await?;
             }
             Ok(ResolveAnswer {
                 layers: lookup.scope.layers,

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use futures::FutureExt as _;
 use llm_config_domain::tenants::{Position, TenantPattern};
 use llm_config_domain::{Address, Entry, Environment, Feature, Permissions, query};
 use llm_config_replica::View;
@@ -104,7 +105,7 @@ impl Service {
             let page = Listed { items: items.collect(), next_cursor, revision };
             Ok(TenantEntries { page, staleness_ms })
         };
-        self.counted_in(context, "list", named(&request.environment), work).await
+        self.counted_in(context, "list", named(&request.environment), work.boxed()).await
     }
 
     /// Fails while the cluster may have an older node. That node couldn't parse a multi-tenant

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::FutureExt as _;
 use llm_config_domain::effects::{Point, version_at};
 use llm_config_domain::{
     Action, AuditKind, Command, Delete, Feature, Need, Operation, Outcome, Rollback, Txn, TxnOp,
@@ -82,7 +83,7 @@ impl Service {
             };
             Ok(SetAnswer { entry, created: false, revision, replayed })
         };
-        self.counted_in(context, "rollback", env_label, work).await
+        self.counted_in(context, "rollback", env_label, work.boxed()).await
     }
 
     /// Returns a command whose request ID tells a retry from a reused idempotency key. The digest is

@@ -1,6 +1,7 @@
 //! Approves or declines a proposal. The approval that satisfies the approval policy also applies
 //! the proposal.
 
+use futures::FutureExt as _;
 use llm_config_domain::approvals::Approved;
 use llm_config_domain::limits::APPROVALS_MAX;
 use llm_config_domain::{
@@ -89,7 +90,9 @@ impl Service {
             }
             Err(ServiceError::overloaded("the proposal is being updated concurrently"))
         };
-        self.counted_in(context, "decide", env_label, work).await.map_err(rewrite_violation_paths)
+        self.counted_in(context, "decide", env_label, work.boxed())
+            .await
+            .map_err(rewrite_violation_paths)
     }
 
     /// Fails if the caller's approval would be rejected.

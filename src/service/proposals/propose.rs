@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 
+use futures::FutureExt as _;
 use llm_config_domain::{
     APPROVAL_POLICY_KEY, Action, Address, Command, Compare, Environment, Feature, Key, Operation,
     Set, Step, Txn, TxnOp, limits, query,
@@ -122,7 +123,9 @@ impl Service {
                 with_idempotency_key(request_command, idempotency_key, &[&comment]);
             self.propose_in(context, &scope, &comment, &txn, None, &request_command).await
         };
-        self.counted_in(context, "propose", env_label, work).await.map_err(rewrite_violation_paths)
+        self.counted_in(context, "propose", env_label, work.boxed())
+            .await
+            .map_err(rewrite_violation_paths)
     }
 
     /// Proposes a transaction in the namespace and environment of `address`. The caller has checked

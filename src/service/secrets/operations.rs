@@ -3,6 +3,7 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap};
 
+use futures::FutureExt as _;
 use llm_config_domain::effects::inherits_secret;
 use llm_config_domain::{
     Address, Environment, Feature, JsonValue, Operation, Set, Txn, TxnOp, Value, query,
@@ -59,7 +60,7 @@ impl Service {
             return Ok(secret);
         }
         // Boxing keeps the future of every other write small.
-        Box::pin(self.catch_up(context.deadline)).await?;
+        self.catch_up(context.deadline).boxed().await?;
         self.secrets_in(operation, choices)
     }
 

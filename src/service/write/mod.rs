@@ -8,6 +8,7 @@ mod validate_rollout;
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use llm_config_domain::{
     AuditKind, Command, Entry, Feature, Operation, Outcome, Rejection, RequestId, Transition, Txn,
     TxnOp, TxnResult, UNREACHABLE_VERSION,
@@ -44,7 +45,7 @@ impl Service {
                 force_failure(&mut command.operation);
             }
             if command.basis().is_some() && !self.supports(Feature::Effects)? {
-                Box::pin(self.check_basis(context, &mut command)).await?;
+                self.check_basis(context, &mut command).boxed().await?;
             }
             let rejection = match self.submit(context, command.checked_by(check.schemas())).await? {
                 Ok(commit) => return Ok(commit),
