@@ -14,7 +14,7 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/llm-config/target
 PROFILE := dev
 SYSTEM := $(shell uname -s)
 ifeq ($(SYSTEM),Linux)
-export ROCKSDB_LIB_DIR = $(CARGO_TARGET_DIR)/$(shell CXX='$(CXX)' .ci/rocksdb $(PROFILE) --print-key)
+export ROCKSDB_LIB_DIR = $(HOME)/.cache/llm-config/$(shell CXX='$(CXX)' .ci/rocksdb $(PROFILE) --print-key)
 export ROCKSDB_STATIC := 1
 endif
 

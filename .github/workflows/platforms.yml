@@ -32,6 +32,7 @@ jobs:
         with:
           path: |
             ~/.cargo/registry
+            ~/.cache/llm-config/rocksdb-*
             target
           key: ${{ matrix.runner }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock', '.ci/rocksdb') }}
       - run: rustup toolchain install
@@ -40,5 +41,5 @@ jobs:
         run: ulimit -Sn 256 && PATH="$CARGO_TARGET_DIR/debug:$PATH" cluster/package/check tests/fixtures
       - name: Reuse the RocksDB library that make built
         if: runner.os == 'Linux'
-        run: printf '%s\n' ROCKSDB_STATIC=1 "ROCKSDB_LIB_DIR=$CARGO_TARGET_DIR/$(.ci/rocksdb dev --print-key)" >>"$GITHUB_ENV"
+        run: printf '%s\n' ROCKSDB_STATIC=1 "ROCKSDB_LIB_DIR=$HOME/.cache/llm-config/$(.ci/rocksdb dev --print-key)" >>"$GITHUB_ENV"
       - run: ulimit -Sn 10240 && cargo test --locked --no-fail-fast
