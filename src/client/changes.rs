@@ -28,6 +28,13 @@ impl Client {
         /// Resolves a namespace as if a proposal had been applied.
         read(Effect::Read) preview(PreviewRequest) -> ResolveResponse;
     }
+
+    newer_calls! {
+        changes, "listing inherited proposals";
+        /// Like [`Client::list_changes`], but includes the proposals in the environments that the
+        /// requested environment inherits from.
+        read(Effect::Read) list_changes_with_inherited(ListChangesRequest) -> ListChangesResponse;
+    }
 }
 
 /// Converts a transaction into a proposal, scoped to the namespace and environment of the first

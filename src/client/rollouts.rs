@@ -39,4 +39,10 @@ impl Client {
         /// Starts a rollout that names users, or whose promotion also replaces the entry's description and tags.
         write() start_rollout_with_details(StartRolloutWithDetailsRequest) -> RolloutResponse;
     }
+
+    newer_calls! {
+        rollouts, "listing inherited rollouts on request";
+        /// Like [`Client::list_rollouts`], but includes the rollouts that the environment inherits.
+        read(Effect::Read) list_rollouts_with_inherited(ListRolloutsRequest) -> ListRolloutsResponse;
+    }
 }

@@ -102,6 +102,7 @@ pub use secrets::keys::{KeyRing, KeyState, Rotation};
 pub use shared::Shared;
 pub use watch::WatchFrom;
 pub use watch::open::WatchRequest;
+pub use workflows::Inherited;
 pub use write::requests::*;
 
 pub struct Guards {

@@ -39,11 +39,22 @@ pub(crate) enum Workflow {
     AdvisoryPolicy,
 }
 
+/// Whether a list for one environment includes the rollouts or proposals that it inherits.
+///
+/// Callers must opt in. A job that promotes or approves everything in staging's list would
+/// otherwise change `base`, and with it production.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Inherited {
+    Excluded,
+    Included,
+}
+
 /// An empty namespace or environment matches all of them.
 pub(crate) struct WorkflowQuery {
     pub(crate) kind: Workflow,
     pub(crate) namespace: String,
     pub(crate) environment: String,
+    pub(crate) inherited: Inherited,
     /// List ended workflows, newest first, instead of active ones.
     pub(crate) ended: bool,
     pub(crate) page: PageOptions,
@@ -278,7 +289,7 @@ impl Service {
         query: WorkflowQuery,
         read: impl Fn(&View, &Address) -> Result<Option<(usize, T)>> + Send + 'static,
     ) -> Result<Listed<T>> {
-        let WorkflowQuery { kind, namespace, environment, ended, page } = query;
+        let WorkflowQuery { kind, namespace, environment, inherited, ended, page } = query;
         let listing = Listing::of(&[&format!("{kind:?} {ended}"), &namespace, &environment]);
         let after = listing.position(page.cursor.as_deref(), parse_position)?;
         let limit = page_limit(page.limit)?;
@@ -309,9 +320,9 @@ impl Service {
         let permissions = self.rights(context)?;
         let positions = self.indexed(kind, |table| {
             table.page(ended, &namespaces, after.as_ref(), limit + 1, |namespace, at| {
-                environment.is_none_or(|environment| match kind {
-                    Workflow::Rollout => environment.reads(at),
-                    _ => environment == at,
+                environment.is_none_or(|environment| match inherited {
+                    Inherited::Excluded => environment == at,
+                    Inherited::Included => environment.reads(at),
                 }) && permissions.allow(Action::Read, namespace, at)
             })
         });

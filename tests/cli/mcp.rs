@@ -242,3 +242,17 @@ fn lists_the_schemas_that_cover_all_tenants() {
     let call = request(1, "tools/call", json!({"name": "schemas", "arguments": {}}));
     cli.pipe("mcp tenants/acme", &call.to_string()).ok().prints("tenants/*");
 }
+
+#[test]
+fn lists_include_inherited_items_on_request() {
+    let cli = Cli::start();
+    cli.ok("set n k 1");
+    cli.ok("rollout start n k 2");
+    cli.ok("set n other 1 --propose why");
+    for name in ["rollouts", "changes"] {
+        let (own, _) = tool(&cli, name, json!({"env": "staging"}));
+        assert!(own.starts_with("No "), "{own}");
+        let (all, _) = tool(&cli, name, json!({"env": "staging", "include_inherited": true}));
+        assert!(all.contains(r#""env":"base""#), "{all}");
+    }
+}

@@ -148,7 +148,10 @@ fn on_call_rolls_back_under_a_rollout() {
         cli.ok(line).says("rollout 1 of k in base is running, and 30% of users");
     }
     cli.ok("rollout list n -e prod").prints("base");
-    assert_eq!(column(&cli.json("rollout list n -e prod"), "key"), json!(["k"]));
+    assert_eq!(
+        column(&cli.json("rollout list n -e prod --include-inherited"), "key"),
+        json!(["k"])
+    );
     let id = cli.ok("rollback n k 1 --propose why").stdout;
     cli.ok(&format!("change show {id}")).prints("aborts rollout 1");
     cli.ok("rollback n k 1 --dry-run --token-file ada").prints("aborts rollout 1");

@@ -114,13 +114,16 @@ fn lists_without_namespace_cover_all_namespaces() {
     }
     for (line, expected) in [
         ("rollout list", json!(["m", "n", "n/child"])),
-        ("rollout list --env prod", json!(["m", "n", "n/child"])),
+        ("rollout list --env prod", json!(["m"])),
+        ("rollout list --env prod --include-inherited", json!(["m", "n", "n/child"])),
         ("rollout list n", json!(["n"])),
         ("rollout list m", json!([])),
         ("rollout list --ended", json!([])),
         ("change list", json!(["m", "n", "n/child"])),
-        ("change list --env prod", json!(["m", "n", "n/child"])),
-        ("change list --env staging", json!(["n", "n/child"])),
+        ("change list --env prod", json!(["m"])),
+        ("change list --env prod --include-inherited", json!(["m", "n", "n/child"])),
+        ("change list n --env staging", json!([])),
+        ("change list --env staging --include-inherited", json!(["n", "n/child"])),
         ("change list n", json!(["n", "n/child"])),
         ("change list m", json!([])),
     ] {
@@ -239,4 +242,26 @@ fn named_users_are_reviewed_and_keep_the_candidate_at_every_step() {
     assert!(!cli.json("get n rollout/prompt/greet")["value"].to_string().contains("ada"));
     cli.ok("rollout promote n prompt/greet --bypass done");
     cli.ok("get n prompt/greet --output json").omits("ada");
+}
+
+#[test]
+fn start_prints_inherited_rollouts_only_in_a_table() {
+    let cli = Cli::start();
+    for key in ["a", "b", "c"] {
+        cli.ok(&format!("set n {key} 1"));
+    }
+    cli.ok("rollout start n a 2");
+    assert_eq!(column(&cli.json("rollout start n b 2 --env staging"), "key"), json!(["b"]));
+    cli.ok("rollout start n c 2 --env staging").prints("base");
+}
+
+#[test]
+fn lists_work_on_nodes_without_the_inherited_calls() {
+    let (cli, _) = proxy::start("WithInherited", |_, _| Fault::Unimplemented);
+    cli.ok("set n greet 1");
+    cli.ok("rollout start n greet 2 --env staging");
+    cli.ok("set n other 1 --propose why");
+    cli.ok("rollout list n --env staging").prints("greet");
+    cli.ok("change list n --env staging").prints("other");
+    assert_eq!(cli.json("change list n --env staging"), json!([]));
 }

@@ -3,7 +3,7 @@
 use llm_config_proto::v1;
 use llm_config_proto::v1::change_service_server::ChangeService;
 use llm_config_service::error::Result;
-use llm_config_service::{DecideRequest, ProposeRequest, ResolveRequest};
+use llm_config_service::{DecideRequest, Inherited, ProposeRequest, ResolveRequest};
 use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply, read};
@@ -49,16 +49,14 @@ impl ChangeService for Handlers {
         &self,
         request: Request<v1::ListChangesRequest>,
     ) -> Reply<v1::ListChangesResponse> {
-        let (context, message) = self.open(request)?;
-        let page = self.ok(options::page(message.limit, message.cursor, message.read))?;
-        let listing = self.0.changes(&context, &message.namespace, message.environment, page);
-        let result = self.ok(listing.await)?;
-        let message = v1::ListChangesResponse {
-            items: result.items.into_iter().map(change).collect(),
-            next_cursor: result.next_cursor.unwrap_or_default(),
-            revision: result.revision,
-        };
-        Ok(read(message, result.revision))
+        list(self, Inherited::Excluded, request).await
+    }
+
+    async fn list_changes_with_inherited(
+        &self,
+        request: Request<v1::ListChangesRequest>,
+    ) -> Reply<v1::ListChangesResponse> {
+        list(self, Inherited::Included, request).await
     }
 
     async fn preview(&self, request: Request<v1::PreviewRequest>) -> Reply<v1::ResolveResponse> {
@@ -68,4 +66,22 @@ impl ChangeService for Handlers {
         let result = self.ok(self.0.resolve(&context, request).await)?;
         self.large_read(convert::resolved(&result), result.revision)
     }
+}
+
+async fn list(
+    handlers: &Handlers,
+    inherited: Inherited,
+    request: Request<v1::ListChangesRequest>,
+) -> Reply<v1::ListChangesResponse> {
+    let (context, message) = handlers.open(request)?;
+    let page = handlers.ok(options::page(message.limit, message.cursor, message.read))?;
+    let listing =
+        handlers.0.changes_with(&context, &message.namespace, message.environment, page, inherited);
+    let result = handlers.ok(listing.await)?;
+    let message = v1::ListChangesResponse {
+        items: result.items.into_iter().map(change).collect(),
+        next_cursor: result.next_cursor.unwrap_or_default(),
+        revision: result.revision,
+    };
+    Ok(read(message, result.revision))
 }

@@ -2,7 +2,7 @@
 
 use llm_config_proto::v1;
 use llm_config_proto::v1::rollout_service_server::RolloutService;
-use llm_config_service::{ListRolloutsRequest, RolloutAction};
+use llm_config_service::{Inherited, ListRolloutsRequest, RolloutAction};
 use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply, read};
@@ -46,20 +46,14 @@ impl RolloutService for Handlers {
         &self,
         request: Request<v1::ListRolloutsRequest>,
     ) -> Reply<v1::ListRolloutsResponse> {
-        let (context, message) = self.open(request)?;
-        let request = ListRolloutsRequest {
-            namespace: message.namespace,
-            environment: message.environment,
-            ended: message.ended,
-            page: self.ok(options::page(message.limit, message.cursor, message.read))?,
-        };
-        let result = self.ok(self.0.list_rollouts(&context, request).await)?;
-        let message = v1::ListRolloutsResponse {
-            items: result.items.into_iter().map(rollout).collect(),
-            next_cursor: result.next_cursor.unwrap_or_default(),
-            revision: result.revision,
-        };
-        Ok(read(message, result.revision))
+        list(self, Inherited::Excluded, request).await
+    }
+
+    async fn list_rollouts_with_inherited(
+        &self,
+        request: Request<v1::ListRolloutsRequest>,
+    ) -> Reply<v1::ListRolloutsResponse> {
+        list(self, Inherited::Included, request).await
     }
 
     async fn advance_rollout(&self, request: Update) -> Reply<v1::RolloutResponse> {
@@ -91,4 +85,25 @@ async fn update(
     let (context, message) = handlers.open(request)?;
     let result = handlers.0.update_rollout(&context, action, update_request(message)).await;
     Ok(Response::new(response(handlers.ok(result)?)))
+}
+
+async fn list(
+    handlers: &Handlers,
+    inherited: Inherited,
+    request: Request<v1::ListRolloutsRequest>,
+) -> Reply<v1::ListRolloutsResponse> {
+    let (context, message) = handlers.open(request)?;
+    let request = ListRolloutsRequest {
+        namespace: message.namespace,
+        environment: message.environment,
+        ended: message.ended,
+        page: handlers.ok(options::page(message.limit, message.cursor, message.read))?,
+    };
+    let result = handlers.ok(handlers.0.list_rollouts_with(&context, request, inherited).await)?;
+    let message = v1::ListRolloutsResponse {
+        items: result.items.into_iter().map(rollout).collect(),
+        next_cursor: result.next_cursor.unwrap_or_default(),
+        revision: result.revision,
+    };
+    Ok(read(message, result.revision))
 }

@@ -12,7 +12,7 @@ use super::call::Call;
 use super::configs::target;
 use super::headers::Headers;
 use super::params::{
-    ChangePath, ENV, ENV_FILTER, EnvOnly, EnvPage, IdempotencyKey, NamespacePath, parameters,
+    ChangePath, ENV, ENV_FILTER, EnvOnly, IdempotencyKey, NamespacePath, parameters,
 };
 use super::problem::{ReadErrors, WriteErrors};
 use super::{HandlerResult, render, txn};
@@ -74,7 +74,10 @@ pub(super) async fn decide(call: Call<EnvOnly>, headers: Headers, body: JsonBody
 
 parameters! {
     GetParameters: [ENV, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
-    ListAllParameters: [ENV_FILTER, LIMIT, CURSOR, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
+    ListParameters: [ENV, INCLUDE_INHERITED, LIMIT, CURSOR, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
+    ListAllParameters: [
+        ENV_FILTER, INCLUDE_INHERITED, LIMIT, CURSOR, CONSISTENCY, MIN_REVISION, MAX_STALENESS,
+    ]
 }
 
 /// Get a proposal
@@ -104,13 +107,17 @@ pub(super) struct ChangeList {
 /// List pending proposals
 #[utoipa::path(
     get, path = "/api/v1/changes/{ns}", tag = "changes", operation_id = "listChanges",
-    params(NamespacePath, EnvPage),
+    params(NamespacePath, ListParameters),
     responses((status = 200, description = "A page of proposals, sorted by ID", body = ChangeList), ReadErrors)
 )]
-pub(super) async fn list(call: Call<EnvPage>) -> HandlerResult {
+pub(super) async fn list(call: Call<ListParameters>) -> HandlerResult {
     let (namespace, page) = (call.path.namespace()?, call.query.page()?);
-    let result =
-        call.service.changes(&call.context(), &namespace, call.query.text(ENV), page).await?;
+    let environment = call.query.text(ENV);
+    let inherited = call.query.inherited()?;
+    let result = call
+        .service
+        .changes_with(&call.context(), &namespace, environment, page, inherited)
+        .await?;
     Ok(list_response(result))
 }
 
@@ -124,7 +131,10 @@ pub(super) async fn list(call: Call<EnvPage>) -> HandlerResult {
 )]
 pub(super) async fn list_all(call: Call<ListAllParameters>) -> HandlerResult {
     let (environment, page) = (call.query.text(ENV_FILTER), call.query.page()?);
-    Ok(list_response(call.service.changes(&call.context(), "", environment, page).await?))
+    let inherited = call.query.inherited()?;
+    let result =
+        call.service.changes_with(&call.context(), "", environment, page, inherited).await?;
+    Ok(list_response(result))
 }
 
 fn list_response(result: Listed<llm_config_service::Change>) -> Response {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{Consistency, PageOptions, ReadOptions};
+use llm_config_service::{Consistency, Inherited, PageOptions, ReadOptions};
 use utoipa::openapi::path::{Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, SchemaFormat, SchemaType, Type};
 use utoipa::openapi::{RefOr, Required, Schema};
@@ -159,6 +159,11 @@ pub(super) const ENDED: Param = param(
     Kind::Flag,
     "List the last ended rollout of each entry, newest first, instead of the running and paused \
      rollouts.",
+);
+pub(super) const INCLUDE_INHERITED: Param = param(
+    "include_inherited",
+    Kind::Flag,
+    "Also list the items that `env` inherits. Acting on them affects other environments too.",
 );
 pub(super) const ROLLOUT_ID: Param =
     param("id", Kind::Number, "The rollout ID. Defaults to the entry's most recent rollout.");
@@ -346,6 +351,10 @@ impl<A: ParameterSet> Query<A> {
             Some("true") => Ok(true),
             Some(_) => Err(ServiceError::invalid(param.name, "must be true or false")),
         }
+    }
+
+    pub(super) fn inherited(&self) -> Result<Inherited> {
+        Ok(if self.flag(INCLUDE_INHERITED)? { Inherited::Included } else { Inherited::Excluded })
     }
 
     pub(super) fn page(&self) -> Result<PageOptions> {

@@ -30,7 +30,8 @@ use crate::convert::rollout::{response, rollout};
 parameters! {
     GetParameters: [ENV, ROLLOUT_ID, CONSISTENCY, MIN_REVISION, MAX_STALENESS]
     ListParameters: [
-        NAMESPACE_FILTER, ENV_FILTER, ENDED, LIMIT, CURSOR, CONSISTENCY, MIN_REVISION, MAX_STALENESS,
+        NAMESPACE_FILTER, ENV_FILTER, INCLUDE_INHERITED, ENDED, LIMIT, CURSOR, CONSISTENCY,
+        MIN_REVISION, MAX_STALENESS,
     ]
 }
 
@@ -144,7 +145,7 @@ pub(super) struct RolloutList {
 /// List rollouts
 ///
 /// Lists the running and paused rollouts that the caller can read, sorted by namespace, key and
-/// environment. An environment's list includes the rollouts that it inherits.
+/// environment.
 #[utoipa::path(
     get, path = "/api/v1/rollouts", tag = "rollouts", operation_id = "listRollouts",
     params(ListParameters),
@@ -157,7 +158,8 @@ pub(super) async fn list(call: Call<ListParameters>) -> HandlerResult {
         ended: call.query.flag(ENDED)?,
         page: call.query.page()?,
     };
-    let result = call.service.list_rollouts(&call.context(), request).await?;
+    let inherited = call.query.inherited()?;
+    let result = call.service.list_rollouts_with(&call.context(), request, inherited).await?;
     let items = result.items.into_iter().map(|item| rollout(item).into()).collect();
     let list = RolloutList { items, next_cursor: result.next_cursor, revision: result.revision };
     Ok(render::serialized(StatusCode::OK, result.revision, &list))

@@ -38,8 +38,8 @@ pub(crate) struct ProposeOrWait {
 pub(crate) enum Changes {
     /// List pending proposals, oldest first.
     ///
-    /// With NS, lists the namespace and its children in one environment. An environment includes
-    /// the proposals in the environments that it inherits from.
+    /// With NS, lists the namespace and its children in one environment. A table also includes
+    /// the proposals in the environments that this one inherits from.
     List(ListScope),
     /// Show a proposal's diff, its approvals and the approvals it still needs.
     Show(ChangeTarget),

@@ -41,7 +41,7 @@ pub(crate) use plans::{Apply, Diff, History, Promote, Revert};
 pub(crate) use policies::Policies;
 pub(crate) use rollouts::*;
 pub(crate) use run::Run;
-pub(crate) use scope::ListScope;
+pub(crate) use scope::{Inherited, ListScope};
 pub(crate) use security::*;
 pub(crate) use shared::*;
 pub(crate) use units::age;

@@ -48,7 +48,7 @@ pub(crate) enum Rollouts {
     },
     /// List running and paused rollouts, with their next step.
     ///
-    /// An environment includes the rollouts that it inherits.
+    /// A table also includes the rollouts that the environment inherits.
     #[command(after_help = LIST_EXAMPLES)]
     List {
         #[command(flatten)]

@@ -3,6 +3,7 @@
 use clap::Args;
 use llm_config_client::Environment;
 
+use super::Format;
 use super::global::Global;
 use crate::error::Usage;
 
@@ -11,6 +12,23 @@ pub(crate) struct ListScope {
     /// Namespace [default: all namespaces, and all environments unless --env is set].
     #[arg(value_name = "NS")]
     pub(crate) namespace: Option<String>,
+    /// Include what the environment inherits in JSON and YAML output. Tables always include it.
+    #[arg(long)]
+    pub(crate) include_inherited: bool,
+}
+
+/// Whether a list for one environment includes the rollouts or proposals that it inherits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Inherited {
+    Excluded,
+    Included,
+}
+
+impl Inherited {
+    /// A script may act on every item that it lists, so only tables include them by default.
+    pub(crate) fn for_output(format: Format, is_requested: bool) -> Self {
+        if is_requested || format == Format::Table { Self::Included } else { Self::Excluded }
+    }
 }
 
 impl ListScope {

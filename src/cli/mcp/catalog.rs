@@ -106,14 +106,14 @@ const TOOLS: &[Tool] = &[
         description: "Lists pending proposals. With `id`, returns one proposal with its diff, approvals and status: pending, \
                       outdated, applied, or rejected with a reason.",
         required: &[],
-        optional: &["namespace", "env", "id", "cursor"],
+        optional: &["namespace", "env", "id", "include_inherited", "cursor"],
     },
     Tool {
         name: Name::Rollouts,
         description: "Lists running and paused rollouts with their percentage, and the reason for each pause. To read a \
                       rollout's new value, `get` the key rollout/KEY.",
         required: &[],
-        optional: &["namespace", "env", "ended", "cursor"],
+        optional: &["namespace", "env", "ended", "include_inherited", "cursor"],
     },
     Tool {
         name: Name::ProposeRollout,
@@ -153,6 +153,7 @@ pub(crate) struct Arguments {
     pub(super) change: Option<String>,
     pub(super) id: Option<String>,
     pub(super) ended: bool,
+    pub(super) include_inherited: bool,
     pub(super) action: RolloutAction,
     pub(super) json: Option<String>,
     pub(super) steps: Vec<f64>,
@@ -227,6 +228,10 @@ fn schema(argument: &str) -> Value {
         "ended" => typed_schema(
             "boolean",
             "List each entry's last promoted or aborted rollout instead, newest first.",
+        ),
+        "include_inherited" => typed_schema(
+            "boolean",
+            "Also list what the environment inherits, for example from base.",
         ),
         "action" => json!({
             "type": "string",

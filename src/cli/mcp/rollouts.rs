@@ -9,12 +9,14 @@ use serde_json::value::RawValue;
 
 use super::catalog::{Arguments, RolloutAction};
 use super::scope::Scope;
+use crate::args::Inherited;
 use crate::commands::rollouts::{alert_labels, list};
 
 /// A rollout without its candidate, which can be large, and which may have become a secret.
 #[derive(Serialize)]
 pub(super) struct Row {
     key: String,
+    env: String,
     id: u64,
     state: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -29,11 +31,17 @@ pub(super) struct Row {
     comment: String,
 }
 
-pub(super) async fn rows(scope: &Scope<'_>, ended: bool) -> anyhow::Result<Vec<Row>> {
+pub(super) async fn rows(
+    scope: &Scope<'_>,
+    inherited: Inherited,
+    ended: bool,
+) -> anyhow::Result<Vec<Row>> {
     let rollouts =
-        list::fetch(scope.client, &scope.namespace, &scope.environment, ended, None).await?;
+        list::fetch(scope.client, &scope.namespace, &scope.environment, inherited, ended, None)
+            .await?;
     let row = |rollout: v1::Rollout| Row {
         key: rollout.key,
+        env: rollout.environment,
         id: rollout.id,
         state: rollout.state,
         reason: rollout.reason,

@@ -19,9 +19,8 @@ use serde_json::{Map, Value};
 use super::catalog::{Arguments, Name, Operation, Tool, Verb};
 use super::scope::Scope;
 use super::{parts, prompts, rollouts};
-use crate::args::Consistency;
-use crate::args::full_name;
 use crate::args::names::quoted;
+use crate::args::{Consistency, Format, Inherited, full_name};
 use crate::commands::{changes, check, clients, plans, schema};
 use crate::output::plan::Preview;
 use crate::output::view::{EntryView, views};
@@ -75,7 +74,8 @@ pub(super) async fn call(
         Name::Changes => proposed(scope, args).await,
         Name::Rollouts => {
             let state = if args.ended { "ended" } else { "running or paused" };
-            let rows = rollouts::rows(scope, args.ended).await?;
+            let inherited = Inherited::for_output(Format::Json, args.include_inherited);
+            let rows = rollouts::rows(scope, inherited, args.ended).await?;
             lines(rows, format!("No {state} rollouts in {}.", scope.label()))
         }
         Name::ProposeRollout => Ok(next_steps(&rollouts::propose(scope, args).await?, "")),
@@ -535,7 +535,8 @@ async fn proposed(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> 
             "{review}{replaced}Current client status, including later changes (rejected values are listed by key):\n{state}"
         ));
     }
-    let pending = changes::pending(scope.client, &namespace, &environment).await?;
+    let inherited = Inherited::for_output(Format::Json, args.include_inherited);
+    let pending = changes::pending(scope.client, &namespace, &environment, inherited).await?;
     let rows = pending.iter().map(|change| Row {
         namespace: &change.namespace,
         env: &change.environment,

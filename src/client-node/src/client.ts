@@ -138,10 +138,14 @@ export class Client {
    * Returns a page of the pending proposals in a namespace and environment, sorted by ID.
    *
    * Without `namespace`, lists all namespaces, and all environments unless `env` is set.
+   * Set `includeInherited` to add the proposals in the environments that `env` inherits from.
    */
-  async changes(namespace?: string, options: EnvOption & PageOptions = {}): Promise<Page<Change>> {
+  async changes(
+    namespace?: string,
+    options: EnvOption & PageOptions & Optional<{ includeInherited: boolean }> = {},
+  ): Promise<Page<Change>> {
     const path = namespace === undefined ? ["changes"] : ["changes", namespace];
-    return this.#read(path, checkOptions(options, ["env", ...PAGE]), decode.page(decode.change));
+    return this.#read(path, checkOptions(options, ["env", "includeInherited", ...PAGE]), decode.page(decode.change));
   }
 
   /** Starts a rollout of `value`. Throws `RolloutConflict` if the entry already has one. */
@@ -171,17 +175,18 @@ export class Client {
    * Returns a page of running and paused rollouts.
    *
    * By default, all namespaces and environments are listed. Set `ended` to list the last ended
-   * rollout of each entry instead, newest first.
+   * rollout of each entry instead, newest first. Set `includeInherited` to add the rollouts that
+   * `env` inherits.
    */
   async listRollouts(
     namespace?: string,
-    options: PageOptions & Optional<{ env: string; ended: boolean }> = {},
+    options: PageOptions & Optional<{ env: string; ended: boolean; includeInherited: boolean }> = {},
   ): Promise<Page<Rollout>> {
     // An empty name would be dropped from the query and silently select all namespaces.
     if (namespace !== undefined && (typeof namespace !== "string" || !namespace)) {
       throw new InvalidOption("namespace: must be a non-empty string; pass undefined to list all namespaces");
     }
-    const params = { ...checkOptions(options, ["env", "ended", ...PAGE]), namespace };
+    const params = { ...checkOptions(options, ["env", "ended", "includeInherited", ...PAGE]), namespace };
     return this.#read(["rollouts"], params, decode.page(decode.rollout));
   }
 

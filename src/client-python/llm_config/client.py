@@ -238,14 +238,21 @@ class Client:
         return self._run(self._api.read(Change, at, {"env": env}, read))
 
     def changes(
-        self, namespace: str | None = None, *, env: str | None = None, **read: Unpack[ReadPage]
+        self,
+        namespace: str | None = None,
+        *,
+        env: str | None = None,
+        include_inherited: bool = False,
+        **read: Unpack[ReadPage],
     ) -> Page[Change]:
         """Returns a page of the pending proposals in a namespace and environment, sorted by ID.
 
         Without `namespace`, lists all namespaces, and all environments unless `env` is set.
+        Set `include_inherited` to add the proposals in the environments that `env` inherits from.
         """
         at = ("changes",) if namespace is None else ("changes", namespace)
-        return self._run(self._api.page(Change, at, {"env": env}, read))
+        params = {"env": env, "include_inherited": include_inherited}
+        return self._run(self._api.page(Change, at, params, read))
 
     def start_rollout(
         self,
@@ -309,17 +316,24 @@ class Client:
         *,
         env: str | None = None,
         ended: bool = False,
+        include_inherited: bool = False,
         **read: Unpack[ReadPage],
     ) -> Page[Rollout]:
         """Returns a page of running and paused rollouts.
 
         By default, all namespaces and environments are listed. Set `ended` to list the last ended
-        rollout of each entry instead, newest first.
+        rollout of each entry instead, newest first. Set `include_inherited` to add the rollouts
+        that `env` inherits.
         """
         if namespace == "":
             # An empty name would be dropped from the query and silently select all namespaces.
             raise InvalidOption("namespace: must not be empty; pass None to list all namespaces")
-        params = {"namespace": namespace, "env": env, "ended": ended}
+        params = {
+            "namespace": namespace,
+            "env": env,
+            "ended": ended,
+            "include_inherited": include_inherited,
+        }
         return self._run(self._api.page(Rollout, ("rollouts",), params, read))
 
     def advance_rollout(

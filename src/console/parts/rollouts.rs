@@ -5,7 +5,8 @@ use llm_config_domain::rollouts::{rollout, subject};
 use llm_config_domain::{Address, Entry};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{
-    ListRolloutsRequest, Listed, ReadOptions, RolloutAnswer, RolloutState, RolloutStatus, Target,
+    Inherited, ListRolloutsRequest, Listed, ReadOptions, RolloutAnswer, RolloutState,
+    RolloutStatus, Target,
 };
 use llm_config_values::rollout::{Labels, Rollout, percent};
 use maud::{Markup, html};
@@ -181,7 +182,8 @@ pub(crate) async fn for_namespace(
         ended: false,
         page: from_cursor(None, LISTED),
     };
-    let listed = call.service.list_rollouts(&call.context(), request).await?;
+    let listed =
+        call.service.list_rollouts_with(&call.context(), request, Inherited::Included).await?;
     Ok(html! {
         (list("Rollouts", &listed.items))
         @if listed.next_cursor.is_some() { p { a href=(link(&["rollouts"], &[])) { "View all rollouts" } } }

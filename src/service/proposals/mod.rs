@@ -23,7 +23,7 @@ use crate::access::RoleGroups;
 use crate::approvals::stored::{self, Change};
 use crate::error::{Result, ServiceError};
 use crate::request::{Listed, PageOptions, ReadOptions, Target, environment};
-use crate::workflows::{DESCENDANTS, Workflow, WorkflowQuery};
+use crate::workflows::{DESCENDANTS, Inherited, Workflow, WorkflowQuery};
 use crate::{Context, Service};
 
 pub use decide::DecideRequest;
@@ -171,15 +171,28 @@ impl Service {
         &self,
         context: &Context,
         namespace: &str,
+        environment: String,
+        page: PageOptions,
+    ) -> Result<Listed<Change>> {
+        self.changes_with(context, namespace, environment, page, Inherited::Excluded).await
+    }
+
+    /// Like [`Self::changes`], but can include the readable proposals in the environments that
+    /// `environment` inherits from.
+    pub async fn changes_with(
+        &self,
+        context: &Context,
+        namespace: &str,
         mut environment: String,
         page: PageOptions,
+        inherited: Inherited,
     ) -> Result<Listed<Change>> {
         if !namespace.is_empty() && !namespace.ends_with(DESCENDANTS) {
             let scope = ProposalScope::parse(namespace, &environment)?;
             scope.namespace.proposal_namespace()?;
             environment = scope.environment.to_string();
         }
-        self.list_changes(context, namespace.to_owned(), environment, false, page).await
+        self.list_changes(context, namespace.to_owned(), environment, inherited, false, page).await
     }
 
     /// Lists the closed proposals of all namespaces, newest first.
@@ -188,7 +201,8 @@ impl Service {
         context: &Context,
         page: PageOptions,
     ) -> Result<Listed<Change>> {
-        self.list_changes(context, String::new(), String::new(), true, page).await
+        self.list_changes(context, String::new(), String::new(), Inherited::Excluded, true, page)
+            .await
     }
 
     fn role_groups(&self) -> RoleGroups {
@@ -200,10 +214,12 @@ impl Service {
         context: &Context,
         namespace: String,
         environment: String,
+        inherited: Inherited,
         ended: bool,
         page: PageOptions,
     ) -> Result<Listed<Change>> {
-        let query = WorkflowQuery { kind: Workflow::Proposal, namespace, environment, ended, page };
+        let kind = Workflow::Proposal;
+        let query = WorkflowQuery { kind, namespace, environment, inherited, ended, page };
         let role_groups = self.role_groups();
         let read = move |view: &View, address: &Address| {
             let change = Change::find(view, address, role_groups)?;

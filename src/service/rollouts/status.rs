@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use crate::error::{Result, ServiceError};
 use crate::history::wrote;
 use crate::request::{Listed, PageOptions, ReadOptions, Target, named};
-use crate::workflows::{Workflow, WorkflowQuery};
+use crate::workflows::{Inherited, Workflow, WorkflowQuery};
 use crate::{Context, Service};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -210,17 +210,28 @@ impl Service {
         }
     }
 
-    /// Lists the rollouts that the caller can read. An environment includes those that it inherits.
+    /// Lists the rollouts that the caller can read. An environment has only its own rollouts.
     pub async fn list_rollouts(
         &self,
         context: &Context,
         request: ListRolloutsRequest,
     ) -> Result<Listed<RolloutStatus>> {
+        self.list_rollouts_with(context, request, Inherited::Excluded).await
+    }
+
+    /// Like [`Self::list_rollouts`], but can include the inherited rollouts that the environment
+    /// doesn't override.
+    pub async fn list_rollouts_with(
+        &self,
+        context: &Context,
+        request: ListRolloutsRequest,
+        inherited: Inherited,
+    ) -> Result<Listed<RolloutStatus>> {
         let work = async {
             let ListRolloutsRequest { namespace, environment, ended, page } = request;
             let reader = named(&environment).filter(|_| !environment.is_empty());
-            let query =
-                WorkflowQuery { kind: Workflow::Rollout, namespace, environment, ended, page };
+            let kind = Workflow::Rollout;
+            let query = WorkflowQuery { kind, namespace, environment, inherited, ended, page };
             let read = move |view: &View, address: &Address| {
                 if let Some((stable, reader)) = subject(address).zip(reader)
                     && !reaches(view, &stable, reader)?

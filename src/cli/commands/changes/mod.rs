@@ -9,10 +9,10 @@ use llm_config_client::v1::plan_request::{Intent, Write};
 use llm_config_client::v1::txn_op::Op;
 use llm_config_client::{Client, Environment, proposal, v1};
 
-use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format, ListScope, Wait};
+use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format, Inherited, ListScope, Wait};
 use crate::commands::clients::{self, Written};
 use crate::commands::plans::{self, report};
-use crate::error::{Usage, WaitFailed, rejection};
+use crate::error::{Usage, WaitFailed, is_unimplemented, rejection};
 use crate::output::view::views;
 use crate::output::{self, cell, name, table};
 use crate::session::Session;
@@ -105,27 +105,50 @@ pub(crate) async fn pending(
     client: &Client,
     root: &str,
     environment: &str,
+    inherited: Inherited,
 ) -> anyhow::Result<Vec<Change>> {
-    let mut changes = pending_in(client, root, environment).await?;
-    // A proposal in base changes production too.
-    for inherited in Environment::fallback_of(environment).into_iter().skip(1) {
-        match pending_in(client, root, inherited).await {
-            Err(error) if rejection(&error).is_some_and(|r| r.code == "PERMISSION_DENIED") => {}
-            result => changes.extend(result?),
+    let mut changes = match pending_in(client, root, environment, inherited).await {
+        Err(error) if inherited == Inherited::Included && is_unimplemented(&error) => {
+            pending_on_older_node(client, root, environment).await?
         }
-    }
+        result => result?,
+    };
     changes.sort_by(|a, b| a.proposed_at.cmp(&b.proposed_at));
     Ok(changes)
 }
 
-async fn pending_in(client: &Client, root: &str, environment: &str) -> anyhow::Result<Vec<Change>> {
+/// Lists each inherited environment separately, because releases up to 0.4 can't include them.
+async fn pending_on_older_node(
+    client: &Client,
+    root: &str,
+    environment: &str,
+) -> anyhow::Result<Vec<Change>> {
+    let mut changes = pending_in(client, root, environment, Inherited::Excluded).await?;
+    for source in Environment::fallback_of(environment).into_iter().skip(1) {
+        match pending_in(client, root, source, Inherited::Excluded).await {
+            Err(error) if rejection(&error).is_some_and(|r| r.code == "PERMISSION_DENIED") => {}
+            result => changes.extend(result?),
+        }
+    }
+    Ok(changes)
+}
+
+async fn pending_in(
+    client: &Client,
+    root: &str,
+    environment: &str,
+    inherited: Inherited,
+) -> anyhow::Result<Vec<Change>> {
     let read = Some(Consistency::Linearizable.options());
     let pending = async |namespace: &str| {
         pagination::all(async |cursor| {
             let (namespace, environment) = (namespace.to_owned(), environment.to_owned());
             let request =
                 v1::ListChangesRequest { namespace, environment, limit: PAGE_LIMIT, cursor, read };
-            let page = client.list_changes(request).await?;
+            let page = match inherited {
+                Inherited::Excluded => client.list_changes(request).await?,
+                Inherited::Included => client.list_changes_with_inherited(request).await?,
+            };
             Ok((page.items, page.next_cursor))
         })
         .await
@@ -169,8 +192,9 @@ fn requires_namespace(error: &anyhow::Error) -> bool {
 }
 
 async fn list(session: &Session, scope: ListScope) -> anyhow::Result<()> {
+    let inherited = Inherited::for_output(session.output.format, scope.include_inherited);
     let (root, environment) = scope.resolve(&session.global)?;
-    let changes = pending(&session.client, &root, &environment).await?;
+    let changes = pending(&session.client, &root, &environment, inherited).await?;
     session.output.print(&changes, |changes| {
         let header = ["NAMESPACE", "ENV", "ID", "KEYS", "WAITING FOR", "BY", "PROPOSED", "COMMENT"];
         let mut table = table(header, changes, |change| {

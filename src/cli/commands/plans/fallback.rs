@@ -9,6 +9,7 @@ use llm_config_client::v1::txn_op::{Op, Set};
 use llm_config_client::{Client, Environment, v1};
 
 use super::report;
+use crate::args::Inherited;
 use crate::commands::clients::Written;
 use crate::commands::rollouts;
 use crate::error::rejection;
@@ -106,7 +107,9 @@ pub(crate) async fn rollback(client: &Client, request: v1::RollbackRequest) -> a
 
 pub(super) async fn warn_about_rollouts(client: &Client, written: &Written) -> anyhow::Result<()> {
     let source = Environment::fallback_of(&written.environment)[0];
-    for rollout in rollouts::list::fetch(client, &written.namespace, "", false, None).await? {
+    let active =
+        rollouts::list::fetch(client, &written.namespace, "", Inherited::Excluded, false, None);
+    for rollout in active.await? {
         let v1::Rollout { id, key, environment, percent, state, .. } = &rollout;
         if state == "paused"
             && written.keys.iter().any(|(written, _)| written == key)

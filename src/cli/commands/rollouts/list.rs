@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use comfy_table::ColumnConstraint;
 use llm_config_api_types::{RolloutView, optional_time};
-use llm_config_client::{Client, Environment, v1};
+use llm_config_client::{Client, Environment, Error, v1};
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde::Serialize;
 use serde_json::Number;
 
 use super::show;
-use crate::args::Format;
+use crate::args::{Format, Inherited};
 use crate::output::{self, cell, name, one_line, or_dash, table};
 use crate::session::Session;
 use crate::session::hints::NOTE_TIMEOUT;
@@ -64,6 +64,7 @@ pub(crate) async fn fetch(
     client: &Client,
     namespace: &str,
     environment: &str,
+    inherited: Inherited,
     ended: bool,
     read: Option<v1::ReadOptions>,
 ) -> anyhow::Result<Vec<v1::Rollout>> {
@@ -76,10 +77,29 @@ pub(crate) async fn fetch(
             cursor,
             read,
         };
-        let page = client.list_rollouts(request).await?;
+        let page = fetch_page(client, request, inherited).await?;
         Ok((page.items, page.next_cursor))
     })
     .await
+}
+
+/// Release 0.4 has a single call, which always includes inherited rollouts.
+async fn fetch_page(
+    client: &Client,
+    request: v1::ListRolloutsRequest,
+    inherited: Inherited,
+) -> Result<v1::ListRolloutsResponse, Error> {
+    if inherited == Inherited::Included {
+        match client.list_rollouts_with_inherited(request.clone()).await {
+            Err(Error::Rejected(rejection)) if rejection.code == "UNIMPLEMENTED" => {}
+            result => return result,
+        }
+    }
+    let mut page = client.list_rollouts(request.clone()).await?;
+    if inherited == Inherited::Excluded {
+        page.items.retain(|rollout| !is_inherited(rollout, &request.environment));
+    }
+    Ok(page)
 }
 
 /// Mentions the rollouts of a key, or of all keys, that reach the session's environment.
@@ -90,7 +110,8 @@ pub(crate) async fn mention(
     read: Option<v1::ReadOptions>,
 ) {
     let environment = session.global.environment();
-    let rollouts = Box::pin(fetch(&session.client, namespace, &environment, false, read));
+    let rollouts =
+        Box::pin(fetch(&session.client, namespace, &environment, Inherited::Included, false, read));
     let Ok(Ok(rollouts)) = tokio::time::timeout(NOTE_TIMEOUT, rollouts).await else { return };
     for rollout in rollouts.iter().filter(|rollout| key.is_none_or(|key| key == rollout.key)) {
         let v1::Rollout { id, key, environment, state, percent, .. } = rollout;
@@ -109,9 +130,10 @@ pub(super) async fn print(
     session: &Session,
     namespace: &str,
     environment: &str,
+    inherited: Inherited,
     ended: bool,
 ) -> anyhow::Result<()> {
-    let rollouts = fetch(&session.client, namespace, environment, ended, None).await?;
+    let rollouts = fetch(&session.client, namespace, environment, inherited, ended, None).await?;
     if session.output.format == Format::Table {
         if rollouts.is_empty() && !environment.is_empty() {
             say!("no rollouts in {environment}; use --env to select another environment");

@@ -12,7 +12,7 @@ use llm_config_client::v1::txn_op::{Delete, Op};
 use llm_config_client::{Error, v1};
 use llm_config_values::rollout::{Labels, PREFIX};
 
-use crate::args::{ProposeOrWait, Rollouts, StartRollout, Target, UpdateRollout};
+use crate::args::{Inherited, ProposeOrWait, Rollouts, StartRollout, Target, UpdateRollout};
 use crate::commands::changes;
 use crate::commands::clients::{self, Written};
 use crate::commands::plans::{self, report};
@@ -69,8 +69,9 @@ async fn execute(session: &Session, command: Rollouts) -> anyhow::Result<()> {
         Rollouts::Start(args) => start(session, args).await,
         Rollouts::Get { target, id } => get(session, target, id).await,
         Rollouts::List { scope, ended } => {
+            let inherited = Inherited::for_output(session.output.format, scope.include_inherited);
             let (namespace, environment) = scope.resolve(&session.global)?;
-            list::print(session, &namespace, &environment, ended).await
+            list::print(session, &namespace, &environment, inherited, ended).await
         }
         Rollouts::Advance { update, percent, force, delivery } => {
             let request = proposable(session, update, &delivery);
@@ -151,7 +152,8 @@ async fn start(session: &Session, args: StartRollout) -> anyhow::Result<()> {
     }
     let rollout = response.rollout.ok_or(Error::Malformed { missing: "rollout" })?;
     say!("{}", show::summary(&rollout));
-    list::print(session, &rollout.namespace, &rollout.environment, false).await?;
+    let inherited = Inherited::for_output(session.output.format, false);
+    list::print(session, &rollout.namespace, &rollout.environment, inherited, false).await?;
     let written = written(&rollout, response.revision);
     report::revision(session, &written).await;
     clients::wait(session, written, args.delivery.wait).await

@@ -383,3 +383,27 @@ async fn promotion_applies_description_and_tags() {
     node.post("/api/v1/rollouts/app/model/promote", "").await.expect(200);
     has(&node.get("/api/v1/configs/app/model").await.expect(200), candidate);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_include_inherited_items_on_request() {
+    let node = single_node().await;
+    node.put("/api/v1/configs/team/limit", json!({"value": 1})).await.expect(201);
+    for env in ["base", "staging", "production"] {
+        let start = format!("/api/v1/rollouts/team/limit/start?env={env}");
+        for body in [json!({"value": 2, "propose": "why"}), json!({"value": 3})] {
+            node.post(&start, body).await.expect(200);
+        }
+    }
+    let environments = async |path: String, field: &str| {
+        let mut names = column(&node.get(&path).await.expect(200)["items"], field);
+        names.sort_by_key(Value::to_string);
+        names
+    };
+    for (list, field) in [("rollouts", "environment"), ("changes", "env"), ("changes/team", "env")]
+    {
+        let own = format!("/api/v1/{list}?env=staging");
+        let all = format!("{own}&include_inherited=true");
+        assert_eq!(environments(own, field).await, ["staging"], "{list}");
+        assert_eq!(environments(all, field).await, ["base", "staging"], "{list}");
+    }
+}

@@ -124,7 +124,11 @@ async fn rollout_call(client: &Client, method: &str, args: &mut Arguments) -> Re
         "list_rollouts" => {
             let request = request!(args, ListRolloutsRequest(namespace)
                 [environment, ended, limit, cursor]);
-            let response = client.list_rollouts(request).await?;
+            let response = if args.option("include_inherited").unwrap_or(false) {
+                client.list_rollouts_with_inherited(request).await?
+            } else {
+                client.list_rollouts(request).await?
+            };
             return Ok(page(&response.items, &response.next_cursor, rollout));
         }
         "start_rollout" => {

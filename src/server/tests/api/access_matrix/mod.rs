@@ -218,6 +218,7 @@ fn grpc_probes() -> Vec<Probe> {
         "PlanService/ApplyPlan": ApplyPlanRequest(plan: message!(PlanRequest, intent: write(ns, env)));
         "PlanService/ListRevisions": ListRevisionsRequest(namespace: ns, environment: env, limit: 1_u32);
         "RolloutService/ListRollouts": ListRolloutsRequest(namespace: ns, environment: env);
+        "RolloutService/ListRolloutsWithInherited": ListRolloutsRequest(namespace: ns, environment: env);
         "RolloutService/GetRollout": GetRolloutRequest(namespace: ns, environment: env, key: KEY);
         "RolloutService/StartRollout":
             StartRolloutRequest(namespace: ns, environment: env, key: KEY, value: "1");
@@ -239,6 +240,7 @@ fn grpc_probes() -> Vec<Probe> {
             DecideRequest(namespace: ns, environment: env, id: "77", decision: "approve");
         "ChangeService/GetChange": GetChangeRequest(namespace: ns, environment: env, id: "77");
         "ChangeService/ListChanges": ListChangesRequest(namespace: ns, environment: env);
+        "ChangeService/ListChangesWithInherited": ListChangesRequest(namespace: ns, environment: env);
         "ChangeService/ListChanges all namespaces": ListChangesRequest();
         "ChangeService/Preview": PreviewRequest(
             resolve: message!(ResolveRequest, namespace: ns, environment: env), change: "77");

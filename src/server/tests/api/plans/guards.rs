@@ -89,10 +89,8 @@ async fn alerts_and_lists_include_inherited_rollouts() {
         root.write("production", json!({"own": 2})).await;
         root.start("inherited", "base").await;
         root.start("own", "base").await;
-        assert_eq!(
-            column(&root.get("rollouts?namespace=team&env=production").await["items"], "key"),
-            ["inherited"]
-        );
+        let list = "rollouts?namespace=team&env=production&include_inherited=true";
+        assert_eq!(column(&root.get(list).await["items"], "key"), ["inherited"]);
 
         let alerts = json!({"alerts": [{"status": "firing", "labels": {"alertname": "Errors"}}]});
         let alertmanager = User::new(node, "alerts", "abort", "production").await;
