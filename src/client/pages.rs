@@ -47,7 +47,8 @@ impl Namespace {
         List { namespace: self.clone(), request, freshness: self.freshness, type_: PhantomData }
     }
 
-    /// Lists an entry's versions, newest first. Deletions have no value.
+    /// Lists an entry's versions, newest first. Deletions have no value. Neither do erased versions,
+    /// unless `T` accepts the mask, which is a string.
     pub fn history<T: DeserializeOwned>(&self, key: impl Into<String>) -> History<T> {
         let request = v1::HistoryRequest {
             namespace: self.name().to_owned(),
@@ -121,6 +122,10 @@ impl<T: DeserializeOwned> History<T> {
             |entry| {
                 if entry.deleted {
                     return Ok(Versioned::new(None, entry));
+                }
+                if entry.erased {
+                    // The mask is a string, which must not end the history of another type.
+                    return Ok(Versioned::new(serde_json::from_slice(&entry.value).ok(), entry));
                 }
                 Versioned::of(entry)
             },

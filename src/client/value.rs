@@ -33,7 +33,7 @@ pub struct Versioned<T> {
     pub key: String,
     /// The environment the value came from.
     pub environment: String,
-    /// The version number, starting at 1.
+    /// The version number. It starts at 1, unless the cluster was restored from a backup.
     pub version: u64,
     /// The revision at which this version was written.
     pub revision: u64,
@@ -56,6 +56,8 @@ pub struct Versioned<T> {
     /// The ID of the rollout whose promotion wrote this version. For the key `rollout/KEY`, the ID
     /// of the rollout that this version is a step of.
     pub rollout_id: Option<u64>,
+    /// Whether an administrator erased the value, which is now masked.
+    pub erased: bool,
 }
 
 /// Generates builder methods that set metadata on a new version.
@@ -128,7 +130,7 @@ impl<T> Versioned<T> {
             rollout_id,
             rollout_users: _,
             review: _,
-            erased: _,
+            erased,
         } = entry;
         Self {
             value,
@@ -146,6 +148,7 @@ impl<T> Versioned<T> {
             tags,
             comment,
             rollout_id: Some(rollout_id).filter(|id| *id > 0),
+            erased,
         }
     }
 }

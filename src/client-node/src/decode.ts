@@ -110,6 +110,7 @@ export const entry = shape<models.Entry>(
     comment: optionalString,
     rolloutId: nullable(integer),
     rolloutUsers: or(list(string), "[]"),
+    erased: flag,
   },
   { text: "value" },
 );

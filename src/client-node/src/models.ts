@@ -32,6 +32,8 @@ export interface Entry {
   readonly rolloutId?: any;
   /** For a step of a rollout, the user IDs that get the candidate at any percentage. */
   readonly rolloutUsers?: readonly string[];
+  /** Whether an administrator erased the value, which is now masked. Test doubles can omit the field. */
+  readonly erased?: boolean;
 }
 
 /** A page of results. */

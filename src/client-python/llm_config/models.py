@@ -42,6 +42,8 @@ class Entry:
     """The rollout that this version is a step of, or whose promotion wrote this version."""
     rollout_users: tuple[str, ...] = field(default=(), repr=False)
     """For a step of a rollout, the user IDs that get the candidate at any percentage."""
+    erased: bool = field(default=False, repr=False)
+    """Whether an administrator erased the value, which is now masked."""
 
 
 @dataclass(frozen=True)

@@ -238,6 +238,17 @@ async fn history_includes_deletions() {
 }
 
 #[tokio::test]
+async fn history_marks_erased_versions() {
+    let (node, app) = app().await;
+    let erased = v1::Entry { erased: true, value: r#""********""#.into(), ..entry(1) };
+    let history = v1::HistoryResponse { items: vec![entry(2), erased], next_cursor: String::new() };
+    node.script(|script| script.histories.push_back(history));
+    let versions = app.history::<u8>("k").stream().collect_at_most(10).await.unwrap();
+    let rows: Vec<_> = versions.iter().map(|item| (item.erased, item.value)).collect();
+    assert_eq!(rows, [(false, Some(1)), (true, None)]);
+}
+
+#[tokio::test]
 async fn transaction_round_trips() {
     let (node, app) = app().await;
     let got = v1::TxnResult { op: "get".into(), entry: Some(model()) };

@@ -28,6 +28,7 @@ pub(super) fn entry(entry: &v1::Entry) -> Value {
         "comment": entry.comment,
         "rollout_id": (entry.rollout_id > 0).then_some(entry.rollout_id),
         "rollout_users": entry.rollout_users,
+        "erased": entry.erased,
     })
 }
 
