@@ -63,7 +63,8 @@ async fn previous(session: &Session, target: &Target) -> anyhow::Result<(u64, Op
         [latest, previous] if !previous.deleted => {
             Ok((previous.version, Some(if latest.deleted { 0 } else { latest.version })))
         }
-        [latest] if latest.version > 1 => {
+        // The version number doesn't identify a new entry, because numbers jump after a restore.
+        [latest] if latest.deleted || latest.created_at != latest.updated_at => {
             bail!(
                 "the entry's previous version is no longer retained; use `set` to change its value"
             )
