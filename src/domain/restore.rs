@@ -9,6 +9,8 @@
 //! The first command performs the jump, which gives all members the same time. The change log is
 //! kept, because compacting it would purge deleted entries and prevent reverts.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 
 use crate::entry::Entry;
@@ -16,7 +18,7 @@ use crate::feature::Feature;
 use crate::keys;
 use crate::meta::Meta;
 use crate::record::check_format;
-use crate::store::StoreError;
+use crate::store::{Order, Reader, StoreError};
 
 /// Only a jump reaches this revision. As a time, it is in 2001.
 const LOWEST_JUMP: u64 = 1_000_000_000_000_000;
@@ -39,7 +41,7 @@ impl Meta {
         latest.max(self.version_floor()) + 1
     }
 
-    /// Returns the oldest revision that a watch can start from.
+    /// Returns the revision from which on every watch is accepted.
     pub fn oldest_watchable_revision(&self) -> u64 {
         self.oldest_revision.max(self.jump_revision() + 1)
     }
@@ -63,6 +65,29 @@ impl Entry {
     pub fn may_reuse_version(&self) -> bool {
         self.revision > LOWEST_JUMP && self.version < LOWEST_JUMP
     }
+}
+
+/// Returns whether a client at `revision` may have seen a write that a restore lost.
+///
+/// Every write adds a row to the change log, so each restore leaves a gap there. A revision is part
+/// of this cluster's history if it has a row, or if the next revision has one, as after a jump.
+/// Without either row, the revision is in a gap or was compacted.
+pub fn may_be_lost<R: Reader + ?Sized>(
+    reader: &R,
+    meta: &Meta,
+    revision: u64,
+) -> Result<bool, StoreError> {
+    if revision == 0 || revision >= meta.jump_revision() {
+        return Ok(false);
+    }
+    let from = keys::change(revision, 0);
+    let to = keys::change(revision + 2, 0);
+    let mut has_row = false;
+    reader.scan(&from, &to, Order::Ascending, &mut |_, _| {
+        has_row = true;
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(!has_row)
 }
 
 /// Performs the jump for an adopted state whose format doesn't allow a command to do so. Returns the
@@ -107,7 +132,7 @@ mod tests {
     use super::*;
     use crate::command::{BootstrapCluster, Command, Node, Operation};
     use crate::query;
-    use crate::store::{DOMAIN_END, DOMAIN_FIRST, MemoryStore, Order, Reader};
+    use crate::store::{DOMAIN_END, DOMAIN_FIRST, MemoryStore};
 
     #[test]
     fn replaces_cluster_id_and_drops_nodes() {

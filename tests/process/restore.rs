@@ -1,6 +1,9 @@
 //! Tests that a restored cluster never takes an old version, ETag or revision for a new one.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::path::Path;
+use std::time::Duration;
 
 use llm_config_tests::{Cluster, assert_contains, finish, http_with, succeed, wait_until};
 use serde_json::Value;
@@ -90,4 +93,76 @@ fn older_backup_protects_readers_and_versions_jump_after_finalization() {
     }
     run(&cluster, "cluster finalize --yes --skip-backup");
     assert_eq!(poll(&cluster, &set(&cluster, "unique")), 304);
+}
+
+fn revision(entry: &Value) -> u64 {
+    entry["revision"].as_u64().unwrap()
+}
+
+/// Opens a watch, and returns the revisions of the writes that it delivers.
+fn watch_after(cluster: &Cluster, revision: u64) -> impl Iterator<Item = u64> + use<> {
+    let mut stream = TcpStream::connect(cluster.nodes[0].ports.http).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    let path = format!("/api/v1/watch?from_revision={}", revision + 1);
+    write!(stream, "GET {path} HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+    // Bookmarks prevent the read timeout, so limit the number of lines too.
+    let mut lines = BufReader::new(stream).lines().map(Result::unwrap).take(100);
+    assert_contains(&lines.next().unwrap(), "200 OK");
+    let mut id = 0;
+    lines.filter_map(move |line| {
+        if let Some(value) = line.strip_prefix("id: ") {
+            id = value.parse().unwrap();
+        }
+        (line == "event: set").then_some(id)
+    })
+}
+
+#[test]
+fn watches_continue_from_every_restored_write() {
+    let mut cluster = Cluster::started(1);
+    let mut kept = vec![revision(&set(&cluster, "first")), revision(&set(&cluster, "second"))];
+    let mut lost = Vec::new();
+    for round in 0..2 {
+        let backup = cluster.dir.path().join(format!("backup-{round}"));
+        create(&cluster, &backup);
+        lost.push(set(&cluster, "undone"));
+        restore_in_place(&mut cluster, &backup);
+
+        let mut waiting = watch_after(&cluster, *kept.last().unwrap());
+        let next = revision(&set(&cluster, &format!("round-{round}")));
+        assert_eq!(waiting.next(), Some(next));
+        kept.push(next);
+        for index in 1..kept.len() {
+            let expected = &kept[index..];
+            // The number before the first write after a restore is the revision of the jump.
+            for start in [kept[index - 1], kept[index] - 1] {
+                let events: Vec<_> = watch_after(&cluster, start).take(expected.len()).collect();
+                assert_eq!(events, expected, "after {start}");
+            }
+        }
+        for entry in &lost {
+            assert_readers_notice(&cluster, entry);
+        }
+    }
+
+    // A lost revision stays rejected when compaction ends right after it.
+    let last_lost = revision(&lost[1]);
+    let body = format!(r#"{{"revision":{}}}"#, last_lost + 1);
+    let address = cluster.nodes[0].ports.http;
+    let reply = http_with(address, "POST", "/api/v1/admin/compact", &[], Some(&body)).unwrap();
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    let resume = format!("last-event-id: {last_lost}");
+    assert_eq!(status(&cluster, "GET", "/api/v1/watch", &resume), 410);
+}
+
+#[test]
+fn rollback_recognizes_a_new_entry_after_a_restore() {
+    let mut cluster = Cluster::started(1);
+    set(&cluster, "kept");
+    let backup = cluster.dir.path().join("backup");
+    create(&cluster, &backup);
+    restore_in_place(&mut cluster, &backup);
+    run(&cluster, "set test new 1");
+    let errors = finish(cluster.cli().args(["rollback", "test", "new"])).2;
+    assert_contains(&errors, "had no value before");
 }

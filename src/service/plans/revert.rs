@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use llm_config_domain::effects::{self, Point, State};
+use llm_config_domain::restore::may_be_lost;
 use llm_config_domain::rollouts::{rollout, subject};
 use llm_config_domain::{Action, Address, Entry, Key, Need, Permissions, limits, query};
 use llm_config_replica::{View, wall_clock_ms};
@@ -150,8 +151,7 @@ pub(super) fn revision(
 /// Returns whether the change log shows that a restore jumped over this revision.
 fn is_lost(view: &View, revision: u64) -> Result<bool> {
     let meta = query::meta(view)?;
-    Ok((meta.oldest_revision..meta.jump_revision()).contains(&revision)
-        && query::changes(view, revision, 1)?.pop().is_none_or(|next| next.revision > revision + 1))
+    Ok(revision >= meta.oldest_revision && may_be_lost(view, &meta, revision)?)
 }
 
 /// `scope` is any address in the namespace and environment.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use llm_config_domain::restore::may_be_lost;
 use llm_config_domain::tenants::TenantPattern;
 use llm_config_domain::{Action, Environment, Layers, limits, query};
 use llm_config_replica::{Replica, View, wall_clock_ms};
@@ -26,10 +27,15 @@ pub(crate) fn staleness(replica: &Replica) -> Result<Duration> {
     Ok(Duration::from_millis(wall_clock_ms().saturating_sub(last_time_ms)))
 }
 
-/// Rejects a client that resumes from before a restore, because it may have values that were lost.
+/// Rejects a client that may have values that a restore lost, because no event would correct them.
 pub(crate) fn check_restore(view: &View, from_revision: u64) -> Result<()> {
     let meta = query::meta(view)?;
     if from_revision > meta.jump_revision() {
+        return Ok(());
+    }
+    // Compaction can end inside a gap, so its usual error could suggest a lost revision.
+    let is_compacted = from_revision < meta.oldest_revision;
+    if !is_compacted && !may_be_lost(view, &meta, from_revision.saturating_sub(1))? {
         return Ok(());
     }
     Err(ServiceError::RevisionBeforeRestore { oldest_revision: meta.oldest_watchable_revision() })
@@ -50,6 +56,11 @@ impl ChangeLog for ReplicatedLog {
         let view = self.0.view();
         check_restore(&view, from)?;
         let batches = query::changes_within(&view, from, limit, PULL_BYTES)?;
+        // The jump is a revision without changes. An empty batch moves the watcher across the gap.
+        let jump = query::meta(&view)?.jump_revision();
+        if from <= jump && batches.first().is_none_or(|batch| batch.revision > jump) {
+            return Ok(vec![WatchBatch::new(jump, Vec::new())]);
+        }
         Ok(batches
             .into_iter()
             .map(|batch| WatchBatch::new(batch.revision, batch.changes))
