@@ -22,6 +22,8 @@ from model import Expectation
 
 # Counts each kind of action by interface and by whether it succeeded.
 COUNTS: Counter[tuple[str, str, bool]] = Counter()
+# Every restore jumps past this revision.
+SKIPPED_REVISION = 10**15
 
 
 @dataclass
@@ -170,6 +172,8 @@ class Checker(ExitStack):
             # These actions only read.
             if not isinstance(action, a.Reveal | a.Browse | a.Backup | a.Plan | a.History):
                 yield from self.check_served()
+                if found := observe.list_differences(self.deployment, self.state):
+                    yield self.violation(10, f"an environment lists the wrong {next(iter(found))[0]}", str(found))
             if expected.needs_bypass and not expected.objections and self.bypass_records() == bypasses:
                 yield self.violation(2, "the bypass was not audited")
             if isinstance(action, a.Erase) and (left := observe.old_values(self.deployment, action.place)):
@@ -181,11 +185,13 @@ class Checker(ExitStack):
 
     def check_jump(self, last_revision: int) -> Iterator[Violation]:
         """The jump depends on the clock, so the model checks it and then predicts all later versions from it."""
-        state, jump = self.expected.after, self.deployment.oldest_watchable_revision() - 1
+        state, jump = self.expected.after, self.deployment.oldest_watchable_revision(SKIPPED_REVISION) - 1
         if last_revision < jump < 2**53:
             state.jumps += ((jump, {place: len(versions) for place, versions in state.history.items()}),)
         else:
             yield self.violation(8, "reuses revisions", f"watches resume after {jump}, but {last_revision} was issued")
+        if self.deployment.oldest_watchable_revision(1) > jump > 0:
+            yield self.violation(8, "rejects a watch from a revision in the backup")
 
     def store_differences(self, state: State) -> observe.Differences:
         return observe.differences(observe.expected_store(state), observe.actual_store(self.deployment))

@@ -153,10 +153,11 @@ class Deployment:
     def latest_revision(self) -> int:
         return int(self.call("GET", "resolve/shop")["revision"])
 
-    def oldest_watchable_revision(self) -> int:
+    def oldest_watchable_revision(self, requested: int) -> int:
+        """Returns the revision that a rejected watch is told to start from, or 1 if the watch is accepted."""
         with closing(self.connection) as connection:
             headers = {"Authorization": f"Bearer {self.cluster.token}"}
-            connection.request("GET", "/api/v1/watch?from_revision=1", headers=headers)
+            connection.request("GET", f"/api/v1/watch?from_revision={requested}", headers=headers)
             response = connection.getresponse()
             return 1 if response.status == 200 else int(json.load(response)["oldest_revision"])
 

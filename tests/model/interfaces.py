@@ -23,6 +23,12 @@ def has_plans() -> bool:
     return subprocess.run([launcher.cli(), "promote", "--help"], capture_output=True).returncode == 0
 
 
+@cache
+def lists_inherited_on_request() -> bool:
+    """Returns false for the binaries up to 0.4."""
+    return b"--include-inherited" in subprocess.check_output([launcher.cli(), "rollout", "list", "--help"])
+
+
 def numbered(action: Any, state: State) -> Any:
     """Replaces the position of a version with its number, which differs after a restore."""
     if isinstance(action, a.Plan):

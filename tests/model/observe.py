@@ -3,13 +3,15 @@
 import json
 import time
 from contextlib import suppress
+from itertools import product
 from typing import Any
 from urllib.error import HTTPError
 
 from deployment import Deployment
+from interfaces import lists_inherited_on_request
 from llm_config import LlmConfigError, Prompt
 from state import State, Value
-from world import ENVIRONMENTS, LAYERS, LIMIT, MASK, NAMESPACES, PLACES, PROMPT, UNUSABLE, USERS, Place
+from world import ENVIRONMENTS, LAYERS, LIMIT, LOOKUP_ORDER, MASK, NAMESPACES, PLACES, PROMPT, UNUSABLE, USERS, Place
 
 # The first part of a key is the kind of fact.
 Facts = dict[tuple[Any, ...], Any]
@@ -55,6 +57,26 @@ def actual_store(deployment: Deployment) -> Facts:
         for item in deployment.items(f"schemas/{namespace}"):
             facts["schema", namespace] = item["schema"]["maximum"]
     return facts
+
+
+def list_differences(deployment: Deployment, state: State) -> Differences:
+    """Compares each environment's lists of rollouts and proposals, with and without the inherited ones."""
+    expected: Facts = {}
+    actual: Facts = {}
+    options = ["", "&include_inherited=true"] if lists_inherited_on_request() else [""]
+    for environment, option in product(ENVIRONMENTS, options):
+        query = f"env={environment}&limit=1000{option}"
+        sources = LOOKUP_ORDER[environment] if option else [environment]
+        if state.rollouts:
+            reaching = {at for place in PLACES if place.environment == environment for at in state.rollouts_at(place)}
+            expected["rollouts", query] = {place for place in reaching if place.environment in sources}
+            items = deployment.items(f"rollouts?{query}")
+            actual["rollouts", query] = {Place(item["namespace"], item["environment"], item["key"]) for item in items}
+        if state.proposals:
+            proposals = state.proposals.items()
+            expected["proposals", query] = {title for title, item in proposals if item.write.scope[1] in sources}
+            actual["proposals", query] = {item["comment"] for item in deployment.items(f"changes?{query}")}
+    return differences(expected, actual)
 
 
 def expected_reads(state: State) -> Facts:
