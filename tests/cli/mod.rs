@@ -19,6 +19,7 @@ mod identity;
 mod inherited_secrets;
 mod inspect;
 mod mcp;
+mod narrow_roles;
 mod ops;
 mod plans;
 mod policies;

@@ -1,7 +1,7 @@
 //! The `check` command, which validates stored values against the current schemas using a
 //! server-side dry run.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use crate::error::{Usage, is_too_large, is_write_denied};
 use crate::output::{self, cell, name, table};
 use crate::session::dry_run::{Finding, findings, set};
 use crate::session::pagination::{self, PAGE_LIMIT};
-use crate::session::{Session, hints, layers};
+use crate::session::{Session, hints, layers, permissions};
 
 /// Each check is an export, and a node allows only a few of those at a time.
 const TENANTS_IN_FLIGHT: usize = 4;
@@ -174,15 +174,7 @@ async fn inherited(
     if order.len() <= 1 {
         return Ok(Vec::new());
     }
-    let (namespace, environment) = (namespace.to_owned(), environment.to_owned());
-    let request = v1::ResolveRequest { namespace, environment, ..Default::default() };
-    let v1::ResolveResponse { values, .. } = match layers::resolve(client, request, None).await {
-        Err(error) if is_too_large(&error) => {
-            say!("warning: inherited values were not checked: {error}");
-            return Ok(Vec::new());
-        }
-        resolved => resolved?,
-    };
+    let values = readable_values(client, namespace, &order).await?;
     let distance = |value: &v1::ResolvedValue| order.iter().position(|at| *at == value.source);
     let stable: HashMap<_, _> = values.iter().map(|value| (value.key.as_str(), value)).collect();
     let applies = |value: &&v1::ResolvedValue| {
@@ -193,6 +185,41 @@ async fn inherited(
         })
     };
     Ok(values.iter().filter(|value| distance(value) > Some(0)).filter(applies).cloned().collect())
+}
+
+/// Resolves the environments in `order` as far as the caller can read them, and warns about the rest.
+async fn readable_values(
+    client: &Client,
+    namespace: &str,
+    order: &[&str],
+) -> anyhow::Result<Vec<v1::ResolvedValue>> {
+    let readable = permissions::readable_sources(client, namespace, order[0]).await?;
+    if let Some(denied) = order.get(readable.len()) {
+        say!(
+            "warning: skipped the values that {namespace} inherits from {}; checking them requires the `read` permission in {denied}",
+            order[readable.len()..].join(" and ")
+        );
+        // The server only resolves for callers who can read every environment in the order.
+        let mut values = BTreeMap::new();
+        for source in readable {
+            for (key, entry) in export::snapshot(client, namespace, source).await?.entries {
+                values.entry(key).or_insert_with(|| export::stored_value(entry));
+            }
+        }
+        return Ok(values.into_values().collect());
+    }
+    let request = v1::ResolveRequest {
+        namespace: namespace.to_owned(),
+        environment: order[0].to_owned(),
+        ..Default::default()
+    };
+    match layers::resolve(client, request, None).await {
+        Err(error) if is_too_large(&error) => {
+            say!("warning: inherited values were not checked: {error}");
+            Ok(Vec::new())
+        }
+        resolved => Ok(resolved?.values),
+    }
 }
 
 /// Checks the resolved values as if they were written to the last layer.

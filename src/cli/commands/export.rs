@@ -60,7 +60,12 @@ pub(crate) async fn read(
     }
     let request = v1::ExportRequest { namespace, environment, read };
     let llm_config_client::Export { revision, entries, .. } = client.export(request).await?;
-    let values = entries.into_iter().map(|entry| v1::ResolvedValue {
+    let values = entries.into_iter().map(stored_value);
+    Ok(v1::ResolveResponse { revision, values: values.collect(), ..Default::default() })
+}
+
+pub(crate) fn stored_value(entry: v1::Entry) -> v1::ResolvedValue {
+    v1::ResolvedValue {
         key: entry.key,
         value: entry.value,
         source: entry.environment,
@@ -69,8 +74,7 @@ pub(crate) async fn read(
         namespace: String::new(),
         rollout_id: entry.rollout_id,
         rollout_users: entry.rollout_users,
-    });
-    Ok(v1::ResolveResponse { revision, values: values.collect(), ..Default::default() })
+    }
 }
 
 pub(crate) fn document(

@@ -8,12 +8,22 @@ pub(crate) async fn can_read(
     namespace: &str,
     environment: &str,
 ) -> Result<bool, Error> {
-    let environment = Environment::fallback_of(environment)[0];
-    match client.who_am_i(v1::WhoAmIRequest {}).await {
-        Ok(caller) => Ok(allows_read(&caller, namespace, environment)),
-        Err(Error::Rejected(rejection)) if rejection.code == "UNIMPLEMENTED" => Ok(true),
-        Err(error) => Err(error),
-    }
+    Ok(!readable_sources(client, namespace, environment).await?.is_empty())
+}
+
+/// Returns an environment and those that it inherits from, up to the first one that the caller
+/// can't read. That environment could override any value in the remaining ones.
+pub(crate) async fn readable_sources<'e>(
+    client: &Client,
+    namespace: &str,
+    environment: &'e str,
+) -> Result<Vec<&'e str>, Error> {
+    let sources = Environment::fallback_of(environment);
+    let caller = match client.who_am_i(v1::WhoAmIRequest {}).await {
+        Err(Error::Rejected(rejection)) if rejection.code == "UNIMPLEMENTED" => return Ok(sources),
+        result => result?,
+    };
+    Ok(sources.into_iter().take_while(|source| allows_read(&caller, namespace, source)).collect())
 }
 
 fn allows_read(caller: &v1::WhoAmIResponse, namespace: &str, environment: impl AsRef<str>) -> bool {

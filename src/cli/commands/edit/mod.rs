@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use llm_config_api_types::{replace_value, set_request};
-use llm_config_client::{Error, v1};
+use llm_config_client::{Client, Environment, Error, v1};
 use llm_config_values::json;
 use llm_config_values::rollout::PREFIX;
 use serde_json::value::RawValue;
@@ -21,6 +21,7 @@ use crate::output::view::{EntryView, entries_table, raw};
 use crate::output::{self, Paint, diff};
 use crate::session::Session;
 use crate::session::hints::{self, Lookup};
+use crate::session::permissions::readable_sources;
 use crate::session::signals::Signals;
 use editor::Workspace;
 use text::Form;
@@ -77,7 +78,7 @@ async fn read(
     reveal: bool,
 ) -> anyhow::Result<v1::Entry> {
     let request = v1::GetRequest {
-        resolve: !namespace.contains(',') && !key.starts_with(PREFIX),
+        resolve: false,
         namespace,
         key,
         environment: session.global.environment(),
@@ -85,7 +86,14 @@ async fn read(
         reveal,
         version: None,
     };
-    let result = session.client.get(request.clone()).await;
+    // Resolving needs permissions in other environments, so try the environment's own entry first.
+    let mut result = session.client.get(request.clone()).await;
+    if result.as_ref().is_err_and(Error::is_not_found)
+        && !request.key.starts_with(PREFIX)
+        && let Some(entry) = read_inherited(&session.client, &request).await?
+    {
+        result = Ok(entry);
+    }
     let entry =
         hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
             .await?;
@@ -98,6 +106,30 @@ async fn read(
         entry.environment
     );
     Ok(v1::Entry { environment, version: 0, ..entry })
+}
+
+/// Returns the inherited entry, if there is one in the environments that the caller can read.
+async fn read_inherited(
+    client: &Client,
+    request: &v1::GetRequest,
+) -> Result<Option<v1::Entry>, Error> {
+    let get = async |request: v1::GetRequest| match client.get(request).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        result => result.map(Some),
+    };
+    let order = Environment::fallback_of(&request.environment);
+    let readable = readable_sources(client, &request.namespace, &request.environment).await?;
+    let Some(denied) = order.get(readable.len()) else {
+        return get(v1::GetRequest { resolve: true, ..request.clone() }).await;
+    };
+    for source in readable.into_iter().skip(1) {
+        let environment = source.to_owned();
+        if let Some(entry) = get(v1::GetRequest { environment, ..request.clone() }).await? {
+            return Ok(Some(entry));
+        }
+    }
+    say!("note: skipped inherited values, which require the `read` permission in {denied}");
+    Ok(None)
 }
 
 /// Writes the value, or proposes it if `why` is set, and prints the result.
