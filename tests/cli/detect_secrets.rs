@@ -86,6 +86,7 @@ fn asks_a_terminal_user_before_writing() {
         ("a", "", "y\n", true),
         ("b", "", "n\ny\n", false),
         ("c", "--detect-secrets=false", "\n\n", false),
+        ("d", "--yes", "\n\n", false),
     ] {
         assert!(answer(&cli, &format!("import {namespace} .env {options}"), answers));
         let entry = cli.json(&format!("get {namespace} HF_TOKEN"));

@@ -168,6 +168,27 @@ fn langfuse_replace_keeps_a_skipped_prompt() {
 }
 
 #[test]
+fn langfuse_label_selects_the_versions() {
+    let cli = Cli::start();
+    let prompt = |name: &str, version: u64, label: &str| {
+        format!(
+            r#"{{"name":"{name}","prompt":"v{version}","version":{version},"labels":["{label}"]}}"#
+        )
+    };
+    let import = "import n all.json --format langfuse";
+    cli.write("all.json", format!("[{}]", prompt("a", 1, "latest")));
+    cli.ok(import).says("pass --label latest");
+
+    let all = [prompt("a", 1, "production"), prompt("a", 2, "latest"), prompt("b", 3, "latest")];
+    cli.write("all.json", format!("[{}]", all.join(",")));
+    cli.fails(import, 2, "pass --label latest");
+    cli.fails(&format!("{import} --label typo"), 2, "no version is labeled typo");
+    cli.fails("import n all.json --label latest", 2, "requires --format langfuse");
+    cli.ok(&format!("{import} --label latest")).says("2 added");
+    assert!(cli.value("prompt/a").contains("v2"));
+}
+
+#[test]
 fn set_shows_how_a_text_prompt_was_understood() {
     let cli = Cli::start();
     cli.write("a.md", "Review $ARGUMENTS\n`run: ${{ github.sha }}`\n");

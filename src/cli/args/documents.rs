@@ -68,6 +68,9 @@ pub(crate) struct Import {
     /// File format [default: detected from the file name or content].
     #[arg(long, value_enum)]
     pub(crate) format: Option<FileFormat>,
+    /// With --format langfuse, import the versions that have this label instead of `production`.
+    #[arg(long)]
+    pub(crate) label: Option<String>,
     #[command(flatten)]
     pub(crate) comment: Comment,
     /// Preview the changes without writing them.
@@ -97,8 +100,8 @@ pub(crate) struct Import {
     /// Limit --replace to keys with this prefix.
     #[arg(long, requires = "replace", default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
-    /// Skip the confirmation prompt.
-    #[arg(long, requires = "replace")]
+    /// Skip the prompts. Credentials are stored in plaintext unless you pass --detect-secrets.
+    #[arg(long)]
     pub(crate) yes: bool,
     /// Split a large import into multiple transactions. The import as a whole is then not atomic.
     #[arg(long, conflicts_with = "propose")]

@@ -31,15 +31,16 @@ pub(crate) fn read<T>(
     limit: u64,
     parse: impl FnOnce(&str) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let (value, warnings) = read_with_warnings(file, format, layout, limit, parse)?;
+    let (value, warnings) = read_with_warnings(file, format, None, layout, limit, parse)?;
     warnings.print(file);
     Ok(value)
 }
 
-/// Like [`read`], but leaves the warnings to the caller.
+/// Like [`read`], but leaves the warnings to the caller. `label` selects Langfuse versions.
 pub(crate) fn read_with_warnings<T>(
     file: &Path,
     format: Option<FileFormat>,
+    label: Option<&str>,
     layout: Layout,
     limit: u64,
     parse: impl FnOnce(&str) -> anyhow::Result<T>,
@@ -47,7 +48,8 @@ pub(crate) fn read_with_warnings<T>(
     let text = input::text(file, limit)?;
     let path = file.display();
     let mut warnings = Warnings::default();
-    let result = json(&text, format, layout, file, &mut warnings).and_then(|json| parse(&json));
+    let result =
+        convert(&text, format, label, layout, file, &mut warnings).and_then(|json| parse(&json));
     let value = result.map_err(|error| match error.downcast_ref() {
         // Use the same exit code as when the server rejects the value.
         Some(TooLarge::Value(_)) => error.context(path.to_string()),
@@ -60,6 +62,17 @@ pub(crate) fn read_with_warnings<T>(
 pub(crate) fn json<'a>(
     text: &'a str,
     format: Option<FileFormat>,
+    layout: Layout,
+    file: &Path,
+    warnings: &mut Warnings,
+) -> anyhow::Result<Cow<'a, str>> {
+    convert(text, format, None, layout, file, warnings)
+}
+
+fn convert<'a>(
+    text: &'a str,
+    format: Option<FileFormat>,
+    label: Option<&str>,
     layout: Layout,
     file: &Path,
     warnings: &mut Warnings,
@@ -86,7 +99,7 @@ pub(crate) fn json<'a>(
         FileFormat::Litellm => yaml::read(text, Reader::Python, Layout::Litellm, warnings)
             .and_then(|file| litellm::read(file, warnings))
             .map(compact),
-        FileFormat::Langfuse => langfuse::read(text, warnings).map(compact),
+        FileFormat::Langfuse => langfuse::read(text, label, warnings).map(compact),
     };
     let is_json = matches!(format, FileFormat::Json | FileFormat::Langfuse);
     let json: Cow<'a, str> = json.map_err(|error| {

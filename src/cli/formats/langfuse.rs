@@ -30,8 +30,12 @@ static PARAMETERS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
 
 const SKIPPED: &str = "skipped because it is not a request parameter; store it in a separate entry";
 
-/// Converts a single prompt or a list of prompts.
-pub(crate) fn read(text: &str, warnings: &mut Warnings) -> anyhow::Result<Tree> {
+/// Converts a single prompt or a list of prompts. Without `label`, takes the deployed versions.
+pub(crate) fn read(
+    text: &str,
+    label: Option<&str>,
+    warnings: &mut Warnings,
+) -> anyhow::Result<Tree> {
     let json = input::json(text)?;
     let is_list = json.get().starts_with('[');
     size::check_json(text, if is_list { Layout::Entries } else { Layout::Value })?;
@@ -39,7 +43,11 @@ pub(crate) fn read(text: &str, warnings: &mut Warnings) -> anyhow::Result<Tree> 
     let versions = Versions::of(if is_list { file.items() } else { std::slice::from_ref(&file) })?;
     let (mut entries, mut failures) = (Vec::new(), Vec::new());
     for name in versions.names() {
-        let converted = versions.deployed(name, is_list, warnings).and_then(|version| {
+        let selected = match label {
+            Some(label) => Ok(versions.labeled(name, label, warnings)),
+            None => versions.deployed(name, is_list, warnings),
+        };
+        let converted = selected.and_then(|version| {
             version.map(|version| entry(name, version, &versions, warnings)).transpose()
         });
         match converted {
@@ -53,6 +61,12 @@ pub(crate) fn read(text: &str, warnings: &mut Warnings) -> anyhow::Result<Tree> 
             "nothing was imported; fix these prompts, or remove them from the file:{}",
             failures.concat()
         );
+    }
+    if entries.is_empty() && !warnings.skipped_keys.is_empty() {
+        if let Some(label) = label {
+            bail!("nothing was imported, because no version is labeled {label}; check --label");
+        }
+        warnings.add_message("skipped every prompt; to import drafts, pass --label latest".into());
     }
     Ok(Tree::Object(entries))
 }
@@ -175,7 +189,7 @@ mod tests {
 
     fn imported(text: &str) -> anyhow::Result<(String, Vec<String>)> {
         let mut warnings = Warnings::default();
-        let tree = read(text, &mut warnings)?;
+        let tree = read(text, None, &mut warnings)?;
         Ok((tree.compact(), warnings.messages().collect()))
     }
 

@@ -14,7 +14,7 @@ use llm_config_client::{Client, v1};
 use llm_config_values::json::Tree;
 use serde_json::value::RawValue;
 
-use crate::args::{DeleteEntries, Import};
+use crate::args::{DeleteEntries, FileFormat, Import};
 use crate::commands::clients::Written;
 use crate::commands::export::{self, Snapshot};
 use crate::commands::plans::report;
@@ -65,9 +65,14 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         !import.is_swapped(),
         Usage("pass the namespace first: llm-config import NS FILE".to_owned())
     );
+    ensure!(
+        import.label.is_none() || import.format == Some(FileFormat::Langfuse),
+        Usage("--label requires --format langfuse".to_owned())
+    );
     let (entries, mut warnings) = document::read_with_warnings(
         import.file(),
         import.format,
+        import.label.as_deref(),
         Layout::Entries,
         FILE_BYTES_MAX,
         document::entries,

@@ -44,6 +44,22 @@ impl<'f> Versions<'f> {
         self.names.iter().copied()
     }
 
+    /// Returns the version that has this label, and warns if there is none.
+    pub(super) fn labeled(
+        &self,
+        name: &str,
+        label: &str,
+        warnings: &mut Warnings,
+    ) -> Option<&'f Tree> {
+        let mut all = self.by_name[name].iter().copied();
+        let found = all.find(|version| labels(version).any(|other| other == label));
+        if found.is_none() {
+            warnings
+                .add_message(format!("skipped {name:?}, because no version is labeled {label}"));
+        }
+        found
+    }
+
     /// Returns the version to import, or `None` for a draft that no application has received.
     pub(super) fn deployed(
         &self,
@@ -65,7 +81,7 @@ impl<'f> Versions<'f> {
             }
             (None, [only]) if number(only) != "1" => {
                 bail!(
-                    "the file only has a draft, and production might use an earlier version; export all versions"
+                    "the file only has a draft, and production might use an earlier version; export all versions, or pass --label latest"
                 )
             }
             (None, _) => {
