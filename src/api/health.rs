@@ -155,6 +155,11 @@ pub fn look(service: &Service) -> (HealthSample, Vec<(&'static str, Option<Strin
     (HealthSample { whole, parts }, problems.into())
 }
 
+/// Returns the name and status message of each component.
+pub fn parts(service: &Service) -> [(&'static str, String); 5] {
+    checks(service, &service.replica().status()).map(|(part, check)| (part, check.message()))
+}
+
 fn report(service: &Service) -> (StatusCode, Body) {
     let status = service.replica().status();
     let checks = checks(service, &status).map(|(_, check)| check);

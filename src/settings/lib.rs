@@ -130,16 +130,16 @@ pub struct Settings {
 
 impl Settings {
     /// Loads and validates the settings. `matches` is used to distinguish flags from environment
-    /// variables.
+    /// variables. Without `--node-id`, the ID comes from the data directory.
     pub fn load(
         flags: Flags,
         matches: &ArgMatches,
         file: Option<&Path>,
     ) -> Result<Self, SettingsError> {
-        Self::load_with(flags, matches, file, |_| Ok(None))
+        Self::load_with(flags, matches, file, membership::unverified_node_id)
     }
 
-    /// Like [`Self::load`], but calls `stored_id` if `--node-id` is not set.
+    /// Like [`Self::load`], but calls `stored_id` to read the data directory's ID.
     pub fn load_with(
         flags: Flags,
         matches: &ArgMatches,

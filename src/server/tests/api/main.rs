@@ -37,6 +37,7 @@ mod http_tenants;
 mod http_watch;
 mod key_rotation;
 mod large_reads;
+mod library;
 mod metrics;
 mod notifications;
 mod parity;
