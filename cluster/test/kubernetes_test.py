@@ -4,6 +4,7 @@ Checks that the rendered manifests are valid, consistent and in sync with cluste
 scripts with the environment from the manifests.
 """
 
+import base64
 import copy
 import glob
 import json
@@ -82,7 +83,7 @@ VALUES_0_2 = {"enabled": None, "bootstrap": None, "podSecurityContext": None, "c
               "auth": {"joinTokenSecret": None, "serviceAccounts": None, "extraIssuers": None},
               "extraEnv": None, "webhookSecret": None, "networkPolicy": {"automaticEgress": None, "apiServer": None},
               **dict.fromkeys(["rbac", "ingress", "commonLabels", "affinity", "extraVolumes", "extraVolumeMounts"]),
-              "shutdown": {"quorumWaitSeconds": None}, "backup": {"s3": None},
+              "shutdown": {"quorumWaitSeconds": None}, "backup": {"s3": None, "frequentSchedule": None},
               "restore": {"from": None}, "monitoring": dict.fromkeys(["dashboards", "alertmanagerConfig", "runbookBaseUrl"])}
 
 
@@ -544,6 +545,34 @@ class Upgrades(unittest.TestCase):
     def test_keeps_join_token(self):
         self.assertEqual(find_one(self.upgrade(Secret={"data": {"token": "b2xk"}}), "Secret")["data"], {"token": "b2xk"})
 
+    def test_renders_join_token_if_no_pod_can_generate_it(self) -> None:
+        manual = {"networkPolicy": {"automaticEgress": False}}
+        live = {"data": {"token": "b2xk"}}
+        generated = {**live, "metadata": {"annotations": {"llm-config/generated": "true"}}}
+        for values in {**manual, "bootstrap": {"enabled": False}}, {**manual, **RESTORE}, {"rbac": {"create": False}}:
+            with self.subTest(values):
+                token = find_one(render(values), "Secret")["data"]["token"]
+                self.assertGreaterEqual(len(base64.b64decode(token)), 32)
+                self.assertEqual(find_one(self.upgrade(values, Secret=live), "Secret")["data"], live["data"])
+                self.assertNotIn("data", find_one(self.upgrade(values, Secret=generated), "Secret"))
+        self.assertNotIn("data", find_one(render(manual), "Secret"))
+
+    def test_honors_explicit_backup_schedule(self) -> None:
+        nightly = "17 2 * * *"
+        s3 = S3["backup"]
+        # With `helm upgrade --reuse-values`, the defaults are those of the earlier chart.
+        reused = {**s3, "schedule": nightly, "frequentSchedule": None}
+        for backup, schedule, is_frequent in [
+            ({}, nightly, False),
+            ({**s3, "schedule": nightly}, nightly, False),
+            ({**s3, "frequentSchedule": "*/4 * * * *"}, "*/4 * * * *", True),
+            (reused, "*/2 * * * *", True),
+            ({**reused, "schedule": "@daily"}, "@daily", False),
+        ]:
+            with self.subTest(backup):
+                job = find_one(render({"backup": backup}), "CronJob")["spec"]
+                self.assertEqual((job["schedule"], "--keep-days" in str(job)), (schedule, is_frequent))
+
     def test_never_renders_generated_join_token(self) -> None:
         secret = {"metadata": {"annotations": {"llm-config/generated": "true"}}, "data": {"token": "bmV3"}}
         self.assertNotIn("data", find_one(self.upgrade(Secret=secret), "Secret"))
@@ -601,7 +630,6 @@ class Values(unittest.TestCase):
             "authentication without a token": ({"auth": {"bootstrapTokenSecret": ""}}, "auth.bootstrapTokenSecret"),
             "client certificates without TLS": ({"tls": {"clientCertificates": True}}, "tls.secret"),
             "option controlled by another value": ({"config": {"auth": "off"}}, "config"),
-            "no way to store a join token": ({"rbac": {"create": False}}, "auth.joinTokenSecret"),
             "Ingress without hosts": ({"ingress": {"enabled": True}}, "ingress.hosts"),
             "selector label": ({"commonLabels": {"app.kubernetes.io/name": "a"}}, "app.kubernetes.io/name"),
             "invalid schedule": ({"backup": {"schedule": "daily"}}, "schedule"),

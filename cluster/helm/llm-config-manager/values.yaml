@@ -84,6 +84,7 @@ auth:
   jobTokenSecret: ""
   ## @param auth.joinTokenSecret Name of an existing Secret with the token that lets pods join the cluster (key: `token`)
   ## The token must have at least 32 characters. If empty, the first pod to start generates one.
+  ## If no pod can use the Kubernetes API, the chart generates the token, and each `helm template` renders a new one.
   ##
   joinTokenSecret: ""
   ## @param auth.serviceAccounts Accept this Kubernetes cluster's service account tokens for the audience `llm-config`
@@ -278,7 +279,7 @@ serviceAccount:
 
 rbac:
   ## @param rbac.create Create a Role that gives the pods access to a few of this release's own resources
-  ## If disabled, set auth.joinTokenSecret, create the cluster as described for bootstrap.enabled, scale only with
+  ## If disabled, create the cluster as described for bootstrap.enabled, scale only with
   ## `replicas`, and clear restore.from after a restore.
   ##
   create: true
@@ -328,10 +329,13 @@ backup:
   ##
   enabled: true
   ## @param backup.schedule Backup schedule in cron format (UTC)
-  ## With S3 and the default value, a backup is instead uploaded every two minutes if anything has changed.
+  ## If empty, backups run daily at 02:17, or on backup.frequentSchedule with S3.
   ##
-  schedule: "17 2 * * *"
-  ## @param backup.keep Number of backups to retain, or the number of days with S3 and the default schedule
+  schedule: ""
+  ## @param backup.frequentSchedule When to upload a backup to S3 if anything has changed. Ignored if backup.schedule is set
+  ##
+  frequentSchedule: "*/2 * * * *"
+  ## @param backup.keep Number of backups to retain, or the number of days with S3 and an empty backup.schedule
   ## Backups of other clusters are never deleted
   ##
   keep: 14

@@ -23,7 +23,6 @@
 {{- if and (.Values.monitoring.alertmanagerConfig).enabled (not .Values.monitoring.prometheusRule.enabled) -}}
 {{- fail "monitoring.alertmanagerConfig requires monitoring.prometheusRule.enabled, which adds the `namespace` label that it matches" -}}
 {{- end -}}
-{{- include "lcm.checkJoinToken" . -}}
 {{- include "lcm.checkScaling" . -}}
 {{- include "lcm.checkRestore" . -}}
 {{- include "lcm.checkPlacement" . -}}
@@ -43,15 +42,6 @@
 {{- $isReady := eq (int (dig "status" "readyReplicas" 0 $live)) $liveReplicas -}}
 {{- if and (le (mul $replicas 2) $liveReplicas) (or $restarts (not $isReady)) -}}
 {{- fail "removing half of the pods or more could lose the quorum: wait until every pod is ready, then change only replicas" -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{- define "lcm.checkJoinToken" -}}
-{{- $canGenerate := or (include "lcm.serversUseApi" .) (and (include "lcm.hasRbac" .) (include "lcm.hasBootstrapJob" .)) -}}
-{{- if not (or .Values.auth.joinTokenSecret $canGenerate .Values.maintenance) -}}
-{{- if not (lookup "v1" "Secret" .Release.Namespace (include "lcm.joinTokenSecret" .)).data -}}
-{{- fail "auth.joinTokenSecret is required, because no pod can use the Kubernetes API to store a join token: see rbac.create and networkPolicy.apiServer" -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -35,6 +35,12 @@ securityContext:
 {{- dig "s3" "url" "" .Values.backup -}}
 {{- end -}}
 
+{{- /* `helm upgrade --reuse-values` keeps the defaults of chart 0.4.0 or earlier, which shows in the missing
+       frequentSchedule. Their default schedule looks explicit, but must not end the frequent backups. */ -}}
+{{- define "lcm.reusesDefaultSchedule" -}}
+{{- if and (not .Values.backup.frequentSchedule) (eq .Values.backup.schedule "17 2 * * *") }}true{{ end -}}
+{{- end -}}
+
 {{- /* Ends a container's `env` list with the backup location, and adds the S3 credentials. */ -}}
 {{- define "lcm.backupEnv" -}}
 {{- $s3 := .Values.backup.s3 | default dict -}}

@@ -1,6 +1,10 @@
 {{- if .Values.backup.enabled }}
 {{- $useVolume := not (include "lcm.s3Url" .) }}
-{{- $isFrequent := and (not $useVolume) (eq .Values.backup.schedule "17 2 * * *") }}
+{{- $isFrequent := and (not $useVolume) (or (not .Values.backup.schedule) (include "lcm.reusesDefaultSchedule" .)) }}
+{{- $schedule := .Values.backup.schedule | default "17 2 * * *" }}
+{{- if $isFrequent }}
+{{- $schedule = .Values.backup.frequentSchedule | default "*/2 * * * *" }}
+{{- end }}
 {{- if $useVolume }}
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -32,7 +36,7 @@ metadata:
     {{- include "lcm.labels" . | nindent 4 }}
     app.kubernetes.io/component: backup
 spec:
-  schedule: {{ ternary "*/2 * * * *" .Values.backup.schedule $isFrequent | quote }}
+  schedule: {{ quote $schedule }}
   timeZone: Etc/UTC
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 3600
