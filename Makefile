@@ -2,7 +2,7 @@
 # automatic fixes.
 #
 # Build artifacts are stored outside the tree. Compiling RocksDB is the slowest step, so .ci/rocksdb
-# builds it once per profile and every build links against that library. On macOS, Cargo builds it.
+# builds it once per profile, and all target directories share that library. On macOS, Cargo builds it.
 #
 # `make run` and `make release` must work with the GNU Make 3.81 and Bash 3.2 that macOS includes.
 
@@ -60,9 +60,43 @@ MODEL_ARGS ?= --minutes 30
 # Arguments for `make soak`. Example: SOAK_ARGS='--minutes 240 --seed 7'
 SOAK_ARGS ?=
 
+# Lists the targets that have a `##` comment, under the `##@` headings.
 .PHONY: help
-help: ## show this help
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 14
+help:
+	@awk '/^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } \
+		/^[a-z0-9-]+:.*## / { name = $$1; sub(/:/, "", name); sub(/^[^#]*## /, ""); printf "  %-22s %s\n", name, $$0 }' Makefile
+
+##@ Everyday
+
+.PHONY: run
+run: build ## start a local three-node cluster (Ctrl-C to stop)
+	@exec "$(LLM_CONFIG_SERVER)" dev $(ARGS)
+
+# The Rust and compatibility tests each saturate two CPUs, so concurrent tests would time out.
+.PHONY: test
+test: test-build ## run the Rust, Python, Node and compatibility tests
+	@status=0; .ci/stages 'rust-test doc-test' || status=1; \
+		.ci/stages python-test node-test || status=1; \
+		.ci/stages compat-test && exit $$status
+
+# Only build the binaries that tests start. nextest builds the suites that TEST_ARGS selects.
+.PHONY: rust-test
+rust-test: deps ## run the Rust tests. TEST_ARGS='--test api watch' selects a suite and a name
+	$(CARGO) build --locked --workspace --examples --bin llm-config-manager --bin llm-config
+	@$(NEXTEST) run --locked --workspace $(TEST_ARGS)
+
+.PHONY: verify
+verify: deps ## run the formatters, linters and other static checks
+	@.ci/stages 'verify-format verify-layers verify-lint' \
+		'verify-sources docs verify-rules verify-units verify-python verify-node verify-monitoring verify-script'
+
+.PHONY: fix
+fix: deps ## format the code and apply automatic lint fixes
+	$(CARGO) clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
+	$(CARGO) fmt --all
+	rustfmt --edition 2024 fuzz/main.rs
+
+##@ Build
 
 # This is a separate target so that the compiler is installed before ROCKSDB_LIB_DIR is expanded.
 .PHONY: system-deps
@@ -79,59 +113,47 @@ endif
 build: deps ## build the server and the CLI
 	$(CARGO) build $(SHARED) --bin llm-config-manager --bin llm-config
 
-.PHONY: run
-run: build ## start a local three-node cluster (Ctrl-C to stop)
-	@exec "$(LLM_CONFIG_SERVER)" dev $(ARGS)
-
-# The Rust and compatibility tests each saturate two CPUs, so concurrent tests would time out.
-.PHONY: test
-test: test-build ## run the Rust, Python, Node and compatibility tests
-	@status=0; .ci/stages 'rust-test doc-test' || status=1; \
-		.ci/stages python-test node-test || status=1; \
-		.ci/stages compat-test && exit $$status
-
 .PHONY: test-build
 test-build: deps
 	@$(NEXTEST) --version >/dev/null
 	$(CARGO) build --locked --workspace --bins --examples --tests
 
-.PHONY: rust-test
-rust-test: test-build ## run the Rust tests. TEST_ARGS='watch' selects tests by name
-	@$(NEXTEST) run --locked --workspace $(TEST_ARGS)
+.PHONY: release
+release: PROFILE := release
+release: deps ## build the release binaries
+	$(CARGO) build --locked --release --package llm-config-server --package llm-config-cli --bins
 
-.PHONY: root-test
-root-test: test-build ## run the Rust tests that `make test` skips (requires root)
-	@unshare --mount true 2>/dev/null || { echo "error: cannot mount file systems on this host; run as root" >&2; exit 1; }
-	@$(NEXTEST) run --locked --workspace --run-ignored only
+.PHONY: load
+bench bench-compare bench-profile load: PROFILE := release
+load: deps
+	$(CARGO) build --locked --release --package llm-config-server --package llm-config-cli --package llm-config-benches --bins
+
+.PHONY: package
+package: PROFILE := release
+package: load release ## build and test the release artifacts (some require root and Docker)
+	@.ci/optimize
+	@.ci/package
+	@cluster/test/package.sh
+
+.PHONY: docs
+docs: ## build the manual as a site with search, and check its links
+	@.ci/docs
+
+.PHONY: kubernetes-fix
+kubernetes-fix: ## regenerate cluster/kubernetes from the Helm chart and the alert rules
+	@cluster/test/kubernetes-render.sh cluster/kubernetes
+
+.PHONY: smoke
+smoke: ## run the README examples against a cluster started with `make run`
+	@cluster/smoke.sh
+
+##@ Fast tier (.ci/run runs `verify`, `test` and the last three)
 
 # nextest does not run doctests. Filter on ".rs", which only appears in doctest names, because
 # `--doc` would also run crates with `doctest = false`.
 .PHONY: doc-test
 doc-test: deps
 	$(CARGO) test --locked --workspace --quiet -- .rs
-
-.PHONY: compat-test
-compat-test: test-build ## check that released names, tests and commands still work
-	@tests/compat/run $(COMPAT_ARGS)
-
-.PHONY: model
-model: build ## compare random user actions with a reference model (30 minutes). MODEL_ARGS='--help'
-	@tests/model/run $(MODEL_ARGS)
-
-.PHONY: model-short
-model-short: build ## run the reference model with fixed seeds (under 2 minutes)
-	@tests/model/run --seed 1 --sequences 4
-
-.PHONY: upgrade-test
-upgrade-test: build ## upgrade, downgrade and finalize released clusters under load (builds the releases)
-	@tests/upgrade/run
-
-# Debug assertions in dependencies can mask how a release build handles corrupt data.
-.PHONY: test-release
-test-release: PROFILE := release
-test-release: deps ## run the corruption and stale disk tests against a release build
-	$(CARGO) test --locked --release --package llm-config-replica --lib --test it -- \
-		damage:: diverged:: stale_copy lost_its_own_vote missed_a_restore conflicting_committed_log
 
 .PHONY: python-test
 python-test: build ## run the Python client's unit and integration tests
@@ -141,28 +163,31 @@ python-test: build ## run the Python client's unit and integration tests
 node-test: build ## run the Node client's unit and integration tests, and test the examples
 	@.ci/node test
 
-.PHONY: test-monitoring
-test-monitoring: build ## inject faults and check that each alert fires and resolves (10 minutes; some scenarios require root)
-	@.ci/monitoring $(MONITORING_ARGS)
+.PHONY: compat-test
+compat-test: test-build ## check that released names, tests and commands still work
+	@tests/compat/run $(COMPAT_ARGS)
 
-.PHONY: test-monitoring-short
-test-monitoring-short: build ## run a subset of test-monitoring (under 3 minutes)
-	@.ci/monitoring --short --allow-skips $(MONITORING_ARGS)
+.PHONY: smoke-test
+smoke-test: build ## run the README and documentation examples against temporary clusters
+	@.ci/deps jq openssl $$(command -v ip >/dev/null || echo iproute2)
+	@.ci/python-environment src/client-python/requirements-test.txt >/dev/null
+	@PATH="$(BIN):$$PATH" cluster/test/quickstart.sh
+	@PATH="$(BIN):$$PATH" cluster/test/guides.sh
+	@PATH="$(BIN):$$PATH" cluster/test/access.sh
+	@PATH="$(BIN):$$PATH" cluster/test/walk.sh
 
-.PHONY: verify
-verify: deps ## run the formatters, linters and other static checks
-	@.ci/stages 'verify-format verify-layers verify-lint verify-docs' \
-		'verify-sources docs verify-rules verify-units verify-python verify-node verify-monitoring verify-script'
+.PHONY: model-short
+model-short: build ## run the reference model with fixed seeds (under 2 minutes)
+	@tests/model/run --seed 1 --sequences 4
 
-.PHONY: docs
-docs: ## build the manual as a site with search, and check its links
-	@.ci/docs
+.PHONY: jepsen-short
+jepsen-short: build lab ## run a short fault injection test (requires root)
+	@"$(BIN)/jepsen-lite" run --seed 1 --time 15 --faults power,partition,kill,depose --out "$(CARGO_TARGET_DIR)/jepsen-runs"
 
 .PHONY: verify-sources
 verify-sources:
 	@.ci/lint
-	@.ci/select-test
-	@"$$(.ci/python-environment src/client-python/requirements-test.txt)/bin/pytest" -q -p no:cacheprovider .ci/test_modules.py
+	@"$$(.ci/python-environment src/client-python/requirements-test.txt)/bin/pytest" -q -p no:cacheprovider .ci/test_*.py
 	@.ci/style
 
 .PHONY: verify-format
@@ -178,10 +203,6 @@ verify-lint:
 verify-layers:
 	@.ci/layers
 	@git apply --check jepsen-lite/bugs.patch
-
-.PHONY: verify-docs
-verify-docs:
-	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(SHARED) --lib --no-deps --document-private-items
 
 # Check the Prometheus rules, dashboard queries and Alertmanager routes.
 .PHONY: verify-rules
@@ -213,121 +234,93 @@ verify-script:
 	@command -v tsc >/dev/null || .ci/deps node-typescript
 	tsc --noEmit --allowJs --checkJs --strict --noUnusedLocals --target es2022 src/console/assets/*.js
 
-.PHONY: cross-check
-cross-check: system-deps ## type-check the server and the CLI for macOS and ARM64 Linux (requires micromamba)
-	@.ci/cross-check
+##@ Slow tier (nightly, and before a release)
+
+# The stages run one at a time, because most of them are sensitive to load.
+SLOW_STAGES := verify-docs deny root-test compat-older-test console-test sim-short test-monitoring-short \
+	kubernetes-test debian-test docker-test-short kubernetes-e2e-short upgrade-test
+.PHONY: slow-test
+slow-test: test-build ## run all of the following stages (requires root and Docker)
+	@.ci/stages '$(SLOW_STAGES)'
+
+.PHONY: verify-docs
+verify-docs: deps ## build the Rust API documentation, and check its links
+	RUSTDOCFLAGS='-D warnings' $(CARGO) doc $(SHARED) --lib --no-deps --document-private-items
 
 .PHONY: deny
 deny: ## check licenses, sources, banned crates and known advisories with cargo-deny
 	@.ci/deny
 
-.PHONY: fuzz
-fuzz: deps ## fuzz the parsers for FUZZ_SECONDS (default 30) each. FUZZ='http_path import' selects targets
-	@fuzz/run $(FUZZ)
+.PHONY: root-test
+root-test: test-build ## run the Rust tests that `make test` skips (requires root)
+	@unshare --mount true 2>/dev/null || { echo "error: cannot mount file systems on this host; run as root" >&2; exit 1; }
+	@$(NEXTEST) run --locked --workspace --run-ignored only
 
-.PHONY: fix
-fix: deps ## format the code and apply automatic lint fixes
-	$(CARGO) clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
-	$(CARGO) fmt --all
-	rustfmt --edition 2024 fuzz/main.rs
-
-.PHONY: smoke
-smoke: ## run the README examples against a cluster started with `make run`
-	@cluster/smoke.sh
-
-.PHONY: smoke-test
-smoke-test: build ## run the README and documentation examples against temporary clusters
-	@.ci/deps jq openssl $$(command -v ip >/dev/null || echo iproute2)
-	@.ci/python-environment src/client-python/requirements-test.txt >/dev/null
-	@PATH="$(BIN):$$PATH" cluster/test/quickstart.sh
-	@PATH="$(BIN):$$PATH" cluster/test/guides.sh
-	@PATH="$(BIN):$$PATH" cluster/test/access.sh
-	@PATH="$(BIN):$$PATH" cluster/test/walk.sh
+.PHONY: compat-older-test
+compat-older-test: test-build ## run the compatibility suites of the releases before the last one
+	@tests/compat/run --older $(COMPAT_ARGS)
 
 .PHONY: console-test
 console-test: build ## test every console page in browsers. PICTURES=DIRECTORY saves screenshots
 	@tests/browser/run $(PICTURES)
 
-.PHONY: kubernetes-fix
-kubernetes-fix: ## regenerate cluster/kubernetes from the Helm chart and the alert rules
-	@cluster/test/kubernetes-render.sh cluster/kubernetes
+.PHONY: sim-short
+sim-short: ## simulate 50 seeds and check that one replays identically
+	@$(SIM) build --quiet
+	@"$(CARGO_TARGET_DIR)/sim/debug/llm-config-sim" sweep --from 1 --seeds 50
+	@"$(CARGO_TARGET_DIR)/sim/debug/llm-config-sim" replay-check --seed 1
+
+.PHONY: test-monitoring-short
+test-monitoring-short: build ## run a subset of test-monitoring (under 3 minutes)
+	@.ci/monitoring --short --allow-skips $(MONITORING_ARGS)
 
 .PHONY: kubernetes-test
 kubernetes-test: build ## check the Helm chart and the manifests; no Kubernetes cluster needed
 	@cluster/test/kubernetes.sh
 
-.PHONY: kubernetes-e2e
-kubernetes-e2e: build ## run the Kubernetes guide on a private cluster, under load (30 minutes; requires root). SCENARIOS='scale drain'
-	@cluster/test/e2e/run $(SCENARIOS)
-
-.PHONY: kubernetes-e2e-short
-kubernetes-e2e-short: build
-	@cluster/test/e2e/run install replace-volume
-
-.PHONY: backup-drill
-backup-drill: build ## restore a destroyed cluster from S3, and measure a week of backups (7 min; requires micromamba)
-	@tests/drill/run $(DRILL_ARGS)
-
 .PHONY: debian-test
 debian-test: build ## test the documented systemd install, backup and restore procedures (requires root)
 	@cluster/test/debian.sh
 
-.PHONY: docker-test
-docker-test: build ## test cluster/compose.yaml with fault injection (requires root and Docker)
-	@cluster/test/make-secrets.sh
-	@cluster/test/docker.sh
-	@cluster/test/first-start.sh
-
 .PHONY: docker-test-short
-docker-test-short: build
+docker-test-short: build ## run a subset of docker-test
 	@cluster/test/make-secrets.sh
 	@cluster/test/docker.sh --short
 	@cluster/test/first-start.sh
 
-.PHONY: docker-image-test
-docker-image-test: ## compile and test the image with both builders (slow; requires root and Docker)
-	@cluster/test/first-start.sh --compile
+.PHONY: kubernetes-e2e-short
+kubernetes-e2e-short: build ## run two scenarios of kubernetes-e2e
+	@cluster/test/e2e/run install replace-volume
 
-.PHONY: release
-release: PROFILE := release
-release: deps ## build the release binaries
-	$(CARGO) build --locked --release --package llm-config-server --package llm-config-cli --bins
+.PHONY: upgrade-test
+upgrade-test: build ## upgrade, downgrade and finalize released clusters under load (builds the releases)
+	@tests/upgrade/run
 
-.PHONY: load
-bench bench-compare bench-profile load: PROFILE := release
-load: deps
-	$(CARGO) build --locked --release --package llm-config-server --package llm-config-cli --package llm-config-benches --bins
+##@ Long fault and property tests
+
+.PHONY: model
+model: build ## compare random user actions with a reference model (30 minutes). MODEL_ARGS='--help'
+	@tests/model/run $(MODEL_ARGS)
+
+.PHONY: fuzz
+fuzz: deps ## fuzz the parsers for FUZZ_SECONDS (default 30) each. FUZZ='http_path import' selects targets
+	@fuzz/run $(FUZZ)
 
 .PHONY: soak
 soak: PROFILE := release
 soak: release ## check for leaks, lost writes and false alerts under load and faults (60 minutes). SOAK_ARGS='--help'
 	@tests/soak/run $(SOAK_ARGS)
 
-.PHONY: package
-package: PROFILE := release
-package: load release ## build and test the release artifacts (some require root and Docker)
-	@.ci/optimize
-	@.ci/package
-	@cluster/test/package.sh
+# Debug assertions in dependencies can mask how a release build handles corrupt data.
+.PHONY: test-release
+test-release: PROFILE := release
+test-release: deps ## run the corruption and stale disk tests against a release build
+	$(CARGO) test --locked --release --package llm-config-replica --lib --test it -- \
+		damage:: diverged:: stale_copy lost_its_own_vote missed_a_restore conflicting_committed_log
 
-.PHONY: from-git-test
-from-git-test: deps ## test installing the binaries and the Python and Node clients from Git
-	@cluster/test/from-git.sh
-
-.PHONY: bench
-bench: load ## benchmark a local three-node cluster. BENCH_ARGS='run --help'
-	@"$(BIN)/llm-config-load" $(BENCH_ARGS)
-
-.PHONY: bench-compare
-bench-compare: load ## compare performance with etcd under the same load (40 minutes)
-	@.ci/deps openssl
-	@.ci/node pack "$(CARGO_TARGET_DIR)/node" >/dev/null
-	@etcd="$$(.ci/etcd)"; python="$$(.ci/python-environment src/client-python/requirements-test.txt)"; \
-		PATH="$$python/bin:$$PATH" LLM_CONFIG_ETCD="$$etcd" "$(BIN)/llm-config-load" compare $(COMPARE_ARGS)
-
-.PHONY: bench-profile
-bench-profile: load ## profile server CPU usage. PROFILE_ARGS='--reads-percent 95'
-	@.ci/profile $(PROFILE_ARGS)
+.PHONY: test-monitoring
+test-monitoring: build ## inject faults and check that each alert fires and resolves (10 minutes; some scenarios require root)
+	@.ci/monitoring $(MONITORING_ARGS)
 
 # Build the fault injection suite and install its dependencies. The host network is not modified.
 .PHONY: lab
@@ -339,10 +332,6 @@ lab: deps
 jepsen: build lab ## inject faults into a cluster and check consistency (requires root). JEPSEN_ARGS='matrix --runs 28'
 	@"$(BIN)/jepsen-lite" $(JEPSEN_ARGS)
 
-.PHONY: jepsen-short
-jepsen-short: build lab ## run a short fault injection test (requires root)
-	@"$(BIN)/jepsen-lite" run --seed 1 --time 15 --faults power,partition,kill,depose --out "$(CARGO_TARGET_DIR)/jepsen-runs"
-
 PREVIOUS_DIR := $(CARGO_TARGET_DIR)/../previous
 .PHONY: jepsen-upgrade
 jepsen-upgrade: build lab ## test a rolling upgrade and rollback under load (requires root). PREVIOUS=COMMIT (default: the last tag)
@@ -352,25 +341,6 @@ jepsen-upgrade: build lab ## test a rolling upgrade and rollback under load (req
 	@git -C "$(PREVIOUS_DIR)/tree" checkout --quiet --detach "$$(git rev-parse "$(PREVIOUS)")"
 	$(MAKE) -C "$(PREVIOUS_DIR)/tree" build CARGO_TARGET_DIR="$(PREVIOUS_DIR)/target"
 	@"$(BIN)/jepsen-lite" run --faults upgrade --previous-server "$(PREVIOUS_DIR)/target/debug/llm-config-manager" --out "$(CARGO_TARGET_DIR)/jepsen-runs"
-
-# The simulation is a separate workspace that reuses the root lock file.
-SIM := cp Cargo.lock jepsen-lite/sim/Cargo.lock && cd jepsen-lite/sim && \
-	CARGO_TARGET_DIR="$(CARGO_TARGET_DIR)/sim" $(CARGO)
-
-.PHONY: sim
-sim: ## run the deterministic simulation. SIM_ARGS='sweep --from 1 --seeds 2000', 'run --seed 7', 'prove'
-	@$(SIM) run --quiet -- $(SIM_ARGS)
-
-.PHONY: sim-short
-sim-short: ## simulate 50 seeds and check that one replays identically
-	@$(SIM) build --quiet
-	@"$(CARGO_TARGET_DIR)/sim/debug/llm-config-sim" sweep --from 1 --seeds 50
-	@"$(CARGO_TARGET_DIR)/sim/debug/llm-config-sim" replay-check --seed 1
-
-.PHONY: sim-test
-sim-test: ## test the simulated storage engine and check that injected bugs are detected
-	@$(SIM) test --quiet --workspace
-	@$(SIM) run --quiet -- prove
 
 # Build HEAD with jepsen-lite/bugs.patch applied. Use a separate source tree and target directory so
 # that Cargo never reuses the patched artifacts in a normal build.
@@ -386,3 +356,61 @@ seeded-server: deps ## build llm-config-manager-seeded, a server with injectable
 jepsen-bugs: lab seeded-server ## check that the fault injection suite detects injected bugs (30 minutes; requires root). BUGS_ARGS='--short'
 	@LLM_CONFIG_SERVER="$(SEEDED)/target/debug/llm-config-manager-seeded" \
 		"$(BIN)/jepsen-lite" bugs --out "$(CARGO_TARGET_DIR)/jepsen-runs" $(BUGS_ARGS)
+
+# The simulation is a separate workspace that reuses the root lock file.
+SIM := cp Cargo.lock jepsen-lite/sim/Cargo.lock && cd jepsen-lite/sim && \
+	CARGO_TARGET_DIR="$(CARGO_TARGET_DIR)/sim" $(CARGO)
+
+.PHONY: sim
+sim: ## run the deterministic simulation. SIM_ARGS='sweep --from 1 --seeds 2000', 'run --seed 7', 'prove'
+	@$(SIM) run --quiet -- $(SIM_ARGS)
+
+.PHONY: sim-test
+sim-test: ## test the simulated storage engine and check that injected bugs are detected
+	@$(SIM) test --quiet --workspace
+	@$(SIM) run --quiet -- prove
+
+##@ Long deployment tests
+
+.PHONY: kubernetes-e2e
+kubernetes-e2e: build ## run the Kubernetes guide on a private cluster, under load (30 minutes; requires root). SCENARIOS='scale drain'
+	@cluster/test/e2e/run $(SCENARIOS)
+
+.PHONY: docker-test
+docker-test: build ## test cluster/compose.yaml with fault injection (requires root and Docker)
+	@cluster/test/make-secrets.sh
+	@cluster/test/docker.sh
+	@cluster/test/first-start.sh
+
+.PHONY: docker-image-test
+docker-image-test: ## compile and test the image with both builders (slow; requires root and Docker)
+	@cluster/test/first-start.sh --compile
+
+.PHONY: backup-drill
+backup-drill: build ## restore a destroyed cluster from S3, and measure a week of backups (7 min; requires micromamba)
+	@tests/drill/run $(DRILL_ARGS)
+
+.PHONY: from-git-test
+from-git-test: deps ## test installing the binaries and the Python and Node clients from Git
+	@cluster/test/from-git.sh
+
+.PHONY: cross-check
+cross-check: system-deps ## type-check the server and the CLI for macOS and ARM64 Linux (requires micromamba)
+	@.ci/cross-check
+
+##@ Benchmarks
+
+.PHONY: bench
+bench: load ## benchmark a local three-node cluster. BENCH_ARGS='run --help'
+	@"$(BIN)/llm-config-load" $(BENCH_ARGS)
+
+.PHONY: bench-compare
+bench-compare: load ## compare performance with etcd under the same load (40 minutes)
+	@.ci/deps openssl
+	@.ci/node pack "$(CARGO_TARGET_DIR)/node" >/dev/null
+	@etcd="$$(.ci/etcd)"; python="$$(.ci/python-environment src/client-python/requirements-test.txt)"; \
+		PATH="$$python/bin:$$PATH" LLM_CONFIG_ETCD="$$etcd" "$(BIN)/llm-config-load" compare $(COMPARE_ARGS)
+
+.PHONY: bench-profile
+bench-profile: load ## profile server CPU usage. PROFILE_ARGS='--reads-percent 95'
+	@.ci/profile $(PROFILE_ARGS)

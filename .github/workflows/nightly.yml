@@ -1,0 +1,31 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  slow-test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    # The tests install Debian packages, and create network namespaces and mounts as root.
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init
+    env:
+      CARGO_TARGET_DIR: /var/cache/llm-config/target
+      CARGO_INCREMENTAL: "0"
+      # This container has neither its own Docker daemon nor cgroup v1. The release checklist runs
+      # these stages on a host that does.
+      ALLOW_SKIPS: docker-test-short kubernetes-e2e-short
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the compatibility tests read every release
+          persist-credentials: false
+      - run: git config --global safe.directory '*'
+      - run: make slow-test
