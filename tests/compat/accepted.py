@@ -80,9 +80,57 @@ ACCEPTED: dict[str, list[str]] = {
     "`live.prompt` rejected a text prompt. The error now comes from `request`, which needs a chat prompt.": [
         "9a9eae1d current python: test_prompt_errors_include_the_key",
     ],
-    "The rollout list of an environment omitted the rollouts that it inherits.": [
-        "9a9eae1d released python: *rollouts are listed across namespaces*",
-        "9a9eae1d released node: *rollouts are listed across namespaces*",
+    "A job that promoted or approved everything in staging's list also changed `base`.": [
+        "3cb22cb2 released python: *rollouts are listed across namespaces*",
+        "3cb22cb2 released node: *rollouts are listed across namespaces*",
+        "3cb22cb2 current rust: *rollouts are listed across namespaces*",
+    ],
+    "A restore reused the versions of lost writes, so a stale compare-and-set succeeded. Versions now jump.": [
+        "9e52a908 examples on a restored cluster: quick_start.py: *a new entry has version 1",
+        "9a9eae1d examples on a restored cluster: quick_start.py: *a new entry has version 1",
+        "9e52a908 released python: test_the_examples_do_what_they_claim[quick_start.py]",
+        "9a9eae1d released python: test_examples_succeed[quick_start.py]",
+    ],
+    "The snapshots list client variables for the server, which never read them. They were in its embedded manual.": [
+        f"{commit} names: environment llm-config-manager: `LLM_CONFIG_{name}` was removed or changed"
+        for commit in ("9a9eae1d", "3cb22cb2")
+        for name in ("CLIENT_NAME", "CONTEXT", "FILE", "TOKEN_FILE")
+    ],
+    "With S3, the chart ignored an explicit nightly schedule.": [
+        "3cb22cb2 chart: s3-nightly no longer has CronJob lcm-backup that runs at `_/2 _ _ _ _`",
+        "3cb22cb2 chart: s3-nightly now has CronJob lcm-backup that runs at `17 2 _ _ _`",
+    ],
+    "With the default schedule, a restore from S3 lost up to a day of writes.": [
+        "9a9eae1d chart: s3 no longer has CronJob lcm-backup that runs at `17 2 _ _ _`",
+        "9a9eae1d chart: s3 now has CronJob lcm-backup that runs at `_/2 _ _ _ _`",
+    ],
+    "Without the Kubernetes API, `kubectl scale` left voters without pods, and GitOps could create an empty cluster.": [
+        "9e52a908 chart: * now has Role lcm",
+        "9e52a908 chart: * now has RoleBinding lcm",
+        "9a9eae1d chart: * now has Role lcm",
+        "9a9eae1d chart: * now has RoleBinding lcm",
+        # The values that turn off automatic egress must not gain these rules.
+        *(
+            f"{values} now has NetworkPolicy lcm that allows TCP {port} to any address"
+            for values in (
+                "9e52a908 chart: *",
+                "9a9eae1d chart: defaults",
+                "9a9eae1d chart: hourly",
+                "9a9eae1d chart: monitoring",
+                "9a9eae1d chart: s3*",
+            )
+            for port in (443, 6443, 8443)
+        ),
+    ],
+    "`helm install --wait` timed out, because no pod used the backup volume.": [
+        "9e52a908 chart: * now has Job lcm-bind",
+    ],
+    "A pod that lost its volume couldn't rejoin on its own. Pods now join a cluster that a Job bootstraps.": [
+        "9e52a908 chart: * now has Job lcm-bootstrap",
+        "9e52a908 chart: * now has Secret lcm-join-token",
+        '9e52a908 chart: * no longer has NetworkPolicy lcm that allows TCP grpc from *["backup", "test"]*',
+        '9e52a908 chart: * now has NetworkPolicy lcm that allows TCP grpc from *["backup", "bootstrap", "test"]*',
+        '9e52a908 chart: * now has NetworkPolicy lcm that allows TCP http from *["backup", "bootstrap", "test"]*',
     ],
 }
 

@@ -1,4 +1,5 @@
 import fcntl
+from itertools import zip_longest
 from pathlib import Path
 
 import pytest
@@ -8,7 +9,28 @@ from launcher import ROOT
 from snapshot import RELEASES
 
 
-@pytest.fixture(scope="session", params=RELEASES)
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--older", action="store_true", help="run the suites of the releases before the last one")
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if "commit" in metafunc.fixturenames:
+        commits = RELEASES[:-1] if metafunc.config.getoption("older") else RELEASES[-1:]
+        metafunc.parametrize("commit", commits, indirect=True, scope="session")
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
+    if config.getoption("older"):
+        items[:] = [item for item in items if "commit" in item.fixturenames]
+    # Start the SDK suites first, because they take longest. A worker reserves two tests at a time, so pair each suite
+    # with a short test.
+    suites = [item for item in items if item.path.name == "test_sdks.py"]
+    others = [item for item in items if item not in suites]
+    items[:] = [item for pair in zip_longest(suites, others) for item in pair if item is not None]
+
+
+@pytest.fixture(scope="session")
 def commit(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 

@@ -20,12 +20,13 @@ from snapshot import Line
 SKIPPED_PAGES = re.compile(
     r"docs/(reference|operations/(?!access|backup|administration))|install|quickstart|MONITORING"
 )
-# Commands that use another host or a system path, need a terminal or running clients, or never exit.
+# Commands that use another host or a system path, need a terminal or running clients, never exit, or revoke the
+# test's own token.
 SKIPPED_COMMANDS = re.compile(
     r"://|--endpoints|(?<![\w~.])/(etc|var|srv|usr)/|--follow|--expect |\b(until|docker|sudo)\b"
-    r"|llm-config (watch|edit|login|mcp|ops|baseline)"
+    r"|llm-config (watch|edit|login|mcp|ops|baseline|token revoke bootstrap)"
 )
-PRINTS_VALUES = re.compile(r"llm-config (get(?!.*--output)|export|resolve.*\| +jq)(?!.*llm-config)")
+PRINTS_VALUES = re.compile(r"llm-config (get(?!.*--output)|export|preview|run|resolve.*\| +jq)(?!.*llm-config)")
 PROMPT = {"model": "chat", "messages": [{"role": "user", "content": "Hello"}]}
 
 
@@ -51,7 +52,7 @@ def prepare(tree: Path, page: str, home: Path, cluster: Cluster) -> None:
     for directory in ("bin", "secrets", "output", ".local/share/bash-completion/completions"):
         (home / directory).mkdir(parents=True)
     stubs = [recipes / name for name in ("kubectl", "consul", "etcdctl")]
-    for tool in (*stubs, *(Path(shutil.which(name) or name) for name in ("bash", "cat", "grep", "jq"))):
+    for tool in (*stubs, *(Path(shutil.which(name) or name) for name in ("bash", "cat", "grep", "jq", "printenv"))):
         (home / "bin" / tool.name).symlink_to(tool)
     (home / "bin/llm-config").symlink_to(cli())
     (home / "prompt.txt").write_text("Be brief.")

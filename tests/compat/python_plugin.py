@@ -1,13 +1,14 @@
 """A pytest plugin for running a release's Python tests. `node_plugin.mjs` is its counterpart.
 
-It ignores message wording (see `wording.py`), skips tests of private modules, and reports each result as a JSON line.
+It skips duplicates and tests of private modules, and reports each result as a JSON line. For 0.2, it also ignores
+message wording (see `wording.py`).
 """
 
 import ast
 import json
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from pathlib import Path
 from typing import Any
 
@@ -77,18 +78,22 @@ def relax(condition: ast.expr | None) -> None:
             condition.func, condition.args = helper("search"), [condition.func, *condition.args]
 
 
-def adapt(module: ast.Module) -> None:
-    # A test that patches the SDK refers to the attribute with a string.
-    private = [r"monkeypatch.setattr\('llm_config"]
+def ignore_wording(module: ast.Module) -> None:
     for node in ast.walk(module):
         match node:
             case ast.Assert(test=condition) | ast.Call(func=ast.Name("until"), args=[condition, *_]):
                 relax(condition)
-            case ast.FunctionDef(name="matches"):  # Checks the expected results in tests/sdk-cases.
-                for statement in ast.walk(node):
-                    relax(statement.value if isinstance(statement, ast.Return) else None)
             case ast.Call(func=ast.Attribute(attr="raises"), keywords=[ast.keyword("match")]):
                 node.func = helper("raises")
+
+
+def adapt(module: ast.Module) -> None:
+    if SETTINGS["phrases"]:
+        ignore_wording(module)
+    # A test that patches the SDK refers to the attribute with a string.
+    private = [r"monkeypatch.setattr\('llm_config"]
+    for node in ast.walk(module):
+        match node:
             case ast.ImportFrom() if re.match(r"from llm_config(\S*\.| import )_[a-z]", ast.unparse(node)):
                 # Private modules can change freely, so test helpers use the release's copy.
                 node.module = f"released_{node.module}"
@@ -120,11 +125,31 @@ def name_of(node_id: str) -> str:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
-    public = (item for item in items if item.originalname not in PRIVATE_TESTS)
-    items[:] = [item for item in public if not SETTINGS["only"] or name_of(item.nodeid) in SETTINGS["only"]]
+    def is_skipped(item: pytest.Function) -> bool:
+        is_duplicate = item.originalname in SETTINGS["duplicates"].get(item.path.name, [])
+        return is_duplicate or item.originalname in PRIVATE_TESTS
+
+    items[:] = [item for item in items if not is_skipped(item)]
+    if SETTINGS["retried"]:
+        files = {item.path for item in items if name_of(item.nodeid) in SETTINGS["retried"]}
+        items[:] = [item for item in items if item.path in files]
 
 
-def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    if report.failed or (report.passed and report.when == "call"):
-        with Path(SETTINGS["results"]).open("a") as results:
-            print(json.dumps([name_of(report.nodeid), report.longreprtext]), file=results)
+def record(name: str, error: str | None) -> None:
+    with Path(SETTINGS["results"]).open("a") as results:
+        print(json.dumps([name, error]), file=results)
+
+
+def pytest_collectreport(report: pytest.CollectReport) -> None:
+    if report.skipped:
+        record(report.nodeid, None)
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    if report.skipped:
+        record(name_of(report.nodeid), None)
+    elif report.failed or report.when == "call":
+        record(name_of(report.nodeid), report.longreprtext)
+    return report

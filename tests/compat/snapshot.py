@@ -12,7 +12,11 @@ from pathlib import Path
 
 Line = tuple[str, Iterable[str]]
 SNAPSHOTS = Path(__file__).with_name("snapshots")
-RELEASES = sorted(file.name.partition(".")[0] for file in SNAPSHOTS.glob("*.names.txt"))
+V0_2 = "9e52a908"
+V0_3 = "9a9eae1d"
+V0_4 = "3cb22cb2"
+# The commit of each release, oldest first.
+RELEASES = [V0_2, V0_3, V0_4]
 
 
 def path(commit: str, suite: str) -> Path:

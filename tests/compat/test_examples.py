@@ -1,4 +1,4 @@
-"""Runs each release's examples, unmodified, against the current SDKs and server.
+"""Runs each release's examples, unmodified, against the current SDKs and a new or restored cluster.
 
 examples/walk/assistant.py is skipped because it uses fixed ports. chat.py and evaluate.py cover the same SDK calls.
 """
@@ -15,6 +15,7 @@ from pathlib import Path
 from threading import Thread
 from typing import Any
 
+import accepted
 import httpx
 import pytest
 from launcher import ROOT, Cluster, Process, clean_environment, free_ports, private_file, server, until
@@ -22,10 +23,28 @@ from llm_config import Client, Txn
 from sdk_surface import rust_libraries
 from server_surface import run
 
+APPLICATIONS = Path(__file__).with_name("applications")
+# These namespaces have an entry that is older than the restore.
+WATCHED = ["current-python", "current-node", "released-python", "released-node"]
 
-@pytest.fixture(scope="module")
-def cluster(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with Cluster(tmp_path_factory.mktemp(commit), count=1, auth=True) as started:
+
+@pytest.fixture(params=["new", "restored"])
+def state(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
+@pytest.fixture
+def cluster(state: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp(state), count=1, auth=True) as started:
+        for namespace in WATCHED:
+            started.call("PUT", f"configs/{namespace}/model", {"value": "old"})
+        if state == "restored":
+            (node,) = started.nodes
+            backup = started.directory / "backup"
+            backup.write_bytes(node.request("POST", "/api/v1/admin/backup", token=started.token))
+            node.kill()
+            node.restore(backup)
+            started.start()
         yield started
 
 
@@ -33,7 +52,9 @@ def credentials(cluster: Cluster) -> dict[str, Any]:
     return {"LLM_CONFIG_ENDPOINTS": cluster.endpoints[0], "LLM_CONFIG_TOKEN": cluster.token}
 
 
-def test_self_checking_examples(released_tree: Path, cluster: Cluster, tmp_path: Path) -> None:
+def test_self_checking_examples(commit: str, released_tree: Path, state: str, cluster: Cluster, tmp_path: Path) -> None:
+    failures: dict[str, str] = {}
+
     def check(source: Path) -> None:
         command: list[str | Path] = [sys.executable, source]
         if source.suffix == ".rs":
@@ -47,7 +68,11 @@ def test_self_checking_examples(released_tree: Path, cluster: Cluster, tmp_path:
             else:
                 command = [tmp_path / source.stem]
                 run("rustc", source, "-o", *command, *rust_libraries(), cwd=ROOT)
-        assert run(*command, cwd=tmp_path, **credentials(cluster)).strip(), f"{source.name} printed nothing"
+        try:
+            assert run(*command, cwd=tmp_path, **credentials(cluster)).strip(), "printed nothing"
+        except AssertionError as error:
+            # The name includes the failed check, so that an accepted failure doesn't excuse another one.
+            failures[f"{source.name}: {str(error).strip().splitlines()[-1]}"] = str(error)
 
     sources = [*released_tree.glob("src/client/examples/*.rs"), *released_tree.glob("src/client-python/examples/*.py")]
     assert {source.suffix for source in sources} == {".rs", ".py"}
@@ -55,6 +80,18 @@ def test_self_checking_examples(released_tree: Path, cluster: Cluster, tmp_path:
     sources = [source for source in sources if "\nfrom litellm" not in source.read_text()]
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(check, (source for source in sources if source.name != "evaluate.py")))
+    accepted.check(commit, f"examples on a {state} cluster", failures)
+
+
+def test_watch_continues_after_an_entry(
+    released_tree: Path, node_package: Path, released_node_package: Path, cluster: Cluster, tmp_path: Path
+) -> None:
+    for sdk, tree, package in ("current", ROOT, node_package), ("released", released_tree, released_node_package):
+        directory = shutil.copytree(APPLICATIONS, tmp_path / sdk)
+        (directory / "node_modules").symlink_to(package.parent)
+        variables = credentials(cluster) | {"PYTHONPATH": str(tree / "src/client-python")}
+        assert run(sys.executable, "watch.py", f"{sdk}-python", cwd=directory, **variables) == "new\n"
+        assert run("node", "watch.mjs", f"{sdk}-node", cwd=directory, **variables) == "new\n"
 
 
 def test_evaluation(released_tree: Path, cluster: Cluster, tmp_path: Path) -> None:

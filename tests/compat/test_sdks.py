@@ -9,26 +9,28 @@ import re
 import shutil
 import subprocess
 import sys
+import warnings
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import accepted
+import duplicates
 import pytest
 import release
 import wording
 from launcher import ROOT, clean_environment, cli, server
 from sdk_surface import rust_libraries
+from timing import Results, run_with_retries
 
 HERE = Path(__file__).parent
+RUST_CASES = "cases::shared_cases"
 SKIPPED_PYTHON = [
     "trio",  # These variants run the same SDK code as the asyncio variants.
     "test_cases and asyncio",  # The cases take long, and the sync client is generated from the async client.
     "generated_client",  # The test generates a client from the current server, so it runs no released code.
     "a_large_namespace_comes_in_parts",  # The test parses a message. Its successor in 9a9eae1d runs.
 ]
-# Maps each test that ran to its error, which is empty if the test passed.
-Results = dict[str, str]
 
 
 def execute(*command: str | Path, cwd: Path, **variables: str) -> "subprocess.CompletedProcess[str]":
@@ -36,55 +38,86 @@ def execute(*command: str | Path, cwd: Path, **variables: str) -> "subprocess.Co
     return subprocess.run(command, cwd=cwd, env=env, capture_output=True, text=True, check=False)
 
 
-def check(commit: str, suite: str, run_tests: Callable[[list[str]], Results]) -> None:
-    """`run_tests` runs the listed tests, or all tests if the list is empty."""
-    results = run_tests([])
+def checkout(commit: str, directory: Path) -> Path:
+    release.checkout(commit, directory)
+    wording.expect_new_wording(commit, directory)
+    return directory
+
+
+def lenient_phrases(commit: str, tree: Path) -> list[str]:
+    return [] if wording.is_exact(commit) else wording.new_phrases(tree, ROOT)
+
+
+def skip_duplicate_suite(commit: str, suite: str) -> None:
+    accepted.check(commit, suite, {})
+    pytest.skip(f"{commit} {suite}: the SDK's own suite has the same tests")
+
+
+def check(commit: str, suite: str, run_files: Callable[[list[str]], Results], has_duplicates: bool) -> None:
+    results = run_with_retries(commit, suite, run_files)
+    if not results and has_duplicates:
+        skip_duplicate_suite(commit, suite)
     assert results, "no tests ran"
-    # Some released tests depend on timing and can no longer be fixed. A break fails on every attempt.
-    for _ in range(2):
-        if failed := accepted.unexpected(commit, suite, (name for name, error in results.items() if error)):
-            print("retrying", *failed, sep="\n  ")
-            results |= run_tests(failed)
     print(f"ran {len(results)} tests")
     accepted.check(commit, suite, {name: error for name, error in results.items() if error})
 
 
-def settings_file(work: Path, **settings: object) -> str:
-    (work / "settings.json").write_text(json.dumps(settings))
-    return str(work / "settings.json")
+def settings_file(file: Path, **settings: object) -> str:
+    file.write_text(json.dumps(settings))
+    return str(file)
 
 
 def read_results(*files: Path) -> Results:
     results: Results = {}
     for name, error in (json.loads(line) for file in files for line in file.read_text().splitlines()):
-        results[name] = results.get(name, "") + error
+        if error is None:
+            warnings.warn(f"a released test skipped itself: {name}", stacklevel=1)
+        else:
+            results[name] = results.get(name, "") + error
     return results
 
 
-@pytest.mark.parametrize("sdk", ["current", "released"])
+@pytest.mark.parametrize("sdk", ["released", "current"])
 def test_python(commit: str, sdk: str, tmp_path: Path) -> None:
-    package = release.checkout(commit, tmp_path) / "src/client-python"
-    phrases = wording.new_phrases(tmp_path, ROOT)
+    package = checkout(commit, tmp_path) / "src/client-python"
+    phrases = lenient_phrases(commit, tmp_path)
     shutil.copytree(package / "llm_config", package / "released_llm_config")
+    selected: dict[Path, set[str]] = {}
     if sdk == "current":
+        selected = duplicates.PYTHON.select(tmp_path, ROOT)
+        if not selected:
+            skip_duplicate_suite(commit, "current python")
         shutil.rmtree(package / "llm_config")
         shutil.copytree(ROOT / "src/client-python/llm_config", package / "llm_config")
     execute(sys.executable, "-m", "compileall", "llm_config", cwd=package)
 
-    def run_tests(only: list[str]) -> Results:
+    def run_files(retried: list[str]) -> Results:
         results = tmp_path / "results"
         results.write_text("")
         options = ["-m", "not cluster" if sdk == "current" else "cluster", "-k", f"not ({' or '.join(SKIPPED_PYTHON)})"]
         options += ["-p", "python_plugin", "--tb=short", f"--basetemp={tmp_path / 'tmp'}"]
-        settings = settings_file(tmp_path, phrases=phrases, only=only, results=str(results))
+        if sdk == "released":
+            # This is the longest suite. Each file stays in one process, because its tests can share a cluster.
+            options += ["--numprocesses=2", "--dist=loadfile"]
+        options += map(str, selected)
+        settings = settings_file(
+            tmp_path / "settings.json",
+            phrases=phrases,
+            retried=retried,
+            duplicates={file.name: sorted(names) for file, names in selected.items()},
+            results=str(results),
+        )
         paths = f"{package}:{HERE}"
         done = execute(
             sys.executable, "-Bm", "pytest", *options, cwd=package, PYTHONPATH=paths, COMPAT_SETTINGS=settings
         )
-        assert done.returncode == any(read_results(results).values()), done.stdout + done.stderr
-        return read_results(results)
+        outcomes = read_results(results)
+        expected_code = int(any(outcomes.values())) if results.read_text() else pytest.ExitCode.NO_TESTS_COLLECTED
+        assert done.returncode == expected_code, done.stdout + done.stderr
+        return outcomes
 
-    check(commit, f"{sdk} python", run_tests)
+    has_duplicates = sdk == "current" and duplicates.PYTHON.has_same_helpers(tmp_path, ROOT)
+    check(commit, f"{sdk} python", run_files, has_duplicates)
 
 
 def node_tests(source: str, sdk: str) -> dict[str, bool]:
@@ -105,50 +138,53 @@ def node_tests(source: str, sdk: str) -> dict[str, bool]:
     return tests
 
 
-@pytest.mark.parametrize("sdk", ["current", "released"])
+@pytest.mark.parametrize("sdk", ["released", "current"])
 def test_node(commit: str, sdk: str, tmp_path: Path, node_package: Path, released_node_package: Path) -> None:
-    package = release.checkout(commit, tmp_path) / "src/client-node"
-    phrases = wording.new_phrases(tmp_path, ROOT)
+    package = checkout(commit, tmp_path) / "src/client-node"
+    phrases = lenient_phrases(commit, tmp_path)
     shutil.copytree(released_node_package / "dist", package / "dist")
-    # These files test how the release was packaged. `test_examples.py` runs the examples.
-    files = {file for file in package.glob("tests/*.test.js") if not re.match("package|copies|examples", file.name)}
+    variables = {"LLM_CONFIG_PYTHON": sys.executable}
     if sdk == "current":
         # Private modules can change freely, so test helpers use the release's copy.
         (package / "dist/index.js").write_text(f'export * from "{node_package}/dist/index.js";')
+        duplicates.keep_cases(tmp_path, lambda file, _name, _steps: file.stem != "real")
+        selected = duplicates.NODE.select(tmp_path, ROOT)
     else:
-        files = {file for file in files if "RealCluster" in file.read_text()}
-    skipped = [name for file in files for name, runs in node_tests(file.read_text(), sdk).items() if not runs]
-    for cases in tmp_path.glob("tests/sdk-cases/*.txt"):
-        if (cases.stem == "real") != (sdk == "released"):
-            cases.unlink()
+        duplicates.keep_cases(tmp_path, lambda _file, _name, steps: "real_node" in steps)
+        selected = {file: set() for file in package.glob("tests/*.test.js") if "RealCluster" in file.read_text()}
+    # These files test how the release was packaged. `test_examples.py` runs the examples.
+    files = {file for file in selected if not re.match("package|copies|examples", file.name)}
+    if any("TOOLS" in file.read_text() for file in files):
+        variables["LLM_CONFIG_NODE_TOOLS"] = subprocess.check_output([ROOT / ".ci/node-tools"], text=True).strip()
     file_of: dict[str, Path] = {}
 
-    def run_tests(only: list[str]) -> Results:
-        settings = settings_file(tmp_path, phrases=phrases, only=only, skipped=skipped)
+    def run_file(file: Path) -> Path:
+        skipped = [*selected[file], *(name for name, runs in node_tests(file.read_text(), sdk).items() if not runs)]
+        settings = settings_file(file.with_suffix(".settings"), phrases=phrases, skipped=skipped)
+        plugin = HERE / "node_plugin.mjs"
+        results = file.with_suffix(".results")
+        results.write_text("")
+        options = [f"--import={plugin}", f"--test-reporter={plugin}", f"--test-reporter-destination={results}"]
+        if phrases:
+            options.append(f"--import={HERE / 'node_wording.mjs'}")
+        done = execute("node", *options, file, cwd=package, COMPAT_SETTINGS=settings, **variables)
+        outcomes = read_results(results)
+        assert done.returncode == any(outcomes.values()), f"{file}: {done.stdout}{done.stderr}"
+        file_of.update(dict.fromkeys(outcomes, file))
+        return results
 
-        def run_file(file: Path) -> Path:
-            plugin, results = HERE / "node_plugin.mjs", file.with_suffix(".results")
-            results.write_text("")
-            options = [f"--import={plugin}", f"--test-reporter={plugin}", f"--test-reporter-destination={results}"]
-            done = execute(
-                "node", *options, file, cwd=package, COMPAT_SETTINGS=settings, LLM_CONFIG_PYTHON=sys.executable
-            )
-            assert done.returncode == any(read_results(results).values()), f"{file}: {done.stdout}{done.stderr}"
-            file_of.update(dict.fromkeys(read_results(results), file))
-            return results
-
+    def run_files(retried: list[str]) -> Results:
         with ThreadPoolExecutor(2) as pool:
-            return read_results(*pool.map(run_file, sorted({file_of[name] for name in only} or files)))
+            return read_results(*pool.map(run_file, sorted({file_of[name] for name in retried} or files)))
 
-    check(commit, f"{sdk} node", run_tests)
+    has_duplicates = sdk == "current" and duplicates.NODE.has_same_helpers(tmp_path, ROOT)
+    check(commit, f"{sdk} node", run_files, has_duplicates)
 
 
-def test_rust(commit: str, tmp_path: Path) -> None:
-    """Tests the current SDK. The released SDK needs a build of the release, so `tests/upgrade` runs it."""
-    package = release.checkout(commit, tmp_path) / "src/client"
+def ignore_rust_wording(package: Path) -> None:
+    """Rust has no hook for comparisons, so this drops expected text that the SDK's messages no longer contain."""
     before, after = (wording.literals(directory, "*.rs") for directory in (package, ROOT / "src/client"))
 
-    # Rust has no hook for comparisons. Instead, drop expected text that the SDK's messages no longer contain.
     def ignore_wording(call: re.Match[str]) -> str:
         receiver, method, text = call.groups()
         if text not in before or text in after or text.isupper() or re.search(r"!\w", receiver):
@@ -158,6 +194,35 @@ def test_rust(commit: str, tmp_path: Path) -> None:
 
     for file in package.glob("tests/it/*.rs"):
         file.write_text(re.sub(r'(\S*)\.(contains|matches)\("([^"]+)"\)', ignore_wording, file.read_text()))
+
+
+def rust_results(output: str) -> Results:
+    errors = dict(re.findall(r"^---- (\S+) stdout ----$(.*?)(?=^----|^failures:)", output, re.M | re.S))
+    outcomes = re.findall(r"^test (\S+).* \.\.\. (ok|FAILED)$", output, re.M)
+    results = {name: "" if outcome == "ok" else errors.get(name, outcome) for name, outcome in outcomes}
+    # One test runs all shared cases. Report each failed case, so that listing a case doesn't excuse the others.
+    error = results.get(RUST_CASES, "")
+    if failed := re.findall(r'^    "(.*)",$', error.partition("these cases failed:")[2], re.M):
+        results[RUST_CASES] = ""
+        results |= {f"{RUST_CASES} {name}": error for name in failed}
+    elif "no case matches" in error:
+        # The cases that aren't duplicates apply only to the other SDKs.
+        del results[RUST_CASES]
+    return results
+
+
+def test_rust(commit: str, tmp_path: Path) -> None:
+    """Tests the current SDK. The released SDK needs a build of the release, so `tests/upgrade` runs it."""
+    package = checkout(commit, tmp_path) / "src/client"
+    selected = duplicates.RUST.select(tmp_path, ROOT)
+    if not selected:
+        skip_duplicate_suite(commit, "current rust")
+    skipped = []
+    for file in package.glob("tests/it/*.rs"):
+        names = selected.get(file, duplicates.split(file).tests)
+        skipped += [f"--skip={file.stem}::{name}" for name in names]
+    if not wording.is_exact(commit):
+        ignore_rust_wording(package)
     command = ["rustc", "--test", "--error-format=short", f"{package}/tests/it/main.rs", f"-o{tmp_path}/it"]
     built = execute(*command, *rust_libraries(), cwd=ROOT)
     # Responses can gain fields. The fake server builds them, so it gets defaults for the new fields.
@@ -170,11 +235,10 @@ def test_rust(commit: str, tmp_path: Path) -> None:
         built = execute(*command, *rust_libraries(), cwd=ROOT)
     assert built.returncode == 0, built.stderr
 
-    def run_tests(only: list[str]) -> Results:
-        done = execute(tmp_path / "it", "--test-threads=4", "--exact", *only, cwd=package)
+    def run_files(retried: list[str]) -> Results:
+        done = execute(tmp_path / "it", "--test-threads=4", "--exact", *skipped, cwd=package)
         assert "test result:" in done.stdout, done.stdout + done.stderr
-        errors = dict(re.findall(r"^---- (\S+) stdout ----$(.*?)(?=^----|^failures:)", done.stdout, re.M | re.S))
-        outcomes = re.findall(r"^test (\S+).* \.\.\. (ok|FAILED)$", done.stdout, re.M)
-        return {name: "" if outcome == "ok" else errors.get(name, outcome) for name, outcome in outcomes}
+        # A shared case is reported only if it fails.
+        return {name: "" for name in retried if name.startswith(RUST_CASES)} | rust_results(done.stdout)
 
-    check(commit, "current rust", run_tests)
+    check(commit, "current rust", run_files, has_duplicates=bool(skipped))

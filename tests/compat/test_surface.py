@@ -8,13 +8,15 @@ import release
 from launcher import ROOT
 from sdk_surface import rust_libraries
 from server_surface import run
-from snapshot import breaks, path
+from snapshot import RELEASES, breaks, path
 
 
-def test_released_api_is_intact(commit: str, tmp_path: Path, node_package: Path) -> None:
-    released = path(commit, "names").read_text()
-    current = release.surface(ROOT, tmp_path, node_package, released)
-    accepted.check(commit, "names", dict.fromkeys(breaks(released, current), ""))
+def test_released_api_is_intact(tmp_path: Path, node_package: Path, subtests: pytest.Subtests) -> None:
+    snapshots = [path(commit, "names").read_text() for commit in RELEASES]
+    surfaces = release.surfaces(ROOT, tmp_path, node_package, snapshots)
+    for commit, released, current in zip(RELEASES, snapshots, surfaces, strict=True):
+        with subtests.test(commit):
+            accepted.check(commit, "names", dict.fromkeys(breaks(released, current), ""))
 
 
 def test_server_library_paths_compile(tmp_path: Path) -> None:

@@ -1,16 +1,39 @@
-"""Recognizes messages that were reworded after a release, so that the release's tests can ignore the wording.
+"""Lets a release's tests accept messages that were reworded after the release.
 
-A string is reworded if it contains a phrase from a string literal that the release's source didn't have. A reworded
-string satisfies any expected text, as long as it has the expected error codes. All other strings, such as configuration
-values, are compared exactly. So are assertions that a text is absent, which guard against leaked secrets.
+From 0.3 on, every string is compared exactly, and `REWORDED` lists the expected texts that changed.
+
+Version 0.3 reworded nearly every message, so the tests of 0.2 use a heuristic. A string is reworded if it contains a
+phrase from a string literal that 0.2 didn't have. It then satisfies any expected text with the same error codes.
+Assertions that a text is absent stay exact, because they guard against leaked secrets.
 """
 
 import re
 from pathlib import Path
 
+from snapshot import V0_2
+
+# Maps a release and one of its test files to pairs of old and new wording, spelled as in that file.
+REWORDED: dict[tuple[str, str], list[tuple[str, str]]] = {}
+
 # The directory and the file pattern for each language.
 SOURCES = [("src/client-python/llm_config", "*.py"), ("src/client-node/src", "*.ts"), ("src", "*.rs")]
 TOKEN = re.compile(r'''""".*?"""|/\*\*.*?\*/|(?://|# )[^\n]*|'[\\ ]?"[\]}]*'|("(?:\\.|[^"\\])*"|`[^`]*`)''', re.S)
+
+
+def is_exact(commit: str) -> bool:
+    return commit != V0_2
+
+
+def expect_new_wording(commit: str, tree: Path) -> None:
+    """Applies `REWORDED` to a temporary checkout of a release."""
+    for (release, name), pairs in REWORDED.items():
+        if release != commit:
+            continue
+        text = (tree / name).read_text()
+        for old, new in pairs:
+            assert old in text, f"{name} of {commit} doesn't contain {old!r}; remove the pair from wording.py"
+            text = text.replace(old, new)
+        (tree / name).write_text(text)
 
 
 def literals(directory: Path, pattern: str) -> str:
