@@ -204,7 +204,7 @@ fn report(recovery: &Recovery, output: Option<&Path>, yes: bool) -> String {
          this node. If several nodes survived, recover from the most up-to-date node: the one with \
          the highest last term, then the highest last index.\n\
          MAY BE OUTDATED: a backup that was created after the `written` time can have newer data. \
-         Compare its revision with the revision of the --output file, and restore the higher one.\n\
+         Compare the two as described in docs/operations/backup.md#recover-from-quorum-loss.\n\
          MAY APPEAR: {} entries at the end of the log are not known to be committed. They are \
          included in the backup, so writes that failed with an unknown outcome may take effect.",
         recovery.uncommitted,

@@ -134,14 +134,32 @@ fn outdated_survivor_neither_hides_nor_deletes_newer_backup() {
     write_backup_at(&cli, CHART_NAME, &cluster_id, 21);
     write_backup_at(&cli, TIMER_NAME, &cluster_id, 21);
     let download = cli.ok("backup download --from store latest copy");
-    download.says(TIMER_NAME).says("has a lower revision");
+    download.says(TIMER_NAME).says("no newer data");
 
     let run = cli.ok("backup create --to store --consistency cached --keep 1");
     assert_eq!(files(&cli).len(), 4);
-    run.says("only at revision 1").says(TIMER_NAME);
+    run.says("this node is outdated").says(TIMER_NAME);
 
     write_backup(&cli, "other.backup", OTHER_CLUSTER);
     cli.fails("backup download --from store latest copy", 1, "is ambiguous").says(TIMER_NAME);
+}
+
+#[test]
+fn survivor_that_missed_an_access_change_is_outdated() {
+    let mut cli = Cli::offline(3);
+    cli.cluster.serve();
+    cli.cluster.nodes[0].stop();
+    cli.eventually("role put job --grant backup");
+    let [current, _] = create(&cli, "");
+    for node in &mut cli.cluster.nodes[1..] {
+        node.kill();
+    }
+    cli.cluster.nodes[0].start();
+    cli.cluster.nodes[0].wait_for_log("no leader since startup");
+
+    cli.ok("backup create --to store --consistency cached --keep 1").says("this node is outdated");
+    assert_eq!(column(&cli.json("backup list --from store"), "revision"), json!([0, 0]));
+    cli.ok("backup download --from store latest copy").says(&format!("downloaded {current}"));
 }
 
 #[test]

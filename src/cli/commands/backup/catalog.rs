@@ -4,7 +4,6 @@
 //! so the newest sorts first. For any other `*.backup` file, the manifest identifies the cluster.
 //! The systemd timer links or copies each backup to `llm-config-{YYYYMMDDTHHMMSSZ}.backup`, its alias.
 
-use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use jiff::Timestamp;
@@ -187,33 +186,30 @@ pub(super) fn now_s() -> u64 {
     Timestamp::now().as_second().try_into().unwrap_or_default()
 }
 
-/// Returns the backup with the newest data of `backup`'s cluster. `backups` is sorted newest first.
+/// Returns the backups with the highest revision in `backup`'s cluster, newest first. `backups` must be
+/// sorted newest first.
 ///
 /// The revision matters more than the time, because a recent backup can come from an outdated node.
-fn latest_of_cluster<'a>(backups: &'a [Stored], backup: &'a Stored) -> &'a Stored {
-    let now_s = now_s();
-    let candidates = backups.iter().filter(|other| other.cluster_id == backup.cluster_id);
+pub(super) fn at_highest_revision<'a>(backups: &'a [Stored], backup: &Stored) -> Vec<&'a Stored> {
+    let of_cluster = || backups.iter().filter(|other| other.cluster_id == backup.cluster_id);
+    let revision = of_cluster().filter_map(|other| other.revision).max();
+    let mut highest: Vec<_> = of_cluster().filter(|other| other.revision == revision).collect();
     // A postdated backup sorts first, even if it is older.
-    let rank = |other: &&Stored| (Reverse(other.revision), other.is_postdated(now_s));
-    candidates.min_by_key(rank).unwrap_or(backup)
+    let now_s = now_s();
+    highest.sort_by_key(|other| other.is_postdated(now_s));
+    highest
 }
 
-/// Returns a backup of the same cluster that has a higher revision than `backup`.
-pub(super) fn more_current<'a>(backups: &'a [Stored], backup: &'a Stored) -> Option<&'a Stored> {
-    let latest = latest_of_cluster(backups, backup);
-    if latest.revision > backup.revision { Some(latest) } else { None }
-}
-
-/// Returns the backup with the newest data, unless there are backups of several clusters. A backup
-/// doesn't record whether its cluster replaced the earlier one on purpose, so only the operator can
-/// choose.
-pub(super) fn latest(backups: &[Stored]) -> anyhow::Result<&Stored> {
+/// Checks that there are backups of exactly one cluster. A backup doesn't record whether its cluster
+/// replaced the earlier one on purpose, so only the operator can choose between clusters.
+pub(super) fn check_single_cluster(backups: &[Stored]) -> anyhow::Result<()> {
     let mut clusters = HashSet::new();
     let one_per_cluster = backups.iter().filter(|backup| clusters.insert(&backup.cluster_id));
-    let newest: Vec<_> = one_per_cluster.map(|backup| latest_of_cluster(backups, backup)).collect();
+    let newest: Vec<_> =
+        one_per_cluster.map(|backup| at_highest_revision(backups, backup)[0]).collect();
     match newest[..] {
         [] => anyhow::bail!("no backups found; check the location"),
-        [only] => Ok(only),
+        [_] => Ok(()),
         _ => anyhow::bail!(
             "`latest` is ambiguous because the backups are from more than one cluster; specify one of these names instead. \
              They are the newest backup of each cluster:\n{}\n\

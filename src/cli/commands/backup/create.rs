@@ -52,15 +52,16 @@ pub(super) async fn run(session: &Session, args: &CreateBackup) -> anyhow::Resul
     let copy = copy_id(&backup, is_off_site);
     confirm(client, v1::ConfirmBackupRequest { state, copy, is_off_site }).await;
     // Only a cached read can be outdated. Such a backup must not replace the ones with newer data.
-    if consistency == v1::Consistency::Cached
-        && let Some(newer) = catalog::more_current(&earlier, &backup)
-    {
-        say!(
-            "warning: this node is only at revision {}, and {} has newer data; no backups were deleted",
-            manifest.revision,
-            output::sanitize(&newer.name),
-        );
-        return session.output.print(&backup, |backup| catalog::to_table([backup]));
+    if consistency == v1::Consistency::Cached {
+        let backups = Vec::from_iter([&backup].into_iter().chain(&earlier).cloned());
+        let latest = location.latest(&backups).await?;
+        if *latest != backup {
+            let name = output::sanitize(&latest.name);
+            say!(
+                "warning: this node is outdated, and {name} has newer data; no backups were deleted"
+            );
+            return session.output.print(&backup, |backup| catalog::to_table([backup]));
+        }
     }
     for name in retention::expired(&earlier, &manifest, args).into_iter().flat_map(Stored::names) {
         let result = location.delete(name).await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use llm_config_archive::{Manifest, Reader, Summary};
 
-use super::catalog::{EXTENSION, Stored, merge_aliases};
+use super::catalog::{EXTENSION, Stored, at_highest_revision, merge_aliases};
 use super::s3::Bucket;
 use super::transfer::{self, CHUNK_BYTES, Source, TEMPORARY_PREFIX, read_chunk};
 use crate::error::Usage;
@@ -58,6 +58,33 @@ impl Location {
         let mut backups = merge_aliases(generated, others);
         backups.sort_by_cached_key(|backup| (Reverse(backup.created_at_s), backup.name.clone()));
         Ok(backups)
+    }
+
+    /// Returns the backup with the newest data in the cluster of `backups[0]`.
+    ///
+    /// Revoking a token or changing a role doesn't raise the revision, so the log positions in the
+    /// manifests decide between backups with the same revision.
+    pub(super) async fn latest<'a>(&self, backups: &'a [Stored]) -> anyhow::Result<&'a Stored> {
+        let candidates = at_highest_revision(backups, &backups[0]);
+        let mut latest = candidates[0];
+        if candidates.len() == 1 {
+            return Ok(latest);
+        }
+        let manifest = self.manifest(&latest.name).await;
+        let mut latest_index =
+            manifest.with_context(|| format!("cannot read {}", latest.name))?.applied_index;
+        for &backup in &candidates[1..] {
+            match self.manifest(&backup.name).await {
+                Ok(manifest) if manifest.applied_index > latest_index => {
+                    latest = backup;
+                    latest_index = manifest.applied_index;
+                }
+                Ok(_) => {}
+                // A corrupt or archived older file must not block a restore.
+                Err(error) => say!("warning: {}: {error:#}", backup.name),
+            }
+        }
+        Ok(latest)
     }
 
     async fn manifest(&self, name: &str) -> anyhow::Result<Manifest> {

@@ -55,10 +55,11 @@ async fn download(args: &DownloadBackup) -> anyhow::Result<()> {
     let name = match args.name.as_str() {
         "latest" => {
             let backups = location.list().await?;
-            let latest = catalog::latest(&backups)?;
-            if catalog::more_current(&backups, &backups[0]).is_some() {
+            catalog::check_single_cluster(&backups)?;
+            let latest = location.latest(&backups).await?;
+            if *latest != backups[0] {
                 let skipped = crate::output::sanitize(&backups[0].name);
-                say!("note: skipping {skipped}, which was created later but has a lower revision");
+                say!("note: skipping {skipped}, which has a later date but no newer data");
             }
             latest.name.clone()
         }
