@@ -128,7 +128,8 @@ impl Cleanup {
             (self.since, self.index) = (Some(Instant::now()), index);
             measure(node).await;
             let used_bytes = node.space.measured().used_bytes;
-            tracing::info!(used_bytes, "cleaned up storage due to low disk space");
+            let shortfall_bytes = node.space.shortfall_bytes();
+            tracing::info!(used_bytes, shortfall_bytes, "cleaned up storage due to low disk space");
             self.discard.after_cleanup(node).await;
         } else if !idle && node.space.measured().log_bytes > node.local.tuning.log_bytes_max {
             shrink_log(node, node.local.tuning.log_bytes_max / 4).await;
