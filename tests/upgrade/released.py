@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+import snapshot
 from launcher import Cluster, clean_environment
 from sdk_surface import node_package, rust_libraries
 from server_surface import run
@@ -33,7 +34,9 @@ class Release:
         run("rustc", source, "-o", binary, *libraries, cwd=self.tree)
 
 
-V0_2, V0_3 = Release("9e52a908"), Release("9a9eae1d")
+V0_2 = Release(snapshot.V0_2)
+V0_3 = Release(snapshot.V0_3)
+V0_4 = Release(snapshot.V0_4)
 
 
 class Application:

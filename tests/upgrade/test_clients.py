@@ -5,8 +5,9 @@ from pathlib import Path
 import accepted
 import behavior
 import pytest
+import roles
 from launcher import Cluster
-from released import V0_3, Release
+from released import V0_2, Release
 from server_surface import run
 from snapshot import RELEASES
 
@@ -22,6 +23,23 @@ def test_snapshot_matches_release(
     assert not behavior.differences(release.commit, suite, release.tree, tmp_path)
 
 
+def test_roles_match_release(release: Release, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    commands = roles.working_in(release.commit)
+    if not commands:
+        pytest.skip("the smallest roles are listed from 0.3 on")
+    monkeypatch.setenv("LLM_CONFIG_SERVER", str(release.server))
+    monkeypatch.setenv("LLM_CONFIG_CLI", str(release.cli))
+    problems = []
+    with roles.runner(tmp_path) as runner:
+        for command in commands:
+            if error := runner.error(command):
+                problems.append(f"`{command.line}` fails with `{command.grants}`: {error}")
+            for grants in roles.smaller_roles(command.grants):
+                if not runner.error(roles.Command(command.line, grants)):
+                    problems.append(f"`{command.line}` needs only `{grants}`")
+    assert not problems, "\n".join(problems)
+
+
 def test_released_cli_runs_its_manual(release: Release, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LLM_CONFIG_CLI", str(release.cli))
     differences = behavior.differences(release.commit, "manual", release.tree, tmp_path)
@@ -31,8 +49,8 @@ def test_released_cli_runs_its_manual(release: Release, tmp_path: Path, monkeypa
 def test_current_cli_runs_the_manual_on_a_released_server(
     release: Release, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    if release.commit != V0_3.commit:
-        pytest.skip("the CLI only supports the previous release's server")
+    if release.commit == V0_2.commit:
+        pytest.skip("the CLI doesn't support a 0.2 server")
     monkeypatch.setenv("LLM_CONFIG_SERVER", str(release.server))
     assert not behavior.differences(release.commit, "manual", release.tree, tmp_path)
 

@@ -1,4 +1,4 @@
-"""Under load, upgrades a 0.3 cluster, downgrades it, upgrades it again and finalizes the upgrade."""
+"""Under load, upgrades a cluster, downgrades it and upgrades it again. The upgrade from 0.3 is then finalized."""
 
 import json
 from pathlib import Path
@@ -92,6 +92,47 @@ def join_from_snapshot(company: Company) -> None:
 
 def active_formats(cluster: Cluster) -> set[float]:
     return {metrics(node, "llm_config_format_active")[0] for node in cluster.nodes}
+
+
+def use_format_7(company: Company, name: str, binary: Path) -> None:
+    """Adds the records that 0.4 introduced to those of `use_features`."""
+    for line in (
+        f"env add {name}",
+        f"set {name} limit 5 --env {name}",
+        f"rollout start {name} limit 6 --env {name} --user ada",
+        f"promote {name} limit --from {name} --to staging --yes",
+        f"erase {name} limit --reason leak --yes",
+    ):
+        company.run(line, binary=binary)
+
+
+@pytest.mark.parametrize("release", [released.V0_4], ids=["3cb22cb2"])
+def test_upgrade_from_format_7_can_be_undone(company: Company, release: released.Release) -> None:
+    cluster = company.cluster
+    until(lambda: active_formats(cluster) == {7}, "format 7 is active")
+    for line in ("lab key 1", "lab key 1 --env production"):
+        company.run(f"set {line}")
+    counts = dict.fromkeys(COUNTERS[:2], 0)
+    callers: dict[str, tuple[int, int, int]] = {}
+    stages: dict[str, dict[str, Any]] = {}
+
+    with writers(company, counts) as wait_for_writes:
+        for name, cli_binary, next_server in (
+            ("released", release.cli, server()),
+            ("upgraded", cli(), release.server),
+            ("downgraded", release.cli, server()),
+        ):
+            callers |= use_features(company, name, cli_binary)
+            use_format_7(company, name, cli_binary)
+            stages[name] = read_features(company, cluster.leader(), name)
+            for node in cluster.nodes:
+                restart(node, next_server)
+                wait_for_writes()
+                check_states_match(cluster, node)
+            assert {stage: read_features(company, cluster.leader(), stage) for stage in stages} == stages
+            company.check_access(callers)
+            company.run("audit verify")
+    check_counters(company, counts)
 
 
 @pytest.mark.parametrize("release", [released.V0_3], ids=["9a9eae1d"])

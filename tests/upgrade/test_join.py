@@ -6,17 +6,18 @@ from pathlib import Path
 
 import pytest
 from launcher import Cluster, private_file, server, until
-from released import V0_3
+from released import V0_3, V0_4, Release
 from rolling import restart, start
 
 
+@pytest.mark.parametrize("release", [V0_3, V0_4], ids=lambda release: release.commit)
 @pytest.mark.parametrize("upgraded", ["members", "joiner"])
-def test_empty_node_becomes_a_voter(upgraded: str, tmp_path: Path) -> None:
+def test_empty_node_becomes_a_voter(release: Release, upgraded: str, tmp_path: Path) -> None:
     token = private_file(tmp_path / "join-token", secrets.token_hex(24))
     cluster = Cluster(tmp_path, f"--join-token-file={token}", auth=True)
     *members, joiner = cluster.nodes
     for node in cluster.nodes:
-        node.command[0] = str(V0_3.server)
+        node.command[0] = str(release.server)
     with cluster:
         if upgraded == "members":
             for node in members:
@@ -25,7 +26,7 @@ def test_empty_node_becomes_a_voter(upgraded: str, tmp_path: Path) -> None:
         shutil.rmtree(joiner.data)
         joiner.command = [option for option in joiner.command if not option.startswith("--initial-cluster")]
         joiner.command.append("--join=" + ",".join(node.url for node in members))
-        start(joiner, server() if upgraded == "joiner" else V0_3.server)
+        start(joiner, server() if upgraded == "joiner" else release.server)
 
         def voters() -> list[int]:
             return [member["id"] for member in cluster.call("GET", "cluster")["members"] if member["role"] != "learner"]
