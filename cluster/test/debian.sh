@@ -183,13 +183,18 @@ log "restore passed"
 # --- quorum loss
 # ----------------------------------------------------------------------------------------------------
 
+# The survivor has a write that the last backup doesn't have.
+on 1 'mkdir /srv/last; llm-config backup create --to /srv/last; llm-config set later key 1'
+wait_for "node 1 to apply the write" on 1 'llm-config get later key'
 for node in 1 2 3; do on "$node" 'systemctl stop llm-config-manager'; done
 for node in 2 3; do on "$node" 'rm -r /var/lib/llm-config/*'; done
 for step in 'recover --data-dir /var/lib/llm-config' 'recover --data-dir /var/lib/llm-config --output'; do
     run_documented 1 backup.md "$step"
 done
+run_documented 1 backup.md 'mkdir /srv/candidates' 's|s3://backups/production|/srv/last|'
+on 1 'cmp /srv/saved.backup /srv/newest.backup'
 on 1 'mv /var/lib/llm-config /var/lib/llm-config.old'
-restore "$WORK/1/root/srv/saved.backup" root root root
+restore "$WORK/1/root/srv/newest.backup" root root root
 log "recovery from quorum loss passed"
 
 # --- off-site backups -----------------------------------------------------------------------------------------------
