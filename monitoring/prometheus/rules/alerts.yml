@@ -42,7 +42,7 @@ groups:
         labels: {severity: critical, component: availability, product: llm-config-manager}
         annotations:
           summary: "Service is down: a majority of nodes is unreachable or waiting."
-          description: "Fewer than a majority of nodes in cluster {{ $labels.cluster }} are serving, or no targets were discovered. Impact: writes and linearizable reads fail. Causes: stopped nodes, lost volumes, unschedulable pods, a network partition, or an empty target list. Check: `llm-config status`, NodeWaiting, and the most recent logs of the nodes that are down. Fix: start enough nodes to restore a majority. A waiting node is already running; see NodeWaiting. On exit code 2, correct the option reported in the last log line. On exit code 3, do not modify the data directory. If the nodes are running but cannot reach each other, restore connectivity on port 50061; restarting will not help. Escalate: to the on-call engineer immediately, and to a senior engineer if the cause is unknown after 10 minutes or before any restore or recovery."
+          description: "Fewer than a majority of nodes in cluster {{ $labels.cluster }} are serving, or no targets were discovered. Impact: writes and linearizable reads fail. Run `llm-config status` to find the missing nodes."
           runbook_url: docs/operations/runbooks/alerts.md#servicedown
       # Fires one minute later than ServiceDown, which inhibits it. If every node is waiting,
       # only ServiceDown fires.
@@ -59,7 +59,7 @@ groups:
         labels: {severity: critical, component: raft, product: llm-config-manager}
         annotations:
           summary: "Cluster {{ $labels.cluster }} has no leader."
-          description: "The nodes are running, but none of them reports quorum or a leader. Impact: writes and linearizable reads fail; cached reads still work. Causes: a network failure on port 50061, expired node certificates, permanently lost voters, or unresponsive disks on a majority of nodes. Check: DiskNotAnswering, llm_config_raft_peer_reachable, llm_config_raft_elections_total, and the logs for failed handshakes. Fix: restore connectivity between the nodes, renew expired certificates, and start any stopped nodes. A leader should be elected within seconds. Do not restart healthy nodes. Escalate: to the on-call engineer immediately, to the network team if running nodes cannot reach each other, and to a senior engineer if the cause is unknown after 10 minutes or before any recovery."
+          description: "The nodes are running, but none of them reports quorum or a leader. Impact: writes and linearizable reads fail; cached reads still work. Run `llm-config status`, and don't restart healthy nodes."
           runbook_url: docs/operations/runbooks/alerts.md#quorumlost
       # Fires if a target is down, if there are fewer targets than voters, or if some peers cannot
       # reach each other even though every node has a leader.
@@ -78,7 +78,7 @@ groups:
         labels: {severity: warning, component: availability, product: llm-config-manager}
         annotations:
           summary: "{{ or $labels.instance \"A node\" }} in cluster {{ $labels.cluster }} is down or unreachable."
-          description: "For the last minute, {{ or $labels.instance \"a node\" }} has been failing scrapes, missing from service discovery, or unreachable from its peers. Impact: reduced fault tolerance; the cluster stays available as long as a majority is up. Causes: a crashed or hung process, a host or network failure, or an unschedulable pod. Check: `llm-config status`, llm_config_raft_peer_reachable, and the node's exit code and recent logs. Fix: start the node with the same flags. If its disk is full, free up space first; if the disk is lost, replace the node. Make sure port 50061 is open in both directions. Leave the other nodes running in the meantime. Escalate: if a second node looks unhealthy, the node is still down after 30 minutes, or it exited with code 3."
+          description: "For the last minute, {{ or $labels.instance \"a node\" }} has been failing scrapes, missing from service discovery, or unreachable from its peers. Impact: reduced fault tolerance; the cluster stays available as long as a majority is up. Run `llm-config status`, and leave the other nodes running."
           runbook_url: docs/operations/runbooks/alerts.md#nodedown
       # Takes the place of NodeDown and NodeHasNoLeader for a waiting node. A learner that is catching
       # up has a leader, and MembershipUnfinished covers it.
@@ -91,7 +91,7 @@ groups:
         labels: {severity: warning, component: availability, product: llm-config-manager}
         annotations:
           summary: "{{ $labels.instance }} in cluster {{ $labels.cluster }} is running but waiting to join ({{ $labels.reason }})."
-          description: "The node serves no requests until it is a member of the cluster. Impact: reduced fault tolerance, or an outage if a majority of nodes is waiting. Causes: a lost or unmounted volume, an unfinished installation, a removed member, or unreachable --join addresses. Check: `llm-config status`, which shows the reason, and whether the node's volume is mounted. Fix: mount the original volume if it still exists. Otherwise replace the node, or recover from quorum loss if a majority lost its data. Restarting does not help. Do not bootstrap a cluster that already had data, except to restore a backup. Escalate: after 30 minutes, or to a senior engineer immediately if ServiceDown is also firing."
+          description: "The node serves no requests until it is a member of the cluster. Impact: reduced fault tolerance, or an outage if a majority of nodes is waiting. Run `llm-config status` for the reason, and check that the node's volume is mounted."
           runbook_url: docs/operations/runbooks/alerts.md#nodewaiting
 
   - name: llm_config_critical
@@ -109,7 +109,7 @@ groups:
         labels: {severity: critical, component: requests, product: llm-config-manager}
         annotations: &high_error_rate
           summary: "High error rate for {{ $labels.group }} in cluster {{ $labels.cluster }}."
-          description: "{{ $value | humanizePercentage }} of operations ({{ $labels.group }}) are failing. The threshold is 10% over 5 minutes or 40% over 2 minutes. Impact: clients receive errors or have to retry. Causes: no leader, CPU starvation, full storage, an overloaded node, or a missing master key (for secrets). Check: config_errors_total by operation and code. Fix: for NO_LEADER see QuorumLost, for STORAGE_FULL see StorageFailure, and for OVERLOADED see Overloaded. For SECRETS_UNAVAILABLE, set --master-key-file on the node. If only one node is failing, stop it so that clients fail over. Escalate: if the cause is unknown after 10 minutes or the rate has not dropped after 30 minutes. Report INTERNAL errors to the developers and include the logs."
+          description: "{{ $value | humanizePercentage }} of operations ({{ $labels.group }}) are failing. The threshold is 10% over 5 minutes or 40% over 2 minutes. Impact: clients receive errors or have to retry. Check config_errors_total by operation and code."
           runbook_url: docs/operations/runbooks/alerts.md#higherrorrate
       # Detects an outage within three minutes, even if the request rate drops because each failure
       # takes five seconds to time out. Suppressed if ServiceDown or QuorumLost fired recently.
@@ -142,7 +142,7 @@ groups:
         labels: {severity: critical, component: storage, product: llm-config-manager}
         annotations:
           summary: "Storage on {{ $labels.instance }} is failing or full."
-          description: "{{ $labels.instance }} in cluster {{ $labels.cluster }} cannot write to storage. Impact: a node with a full disk pauses, which reduces fault tolerance. At the quota, or if no majority has disk space, the cluster rejects writes; reads and deletes still work. Causes: a full disk, an exhausted quota, or a failing disk. Check: the `storage` and `disk` components of /health, llm_config_storage_full by cause, and `df` on the node. Fix: delete unused entries (this frees no space on a paused node), raise --storage-quota on every node, or expand the disk. If the disk has failed, stop the node and replace it. Do not delete files from the data directory, except backups that have been copied elsewhere. Escalate: immediately if the disk is failing, or after 30 minutes if two nodes are full and deleting entries has not helped."
+          description: "{{ $labels.instance }} in cluster {{ $labels.cluster }} cannot write to storage. Impact: a node with a full disk pauses, which reduces fault tolerance. At the quota, or if no majority has disk space, the cluster rejects writes; reads and deletes still work. Check the node's /health."
           runbook_url: docs/operations/runbooks/alerts.md#storagefailure
       - alert: OutOfMemory
         expr: instance:memory_usage:ratio{job="llm-config-manager"} > 0.95
@@ -150,7 +150,7 @@ groups:
         labels: {severity: critical, component: resources, product: llm-config-manager}
         annotations:
           summary: "{{ $labels.instance }} is about to run out of memory."
-          description: "Memory usage is at {{ $value | humanizePercentage }} of the limit. Impact: the node may be OOM-killed at any time; the cluster stays available as long as a majority is up. Causes: a limit too low for the caches and in-flight requests, or a memory leak. Check: process_resident_memory_bytes over several days, cache_size_bytes, and llm_config_request_bytes_in_flight. Fix: if the node is the leader, run `llm-config cluster transfer-leader`. Restart only this node, then raise the limit to at least 2 GiB or lower --cache-bytes. Escalate: if a second node is above 90%, or the alert fires again within a day."
+          description: "Memory usage is at {{ $value | humanizePercentage }} of the limit. Impact: the node may be OOM-killed at any time; the cluster stays available as long as a majority is up. Transfer leadership away from this node, then restart it."
           runbook_url: docs/operations/runbooks/alerts.md#outofmemory
 
   - name: llm_config_warning
@@ -172,7 +172,7 @@ groups:
         labels: {severity: warning, component: requests, product: llm-config-manager}
         annotations:
           summary: "Request success rate is below 99%."
-          description: "Only {{ $value | humanizePercentage }} of {{ $labels.protocol }} requests to cluster {{ $labels.cluster }} are succeeding. Impact: clients receive errors or have to retry. Causes: no leader, full storage, or an overloaded node. Check: http_requests_total by status and route, and grpc_requests_total by code and method. Fix: see HighErrorRate. A 503 indicates no leader or overload, a 507 indicates full storage, and a 500 is an internal error with details in the logs. Remove decommissioned nodes, and nodes that have not joined yet, from the load balancer. Escalate: immediately if application requests are failing; otherwise if the failure rate reaches 10% or the alert lasts two hours."
+          description: "Only {{ $value | humanizePercentage }} of {{ $labels.protocol }} requests to cluster {{ $labels.cluster }} are succeeding. Impact: clients receive errors or have to retry. Check http_requests_total by status, or grpc_requests_total by code."
           runbook_url: docs/operations/runbooks/alerts.md#lowsuccessrate
       - alert: ElevatedErrorRate
         expr: |
@@ -185,7 +185,7 @@ groups:
         labels: {severity: warning, component: requests, product: llm-config-manager}
         annotations: &elevated_error_rate
           summary: "Error rate for {{ $labels.group }}{{ if eq $labels.group \"other\" }} operations{{ end }} is above 5%."
-          description: "{{ $value | humanizePercentage }} of operations ({{ $labels.group }}) in cluster {{ $labels.cluster }} are failing. Impact: some clients receive errors or have to retry. Causes: leader changes, nearly full storage, or an overloaded node. Check: config_errors_total by operation and code. Fix: follow the steps for HighErrorRate. For NO_LEADER see QuorumLost, for STORAGE_FULL see StorageFailure, and for OVERLOADED see Overloaded. Escalate: if the rate approaches 10% or the alert lasts two hours."
+          description: "{{ $value | humanizePercentage }} of operations ({{ $labels.group }}) in cluster {{ $labels.cluster }} are failing. Impact: some clients receive errors or have to retry. Check config_errors_total by operation and code."
           runbook_url: docs/operations/runbooks/alerts.md#elevatederrorrate
       # Require at least one request every five seconds. Below that rate, a single slow request can
       # skew the 95th percentile.
@@ -198,7 +198,7 @@ groups:
         labels: {severity: warning, component: requests, product: llm-config-manager}
         annotations: &high_latency
           summary: "95th percentile read and write latency is above 200ms."
-          description: "95th percentile {{ $labels.protocol }} latency in cluster {{ $labels.cluster }} is {{ $value | humanizeDuration }}. Impact: clients see slow responses. Causes: heavy traffic, a low cache hit rate, a slow disk or network, or CPU starvation. Check: the request rate, job:cache_hit_rate:5m, CPUStarvation, LogFsyncSlow, and PeerCommunicationSlow. Fix: if traffic is high, identify the source and switch polling clients to watches. Otherwise see LowCacheHitRate, CPUStarvation or LogFsyncSlow. If only the leader is slow, run `llm-config cluster transfer-leader`. Escalate: if not resolved within 30 minutes."
+          description: "95th percentile {{ $labels.protocol }} latency in cluster {{ $labels.cluster }} is {{ $value | humanizeDuration }}. Impact: clients see slow responses. Find the slow route or method."
           runbook_url: docs/operations/runbooks/alerts.md#highlatency
       # Require a minimum miss rate, because the hit rate is meaningless with only a few lookups.
       - alert: LowCacheHitRate
@@ -210,7 +210,7 @@ groups:
         labels: {severity: warning, component: cache, product: llm-config-manager}
         annotations: &low_cache_hit_rate_text
           summary: "Cache hit rate is below 70%."
-          description: "The cache hit rate in cluster {{ $labels.cluster }} is {{ $value | humanizePercentage }}. Impact: reads are slower and use more CPU. Causes: recently started nodes, a cache smaller than the working set, or namespaces that change between most resolves. Check: cache_evictions_total. Fix: after a restart, wait for the cache to warm up. If the cache is evicting, raise --cache-bytes one node at a time, as memory allows. Batch jobs should export the namespace instead of reading entries individually. Escalate: if latency is also affected, or the cache is full and cannot be enlarged."
+          description: "The cache hit rate in cluster {{ $labels.cluster }} is {{ $value | humanizePercentage }}. Impact: reads are slower and use more CPU. Check cache_evictions_total."
           runbook_url: docs/operations/runbooks/alerts.md#lowcachehitrate
       - alert: HighCPU
         expr: instance:cpu_usage:ratio_rate5m{job="llm-config-manager"} > 0.85
@@ -218,7 +218,7 @@ groups:
         labels: {severity: warning, component: resources, product: llm-config-manager}
         annotations: &high_cpu
           summary: "CPU usage on {{ $labels.instance }} is above 85%."
-          description: "CPU usage is at {{ $value | humanizePercentage }} of the limit. Impact: requests slow down and heartbeats may be delayed. Causes: increased traffic, a low cache hit rate, compaction, or a low CPU limit. Check: the request rate by route, rocksdb_running_compactions, and process_cpu_limit_cores. Fix: balance clients across all nodes or add cores. If the node is the leader, run `llm-config cluster transfer-leader`. On Kubernetes, remove the CPU limit. Escalate: if HighLatency or FrequentLeaderChanges is also firing."
+          description: "CPU usage is at {{ $value | humanizePercentage }} of the limit. Impact: requests slow down and heartbeats may be delayed. Check the node's request rate."
           runbook_url: docs/operations/runbooks/alerts.md#highcpu
       - alert: HighMemory
         expr: instance:memory_usage:ratio{job="llm-config-manager"} > 0.80
@@ -226,7 +226,7 @@ groups:
         labels: {severity: warning, component: resources, product: llm-config-manager}
         annotations:
           summary: "Memory usage on {{ $labels.instance }} is above 80%."
-          description: "Memory usage is at {{ $value | humanizePercentage }} of the limit. Impact: none yet, but the node will be OOM-killed if it reaches the limit. Causes: a limit too low for the caches and in-flight requests, or a memory leak. Check: process_resident_memory_bytes over several days, cache_size_bytes, and llm_config_watchers. Fix: raise the limit or lower --cache-bytes, one node at a time. Escalate: if usage approaches 95%."
+          description: "Memory usage is at {{ $value | humanizePercentage }} of the limit. Impact: none yet, but the node will be OOM-killed if it reaches the limit. Check the trend of process_resident_memory_bytes."
           runbook_url: docs/operations/runbooks/alerts.md#highmemory
       - alert: StorageNearCapacity
         expr: |
@@ -237,7 +237,7 @@ groups:
         labels: {severity: warning, component: storage, product: llm-config-manager}
         annotations:
           summary: "Disk or quota usage on {{ $labels.instance }} is above 85%."
-          description: "The data directory's file system or the --storage-quota is {{ $value | humanizePercentage }} full. Impact: none yet, but writes will be rejected once it fills up. Causes: backups or logs on the same disk, growing history, or a low quota. Check: `df` and `du` on the node, and storage_size_bytes. Fix: move old backups off the disk, lower --backup-keep, delete unused entries, or increase the disk size or quota one node at a time. Escalate: if usage exceeds 95% or is projected to reach 100% within a day."
+          description: "The data directory's file system or the --storage-quota is {{ $value | humanizePercentage }} full. Impact: none yet, but writes will be rejected once it fills up. Run `df` and `du` on the node."
           runbook_url: docs/operations/runbooks/alerts.md#storagenearcapacity
       - alert: StorageNearCapacity
         expr: |
@@ -248,7 +248,7 @@ groups:
         labels: {severity: critical, component: storage, product: llm-config-manager}
         annotations:
           summary: "Disk or quota usage on {{ $labels.instance }} is above 90%."
-          description: "The data directory's file system or the --storage-quota is {{ $value | humanizePercentage }} full. Impact: writes will be rejected once it fills up. Causes: backups or logs on the same disk, growing history, or a low quota. Check: `df` and `du` on the node, and storage_size_bytes. Fix: move old backups off the disk, lower --backup-keep, delete unused entries, or increase the disk size or quota one node at a time. Escalate: if usage exceeds 95% or is projected to reach 100% within a day."
+          description: "The data directory's file system or the --storage-quota is {{ $value | humanizePercentage }} full. Impact: writes will be rejected once it fills up. Run `df` and `du` on the node."
           runbook_url: docs/operations/runbooks/alerts.md#storagenearcapacity
 
   - name: llm_config_info
@@ -263,7 +263,7 @@ groups:
         labels: {severity: info, component: deployment, product: llm-config-manager}
         annotations:
           summary: "A deployment is in progress."
-          description: "Nodes in cluster {{ $labels.cluster }} started within the last 10 minutes or are running different versions. Impact: none, provided that nodes restart one at a time. Causes: a deployment, a manual restart, or a crash. Check: process_start_time_seconds and llm_config_build_info by instance. Fix: no action is needed if this was planned. The alert resolves 10 minutes after the last restart. Escalate: only if the restart was unplanned."
+          description: "Nodes in cluster {{ $labels.cluster }} started within the last 10 minutes or are running different versions. Impact: none, provided that nodes restart one at a time. No action is needed if this was planned."
           runbook_url: docs/operations/runbooks/alerts.md#deploymentstarted
       # Use max instead of sum, because every node counts every change.
       - alert: ConfigurationChanged
@@ -272,7 +272,7 @@ groups:
         labels: {severity: info, component: configuration, product: llm-config-manager}
         annotations:
           summary: "Configuration changed in {{ $labels.environment }}."
-          description: "About {{ $value | humanize }} changes were applied in cluster {{ $labels.cluster }} in the last 5 minutes. Impact: applications that read the changed entries receive the new values. Causes: writes by a user or by automation. Check: `llm-config audit list` and `llm-config history NAMESPACE KEY`. Fix: no action is needed if the change was intended. Otherwise run `llm-config rollback NAMESPACE KEY VERSION --env {{ $labels.environment }}`. Escalate: to the security team if the change is unexplained."
+          description: "About {{ $value | humanize }} changes were applied in cluster {{ $labels.cluster }} in the last 5 minutes. Impact: applications that read the changed entries receive the new values. If this is unexpected, run `llm-config audit list`."
           runbook_url: docs/operations/runbooks/alerts.md#configurationchanged
       # Require a minimum rate, so that a few operations after an idle hour do not trigger the
       # alert.
@@ -289,7 +289,7 @@ groups:
         labels: {severity: info, component: requests, product: llm-config-manager}
         annotations:
           summary: "Operation rate is more than three times the previous hour's average."
-          description: "Cluster {{ $labels.cluster }} is handling {{ $value | humanize }} operations per second. Impact: none yet. Causes: a client deployment, a retry loop, or a bulk read. Check: config_operations_total by operation and instance, rate_limited_total, and the audit log. Fix: no action is needed if the traffic is expected. If a client is stuck in a loop, fix it or temporarily lower --rate-limit. Escalate: to the security team if AuthenticationFailures or UnusualSecretAccess is also firing. If HighLatency is firing, follow its escalation steps."
+          description: "Cluster {{ $labels.cluster }} is handling {{ $value | humanize }} operations per second. Impact: none yet. Check config_operations_total by operation."
           runbook_url: docs/operations/runbooks/alerts.md#unusualaccesspattern
       - alert: CacheEvictionHigh
         expr: |
@@ -302,7 +302,7 @@ groups:
         labels: {severity: info, component: cache, product: llm-config-manager}
         annotations:
           summary: "Cache evictions on {{ $labels.instance }} exceed 10% of lookups."
-          description: "The cache is evicting {{ $value | humanize }} entries per second. Impact: reads are slower than necessary. Causes: a cache smaller than the working set. Check: cache_size_bytes compared to cache_capacity_bytes, and job:cache_hit_rate:5m. Fix: raise --cache-bytes. No action is needed if the hit rate stays above 80%. Escalate: not required. If LowCacheHitRate also fires, raise it in the weekly review."
+          description: "The cache is evicting {{ $value | humanize }} entries per second. Impact: reads are slower than necessary. Compare cache_size_bytes with cache_capacity_bytes."
           runbook_url: docs/operations/runbooks/alerts.md#cacheevictionhigh
 
   # Early-warning variants of the alerts above.
@@ -347,5 +347,5 @@ groups:
         labels: {severity: info, component: resources, product: llm-config-manager}
         annotations:
           summary: "{{ $labels.instance }} is using more than 3.5 GiB of memory."
-          description: "Memory usage is {{ $value | humanize1024 }}B. This threshold is independent of the memory limit. Impact: none yet. Causes: large caches, many in-flight requests, or a memory leak. Check: process_resident_memory_bytes over several days. Fix: no action is needed if the host has plenty of memory. Otherwise raise the limit or lower --cache-bytes, one node at a time. Escalate: only if usage approaches 95% of the limit."
+          description: "Memory usage is {{ $value | humanize1024 }}B. This threshold is independent of the memory limit. Impact: none yet. Check the trend of process_resident_memory_bytes."
           runbook_url: docs/operations/runbooks/alerts.md#highmemory

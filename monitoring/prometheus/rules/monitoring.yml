@@ -8,7 +8,7 @@ groups:
         labels: {severity: none, component: monitoring, product: llm-config-manager}
         annotations:
           summary: "An always-firing alert that verifies the alerting pipeline."
-          description: "This alert always fires. Impact: none while it is being delivered. If it stops, Prometheus, Alertmanager or the notification path is broken and no other alerts are delivered either. Causes: normal rule evaluation. Check: if it stops, inspect Prometheus and Alertmanager, then the receiver. Fix: restart the failed component or restore connectivity to the receiver. Run `llm-config ops daily` manually in the meantime. Escalate: if the alert is missing for more than 30 minutes, since the cluster then needs to be monitored manually."
+          description: "This alert always fires. Impact: none while it is being delivered. If it stops, Prometheus, Alertmanager or the notification path is broken and no other alerts are delivered either. In that case, check Prometheus first."
           runbook_url: docs/operations/runbooks/alerts.md#watchdog
       # The first clause counts failed requests, because Alertmanager retries for 5 minutes before
       # it counts a notification as failed, and the alert may be gone by then. Permanent errors are
@@ -24,7 +24,7 @@ groups:
         labels: {severity: critical, component: monitoring, product: llm-config-manager}
         annotations:
           summary: "Alertmanager is failing to send notifications to {{ $labels.integration }}."
-          description: "A receiver has been rejecting notifications or not responding for more than 2 minutes. Impact: alerts sent through {{ $labels.integration }} are not delivered. Causes: an expired key or URL, a provider outage, or a firewall. Check: the Alertmanager logs, which show the receiver and its response. Fix: update the key or URL in the channels directory and restart Alertmanager. Monitor the Alertmanager UI in the meantime. Escalate: call the on-call engineer if the pager is affected."
+          description: "A receiver has been rejecting notifications or not responding for more than 2 minutes. Impact: alerts sent through {{ $labels.integration }} are not delivered. Read the Alertmanager log."
           runbook_url: docs/operations/runbooks/alerts.md#notificationsfailing
       # This alert can only be delivered through a second Alertmanager. Without one, rely on
       # Watchdog and `llm-config ops daily`.
@@ -38,7 +38,7 @@ groups:
         labels: {severity: warning, component: monitoring, product: llm-config-manager}
         annotations:
           summary: "Prometheus cannot {{ with $labels.alertmanager }}reach Alertmanager {{ . }}{{ else }}scrape itself to verify alert delivery{{ end }}."
-          description: "Prometheus has failed to send alerts for 5 minutes, or its delivery metrics are missing. Impact: no alerts are delivered unless there is a second Alertmanager. Causes: Alertmanager is down, a firewall is blocking it, or prometheus.yml has the wrong address for Alertmanager or for the `prometheus` job. Check: the `alerting` section of prometheus.yml, and the Prometheus logs. Fix: start Alertmanager, or correct the address and reload Prometheus. Run `llm-config ops daily` manually in the meantime. Escalate: after 30 minutes, since the cluster then needs to be monitored manually."
+          description: "Prometheus has failed to send alerts for 5 minutes, or its delivery metrics are missing. Impact: no alerts are delivered unless there is a second Alertmanager. Check that Alertmanager is running."
           runbook_url: docs/operations/runbooks/alerts.md#alertsnotsent
       - alert: RulesFailing
         expr: |
@@ -47,5 +47,5 @@ groups:
         labels: {severity: warning, component: monitoring, product: llm-config-manager}
         annotations:
           summary: "Prometheus is failing to evaluate rules in {{ $labels.rule_group }}."
-          description: "Rule evaluations in this group have been failing for 5 minutes. Impact: the affected alerts cannot fire. Causes: two targets with identical labels, or an overloaded or outdated Prometheus. Check: the error on the Prometheus /rules page. Fix: make sure that each node has exactly one target and each cluster has a unique `cluster` label. Give Prometheus more memory or upgrade it. Escalate: after an hour, and include the error."
+          description: "Rule evaluations in this group have been failing for 5 minutes. Impact: the affected alerts cannot fire. Read the error on the Prometheus /rules page."
           runbook_url: docs/operations/runbooks/alerts.md#rulesfailing

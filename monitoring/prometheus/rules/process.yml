@@ -16,7 +16,7 @@ groups:
         labels: {severity: warning, component: resources, product: llm-config-manager}
         annotations:
           summary: "{{ $labels.instance }} is starved of CPU."
-          description: "Tasks on the node start {{ $value | humanizeDuration }} late on average, even if its own CPU usage is low. Impact: slow or failed requests and leader changes. The node's disk and network also appear slow. Causes: other processes on the host, a cgroup CPU limit, or an overcommitted or suspended VM. Check: `top`, /proc/pressure/cpu, and throttling in the cgroup's cpu.stat. Fix: move the other workloads, or raise the node's CPU request and remove its CPU limit. If the node is the leader, run `llm-config cluster transfer-leader`. Escalate: to the host's owners after 30 minutes, or immediately if HighErrorRate is also firing."
+          description: "Tasks on the node start {{ $value | humanizeDuration }} late on average, even if its own CPU usage is low. Impact: slow or failed requests and leader changes. The node's disk and network also appear slow. Run `top` on the host."
           runbook_url: docs/operations/runbooks/alerts.md#cpustarvation
       # Only extrapolate above 50% of the limit, so that clients reconnecting after a restart do not
       # trigger the alert.
@@ -31,7 +31,7 @@ groups:
         labels: {severity: warning, component: resources, product: llm-config-manager}
         annotations:
           summary: "{{ $labels.instance }} is running out of file descriptors."
-          description: "File descriptor usage is at {{ $value | humanizePercentage }} of the limit, and is either above 80% or projected to reach the limit within 4 hours. Impact: at the limit, the node cannot open connections or files and may exit. Causes: clients leaking connections, or a low limit. Check: llm_config_connections by listener, and process_max_fds (LimitNOFILE). Fix: fix the client with the most connections or block it at the firewall. To release descriptors immediately, restart the nodes one at a time. Raise the limit to 65536. Escalate: if usage does not drop after the client disconnects."
+          description: "File descriptor usage is at {{ $value | humanizePercentage }} of the limit, and is either above 80% or projected to reach the limit within 4 hours. Impact: at the limit, the node cannot open connections or files and may exit. Check llm_config_connections by listener."
           runbook_url: docs/operations/runbooks/alerts.md#filedescriptorsnearlimit
       - alert: MemoryLeakSuspected
         expr: |
@@ -43,5 +43,5 @@ groups:
         labels: {severity: warning, component: resources, product: llm-config-manager}
         annotations:
           summary: "Memory usage on {{ $labels.instance }} is growing steadily."
-          description: "Memory usage is above half of the limit and growing by {{ $value | humanize1024 }}B per day, which is more than a quarter of the limit. Impact: none yet, but the node will be OOM-killed if it reaches the limit. Causes: caches warming up after a restart, a growing number of watches and connections, or a memory leak. Check: cache_size_bytes, llm_config_watchers, and tokio_alive_tasks. Fix: update any clients that leak watches or connections. If the server is leaking, restart the nodes one at a time as a workaround and report the bug. Escalate: to the developers if the growth is unexplained. Include the version and a week of graphs."
+          description: "Memory usage is above half of the limit and growing by {{ $value | humanize1024 }}B per day, which is more than a quarter of the limit. Impact: none yet, but the node will be OOM-killed if it reaches the limit. Compare the growth with cache_size_bytes and llm_config_watchers."
           runbook_url: docs/operations/runbooks/alerts.md#memoryleaksuspected

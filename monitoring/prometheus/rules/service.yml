@@ -11,7 +11,7 @@ groups:
         labels: {severity: warning, component: availability, product: llm-config-manager}
         annotations:
           summary: "{{ $labels.instance }} is restarting or flapping."
-          description: "The node has restarted or changed between up and down {{ $value | humanize }} times in the last 15 minutes. Impact: reduced fault tolerance and possible leader changes. Causes: OOM kills, a failing disk, an invalid flag (exit code 2), an unusable data directory (exit code 3), or an unstable network. Check: the exit code and the last log lines before each restart. Fix: for memory problems see OutOfMemory, and for disk problems see StorageFailure or DatabaseErrors. Exit codes 2 and 3 require manual intervention, so stop the node until the cause is fixed. Escalate: if a second node starts flapping or the logs show no cause."
+          description: "The node has restarted or changed between up and down {{ $value | humanize }} times in the last 15 minutes. Impact: reduced fault tolerance and possible leader changes. Check the exit code and the last log lines before each restart."
           runbook_url: docs/operations/runbooks/alerts.md#noderestarting
       - alert: Overloaded
         expr: |
@@ -27,7 +27,7 @@ groups:
         labels: {severity: warning, component: requests, product: llm-config-manager}
         annotations:
           summary: "{{ $labels.instance }} has too many {{ or $labels.bound (printf \"%s connections\" $labels.listener) }}."
-          description: "The node is rejecting {{ $value | humanize }} requests per second because a limit was reached, or is above 80% of its connection or watch limit. Impact: affected clients receive OVERLOADED and must retry, or have to wait for a connection. Causes: too many clients on one node, clients opening a connection per request, slow storage, or slow consumers. Check: llm_config_overloaded_total by bound, llm_config_connections by listener, llm_config_watchers, and latency. Fix: balance clients across all nodes, and configure them to reuse connections and retry with backoff. Restart clients with stuck watches. Run one backup at a time. Add nodes to scale reads. Escalate: if ElevatedErrorRate is also firing."
+          description: "The node is rejecting {{ $value | humanize }} requests per second because a limit was reached, or is above 80% of its connection or watch limit. Impact: affected clients receive OVERLOADED and must retry, or have to wait for a connection. Check llm_config_overloaded_total by bound."
           runbook_url: docs/operations/runbooks/alerts.md#overloaded
       # Sum across nodes, because clients can move between them. Client names are not exported
       # because /metrics is unauthenticated.
@@ -37,7 +37,7 @@ groups:
         labels: {severity: warning, component: clients, product: llm-config-manager}
         annotations:
           summary: "Clients of cluster {{ $labels.cluster }} are rejecting their configuration."
-          description: "{{ $value }} client(s) rejected the latest configuration. Impact: these clients keep using stale values, apply no further changes, and may fail on their next restart. Causes: a value that does not match the application's type, a deleted key, or a file sync that cannot write its file or whose command fails. Check: `llm-config clients --state refused` for the client, namespace and key, then `llm-config history` for that key. Fix: roll back the key, abort its rollout, or deploy an application version that accepts the value. Add a schema to reject such values in the future. Escalate: to the author of the change if it cannot be rolled back."
+          description: "{{ $value }} client(s) rejected the latest configuration. Impact: these clients keep using stale values, apply no further changes, and may fail on their next restart. Run `llm-config clients --state refused`, and don't restart the clients."
           runbook_url: docs/operations/runbooks/alerts.md#clientsrefuse
       # A client is normally behind for a few seconds after a write, and for a minute after a crash.
       - alert: ClientsBehind
@@ -46,7 +46,7 @@ groups:
         labels: {severity: warning, component: clients, product: llm-config-manager}
         annotations:
           summary: "Clients of cluster {{ $labels.cluster }} are not applying changes."
-          description: "For 10 minutes, clients have been missing a change or overdue with their reports; {{ $value }} client(s) are affected now. Impact: these clients use stale values. Causes: a hung or crash-looping application, a failed watch, or a lagging node. Check: `llm-config clients --state behind` for the client, then its log. Fix: restore its connection to the cluster, or restart it if it is hung. Escalate: to the application's owners."
+          description: "For 10 minutes, clients have been missing a change or overdue with their reports; {{ $value }} client(s) are affected now. Impact: these clients use stale values. Run `llm-config clients --state behind`."
           runbook_url: docs/operations/runbooks/alerts.md#clientsbehind
       # Informational, because a pause can be deliberate and ClientsRefuse covers a rejected candidate.
       # Only the leader reports rollouts, so look back across an election.
@@ -56,7 +56,7 @@ groups:
         labels: {severity: info, component: configuration, product: llm-config-manager}
         annotations:
           summary: "A rollout in cluster {{ $labels.cluster }} is paused."
-          description: "{{ $value }} rollout(s) are paused. Impact: users who have the candidate keep it, and the rollout does not advance. Causes: a manual pause, a client or schema that rejects the candidate, a changed stable value, or a restore. Check: `llm-config rollout list`, which shows the reason. Fix: resolve the cause and run `llm-config rollout resume`, or run `llm-config rollout abort`. Escalate: to the rollout's author."
+          description: "{{ $value }} rollout(s) are paused. Impact: users who have the candidate keep it, and the rollout does not advance. Run `llm-config rollout list` for the reason."
           runbook_url: docs/operations/runbooks/alerts.md#rolloutpaused
       # Fires if no attempt succeeds, or if a notification was dropped.
       - alert: ProposalNotificationsFailing
@@ -70,7 +70,7 @@ groups:
         labels: {severity: warning, component: configuration, product: llm-config-manager}
         annotations:
           summary: "Cluster {{ $labels.cluster }} is failing to send proposal notifications."
-          description: "The webhook has been failing for 10 minutes, or a notification was dropped. Impact: reviewers are not notified of pending proposals. Notifications are dropped after an hour. Causes: a revoked webhook URL, a receiver outage, or a firewall. Check: the leader's log for `failed to send a webhook notification`. Fix: restore the receiver or correct --webhook-url-file, and send reviewers the output of `llm-config change list`. Escalate: to the receiver's owners."
+          description: "The webhook has been failing for 10 minutes, or a notification was dropped. Impact: reviewers are not notified of pending proposals. Notifications are dropped after an hour. Search the leader's log for `failed to send a webhook notification`."
           runbook_url: docs/operations/runbooks/alerts.md#proposalnotificationsfailing
       - alert: VersionSkew
         expr: count by (job, cluster) (count by (job, cluster, version) (llm_config_build_info{job="llm-config-manager"})) > 1
@@ -78,5 +78,5 @@ groups:
         labels: {severity: warning, component: deployment, product: llm-config-manager}
         annotations:
           summary: "Nodes in cluster {{ $labels.cluster }} are running {{ $value }} different versions."
-          description: "The nodes have been running different versions for an hour. Impact: features of the newer version are unavailable until every node is upgraded. Causes: an interrupted upgrade or a skipped node. Check: the VERSION column of `llm-config cluster list`. Fix: upgrade the remaining nodes one at a time, or downgrade the upgraded nodes. Escalate: if a node fails to start on the new version."
+          description: "The nodes have been running different versions for an hour. Impact: features of the newer version are unavailable until every node is upgraded. Run `llm-config cluster list` to find the remaining nodes."
           runbook_url: docs/operations/runbooks/alerts.md#versionskew

@@ -110,7 +110,7 @@ groups:
         labels: {severity: critical, component: slo, product: llm-config-manager}
         annotations:
           summary: "Cluster {{ $labels.cluster }} is burning its {{ $labels.slo }} error budget too fast."
-          description: "{{ $value | humanizePercentage }} of requests missed the objective. The burn rate is above 14.4 over 1 hour or above 6 over 6 hours. Impact: clients see errors (requests-availability) or slow responses (requests-latency). Causes: see HighErrorRate and HighLatency. Check: http_requests_total by status and route, grpc_requests_total by code and method, and latency by route. Fix: see LowSuccessRate for requests-availability or HighLatency for requests-latency. The alert resolves once the objective has been met for 5 minutes. Escalate: if not resolved within 30 minutes, as for any critical alert."
+          description: "{{ $value | humanizePercentage }} of requests missed the objective. The burn rate is above 14.4 over 1 hour or above 6 over 6 hours. Impact: clients see errors (requests-availability) or slow responses (requests-latency). Find the failing or slow route or method."
           runbook_url: docs/operations/runbooks/alerts.md#errorbudgetburnfast
       - alert: ErrorBudgetBurnSlow
         expr: |
@@ -123,5 +123,5 @@ groups:
         labels: {severity: warning, component: slo, product: llm-config-manager}
         annotations:
           summary: "Cluster {{ $labels.cluster }} is slowly exhausting its {{ $labels.slo }} error budget."
-          description: "{{ $value | humanizePercentage }} of requests in the last 3 days missed the objective, which is more than the 30-day budget allows. Impact: clients see errors (requests-availability) or slow responses (requests-latency). Causes: see HighErrorRate and HighLatency. Check: http_requests_total by status and route, grpc_requests_total by code and method, and latency by route. Fix: file a ticket to investigate during business hours; see LowSuccessRate or HighLatency. Freeze risky changes while the budget is exhausted. Escalate: in the weekly review if the monthly budget is exhausted."
+          description: "{{ $value | humanizePercentage }} of requests in the last 3 days missed the objective, which is more than the 30-day budget allows. Impact: clients see errors (requests-availability) or slow responses (requests-latency). File a ticket to investigate during business hours."
           runbook_url: docs/operations/runbooks/alerts.md#errorbudgetburnslow

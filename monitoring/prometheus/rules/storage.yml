@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical, component: storage, product: llm-config-manager}
         annotations:
           summary: "Disk on {{ $labels.instance }} is not responding."
-          description: "Writes on {{ $labels.instance }} have been blocked on the disk for {{ $value | humanizeDuration }} with no progress. Impact: if the node was the leader, writes pause for a few seconds. The node serves stale reads and exits after 60s. If a majority of nodes is affected, all writes fail. Causes: a failing disk or controller, a disconnected network volume, or a file system frozen for a snapshot. Check: whether other nodes have this alert, the kernel log, and the volume's status at the storage provider. Fix: restore the volume and confirm that the node becomes ready. If the disk reports errors, stop the node and replace it. Leadership fails over automatically. Escalate: to the storage team immediately. If a second node is affected, declare a severity 1 incident."
+          description: "Writes on {{ $labels.instance }} have been blocked on the disk for {{ $value | humanizeDuration }} with no progress. Impact: if the node was the leader, writes pause for a few seconds. The node serves stale reads and exits after 60s. If a majority of nodes is affected, all writes fail. Check the kernel log."
           runbook_url: docs/operations/runbooks/alerts.md#disknotanswering
       # Fires if any node reports a mismatch. With a large state, digests can complete minutes
       # apart, and a healthy node may be flagged until the last digest is available.
@@ -26,7 +26,7 @@ groups:
         labels: {severity: critical, component: storage, product: llm-config-manager}
         annotations:
           summary: "State of node {{ $labels.node }} in cluster {{ $labels.cluster }} has diverged from the majority."
-          description: "Node {{ $labels.node }} has different data from the majority at the same log index. Impact: reads and backups from this node may be incorrect, and the node will not recover on its own. Causes: corruption undetected by checksums, a manually modified or restored data directory, or a bug, including an incompatibility between releases. Check: the `storage` component of /health, which identifies the diverged node or reports that there is no majority. Fix: if a single node has diverged, stop it, preserve its data directory, and replace it. If there is no majority, follow the runbook to find the correct state before replacing any node. Escalate: to the developers, immediately if there is no majority."
+          description: "Node {{ $labels.node }} has different data from the majority at the same log index. Impact: reads and backups from this node may be incorrect, and the node will not recover on its own. Read the `storage` component of /health before you replace any node."
           runbook_url: docs/operations/runbooks/alerts.md#nodestatesdiffer
       # Nodes compare their state every 10 minutes. The timestamp is 0 until a node's first
       # comparison, so the node must also have been running for 30 minutes.
@@ -41,7 +41,7 @@ groups:
         labels: {severity: warning, component: storage, product: llm-config-manager}
         annotations:
           summary: "The state of {{ $labels.instance }} has not been verified for an hour."
-          description: "The node's state has not matched a majority of voters in the last hour. Impact: none yet, but diverged data would not be detected. Causes: full storage, replication lag, unreachable voters, or a disk too slow to read the state within 10 minutes. Check: `llm-config status` and the `storage` component of /health. Fix: see StorageFailure, ReplicationLag or NodeDown. Escalate: to the developers if the cluster is otherwise healthy."
+          description: "The node's state has not matched a majority of voters in the last hour. Impact: none yet, but diverged data would not be detected. Run `llm-config status`."
           runbook_url: docs/operations/runbooks/alerts.md#statecomparisonoverdue
       # Covers growth from any source. Ignored while there is plenty of free space, so that a short
       # burst does not trigger the alert.
@@ -59,7 +59,7 @@ groups:
         labels: {severity: warning, component: storage, product: llm-config-manager}
         annotations:
           summary: "Disk or quota on {{ $labels.instance }} is filling up."
-          description: "At the current growth rate, the disk will be full within a day or the quota within 4 hours. Impact: the cluster will reject writes. Causes: a client writing in a loop, an import, or logs or backups on the same disk. Check: config_changes_total by environment, `du` on the node, and the audit log. Fix: stop the writer with `llm-config token revoke ID` or a lower --rate-limit, then delete the data it wrote. Move backups and logs off the disk, or put the data directory on a dedicated file system. Escalate: if the writer cannot be identified or no space can be freed."
+          description: "At the current growth rate, the disk will be full within a day or the quota within 4 hours. Impact: the cluster will reject writes. Check config_changes_total for a client that is writing in a loop."
           runbook_url: docs/operations/runbooks/alerts.md#diskwillfill
       - alert: WriteStall
         expr: |
@@ -70,14 +70,14 @@ groups:
         labels: {severity: warning, component: storage, product: llm-config-manager}
         annotations:
           summary: "Storage engine on {{ $labels.instance }} is stalling writes."
-          description: "Compaction of the `{{ $labels.database }}` database is falling behind. Impact: writes are slow whenever this node is needed for quorum. Causes: a slow disk, a burst of writes, or CPU starvation. Check: rocksdb_level0_files, rocksdb_pending_compaction_bytes, and disk latency. Fix: reduce the write load, for example by splitting a bulk import into batches with pauses. Run `llm-config cluster transfer-leader` to move leadership to a node with a faster disk. Escalate: if the stall persists for 30 minutes after the load has dropped."
+          description: "Compaction of the `{{ $labels.database }}` database is falling behind. Impact: writes are slow whenever this node is needed for quorum. Pause any bulk import."
           runbook_url: docs/operations/runbooks/alerts.md#writestall
       - alert: DatabaseErrors
         expr: increase(rocksdb_background_errors{job="llm-config-manager"}[15m]) > 0
         labels: {severity: warning, component: storage, product: llm-config-manager}
         annotations:
           summary: "Storage engine on {{ $labels.instance }} is reporting background errors."
-          description: "Flushes or compactions of the `{{ $labels.database }}` database have failed. Impact: the node may stop accepting writes or exit. Causes: a failing or full disk. Check: the kernel log, free disk space, and the node's logs. Fix: if the disk is full, see StorageFailure. If it reports errors, confirm with `llm-config status` that the other nodes are healthy, then stop this node and replace it. Do not try to repair the files. Escalate: immediately. If two nodes are affected at the same time, declare a severity 1 incident."
+          description: "Flushes or compactions of the `{{ $labels.database }}` database have failed. Impact: the node may stop accepting writes or exit. Check the kernel log and free disk space."
           runbook_url: docs/operations/runbooks/alerts.md#databaseerrors
 
   - name: llm_config_backups
@@ -117,7 +117,7 @@ groups:
         labels: {severity: warning, component: backup, product: llm-config-manager}
         annotations:
           summary: "{{ if $labels.name }}The last run of {{ $labels.name }} failed on {{ $labels.instance }}{{ else if $labels.cronjob }}CronJob {{ $labels.cronjob }} has not succeeded in the last 26 hours{{ else }}No backup in the last 26 hours for cluster {{ $labels.cluster }}{{ end }}."
-          description: "The latest on-node backup is missing or more than 26 hours old, or the nightly off-node backup has failed or stopped running. Impact: if all nodes are lost, changes since the last backup cannot be recovered. Causes: insufficient disk space, a revoked token, an unmounted volume, invalid S3 credentials, or disabled backups. Check: backup_failures_total, backup_last_success_timestamp_seconds and backup_last_taken_timestamp_seconds by instance, and the job or node logs. Fix: free up space or lower --backup-keep. Take an on-node backup with `llm-config backup keep` or download one with `llm-config backup create store.backup`, then verify it with `llm-config backup verify FILE`. Escalate: if no backup succeeds by the end of the day."
+          description: "The latest on-node backup is missing or more than 26 hours old, or the nightly off-node backup has failed or stopped running. Impact: if all nodes are lost, changes since the last backup cannot be recovered. Read the log of the node or backup job."
           runbook_url: docs/operations/runbooks/alerts.md#backuptooold
       # The limit is 26 hours, or five minutes if a frequent job ran in the last week. Only the leader
       # counts, because a follower can be out of date. While an upgrade from 0.3.0 is pending, the lag
@@ -139,5 +139,5 @@ groups:
         labels: {severity: warning, component: backup, product: llm-config-manager}
         annotations:
           summary: "Cluster {{ $labels.cluster }} has changes without an off-site backup."
-          description: "A change has had no verified off-site backup for five minutes, or for 26 hours if no frequent backup job is running. Impact: if all nodes are lost, that change and all later ones cannot be recovered. Causes: no off-site location, a stopped job, a revoked token, or invalid S3 credentials or permissions. Check: backup_off_site_lag_seconds and the backup job's log. Fix: correct the error in the log, or set up off-site backups. Escalate: if no upload succeeds within an hour."
+          description: "A change has had no verified off-site backup for five minutes, or for 26 hours if no frequent backup job is running. Impact: if all nodes are lost, that change and all later ones cannot be recovered. Read the backup job's log."
           runbook_url: docs/operations/runbooks/alerts.md#offsitebackupbehind
