@@ -412,6 +412,10 @@ monitoring:
     ## @param monitoring.prometheusRule.enabled Create a PrometheusRule (requires the Prometheus Operator)
     ##
     enabled: false
+    ## @param monitoring.prometheusRule.notificationsFailing Include the NotificationsFailing alert
+    ## It covers every receiver, so disable it if other teams share the Alertmanager.
+    ##
+    notificationsFailing: true
   alertmanagerConfig:
     ## @param monitoring.alertmanagerConfig.enabled Create an AlertmanagerConfig that suppresses redundant alerts
     ##

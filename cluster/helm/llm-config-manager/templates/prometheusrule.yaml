@@ -9,12 +9,16 @@ metadata:
     {{- include "lcm.labelsWith" (list . .Values.monitoring.labels) | nindent 4 }}
 spec:
   groups:
+    {{- /* The value is missing after `helm upgrade --reuse-values` from 0.4. */}}
+    {{- $notificationsFailing := dig "notificationsFailing" true .Values.monitoring.prometheusRule }}
     {{- range $path, $file := .Files.Glob "files/rules/*.yml" }}
     {{- range (fromYaml (toString $file)).groups }}
+    {{- $rules := list }}
     {{- range .rules }}
     {{- if .alert }}{{ include "lcm.adaptAlert" (list $ .) }}{{ end }}
+    {{- if or $notificationsFailing (ne (get . "alert") "NotificationsFailing") }}{{ $rules = append $rules . }}{{ end }}
     {{- end }}
-    - {{ toRawJson . }}
+    - {{ toRawJson (set . "rules" $rules) }}
     {{- end }}
     {{- end }}
 {{- end }}
