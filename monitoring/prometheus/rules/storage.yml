@@ -119,22 +119,32 @@ groups:
           summary: "{{ if $labels.name }}The last run of {{ $labels.name }} failed on {{ $labels.instance }}{{ else if $labels.cronjob }}CronJob {{ $labels.cronjob }} has not succeeded in the last 26 hours{{ else }}No backup in the last 26 hours for cluster {{ $labels.cluster }}{{ end }}."
           description: "The latest on-node backup is missing or more than 26 hours old, or the nightly off-node backup has failed or stopped running. Impact: if all nodes are lost, changes since the last backup cannot be recovered. Read the log of the node or backup job."
           runbook_url: docs/operations/runbooks/alerts.md#backuptooold
-      # The limit is 26 hours, or five minutes if a frequent job ran in the last week. Only the leader
-      # counts, because a follower can be out of date. While an upgrade from 0.3.0 is pending, the lag
-      # is unknown and every run uploads, so the age of the last backup applies instead.
-      - alert: OffSiteBackupBehind
+      # The limit is five minutes if a frequent job ran in the last week, and 26 hours otherwise.
+      - record: job:backup_off_site_lag_limit:seconds
         expr: |
-          max by (job, cluster) (backup_off_site_lag_seconds{job="llm-config-manager"} and llm_config_raft_is_leader{job="llm-config-manager"} == 1) > 26 * 3600
+          300 * group by (job, cluster) (
+            time() - (max_over_time(backup_off_site_attempt_timestamp_seconds{job="llm-config-manager"}[1w]) > 0) < 7 * 86400
+          )
           or
+          26 * 3600 * group by (job, cluster) (last_over_time(backup_off_site_lag_seconds{job="llm-config-manager"}[5m]))
+      # Prefer the leader, because a follower can be out of date. During an election or a restart, use
+      # the nodes' last reports, so that the alert doesn't resolve. While an upgrade from 0.3.0 is
+      # pending, the lag is unknown and every run uploads, so the age of the last backup applies instead.
+      - record: job:backup_off_site_lag:seconds
+        expr: |
           (
-            max by (job, cluster) (backup_off_site_lag_seconds{job="llm-config-manager"} >= 0 and llm_config_raft_is_leader{job="llm-config-manager"} == 1)
+            max by (job, cluster) (backup_off_site_lag_seconds{job="llm-config-manager"} and llm_config_raft_is_leader{job="llm-config-manager"} == 1)
             or
-            time() - max by (job, cluster) (backup_last_taken_timestamp_seconds{job="llm-config-manager"})
-            and
-            max by (job, cluster) (backup_off_site_lag_seconds{job="llm-config-manager"}) < 0
-          ) > 300
+            max by (job, cluster) (last_over_time(backup_off_site_lag_seconds{job="llm-config-manager"}[5m]))
+          ) >= 0
+          or
+          time() - max by (job, cluster) (backup_last_taken_timestamp_seconds{job="llm-config-manager"})
           and
-          time() - max by (job, cluster) (max_over_time(backup_off_site_attempt_timestamp_seconds{job="llm-config-manager"}[1w]) > 0) < 7 * 86400
+          max by (job, cluster) (backup_off_site_lag_seconds{job="llm-config-manager"}) < 0
+          and
+          job:backup_off_site_lag_limit:seconds{job="llm-config-manager"} == 300
+      - alert: OffSiteBackupBehind
+        expr: job:backup_off_site_lag:seconds{job="llm-config-manager"} > job:backup_off_site_lag_limit:seconds{job="llm-config-manager"}
         for: 5m
         labels: {severity: warning, component: backup, product: llm-config-manager}
         annotations:

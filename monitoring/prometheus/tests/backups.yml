@@ -104,3 +104,29 @@ tests:
       - expr: group by (namespace, cronjob) (ALERTS{alertname="BackupTooOld", alertstate="firing"})
         eval_time: 8m
         exp_samples: [{labels: '{namespace="shop", cronjob="config-backup"}', value: 1}]
+
+  - name: OffSiteBackupBehind keeps firing until an upload succeeds
+    interval: 4m
+    input_series:
+      - {series: 'llm_config_raft_is_leader{job="llm-config-manager", cluster="election", instance="1"}', values: '1 1 1 0 0 0'}
+      - {series: 'llm_config_raft_is_leader{job="llm-config-manager", cluster="election", instance="2"}', values: '0 0 0 0 1 1'}
+      - {series: 'backup_off_site_lag_seconds{job="llm-config-manager", cluster="election", instance="1"}', values: '600+240x5'}
+      - {series: 'backup_off_site_lag_seconds{job="llm-config-manager", cluster="election", instance="2"}', values: '600+240x4 0'}
+      - {series: 'backup_off_site_attempt_timestamp_seconds{job="llm-config-manager", cluster="election", instance="1"}', values: '1x5'}
+      - {series: 'llm_config_raft_is_leader{job="llm-config-manager", cluster="restart", instance="1"}', values: '1 1 1 stale 1 1'}
+      - {series: 'backup_off_site_lag_seconds{job="llm-config-manager", cluster="restart", instance="1"}', values: '600 840 1080 stale 1560 0'}
+      - {series: 'backup_off_site_attempt_timestamp_seconds{job="llm-config-manager", cluster="restart", instance="1"}', values: '1 1 1 stale 0 0'}
+    promql_expr_test:
+      - expr: group by (cluster) (ALERTS{alertname="OffSiteBackupBehind", alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{cluster="election"}', value: 1}
+          - {labels: '{cluster="restart"}', value: 1}
+      - expr: group by (cluster) (ALERTS{alertname="OffSiteBackupBehind", alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{cluster="election"}', value: 1}
+          - {labels: '{cluster="restart"}', value: 1}
+      - expr: group by (cluster) (ALERTS{alertname="OffSiteBackupBehind", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
