@@ -252,6 +252,11 @@ async fn full_disk_beside_a_stopped_voter_keeps_history() {
     restart_with_full_disk(&mut cluster, 3).await;
     eventually("node 3 is paused", || cluster.node(3).is_paused()).await;
     cluster.stop_node(2).await;
+    let blocks_writes = || cluster.node(1).stats().space.full_peer == Some(3);
+    eventually("node 3 blocks writes", blocks_writes).await;
+    // A new entry restarts the cleanup backoff, so the next four cleanups span 15 seconds.
+    cluster.node(1).propose(delete("absent"), test_deadline()).await.unwrap();
+    cluster.converged().await;
     wait_for_cleanups(cluster.node(3)).await;
     cluster.start_node(2).await.unwrap();
     wait_until_writable(cluster.node(1)).await;
