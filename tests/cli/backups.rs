@@ -160,6 +160,8 @@ fn survivor_that_missed_an_access_change_is_outdated() {
     cli.ok("backup create --to store --consistency cached --keep 1").says("this node is outdated");
     assert_eq!(column(&cli.json("backup list --from store"), "revision"), json!([0, 0]));
     cli.ok("backup download --from store latest copy").says(&format!("downloaded {current}"));
+    write_backup(&cli, TIMER_NAME, OTHER_CLUSTER);
+    cli.fails("backup download --from store latest other", 1, "is ambiguous").says(&current);
 }
 
 #[test]

@@ -103,6 +103,10 @@ impl Stored {
         })
     }
 
+    pub(super) fn is_readable(&self) -> bool {
+        self.cluster_id.is_some()
+    }
+
     pub(super) fn is_frequent(&self) -> bool {
         self.name.ends_with(FREQUENT_EXTENSION)
     }
@@ -200,16 +204,18 @@ pub(super) fn at_highest_revision<'a>(backups: &'a [Stored], backup: &Stored) ->
     highest
 }
 
-/// Checks that there are backups of exactly one cluster. A backup doesn't record whether its cluster
-/// replaced the earlier one on purpose, so only the operator can choose between clusters.
-pub(super) fn check_single_cluster(backups: &[Stored]) -> anyhow::Result<()> {
+/// Returns the first backup of each cluster.
+pub(super) fn first_of_each_cluster(backups: &[Stored]) -> Vec<&Stored> {
     let mut clusters = HashSet::new();
-    let one_per_cluster = backups.iter().filter(|backup| clusters.insert(&backup.cluster_id));
-    let newest: Vec<_> =
-        one_per_cluster.map(|backup| at_highest_revision(backups, backup)[0]).collect();
+    backups.iter().filter(|backup| clusters.insert(&backup.cluster_id)).collect()
+}
+
+/// Returns the only item in `newest`, which has one backup per cluster. A backup doesn't record whether
+/// its cluster replaced the earlier one on purpose, so only the operator can choose between clusters.
+pub(super) fn of_single_cluster(newest: Vec<&Stored>) -> anyhow::Result<&Stored> {
     match newest[..] {
         [] => anyhow::bail!("no backups found; check the location"),
-        [_] => Ok(()),
+        [latest] => Ok(latest),
         _ => anyhow::bail!(
             "`latest` is ambiguous because the backups are from more than one cluster; specify one of these names instead. \
              They are the newest backup of each cluster:\n{}\n\

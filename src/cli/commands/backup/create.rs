@@ -54,7 +54,7 @@ pub(super) async fn run(session: &Session, args: &CreateBackup) -> anyhow::Resul
     // Only a cached read can be outdated. Such a backup must not replace the ones with newer data.
     if consistency == v1::Consistency::Cached {
         let backups = Vec::from_iter([&backup].into_iter().chain(&earlier).cloned());
-        let latest = location.latest(&backups).await?;
+        let latest = location.latest(&backups, &backup).await?;
         if *latest != backup {
             let name = output::sanitize(&latest.name);
             say!(

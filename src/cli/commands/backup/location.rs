@@ -60,14 +60,19 @@ impl Location {
         Ok(backups)
     }
 
-    /// Returns the backup with the newest data in the cluster of `backups[0]`.
+    /// Returns the backup with the newest data in the cluster of `sample`.
     ///
     /// Revoking a token or changing a role doesn't raise the revision, so the log positions in the
     /// manifests decide between backups with the same revision.
-    pub(super) async fn latest<'a>(&self, backups: &'a [Stored]) -> anyhow::Result<&'a Stored> {
-        let candidates = at_highest_revision(backups, &backups[0]);
+    pub(super) async fn latest<'a>(
+        &self,
+        backups: &'a [Stored],
+        sample: &Stored,
+    ) -> anyhow::Result<&'a Stored> {
+        let candidates = at_highest_revision(backups, sample);
         let mut latest = candidates[0];
-        if candidates.len() == 1 {
+        // Unreadable files have no log positions to compare.
+        if candidates.len() == 1 || !latest.is_readable() {
             return Ok(latest);
         }
         let manifest = self.manifest(&latest.name).await;

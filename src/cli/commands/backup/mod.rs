@@ -55,8 +55,11 @@ async fn download(args: &DownloadBackup) -> anyhow::Result<()> {
     let name = match args.name.as_str() {
         "latest" => {
             let backups = location.list().await?;
-            catalog::check_single_cluster(&backups)?;
-            let latest = location.latest(&backups).await?;
+            let mut newest = Vec::new();
+            for backup in catalog::first_of_each_cluster(&backups) {
+                newest.push(location.latest(&backups, backup).await?);
+            }
+            let latest = catalog::of_single_cluster(newest)?;
             if *latest != backups[0] {
                 let skipped = crate::output::sanitize(&backups[0].name);
                 say!("note: skipping {skipped}, which has a later date but no newer data");
