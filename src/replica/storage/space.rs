@@ -114,9 +114,9 @@ impl Space {
     pub(crate) fn full(&self, appended_bytes: u64) -> Option<String> {
         let (used_bytes, free) = self.measured().estimate(appended_bytes);
         let quota = self.quota_bytes;
-        let quota_full = quota > 0 && used_bytes >= quota - margin(&self.quota_full, quota);
         let reserve = self.reserve();
-        let disk_full = free < reserve.saturating_add(margin(&self.disk_full, reserve));
+        let quota_full = self.used_bytes_limit().is_some_and(|limit| used_bytes >= limit);
+        let disk_full = free < self.required_free_bytes();
         self.quota_full.store(quota_full, Ordering::Relaxed);
         self.disk_full.store(disk_full, Ordering::Relaxed);
         if disk_full {
@@ -132,13 +132,20 @@ impl Space {
     pub(crate) fn shortfall_bytes(&self) -> u64 {
         let measurement = self.measured();
         let (used_bytes, free_bytes) = measurement.estimate(measurement.appended_bytes);
-        let over_quota = match self.quota_bytes {
-            0 => 0,
-            quota => used_bytes.saturating_sub(quota - margin(&self.quota_full, quota)),
-        };
+        let over_quota =
+            self.used_bytes_limit().map_or(0, |limit| used_bytes.saturating_sub(limit));
+        over_quota.max(self.required_free_bytes().saturating_sub(free_bytes))
+    }
+
+    /// Returns the usage at which the quota is full, or `None` if there is no quota.
+    fn used_bytes_limit(&self) -> Option<u64> {
+        let quota = self.quota_bytes;
+        (quota > 0).then(|| quota - margin(&self.quota_full, quota))
+    }
+
+    fn required_free_bytes(&self) -> u64 {
         let reserve = self.reserve();
-        let required_free_bytes = reserve.saturating_add(margin(&self.disk_full, reserve));
-        over_quota.max(required_free_bytes.saturating_sub(free_bytes))
+        reserve.saturating_add(margin(&self.disk_full, reserve))
     }
 
     fn reserve(&self) -> u64 {

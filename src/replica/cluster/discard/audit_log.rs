@@ -47,16 +47,19 @@ fn reduced_limit(meta: &Meta, quota_bytes: u64, had_space: bool, is_empty: bool)
 /// Returns the largest quota among the voters, if a voter has reached that quota. A majority of the
 /// voters must respond.
 async fn exhausted_quota(node: &Node) -> Option<u64> {
-    let (voters, own_id) = (node.voters(), node.local.node_id());
+    let voters = node.voters();
+    let own_id = node.local.node_id();
     let membership = Arc::clone(&node.raft.metrics().borrow_watched().membership_config);
     let peers = membership.nodes().filter(|(id, _)| **id != own_id && voters.contains(**id));
     let pings = peers.map(|(id, peer)| ping_node(node, *id, &peer.addr));
     let replies = futures::future::join_all(pings.collect::<Vec<_>>()).await;
     let responded = replies.iter().flatten().map(|reply| reply.node_id).chain([own_id]).collect();
+    if !voters.is_majority(&responded) {
+        return None;
+    }
     let own = node.space.stats();
     let quotas = replies.iter().flatten().map(|reply| (reply.quota_bytes, reply.quota_full));
     largest_if_full(quotas.chain([(own.quota_bytes, own.quota_full)]))
-        .filter(|_| voters.is_majority(&responded))
 }
 
 fn largest_if_full(quotas: impl IntoIterator<Item = (u64, bool)>) -> Option<u64> {
