@@ -4,7 +4,7 @@ From 0.3 on, every string is compared exactly, and `REWORDED` lists the expected
 
 Version 0.3 reworded nearly every message, so the tests of 0.2 use a heuristic. A string is reworded if it contains a
 phrase from a string literal that 0.2 didn't have. It then satisfies any expected text with the same error codes.
-Assertions that a text is absent stay exact, because they guard against leaked secrets.
+Assertions that a string is absent stay exact, because they guard against leaked secrets.
 """
 
 import re
