@@ -458,7 +458,10 @@ fn contents(dir: &Path) -> BTreeMap<String, Vec<u8>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovers_uncommitted_entries_after_quorum_loss() {
-    let mut old = Cluster::start(3).await;
+    // The leader only accepts the last write if its lease outlasts the followers' shutdown.
+    let mut long_lease = tuning();
+    long_lease.election_timeout_max = Duration::from_secs(5);
+    let mut old = Cluster::start_tuned(3, &long_lease).await;
     let leader = old.leader().await;
     write(old.node(leader), set("key", 1)).await;
     old.stop_nodes((1..=3).filter(|id| *id != leader)).await;
