@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -18,7 +18,7 @@ use super::material::{FileSet, Material};
 use super::names::{PeerScope, node_name};
 use super::peer_verifier::PeerVerifier;
 use super::provider::provider;
-use super::reload::Reloading;
+use super::reload::{Built, Reloading};
 
 const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
@@ -46,7 +46,7 @@ impl Reloading<Server> {
                 _ => None,
             };
             let config = server(&files, &material, verifier, &[HTTP2, HTTP1])?;
-            Ok(Server { config: Arc::new(config) })
+            Ok(Built { config: Server { config: Arc::new(config) }, distrust: None })
         })
     }
 
@@ -80,14 +80,10 @@ impl Reloading<Nodes> {
             let roots = material.roots.clone().unwrap_or_else(|| Arc::new(RootCertStore::empty()));
             let clients = client_verifier(&ca, &roots, true)?;
             let servers = Arc::new(PeerVerifier(server_verifier(&ca, &roots)?));
-            verify_local_certificate(
-                &files.identity.certificate,
-                &ca,
-                &material,
-                node_id,
-                &*clients,
-                &*servers,
-            );
+            let verified = verify_local_certificate(&material, node_id, &*clients, &*servers);
+            let distrust = verified.err().map(|error| {
+                format!("peers using the CAs in {ca} will reject this node's certificate: {error}")
+            });
             let server = server(&files, &material, Some(clients), &[HTTP2])?;
             let mut client = ClientConfig::builder_with_provider(provider())
                 .with_safe_default_protocol_versions()
@@ -96,7 +92,10 @@ impl Reloading<Nodes> {
                 .with_custom_certificate_verifier(servers)
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(material.identity)));
             client.alpn_protocols = vec![HTTP2.to_vec()];
-            Ok(Nodes { server: Arc::new(server), client: Arc::new(client) })
+            // A resumed session skips certificate verification, and so would hide an expired chain.
+            client.resumption = Resumption::disabled();
+            let config = Nodes { server: Arc::new(server), client: Arc::new(client) };
+            Ok(Built { config, distrust })
         })
     }
 
@@ -182,29 +181,19 @@ fn check_node(file: &File, material: &Material, node_id: u64) -> Result<(), TlsE
     Err(TlsError::WrongNode { file: file.clone(), node_id, found })
 }
 
-/// Verifies this node's certificate the way its peers would. A failure is only a warning, because
-/// during CA rotation peers may already trust a CA that this node doesn't.
+/// Verifies this node's certificate the way its peers would, if they trust the same CAs.
 fn verify_local_certificate(
-    file: &File,
-    ca: &File,
     material: &Material,
     node_id: u64,
     clients: &dyn ClientCertVerifier,
     servers: &dyn ServerCertVerifier,
-) {
-    let Some((identity, issuers)) = material.identity.cert.split_first() else { return };
+) -> Result<(), rustls::Error> {
+    let Some((identity, issuers)) = material.identity.cert.split_first() else { return Ok(()) };
     let now = UnixTime::now();
     let as_client = clients.verify_client_cert(identity, issuers, now).map(|_| ());
     let as_server = match ServerName::try_from(node_name(node_id)) {
         Ok(name) => servers.verify_server_cert(identity, issuers, &name, &[], now).map(|_| ()),
         Err(_) => Ok(()),
     };
-    // Validity period problems are already logged when a certificate is loaded.
-    if let Err(error) = as_client.and(as_server)
-        && material.info.validity_error().is_none()
-    {
-        tracing::warn!(
-            "{file}: peers using the CAs in {ca} will reject this node's certificate: {error}"
-        );
-    }
+    as_client.and(as_server)
 }

@@ -96,6 +96,8 @@ pub(crate) struct Material {
     pub(crate) identity: CertifiedKey,
     /// Metadata for the local certificate.
     pub(crate) info: CertificateInfo,
+    /// The certificate that limits the life of the chain, which may be a CA.
+    pub(crate) first_to_expire: CertificateInfo,
     pub(crate) roots: Option<Arc<RootCertStore>>,
 }
 
@@ -118,8 +120,9 @@ impl FileSet {
             )));
         }
         let unreadable = |reason| certificate.unusable(format!("{reason}; {CERTIFICATE_HINT}"));
-        let info = chain.iter().map(CertificateInfo::of).collect::<Result<Vec<_>, _>>();
-        let info = CertificateInfo::of_chain(info.map_err(unreadable)?);
+        let infos = chain.iter().map(CertificateInfo::of).collect::<Result<Vec<_>, _>>();
+        let infos = infos.map_err(unreadable)?;
+        let info = CertificateInfo::of_chain(infos.clone());
         let info = info.ok_or_else(|| certificate.not_pem("certificate", CERTIFICATE_HINT))?;
         let private = key.private_key(&contents.key?)?;
         let identity = CertifiedKey::from_der(chain, private, &provider());
@@ -129,11 +132,17 @@ impl FileSet {
             }
             error => key.unusable(format!("invalid private key ({error}); {KEY_HINT}")),
         })?;
-        let roots = match (&self.ca, contents.ca) {
-            (Some(file), Some(bytes)) => Some(file.root_store(&bytes?)?),
-            _ => None,
-        };
-        Ok(Material { identity, info, roots })
+        let mut roots = None;
+        let mut trusted = Vec::new();
+        if let (Some(file), Some(bytes)) = (&self.ca, contents.ca) {
+            let bytes = bytes?;
+            roots = Some(file.root_store(&bytes)?);
+            trusted
+                .extend(file.certificates(&bytes, CA_HINT)?.iter().flat_map(CertificateInfo::of));
+        }
+        let first_to_expire =
+            CertificateInfo::first_to_expire(&infos, &trusted).unwrap_or(&info).clone();
+        Ok(Material { identity, info, first_to_expire, roots })
     }
 }
 

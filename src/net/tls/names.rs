@@ -112,6 +112,8 @@ pub(crate) struct CertificateInfo {
     begins_at_s: i64,
     expires: String,
     begins: String,
+    subject: Vec<u8>,
+    issuer: Vec<u8>,
 }
 
 impl CertificateInfo {
@@ -124,6 +126,8 @@ impl CertificateInfo {
             begins_at_s: validity.not_before.timestamp(),
             expires: validity.not_after.to_string(),
             begins: validity.not_before.to_string(),
+            subject: certificate.subject().as_raw().to_vec(),
+            issuer: certificate.issuer().as_raw().to_vec(),
         })
     }
 
@@ -134,6 +138,27 @@ impl CertificateInfo {
         let leaf = chain.into_iter().next()?;
         let Self { expires_at_s, expires, .. } = first_to_expire;
         Some(Self { expires_at_s, expires, ..leaf })
+    }
+
+    /// Returns the first certificate to expire among `chain` and those of the `trusted` CAs that issued
+    /// it. Unrelated CAs in the same file don't matter.
+    pub(crate) fn first_to_expire<'a>(chain: &'a [Self], trusted: &'a [Self]) -> Option<&'a Self> {
+        let mut path: Vec<_> = chain.iter().collect();
+        loop {
+            let is_next = |ca: &&Self| {
+                path.iter().any(|known| known.issuer == ca.subject)
+                    && !path[chain.len()..].iter().any(|known| known.subject == ca.subject)
+            };
+            // During a renewal, the file contains two certificates of the same CA.
+            match trusted.iter().filter(is_next).max_by_key(|ca| ca.expires_at_s) {
+                Some(ca) => path.push(ca),
+                None => return path.into_iter().min_by_key(|info| info.expires_at_s),
+            }
+        }
+    }
+
+    pub(crate) fn lifetime_s(&self) -> i64 {
+        self.expires_at_s - self.begins_at_s
     }
 
     /// Returns a message if the certificate has expired or is not yet valid.

@@ -3,6 +3,9 @@
 //! The files are polled, which works on every file system and mount type. A change is only applied
 //! once two consecutive polls see the same contents, because the certificate and key are separate
 //! files that can't be replaced atomically.
+//!
+//! A certificate that fails verification never replaces one that works. With nothing better to use,
+//! it is loaded with a warning, because peers may trust a CA that this node doesn't.
 
 use std::fmt;
 use std::hash::RandomState;
@@ -15,12 +18,19 @@ use tokio::time::MissedTickBehavior;
 
 use super::error::TlsError;
 use super::material::{Contents, FileSet, Material};
+use super::names::CertificateInfo;
 
 /// The polling interval. A rotated certificate takes effect after two polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Builds a `T` from parsed certificates and keys.
-type Builder<T> = Box<dyn Fn(Material) -> Result<T, TlsError> + Send + Sync>;
+type Builder<T> = Box<dyn Fn(Material) -> Result<Built<T>, TlsError> + Send + Sync>;
+
+pub(crate) struct Built<T> {
+    pub(crate) config: T,
+    /// Why the local CAs don't accept the certificate, if they are expected to.
+    pub(crate) distrust: Option<String>,
+}
 
 /// A TLS configuration that is rebuilt when its files change.
 pub struct Reloading<T> {
@@ -28,14 +38,35 @@ pub struct Reloading<T> {
     build: Builder<T>,
     current: RwLock<Arc<Current<T>>>,
     fingerprints: Mutex<Fingerprints>,
+    /// Why the files are not in use, if the last reload failed.
+    reload_error: Mutex<Option<String>>,
     hasher: RandomState,
     reloads_ok: AtomicU64,
     reloads_failed: AtomicU64,
 }
 
 struct Current<T> {
-    config: T,
-    expires_at_s: i64,
+    built: Built<T>,
+    info: CertificateInfo,
+    first_to_expire: CertificateInfo,
+}
+
+impl<T> Current<T> {
+    /// Returns why the other side of a connection would reject the certificate.
+    fn flaw(&self) -> Option<String> {
+        self.info.validity_error().or_else(|| self.built.distrust.clone())
+    }
+
+    fn warn_if_flawed(&self, set: &FileSet) {
+        let file = &set.identity.certificate;
+        if let Some(reason) = self.info.validity_error() {
+            tracing::warn!(
+                "{file}: {reason}; peers will reject it until the certificate and key files are replaced (no restart needed)"
+            );
+        } else if let Some(reason) = &self.built.distrust {
+            tracing::warn!("{file}: {reason}");
+        }
+    }
 }
 
 /// Fingerprints of the files' contents.
@@ -64,17 +95,19 @@ impl<T> fmt::Debug for Reloading<T> {
 impl<T: Send + Sync + 'static> Reloading<T> {
     pub(crate) fn load(
         set: FileSet,
-        build: impl Fn(Material) -> Result<T, TlsError> + Send + Sync + 'static,
+        build: impl Fn(Material) -> Result<Built<T>, TlsError> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, TlsError> {
         let hasher = RandomState::new();
         let contents = set.read();
         let fingerprint = contents.fingerprint(&hasher);
         let current = build_current(&set, contents, &build)?;
+        current.warn_if_flawed(&set);
         Ok(Arc::new(Self {
             set,
             build: Box::new(build),
             current: RwLock::new(Arc::new(current)),
             fingerprints: Mutex::new(Fingerprints { tried: fingerprint, last: fingerprint }),
+            reload_error: Mutex::default(),
             hasher,
             reloads_ok: AtomicU64::new(0),
             reloads_failed: AtomicU64::new(0),
@@ -114,27 +147,59 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         let mut history = self.fingerprints.lock();
         let is_stable = fingerprint == history.last;
         history.last = fingerprint;
-        if !is_stable || fingerprint == history.tried {
+        let is_new = fingerprint != history.tried;
+        // Retry a failed reload, because a certificate can become valid without a change.
+        if !is_stable || (!is_new && self.reload_error.lock().is_none()) {
             return;
         }
         history.tried = fingerprint;
-        match build_current(&self.set, contents, &self.build) {
-            Ok(current) => {
-                *self.current.write() = Arc::new(current);
+        let result = self.reload(contents);
+        match &result {
+            Ok(()) => {
                 self.reloads_ok.fetch_add(1, Ordering::Relaxed);
                 tracing::info!("{}: reloaded certificate", self.set.identity.certificate);
             }
-            Err(error) => {
+            Err(error) if is_new => {
                 self.reloads_failed.fetch_add(1, Ordering::Relaxed);
                 tracing::error!("failed to reload certificate; keeping the previous one: {error}");
             }
+            Err(_) => {}
         }
+        *self.reload_error.lock() = result.err().map(|error| error.to_string());
     }
 
-    /// Returns the current certificate's expiry time, in seconds since the Unix epoch.
+    fn reload(&self, contents: Contents) -> Result<(), TlsError> {
+        let replacement = build_current(&self.set, contents, &self.build)?;
+        let current_works = self.current.read().flaw().is_none();
+        if current_works && let Some(reason) = replacement.flaw() {
+            return Err(TlsError::Unusable { file: self.set.identity.certificate.clone(), reason });
+        }
+        replacement.warn_if_flawed(&self.set);
+        *self.current.write() = Arc::new(replacement);
+        Ok(())
+    }
+
+    /// Describes why a process that started with these files would not work.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        if let Some(error) = &*self.reload_error.lock() {
+            return Some(error.clone());
+        }
+        let reason = self.current.read().info.validity_error()?;
+        Some(format!("{}: {reason}", self.set.identity.certificate))
+    }
+
+    /// Returns the earliest expiry time in the current certificate's chain, including its CA, in
+    /// seconds since the Unix epoch.
     #[must_use]
     pub fn expires_at_s(&self) -> i64 {
-        self.current.read().expires_at_s
+        self.current.read().first_to_expire.expires_at_s
+    }
+
+    /// Returns the validity period of the certificate that expires at [`Self::expires_at_s`].
+    #[must_use]
+    pub fn lifetime_s(&self) -> i64 {
+        self.current.read().first_to_expire.lifetime_s()
     }
 
     /// Returns the number of successful and failed reloads.
@@ -148,23 +213,17 @@ impl<T: Send + Sync + 'static> Reloading<T> {
 
     pub(crate) fn with<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         let current = Arc::clone(&self.current.read());
-        read(&current.config)
+        read(&current.built.config)
     }
 }
 
 fn build_current<T>(
     set: &FileSet,
     contents: Contents,
-    build: impl Fn(Material) -> Result<T, TlsError>,
+    build: impl Fn(Material) -> Result<Built<T>, TlsError>,
 ) -> Result<Current<T>, TlsError> {
     let material = set.parse(contents)?;
     let info = material.info.clone();
-    let value = build(material)?;
-    if let Some(reason) = info.validity_error() {
-        tracing::warn!(
-            "{}: {reason}; peers will reject it until the certificate and key files are replaced (no restart needed)",
-            set.identity.certificate
-        );
-    }
-    Ok(Current { config: value, expires_at_s: info.expires_at_s })
+    let first_to_expire = material.first_to_expire.clone();
+    Ok(Current { built: build(material)?, info, first_to_expire })
 }

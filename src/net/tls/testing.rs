@@ -281,7 +281,10 @@ async fn shared_certificate_is_valid_for_any_node_if_trusted() {
         (authority.issue_until(2001, "peer", &["peer.llm-config"]), "expired"),
         (authority.issue("two", &["peer.llm-config", "node-2.llm-config"]), "not valid for name"),
     ] {
-        let error = reload_and_connect(identity).await.unwrap_err();
+        // A reload would keep the working certificate.
+        let restarted = CertDir::new(&authority, &identity).node(2).unwrap();
+        let (client, _) = connect(restarted.acceptor(), one.connector(), "node-3.llm-config").await;
+        let error = client.unwrap_err();
         assert!(describe_handshake_error(&error).unwrap().contains(reason), "{error}");
     }
 }
@@ -356,4 +359,60 @@ async fn watch_polls_until_stopped() {
     timeout(Duration::from_secs(60), reload).await.expect("certificate should be reloaded");
     stop.send(()).unwrap();
     timeout(Duration::from_secs(60), watching).await.expect("watcher should stop").unwrap();
+}
+
+fn reload(tls: &NodeTls) {
+    for _ in 0..4 {
+        tls.poll();
+    }
+}
+
+#[tokio::test]
+async fn keeps_working_certificate_until_its_replacement_verifies() {
+    let old_ca = TestCa::new("old");
+    let new_ca = TestCa::new("new");
+    let dir = CertDir::new(&old_ca, &old_ca.node(1));
+    let tls = dir.node(1).unwrap();
+    let is_accepted_by = async |ca: &TestCa| {
+        let peer = CertDir::new(ca, &ca.node(2)).node(2).unwrap();
+        connect(peer.acceptor(), tls.connector(), "node-2.llm-config").await.1.is_ok()
+    };
+    let expired = old_ca.issue_until(2001, "expired", &["node-1.llm-config"]);
+    for (replacement, reason) in [(expired, "expired on"), (new_ca.node(1), "will reject")] {
+        dir.put(&replacement);
+        reload(&tls);
+        assert!(tls.problem().unwrap().contains(reason), "{:?}", tls.problem());
+        assert!(is_accepted_by(&old_ca).await);
+    }
+    assert_eq!(tls.reloads(), Reloads { ok: 0, failed: 2 });
+
+    // The rest of a CA rotation.
+    for bundle in [old_ca.pem() + &new_ca.pem(), new_ca.pem()] {
+        dir.write("ca.pem", bundle);
+        reload(&tls);
+        assert_eq!(tls.problem(), None);
+        assert!(is_accepted_by(&new_ca).await);
+    }
+    assert_eq!(tls.reloads(), Reloads { ok: 2, failed: 2 });
+}
+
+#[test]
+fn node_that_only_trusts_its_peers_can_renew_its_certificate() {
+    let own_ca = TestCa::new("own");
+    let dir = CertDir::new(&TestCa::new("peers"), &own_ca.node(1));
+    let tls = dir.node(1).unwrap();
+    dir.put(&own_ca.node(1));
+    reload(&tls);
+    assert_eq!((tls.reloads(), tls.problem()), (Reloads { ok: 1, failed: 0 }, None));
+}
+
+#[test]
+fn expiry_includes_the_issuing_ca_only() {
+    const END_OF_2099: i64 = 4_102_358_400;
+    const START_OF_1975: i64 = 157_766_400;
+    let ca = TestCa::until(2099, "issuer");
+    let dir = CertDir::new(&ca, &ca.node(1));
+    dir.write("ca.pem", TestCa::until(2050, "unrelated").pem() + &ca.pem());
+    let tls = dir.node(1).unwrap();
+    assert_eq!((tls.expires_at_s(), tls.lifetime_s()), (END_OF_2099, END_OF_2099 - START_OF_1975));
 }

@@ -22,7 +22,13 @@ pub struct Issued {
 
 impl TestCa {
     pub fn new(name: &str) -> Self {
+        Self::until(4095, name)
+    }
+
+    /// Creates a CA that expires at the end of a year.
+    pub fn until(year: i32, name: &str) -> Self {
         let mut params = CertificateParams::default();
+        params.not_after = date_time_ymd(year, 12, 31);
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
