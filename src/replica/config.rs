@@ -108,6 +108,13 @@ impl Tuning {
         self.election_timeout_min * 5 / 4
     }
 
+    /// Returns how long pending work can go without progress before it counts as stuck. This outlasts
+    /// an election and a reconnection.
+    #[must_use]
+    pub fn progress_timeout(&self) -> Duration {
+        self.election_timeout() * 4
+    }
+
     /// Sets [`Self::election_timeout`] and scales the lease and retry timeouts proportionally.
     #[must_use]
     pub fn with_election_timeout(self, timeout: Duration) -> Self {

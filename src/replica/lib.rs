@@ -9,8 +9,9 @@
 //! 4. `network`: the transport between nodes.
 //! 5. `peers`: freshness proofs.
 //! 6. `cluster`: bootstrap, membership, and elections.
+//! 7. `progress`: the evidence for readiness and health.
 //!
-//! The `requests`, `peers`, and `cluster` modules each begin with a design overview.
+//! The `requests`, `peers`, `cluster`, and `progress` modules each begin with a design overview.
 
 // `testing` shares helpers with the integration tests in `tests`, which import this crate by name.
 #[cfg(test)]
@@ -30,6 +31,7 @@ mod node;
 mod observer;
 mod peers;
 mod platform;
+mod progress;
 mod replica;
 mod requests;
 mod service;
@@ -52,6 +54,7 @@ pub use config::{Advertise, Config, Join, Tuning};
 pub use error::{ProposeError, ReadError, StartError};
 pub use observer::Observer;
 pub use platform::wall_clock_ms;
+pub use progress::{ClusterProgress, WriteStall};
 pub use replica::Replica;
 pub use status::{EngineStats, Member, Probe, Readings, Replay, Role, SpaceStats, Stats, Status};
 pub use storage::directory::is_generated_name;

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::cluster::comparison::Comparison;
 use crate::cluster::upgrade::Upgrade;
+use crate::cluster::yielding::Backoff;
 use crate::config::{Join, Tuning};
 use crate::error::StartError;
 use crate::network::connections::{Connections, Link};
@@ -24,6 +25,8 @@ use crate::peers::addresses::Addresses;
 use crate::peers::clocks::Clocks;
 use crate::peers::leader_silence::LeaderSilence;
 use crate::peers::quorum_contact::QuorumContact;
+use crate::peers::voters::Voters;
+use crate::progress::Tracker;
 use crate::storage::directory::Identity;
 use crate::storage::state;
 use crate::timings::{Peers, SnapshotTimings};
@@ -47,6 +50,8 @@ pub(crate) struct Local {
     pub(crate) state: Arc<state::Shared>,
     pub(crate) contacts: Contacts,
     pub(crate) leader_silence: LeaderSilence,
+    pub(crate) progress: Tracker,
+    pub(crate) yields: Backoff,
     /// See `cluster::leader_change`.
     pub(crate) leader_change_reason: Mutex<Option<(String, Instant)>>,
     pub(crate) clocks: Clocks,
@@ -107,6 +112,8 @@ impl Local {
         let upgrade = Mutex::new(Upgrade::new(tuning.auto_finalize_after, is_new_cluster));
         Self {
             connections: Connections::new(secure.clone(), tuning.election_timeout_min),
+            progress: Tracker::default(),
+            yields: Backoff::new(tuning.progress_timeout()),
             identity,
             release,
             join,
@@ -145,8 +152,15 @@ impl Local {
     /// Returns whether a peer has recently responded to this node. Requests from the peer don't
     /// count, because they can arrive even when the peer itself is unreachable.
     pub(crate) fn reachable(&self, id: u64) -> bool {
-        let fresh = self.tuning.election_timeout_max + PING_MARGIN;
+        let fresh =
+            self.tuning.election_timeout_max + PING_MARGIN + self.progress.allowances.network();
         self.contacts.age(id).is_some_and(|age| age <= fresh)
+    }
+
+    /// Returns how long this node can go without hearing from its leader, or as the leader from a
+    /// quorum, before it reports that it has no leader. No read depends on this for its freshness.
+    pub(crate) fn contact_timeout(&self) -> Duration {
+        self.tuning.election_timeout_max + self.progress.allowances.total()
     }
 
     /// Returns whether this node has detected corruption and is about to exit.
@@ -167,6 +181,10 @@ impl Local {
         if self.raft.set(raft).is_err() {
             tracing::debug!("Raft metrics already set");
         }
+    }
+
+    pub(crate) fn is_voter(&self, id: u64) -> bool {
+        self.raft.get().is_some_and(|raft| Voters::of(&raft.borrow_watched()).contains(id))
     }
 
     /// Records the latency of a vote request.

@@ -1,5 +1,6 @@
 //! The components of a running node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -268,6 +269,13 @@ impl Node {
         while server.borrow_watched().state == ServerState::Leader && server.changed().await.is_ok()
         {
         }
+    }
+
+    /// Returns the peer address of every voter and learner.
+    pub(crate) fn members(&self) -> BTreeMap<u64, String> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.nodes().map(|(id, node)| (*id, node.addr.clone())).collect()
     }
 
     pub(crate) fn voters(&self) -> Voters {

@@ -25,7 +25,7 @@ use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
 use crate::cluster::membership::{self, MemberChange, MemberError};
 use crate::cluster::upgrade::{self, UpgradeStatus};
 use crate::cluster::{
-    bootstrap, caches, clients, confirmed, log_retention, ping, reports, safe_stop,
+    bootstrap, caches, clients, confirmed, log_retention, lost_files, ping, reports, safe_stop,
 };
 use crate::config::{Advertise, Config, Join};
 use crate::error::{ProposeError, ReadError, StartError};
@@ -35,6 +35,7 @@ use crate::network::client::Network;
 use crate::node::Node;
 use crate::observer::Observer;
 use crate::peers::addresses::Addresses;
+use crate::progress::{self, ClusterProgress};
 use crate::requests::{propose, read};
 use crate::status::{Member, Probe, Readings, Replay, Role, SpaceStats, Stats, Status};
 use crate::storage::directory::{Directory, Identity};
@@ -44,8 +45,6 @@ use crate::storage::view::View;
 
 /// How long shutdown waits for peer connections to close.
 const SERVER_STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum number of committed but unapplied entries for a node to be considered ready.
-const READY_LAG_MAX: u64 = 1_000;
 
 /// A handle to a running node. Clones refer to the same node.
 ///
@@ -482,11 +481,11 @@ impl Replica {
         last_leader.filter(|_| self.has_quorum_contact())
     }
 
-    /// Returns whether the leader lease is still valid. This check is needed because openraft keeps
+    /// Returns whether the leader is still in contact. This check is needed because openraft keeps
     /// reporting a failed leader, and a partitioned leader keeps reporting itself.
     fn has_quorum_contact(&self) -> bool {
-        let lease = self.inner.node.local.tuning.election_timeout_max;
-        self.leader_contact_age().is_some_and(|age| age <= lease)
+        let timeout = self.inner.node.local.contact_timeout();
+        self.leader_contact_age().is_some_and(|age| age <= timeout)
     }
 
     /// Returns the leader's addresses, if known. This is cheaper than [`Self::status`].
@@ -536,16 +535,21 @@ impl Replica {
         if has_state { *self.inner.replay.borrow() } else { Replay::Running }
     }
 
-    /// Returns whether the node has recovered, is in contact with a quorum, can reach the leader,
-    /// and has caught up.
+    /// Returns whether the node has recovered, can reach a leader, and has caught up. Stalled writes
+    /// alone don't make a node unready, because its values are still current.
     #[must_use]
     pub fn ready(&self) -> bool {
         let status = self.status();
         self.recovered()
-            && status.has_quorum
             && status.leader_id.is_some()
             && status.unreachable_leader().is_none()
-            && status.applied_index + READY_LAG_MAX >= status.committed_index
+            && !self.inner.node.local.progress.is_behind(status.applied_index)
+    }
+
+    /// Returns whether writes complete and which members keep up, without contacting them.
+    #[must_use]
+    pub fn progress(&self) -> ClusterProgress {
+        progress::summarize(&self.inner.node, self.leader_id())
     }
 
     /// Returns this node's view of the cluster.
@@ -616,7 +620,7 @@ impl Replica {
                 .map_or(0, |id| id.index),
             applied_index: progress.index,
             revision: progress.revision,
-            has_quorum: leader_id.is_some(),
+            has_quorum: leader_id.is_some_and(|leader| progress::stall(node, leader).is_none()),
             members,
         }
     }
@@ -708,7 +712,27 @@ impl Replica {
         }
     }
 
-    /// Returns the last connection error for each unreachable member.
+    /// Returns the error for each running peer that a new connection can't reach.
+    #[must_use]
+    pub fn link_problems(&self) -> BTreeMap<u64, String> {
+        self.inner.node.local.connections.link_problems()
+    }
+
+    /// Describes the problem if this node rejects writes because its data directory is gone.
+    #[must_use]
+    pub fn data_loss(&self) -> Option<String> {
+        lost_files::data_loss(&self.inner.node)
+    }
+
+    /// Checks that the data directory has the files that the next start needs. This method blocks.
+    ///
+    /// # Errors
+    /// Describes the first missing or unreadable file.
+    pub fn check_files(&self) -> Result<(), String> {
+        lost_files::check(&self.inner.node)
+    }
+
+    /// Returns the last error for each member that has a failing connection.
     #[must_use]
     pub fn connection_errors(&self) -> BTreeMap<u64, String> {
         self.inner.node.local.connections.errors()

@@ -89,15 +89,15 @@ pub struct Status {
     pub applied_index: u64,
     /// The latest applied revision.
     pub revision: u64,
-    /// Whether the node is in contact with a healthy quorum.
+    /// Whether the node has a leader that completes writes.
     pub has_quorum: bool,
     /// All voters and learners, ordered by ID.
     pub members: Vec<Member>,
 }
 
 impl Status {
-    /// Returns how many more voters can fail before writes stop. A voter with a full disk has
-    /// already failed.
+    /// Returns an upper bound on [`crate::ClusterProgress::failure_tolerance`], which assumes that
+    /// every reachable voter with disk space keeps up.
     #[must_use]
     pub fn failure_tolerance(&self) -> usize {
         let voters = || self.members.iter().filter(|member| member.role != Role::Learner);

@@ -17,10 +17,12 @@ use uuid::Uuid;
 use crate::cluster::ping::ping_node;
 use crate::cluster::{
     bootstrap, comparison, confirmed, disk_stall, election, full_disk, leader_change,
-    leader_failure, leader_transfer, lineage, log_retention, membership, sweep, upgrade,
+    leader_failure, leader_transfer, lineage, links, log_retention, lost_files, membership, sweep,
+    upgrade, yielding,
 };
 use crate::error::StartError;
 use crate::node::Node;
+use crate::progress;
 use crate::requests::propose;
 use crate::status::Replay;
 use crate::storage::directory::Identity;
@@ -69,11 +71,15 @@ impl BackgroundTasks {
                 }
             }
         };
-        // Run the stall detector in a separate task, because the futures below may block on disk
-        // I/O.
+        // Run the stall detectors in separate tasks, because the futures below may block on disk I/O.
         let mut tasks = JoinSet::new();
         let node = Arc::clone(&self.node);
         tasks.spawn(async move { disk_stall::watch(&node).await });
+        let node = Arc::clone(&self.node);
+        tasks.spawn(async move {
+            futures::future::join(progress::watch(&node), yielding::watch(&node)).await;
+        });
+        tasks.spawn(links::watch(Arc::clone(&self.node)));
         // On a follower, every append wakes this future, which would poll all of those below.
         tasks.spawn(Self::watch_core(Arc::clone(&self.node)));
         tokio::select! {
@@ -84,6 +90,7 @@ impl BackgroundTasks {
             () = comparison::watch(&self.node) => {}
             () = confirmed::watch(&self.node) => {}
             () = election::watch(&self.node) => {}
+            () = lost_files::watch(&self.node) => {}
             () = full_disk::watch(&self.node) => {}
             () = leader_failure::watch_silence(&self.node) => {}
             () = self.watch_recovery() => {}
@@ -190,11 +197,7 @@ impl BackgroundTasks {
     }
 
     async fn ping(&self, unreachable_rounds: &mut u32) {
-        let mut members: BTreeMap<u64, String> = {
-            let metrics = self.node.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            metrics.membership_config.nodes().map(|(id, node)| (*id, node.addr.clone())).collect()
-        };
+        let mut members = self.node.members();
         // A learner has no membership config until it receives its first snapshot, but it still
         // needs to detect that it has been removed.
         if members.is_empty() && self.node.local.cluster_id().is_some() {
@@ -202,6 +205,7 @@ impl BackgroundTasks {
         }
         let member_ids = members.keys().copied().collect();
         self.node.local.contacts.keep(&member_ids);
+        self.node.local.progress.keep(&member_ids);
         self.node.local.peers.keep(&member_ids);
         self.node.local.connections.prune(&member_ids);
         self.node.local.addresses.set_registered(members.clone());
@@ -225,12 +229,19 @@ impl BackgroundTasks {
         }
         comparison::compare(&self.node, &member_ids);
         let peers: BTreeSet<u64> = member_ids.into_iter().filter(|id| *id != own_id).collect();
-        let unreachable_from =
-            replies.iter().flatten().filter(|reply| reply.cannot_reach_you).count();
+        // Learners have no say in who leads. Their own network or clocks may be the problem.
+        let voters = self.node.voters();
+        let voting_peers: BTreeSet<u64> =
+            peers.iter().copied().filter(|id| voters.contains(*id)).collect();
+        let from_voters = replies.iter().flatten().filter(|reply| voters.contains(reply.node_id));
+        let unreachable_from = from_voters.filter(|reply| reply.cannot_reach_you).count();
         // Require several rounds, because a peer that just started has not reached any node yet.
         *unreachable_rounds =
-            if unreachable_from * 2 > peers.len() { *unreachable_rounds + 1 } else { 0 };
-        self.transfer_if_unfit(&peers, *unreachable_rounds >= UNREACHABLE_ROUNDS_MAX).await;
+            if unreachable_from * 2 > voting_peers.len() { *unreachable_rounds + 1 } else { 0 };
+        // A sole voter can't be deposed, and only learners can correct its clock.
+        let has_sole_voter = voters.0.iter().all(|set| set.len() == 1);
+        let clock_peers = if has_sole_voter { &peers } else { &voting_peers };
+        self.transfer_if_unfit(clock_peers, *unreachable_rounds >= UNREACHABLE_ROUNDS_MAX).await;
         if self.node.leads() {
             membership::resume_changes(&self.node).await;
         }
@@ -289,12 +300,9 @@ impl BackgroundTasks {
             );
             "its address changed"
         } else if is_unreachable {
-            tracing::error!(
-                address = local.addresses.own,
-                "most peers cannot reach this node, transferring leadership; check \
-                --advertise-raft and the firewall"
-            );
-            "most peers cannot reach it"
+            // Every other voter may be just as unreachable, so this transfer needs a backoff.
+            let reason = "most peers cannot reach it; check --advertise-raft and the firewall";
+            return yielding::attempt(&self.node, reason).await;
         } else {
             return;
         };

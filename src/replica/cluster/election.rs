@@ -37,6 +37,13 @@ pub(crate) fn duration(node: &Node) -> Duration {
     (sync_time(node).max(node.local.last_vote()) * SYNCS).min(max_duration)
 }
 
+/// Returns the extra time that a write may need if all disks are as slow as the local one. Like a
+/// vote, it can wait for several syncs in a row.
+pub(crate) fn disk_allowance(node: &Node) -> Duration {
+    let max_duration = node.local.tuning.election_timeout_max * TIMEOUTS_MAX;
+    (node.log.stats().last_sync() * SYNCS).min(max_duration)
+}
+
 /// Returns whether this node has voted in an election that may still be in progress.
 pub(crate) fn is_under_way(node: &Node) -> bool {
     let voting = node.log.voting();

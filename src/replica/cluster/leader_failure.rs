@@ -49,8 +49,9 @@ pub(crate) async fn watch_silence(node: &Arc<Node>) {
         }
         // A new leader doesn't send heartbeats while it is syncing its vote. Allow for that,
         // assuming that its disk is about as slow as the local one.
-        let disk_ticks = (election::sync_time(node) * 2).div_duration_f32(tick) as u32;
-        if node.local.leader_silence.tick(TICKS.saturating_add(disk_ticks))
+        let allowance = election::sync_time(node) * 2 + node.local.progress.allowances.network();
+        let extra_ticks = allowance.div_duration_f32(tick) as u32;
+        if node.local.leader_silence.tick(TICKS.saturating_add(extra_ticks))
             && let Some((leader, _)) = node.leader()
             && let Some((_, old_vote, successors)) = leader_context(node, leader)
         {

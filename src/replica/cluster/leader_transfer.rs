@@ -15,6 +15,7 @@ use openraft::errors::Fatal;
 
 use crate::cluster::{election, leader_change};
 use crate::node::Node;
+use crate::progress;
 use crate::types::Types;
 
 /// Timeout for a leadership transfer. When it expires, the node shuts down anyway.
@@ -187,7 +188,7 @@ fn best_voter(node: &Node, previous_targets: &BTreeSet<u64>) -> Option<Target> {
         .membership_config
         .voter_ids()
         .filter(|id| *id != own_id && !previous_targets.contains(id))
-        .filter(|id| !node.local.comparison.has_diverged(*id))
+        .filter(|id| !node.local.comparison.has_diverged(*id) && !progress::is_stuck(node, *id))
         .filter(|id| !(avoids_full_disks && node.space.is_peer_disk_full(*id)))
         .filter_map(|id| {
             let age = node.local.followers.accepted(id, metrics.current_term)?.elapsed();

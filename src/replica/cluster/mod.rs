@@ -15,7 +15,7 @@
 //!
 //! **Shutdown** ([`safe_stop`]). A voter can delay its shutdown until the quorum no longer needs it.
 //!
-//! **Leader failover.** There are four cases, from least to most disruptive:
+//! **Leader failover.** There are five cases, from least to most disruptive:
 //!
 //! - The leader shuts down, or its clock or disk fails. It transfers leadership to the voter with
 //!   the most up-to-date log ([`leader_transfer`]). Writes are delayed by one round trip.
@@ -24,6 +24,8 @@
 //!   ([`leader_failure`]).
 //! - The leader's machine or network fails. There is no connection error, so followers start an
 //!   election after the election timeout.
+//! - The leader's heartbeats arrive, but its writes are stuck. It asks another voter to campaign
+//!   ([`yielding`]).
 //! - Disks are slow. A vote only counts once it is durable, so elections are extended to match disk
 //!   latency ([`election`]).
 //!
@@ -44,10 +46,13 @@ pub(crate) mod leader_change;
 pub(crate) mod leader_failure;
 pub(crate) mod leader_transfer;
 pub(crate) mod lineage;
+pub(crate) mod links;
 pub(crate) mod log_retention;
+pub(crate) mod lost_files;
 pub(crate) mod membership;
 pub(crate) mod ping;
 pub(crate) mod reports;
 pub(crate) mod safe_stop;
 mod sweep;
 pub(crate) mod upgrade;
+pub(crate) mod yielding;

@@ -75,7 +75,8 @@ async fn identify(
     id: u64,
     mut client: PeerClient,
 ) -> Result<pb::IdentifyReply, PingError> {
-    let timeout = PING_TIMEOUT_MIN.max(node.local.tuning.election_timeout_min);
+    let timeout = PING_TIMEOUT_MIN.max(node.local.tuning.election_timeout_min)
+        + node.local.progress.allowances.network();
     let message = pb::IdentifyRequest { address: node.local.addresses.own.clone() };
     let call = client.identify(node.request(id, message, timeout * 2));
     let reply = tokio::time::timeout(timeout, call)
@@ -89,7 +90,7 @@ async fn identify(
 }
 
 /// Returns the innermost error message, since the outer ones are just "transport error".
-fn root_cause(status: &Status) -> String {
+pub(crate) fn root_cause(status: &Status) -> String {
     let causes = std::iter::successors(status.source(), |&cause| cause.source());
     causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }
@@ -150,6 +151,7 @@ fn record(
     // A new data directory has nothing to compare yet. Bootstrap decides whether it is allowed to
     // replace a previous one.
     if node.local.cluster_id().is_some() {
+        node.local.progress.record_ping(id, &reply);
         confirmed::check(node, id, &reply);
         confirmed::learn(node, reply.disks.take().unwrap_or_default());
     }

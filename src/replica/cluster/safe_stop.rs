@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use llm_config_proto::internal::IdentifyReply;
 use llm_config_proto::internal::identify_reply::StopState;
-use openraft::async_runtime::watch::WatchReceiver as _;
 
 use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
 use crate::cluster::ping::ping_node;
@@ -33,7 +32,8 @@ pub(crate) async fn wait(node: &Node, has_quorum: impl Fn() -> bool) {
     let (mut pointless_since, mut two_members_since, mut logged_at) = (None, None, None);
     loop {
         node.local.set_stop_state(StopState::Requested);
-        let (voters, members) = (node.voters(), members(node));
+        let voters = node.voters();
+        let members = node.members();
         let is_needed = voters.contains(own_id) && !voters.is_majority(&BTreeSet::from([own_id]));
         if !is_needed || node.stalled().is_some() {
             return;
@@ -75,25 +75,6 @@ pub(crate) async fn wait(node: &Node, has_quorum: impl Fn() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(rand::random_range(250..1_000))).await;
     }
-}
-
-/// Returns whether this node is too far behind the leader to acknowledge writes promptly.
-pub(crate) fn is_lagging(node: &Node) -> bool {
-    let staleness = node.local.contacts.staleness(node.local.state.progress().index);
-    let is_stale = staleness.is_none_or(|age| age > node.local.tuning.election_timeout_max * 2);
-    !node.leads() && (is_stale || node.is_paused())
-}
-
-/// Returns the members that have not responded to this node recently.
-pub(crate) fn unreachable(node: &Node) -> Vec<u64> {
-    let is_unreachable = |id: &u64| *id != node.local.node_id() && !node.local.reachable(*id);
-    members(node).into_keys().filter(is_unreachable).collect()
-}
-
-fn members(node: &Node) -> BTreeMap<u64, String> {
-    let metrics = node.raft.metrics();
-    let metrics = metrics.borrow_watched();
-    metrics.membership_config.nodes().map(|(id, node)| (*id, node.addr.clone())).collect()
 }
 
 async fn ping_voters(node: &Node, voters: &Voters, members: &BTreeMap<u64, String>) -> Replies {

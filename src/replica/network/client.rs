@@ -81,11 +81,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> Peer {
-        let peer = self.peer(target, node, true);
-        // A new term has started. Pings don't check the append connection, so it may have died
-        // since the previous term.
-        peer.link().reset(Purpose::Append);
-        peer
+        self.peer(target, node, true)
     }
 }
 
@@ -126,13 +122,29 @@ impl Peer {
         }
     }
 
+    fn append_failed(&self, error: &RPCError<Types>) {
+        self.timings.failed(Rpc::Append);
+        self.report(Purpose::Append, error);
+    }
+
+    fn report(&self, purpose: Purpose, error: &dyn std::fmt::Display) {
+        // A paused node rejects data on purpose.
+        let reports = &self.local.reports;
+        let is_full = reports.lock().get(&self.target).is_some_and(|(_, report)| report.disk_full);
+        if !is_full {
+            self.local.connections.call_failed(&self.link(), purpose, &error.to_string());
+        }
+    }
+
     /// Returns the timeout for the next response, which prevents a hung peer from stalling
     /// replication forever. Responses arrive in order, so only the oldest in-flight message
     /// matters.
     fn response_timeout(&self, in_flight: &VecDeque<InFlight>) -> Duration {
         let bytes = in_flight.front().map_or(0, |in_flight| in_flight.bytes);
         let transfer = Duration::from_secs((bytes / MIN_BYTES_PER_SECOND) as u64);
-        self.local.tuning.election_timeout_min * 2 + transfer
+        self.local.tuning.election_timeout_min * 2
+            + transfer
+            + self.local.progress.allowances.network()
     }
 
     /// Handles the response to a message that this node sent at `sent` as the leader of `term`.
@@ -142,6 +154,7 @@ impl Peer {
         last: Option<crate::types::LogId>,
         (term, sent): (u64, Instant),
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        self.local.progress.record_activity(self.target, reply.activity);
         let result = append_from_proto(reply, last, &self.clock);
         self.local.contacts.record_contact(self.target);
         // A log conflict still means that the follower accepts this node as leader.
@@ -189,7 +202,9 @@ impl Peer {
         let lease = self.local.tuning.election_timeout_max;
         let unconfirmed = self.local.unconfirmed().unwrap_or_else(|| self.created_at.elapsed());
         let period = |expired: Duration| expired.div_duration_f64(lease * QUIET_LEASES) as u64;
-        unconfirmed.checked_sub(lease).is_some_and(|expired| period(expired).is_multiple_of(2))
+        unconfirmed
+            .checked_sub(self.local.contact_timeout())
+            .is_some_and(|expired| period(expired).is_multiple_of(2))
     }
 
     async fn heartbeats<'s, S>(
@@ -203,31 +218,57 @@ impl Peer {
         if self.is_quiet() {
             return Err(unreachable("heartbeats are paused, because this leader has no quorum"));
         }
-        let client = self.client(Purpose::Control)?;
         let peer: &'s Self = self;
-        let responses = futures::stream::unfold(Some((client, input)), move |state| {
+        let responses = futures::stream::unfold(Some(input), move |state| {
             // Keep the timeout short. This heartbeat blocks the next one, and a follower with a
             // slow disk must keep receiving heartbeats.
             let timeout = option.hard_ttl() * 2;
             async move {
-                let (mut client, mut input) = state?;
+                let mut input = state?;
                 let message = input.next().await?;
-                let (last, term) = (message.last_log_id(), message.vote.leader_id.term);
-                let request = peer.request(append_to_proto(message, &peer.local, &peer.clock));
                 let started_at = Instant::now();
-                let result = match tokio::time::timeout(timeout, client.heartbeat(request)).await {
-                    Ok(Ok(reply)) => {
-                        peer.handle_reply(reply.into_inner(), last, (term, started_at))
-                    }
-                    Ok(Err(status)) => Err(rpc_error(&status)),
-                    Err(_) => Err(timed_out("heartbeat")),
-                };
+                let result = peer.heartbeat(message, timeout).await;
                 peer.count(Rpc::Heartbeat, result.is_ok(), started_at);
-                let next = matches!(result, Ok(Ok(_))).then_some((client, input));
+                let next = matches!(result, Ok(Ok(_))).then_some(input);
                 Some((result, next))
             }
         });
         Ok(responses.boxed())
+    }
+
+    async fn heartbeat(
+        &self,
+        message: AppendEntriesRequest<Types>,
+        timeout: Duration,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let mut client = self.client(Purpose::Control)?;
+        let last = message.last_log_id();
+        let term = message.vote.leader_id.term;
+        let request = self.request(append_to_proto(message, &self.local, &self.clock));
+        let sent = Instant::now();
+        let mut call = Box::pin(async move { client.heartbeat(request).await });
+        if let Ok(response) = tokio::time::timeout(timeout, &mut call).await {
+            let reply = response.map_err(|status| rpc_error(&status))?;
+            return self.handle_reply(reply.into_inner(), last, (term, sent));
+        }
+        // The heartbeat may be queued behind a large entry. openraft never sees a late response, and
+        // rejects new writes once its lease expires. The response therefore only counts while the
+        // follower is working on earlier writes.
+        let late_call = tokio::time::timeout(self.local.tuning.progress_timeout(), call);
+        let local = Arc::downgrade(&self.local);
+        let target = self.target;
+        tokio::spawn(async move {
+            if let Ok(Ok(reply)) = late_call.await
+                && let Some(local) = local.upgrade()
+                && local.is_voter(target)
+                && reply.get_ref().kind() == pb::append_reply::Kind::Success
+                && local.progress.record_late_response(target, reply.get_ref().activity)
+            {
+                local.contacts.record_contact(target);
+                local.followers.accept(target, term, sent, None);
+            }
+        });
+        Err(timed_out("heartbeat"))
     }
 
     async fn pipeline<'s, S>(&'s mut self, input: S) -> Result<Responses<'s>, RPCError<Types>>
@@ -263,7 +304,7 @@ impl Peer {
             .map_err(|_| timed_out("append stream setup"))
             .and_then(|response| response.map_err(|status| rpc_error(&status)));
         let peer: &'s Self = self;
-        let replies = response.inspect_err(|_| peer.timings.failed(Rpc::Append))?.into_inner();
+        let replies = response.inspect_err(|error| peer.append_failed(error))?.into_inner();
         let reading = peer.local.state.log_guard.reading();
         let initial_state = Some((replies, in_flight, reading, keep_open));
         let responses = futures::stream::unfold(initial_state, move |state| async move {
@@ -293,8 +334,8 @@ impl Peer {
                     Some(Ok(Err(status))) => Err(rpc_error(&status)),
                 };
                 let result = result.and_then(|result| peer.check_progress(result, &mut reading));
-                if result.is_err() {
-                    peer.timings.failed(Rpc::Append);
+                if let Err(error) = &result {
+                    peer.append_failed(error);
                 }
                 let continues = matches!(result, Ok(Ok(_)));
                 let next = continues.then_some((replies, in_flight, reading, keep_open));
@@ -338,6 +379,8 @@ fn append_to_proto(
         sent_applied,
         unconfirmed_ms: age_ms.unwrap_or(u64::MAX),
         majority_has_space: local.majority_has_space.load(Ordering::Relaxed),
+        is_stalled: local.progress.is_stalled(),
+        yields: local.yields.to_proto(),
     }
 }
 
@@ -502,8 +545,9 @@ impl NetSnapshot<Types> for Peer {
         // Don't count a snapshot canceled by openraft as a failure.
         if !matches!(result, Err(StreamingError::Closed(_))) {
             self.local.snapshots_sent.record(result.is_ok(), started_at.elapsed());
-            if result.is_err() {
+            if let Err(error) = &result {
                 self.timings.failed(Rpc::Snapshot);
+                self.report(Purpose::Snapshot, error);
             }
         }
         result

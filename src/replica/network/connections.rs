@@ -36,6 +36,8 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Idle timeout for connections to nodes that are not members.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a failed call is reported. A lasting fault fails again sooner than this.
+const CALL_ERROR_LIFETIME: Duration = Duration::from_secs(6);
 
 pub(crate) type PeerClient = ReplicationClient<PeerChannel>;
 
@@ -51,6 +53,36 @@ pub(crate) enum Purpose {
     Request,
 }
 
+impl std::fmt::Display for Purpose {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Control => "control",
+            Self::Append => "append",
+            Self::Snapshot => "snapshot",
+            Self::Request => "request",
+        })
+    }
+}
+
+/// The current errors of one peer, from most to least informative. Each starts with the address.
+#[derive(Default)]
+struct Errors {
+    ping: Option<String>,
+    /// See `cluster::links`.
+    link_check: Option<String>,
+    /// The last failed call on a connection other than the control connection.
+    call: Option<(Instant, String)>,
+    /// When a forwarded write last failed.
+    forward_failed_at: Option<Instant>,
+}
+
+impl Errors {
+    fn recent_call(&self) -> Option<&String> {
+        let (at, error) = self.call.as_ref()?;
+        (at.elapsed() < CALL_ERROR_LIFETIME).then_some(error)
+    }
+}
+
 /// Links and their last-used times, keyed by node ID and address.
 type Links = BTreeMap<(u64, String), (Arc<Link>, Instant)>;
 
@@ -58,8 +90,7 @@ pub(crate) struct Connections {
     secure: Option<Arc<Secure>>,
     connect_timeout: Duration,
     links: Mutex<Links>,
-    /// The error from each member's last ping, if it failed.
-    errors: Mutex<BTreeMap<u64, String>>,
+    errors: Mutex<BTreeMap<u64, Errors>>,
 }
 
 impl Connections {
@@ -101,7 +132,7 @@ impl Connections {
         let Dialer { target, address, resolver, .. } = &*link.dialer;
         resolver.set_verified(error.is_none());
         let Some(error) = error else {
-            self.errors.lock().remove(target);
+            self.errors.lock().entry(*target).or_default().ping = None;
             return;
         };
         // A leader otherwise keeps its connection after a timeout, but this one may lead to a proxy
@@ -111,14 +142,67 @@ impl Connections {
         }
         let dns_problem = resolver.problem().filter(|problem| !error.contains(problem));
         let dns_problem = dns_problem.map_or_else(String::new, |problem| format!(" ({problem})"));
-        self.errors.lock().insert(*target, format!("{address}: {error}{dns_problem}"));
+        // An unreachable peer explains every other error.
+        let ping = Some(format!("{address}: {error}{dns_problem}"));
+        self.errors.lock().insert(*target, Errors { ping, ..Errors::default() });
     }
 
+    pub(crate) fn is_ping_failing(&self, id: u64) -> bool {
+        self.errors.lock().get(&id).is_some_and(|errors| errors.ping.is_some())
+    }
+
+    /// Records the result of a link check.
+    pub(crate) fn set_link_problem(&self, link: &Link, problem: Option<&str>) {
+        let Dialer { target, address, .. } = &*link.dialer;
+        self.errors.lock().entry(*target).or_default().link_check =
+            problem.map(|problem| format!("{address}: {problem}"));
+    }
+
+    /// Records a failed call to a peer that responds to pings, and logs the first in a series.
+    pub(crate) fn call_failed(&self, link: &Link, purpose: Purpose, error: &str) {
+        let Dialer { target, address, .. } = &*link.dialer;
+        let mut errors = self.errors.lock();
+        let Some(errors) = errors.get_mut(target).filter(|errors| errors.ping.is_none()) else {
+            return;
+        };
+        if errors.recent_call().is_none() {
+            tracing::info!(
+                peer = target,
+                address,
+                error,
+                "call on the {purpose} connection failed"
+            );
+        }
+        if purpose == Purpose::Request {
+            errors.forward_failed_at = Some(Instant::now());
+        }
+        errors.call = Some((Instant::now(), format!("{address}: {purpose} connection: {error}")));
+    }
+
+    /// Returns whether writes for node `id` are failing, and a new connection wouldn't help.
+    pub(crate) fn cannot_forward_to(&self, id: u64) -> bool {
+        self.errors.lock().get(&id).is_some_and(|errors| {
+            let is_recent = |at: Instant| at.elapsed() < CALL_ERROR_LIFETIME;
+            errors.link_check.is_some() && errors.forward_failed_at.is_some_and(is_recent)
+        })
+    }
+
+    /// Returns the most informative error for each peer that has one.
     pub(crate) fn errors(&self) -> BTreeMap<u64, String> {
-        self.errors.lock().clone()
+        let best = |(id, errors): (&u64, &Errors)| {
+            let error = errors.ping.as_ref().or(errors.link_check.as_ref());
+            Some((*id, error.or(errors.recent_call())?.clone()))
+        };
+        self.errors.lock().iter().filter_map(best).collect()
     }
 
-    /// Drops the ping errors and idle connections of nodes that are not members.
+    /// Returns the peers that respond to pings, but fail their link check.
+    pub(crate) fn link_problems(&self) -> BTreeMap<u64, String> {
+        let errors = self.errors.lock();
+        errors.iter().filter_map(|(id, errors)| Some((*id, errors.link_check.clone()?))).collect()
+    }
+
+    /// Drops the errors and idle connections of nodes that are not members.
     pub(crate) fn prune(&self, members: &BTreeSet<u64>) {
         self.errors.lock().retain(|id, _| members.contains(id));
         let mut links = self.links.lock();
@@ -147,6 +231,11 @@ impl Link {
         Ok(ReplicationClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// Returns a link to the same peer with its own connections, which close when it is dropped.
+    pub(crate) fn unshared(&self) -> Arc<Self> {
+        Arc::new(Self { dialer: Arc::clone(&self.dialer), channels: Mutex::default() })
     }
 
     /// Forces subsequent calls to open new connections. In-flight calls are not interrupted.

@@ -12,6 +12,8 @@ use tonic::{Code, Status};
 
 use crate::batch::Batch;
 use crate::batch::write::{Attempt, Write};
+use crate::cluster::ping::root_cause;
+use crate::network::connections::Purpose;
 use crate::node::Node;
 
 /// How long to wait for the old leader's response after a leader change. A hung leader never
@@ -67,7 +69,7 @@ async fn send(node: Arc<Node>, batch: Batch<Write, Attempt>) {
     };
     let proposal = timeout(max_timeout, propose(&node, &writes, max_timeout, &mut reply_to));
     let outcome = tokio::select! {
-        outcome = proposal => outcome.unwrap_or(NoResponse::Unknown),
+        outcome = proposal => outcome.unwrap_or_else(|_| timed_out(&node)),
         () = superseded => NoResponse::Unknown,
     };
     if let NoResponse::NotProposed = outcome {
@@ -75,6 +77,14 @@ async fn send(node: Arc<Node>, batch: Batch<Write, Attempt>) {
             drop(reply_to.send(Attempt::NO_LEADER));
         }
     }
+}
+
+fn timed_out(node: &Node) -> NoResponse {
+    if let Some((leader, address)) = node.leader() {
+        let link = node.local.link(leader, &address);
+        node.local.connections.call_failed(&link, Purpose::Request, "write timed out");
+    }
+    NoResponse::Unknown
 }
 
 /// The outcome of writes that did not receive a response.
@@ -104,6 +114,10 @@ async fn propose(
     node.counters.forwarded.fetch_add(writes.len() as u64, Ordering::Relaxed);
     let writes = writes.iter().map(to_proto).collect();
     let request = node.request(leader, pb::ProposeRequest { writes }, max_timeout);
+    let report = |status: &Status| {
+        let link = node.local.link(leader, &address);
+        node.local.connections.call_failed(&link, Purpose::Request, &root_cause(status));
+    };
     let unknown = |status: &Status| {
         tracing::warn!(
             reason = status.message(),
@@ -112,7 +126,7 @@ async fn propose(
         );
         NoResponse::Unknown
     };
-    let mut responses = match peer.propose(request).await {
+    let mut responses = match peer.propose(request).await.inspect_err(report) {
         Ok(responses) => responses.into_inner(),
         Err(status) if was_not_executed(&status) => return NoResponse::NotProposed,
         Err(status) => return unknown(&status),
@@ -120,7 +134,7 @@ async fn propose(
     // Read to the end. Dropping the stream earlier resets it, and too many resets close the
     // connection.
     loop {
-        match responses.message().await {
+        match responses.message().await.inspect_err(report) {
             Ok(Some(reply)) => {
                 drop(reply_to.pop_front().map(|client| client.send(Attempt::from_proto(reply))));
             }

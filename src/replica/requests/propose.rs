@@ -14,6 +14,7 @@ use openraft::errors::ClientWriteError;
 use tokio::sync::oneshot;
 
 use crate::batch::write::{Admitted, Attempt, Write};
+use crate::cluster::lost_files;
 use crate::error::ProposeError;
 use crate::node::{Counters, Node};
 use crate::requests::{forward, read};
@@ -132,6 +133,9 @@ fn admit(node: &Node, operation: &Operation, bytes: usize) -> Result<Admitted, P
 /// Proposes a write to the local Raft core, which merges the writes that arrive together. Dropping
 /// the future only cancels the write if it has not reached the core yet.
 async fn propose_locally(node: &Node, write: Write) -> Attempt {
+    if let Some(problem) = lost_files::data_loss(node) {
+        return Attempt::NotProposed(ProposeError::Failed(problem));
+    }
     Counters::add(&node.counters.proposals);
     let proposal = Proposal { time_ms: node.local.clocks.now_ms(), command: write.command };
     let (reply_to, response) = oneshot::channel();
@@ -140,6 +144,8 @@ async fn propose_locally(node: &Node, write: Write) -> Attempt {
         // Both steps fail only if the core has stopped. The cause is logged elsewhere.
         node.raft.client_write_ff(proposal, Some(responder)).await.ok()?;
         match response.await.ok()? {
+            // The write was applied, but this node's copy won't survive a restart.
+            Ok(_) if node.log.stats().is_deleted() => None,
             Ok(response) => response.data.map(Attempt::Completed),
             Err(ClientWriteError::ForwardToLeader(_)) => Some(Attempt::NO_LEADER),
             Err(error) => {

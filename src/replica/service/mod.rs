@@ -1,6 +1,7 @@
 //! The gRPC service for peer messages. It verifies identities, decodes messages, and passes them to
 //! the Raft core.
 
+mod meter;
 pub(crate) mod peer_listener;
 
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::cluster::confirmed;
 use crate::cluster::leader_change;
 use crate::cluster::leader_failure::StreamEnd;
-use crate::cluster::{full_disk, membership, reports, safe_stop};
+use crate::cluster::{full_disk, links, lost_files, membership, reports};
 use crate::error::is_corruption;
 use crate::failpoint::crash_point;
 use crate::format::codec::{
@@ -38,6 +39,7 @@ use crate::network::peer_identity;
 use crate::network::snapshot_receiver::{ReceiveError, Receiver};
 use crate::node::Node;
 use crate::platform;
+use crate::progress;
 use crate::requests::{propose, read};
 use crate::storage::directory::Identity;
 use crate::types::{LogId, Types, Vote};
@@ -221,6 +223,7 @@ fn append_reply(result: AppendResult<Types>, local: &Local) -> pb::AppendReply {
         log_id: log_id.as_ref().map(log_id_to_proto),
         vote: vote.as_ref().map(vote_to_proto),
         clock_ms: local.contacts.clock_ms(),
+        activity: Some(local.progress.received().wrapping_add(local.state.progress().index)),
     }
 }
 
@@ -237,7 +240,7 @@ fn decode_append(
     node: &Node,
     message: pb::AppendRequest,
 ) -> Result<AppendEntriesRequest<Types>, Status> {
-    let majority_has_space = message.majority_has_space;
+    let pb::AppendRequest { majority_has_space, sent_applied, is_stalled, yields, .. } = message;
     let message = append_from_proto(message).inspect_err(|error| {
         if let CodecError::Newer(newer) = error {
             node.local.fail(newer.into());
@@ -249,6 +252,10 @@ fn decode_append(
     if node.log.position().vote.is_none_or(|own| own.leader_id <= message.vote.leader_id) {
         node.local.leader_silence.message_arrived();
         node.local.majority_has_space.store(majority_has_space, Ordering::Relaxed);
+        progress::record_leader(node, sent_applied, is_stalled);
+        if let Some(yields) = yields {
+            node.local.yields.learn(yields);
+        }
     }
     Ok(message)
 }
@@ -365,6 +372,7 @@ impl Replication for Service {
         if full_disk::rejects_entries(&self.node) {
             return Err(Status::resource_exhausted("disk is full"));
         }
+        meter::attach(&request, &self.node.local.progress.received);
         let node = Arc::clone(&self.node);
         // The proof from the latest request. When used for the response to an older request, it may
         // be weaker than necessary, but is never too strong.
@@ -373,6 +381,9 @@ impl Replication for Service {
             .take_until(stopped(self.stop.clone()));
         let replies = self.node.raft.stream_append(messages).map(move |result| {
             let result = result.map_err(unavailable)?;
+            if let Some(problem) = lost_files::data_loss(&node) {
+                return Err(unavailable(problem));
+            }
             if result.is_ok() {
                 let proof = *newest.lock();
                 node.record_leader_contact(proof);
@@ -477,6 +488,7 @@ impl Replication for Service {
         let Ok(_guard) = self.receiving.try_lock() else {
             return Err(Status::resource_exhausted("already receiving another snapshot"));
         };
+        meter::attach(&request, &self.node.local.progress.received);
         self.receive(&mut request.into_inner()).await.map(Response::new)
     }
 
@@ -557,13 +569,20 @@ impl Replication for Service {
     ) -> Result<Response<pb::IdentifyReply>, Status> {
         let local = &self.node.local;
         peer_identity::check_certificate(local, &request)?;
-        let (mut master_keys, mut report) = (Vec::new(), None);
+        if request.metadata().contains_key(links::METADATA_KEY) {
+            let reply = pb::IdentifyReply { node_id: local.node_id(), ..Default::default() };
+            return Ok(Response::new(reply));
+        }
+        let mut master_keys = Vec::new();
+        let mut report = None;
+        let mut progress = None;
         match peer_identity::check(local, &request) {
             Ok(caller) => {
                 local.addresses.claim(caller.source, request.get_ref().address.clone());
                 peer_identity::record_ping_source(local, &request);
                 master_keys = local.state.observer().master_keys();
                 report = Some(reports::own(&self.node));
+                progress = Some(local.progress.report(local.state.progress().index));
             }
             // Respond even if the check fails, because the peer uses this response to find out why
             // it is being rejected.
@@ -604,8 +623,12 @@ impl Replication for Service {
             cannot_reach_you: !self.node.local.reachable(peer_identity::source(request.metadata())),
             master_keys,
             stop_state: local.stop_state().into(),
-            lagging: safe_stop::is_lagging(&self.node),
-            unreachable: safe_stop::unreachable(&self.node),
+            lagging: progress::is_lagging(&self.node),
+            unreachable: links::unreachable(&self.node),
+            progress,
+            cannot_forward_to_you: local
+                .connections
+                .cannot_forward_to(peer_identity::source(request.metadata())),
             report,
             upgrade_timer,
             address: local.addresses.own.clone(),

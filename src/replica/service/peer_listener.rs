@@ -19,6 +19,7 @@ use tonic::body::Body;
 use tonic::transport::server::Connected;
 use tower::Service;
 
+use super::meter::{Meter, Metered};
 use super::stopped;
 use crate::network::connections::{
     CONNECTION_WINDOW_BYTES, KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES,
@@ -74,9 +75,12 @@ where
         + 'static,
 {
     let (peer, has_request) = (stream.connect_info(), &AtomicBool::new(false));
+    let meter = Meter::default();
+    let stream = Metered::new(stream, meter.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
         has_request.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(peer.clone());
+        request.extensions_mut().insert(meter.clone());
         service.clone().call(request.map(Body::new))
     });
     let connection = http2::Builder::new(TokioExecutor::new())

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::ops::ControlFlow;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 
@@ -41,6 +42,16 @@ pub(crate) trait Engine: Send + Sync + 'static {
     /// Visits the entries in `from..to` in order until `visit` breaks. Returns the first read
     /// error.
     fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()>;
+
+    /// Returns the files that the next start needs, oldest first.
+    fn files(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
+    /// Returns whether a restart would lose new batches, because files were deleted or moved.
+    fn is_deleted(&self) -> bool {
+        false
+    }
 
     /// Returns engine statistics. This may acquire locks.
     fn stats(&self) -> EngineStats {

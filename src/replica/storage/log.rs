@@ -183,6 +183,10 @@ impl LogStore {
         self.shared.engine.stats()
     }
 
+    pub(crate) fn files(&self) -> Vec<std::path::PathBuf> {
+        self.shared.engine.files()
+    }
+
     pub(crate) fn voting(&self) -> Voting {
         self.shared.recent.lock().voting
     }

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use crc32c::crc32c;
 use parking_lot::{Mutex, RwLock};
 
-use super::directory::{Directory, sync_dir, with_path};
+use super::directory::{Directory, IDENTITY, sync_dir, with_path};
 use super::engine::{Engine, Op, Visit};
 use super::keys;
 use crate::error::corruption_error;
@@ -535,6 +535,18 @@ impl Engine for Segments {
             }
         }
         Ok(())
+    }
+
+    fn files(&self) -> Vec<PathBuf> {
+        self.index.read().files.keys().map(|number| path(&self.dir, *number)).collect()
+    }
+
+    fn is_deleted(&self) -> bool {
+        let newest = self.index.read().files.last_key_value().map(|(number, _)| *number);
+        let segment = newest.map(|number| path(&self.dir, number));
+        let identity = self.directory.as_ref().map(|directory| directory.root().join(IDENTITY));
+        // Other errors don't prove that the file is gone.
+        [segment, identity].iter().flatten().any(|file| matches!(fs::exists(file), Ok(false)))
     }
 
     fn stats(&self) -> EngineStats {

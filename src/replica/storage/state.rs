@@ -34,7 +34,7 @@ use super::rocks;
 use super::snapshot::{self, APPLIED_KEY, Complete, Snapshot, SnapshotDir};
 use super::view::{StateDb, View};
 use crate::error::{corruption_error, is_corruption};
-use crate::failpoint::crash_point;
+use crate::failpoint::{apply_gate, crash_point};
 use crate::format::codec::{log_id_to_proto, seal, stored_membership_to_proto};
 use crate::format::{NewerFormat, state_error};
 use crate::observer::Observer;
@@ -342,6 +342,7 @@ impl StateMachine {
     /// Applies entries, splitting them into batches as needed. The domain layer guarantees that
     /// batch boundaries don't affect the result.
     fn apply_all(&mut self, entries: Vec<Committed>) -> io::Result<()> {
+        apply_gate();
         let mut entries = entries.into_iter().peekable();
         while let Some((next, _)) = entries.peek() {
             if let Some(period) = self.new_period(next) {

@@ -7,7 +7,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -68,9 +68,16 @@ pub(crate) struct WriterStats {
     /// Tracks requests that have not completed yet.
     pub(crate) pending: Pending,
     last_sync_micros: AtomicU64,
+    is_deleted: AtomicBool,
 }
 
 impl WriterStats {
+    /// See [`Engine::is_deleted`]. This is updated before a batch is reported as durable, and while
+    /// the writer is idle.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.is_deleted.load(Ordering::Acquire)
+    }
+
     /// Returns the time taken to write and fsync the last batch.
     pub(crate) fn last_sync(&self) -> Duration {
         Duration::from_micros(self.last_sync_micros.load(Ordering::Relaxed))
@@ -154,6 +161,7 @@ impl Writer {
         match first {
             Ok(request) => self.add(request, &mut batch),
             Err(RecvTimeoutError::Timeout) if self.committed.lock().is_none() => {
+                self.check_files();
                 let watermark_result = self.store_watermark();
                 if let Err(error) = &watermark_result {
                     tracing::error!(%error, "failed to write watermark; stopping node");
@@ -265,9 +273,14 @@ impl Writer {
             self.stats.last_sync_micros.store(micros, Ordering::Relaxed);
             self.stats.entries.fetch_add(batch.entries, Ordering::Relaxed);
             self.stats.bytes.fetch_add(batch.bytes as u64, Ordering::Relaxed);
+            self.check_files();
             self.stats.durable.send_replace(self.position);
         }
         Ok(())
+    }
+
+    fn check_files(&self) {
+        self.stats.is_deleted.store(self.engine.is_deleted(), Ordering::Release);
     }
 
     fn store_watermark(&mut self) -> io::Result<()> {

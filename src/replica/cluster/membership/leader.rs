@@ -223,7 +223,13 @@ impl ActiveChange {
                 "the disk of node {id} is full; free up space, then try again"
             ));
         }
-        Ok(view.check_caught_up(id)?)
+        view.check_caught_up(id)?;
+        if crate::progress::is_stuck(&self.node, id) {
+            return conflict(format!(
+                "node {id} has not caught up: it is missing committed writes; see `llm-config status`"
+            ));
+        }
+        Ok(())
     }
 
     async fn add(&self, view: &View, id: u64, addresses: Advertise) -> Step {

@@ -8,6 +8,7 @@ use openraft::{ReadPolicy, ServerState};
 
 use super::MemberError;
 use crate::node::Node;
+use crate::progress;
 use crate::types::LogId;
 
 /// Maximum number of entries a learner may lag behind when it is promoted. It can catch up on this
@@ -34,6 +35,8 @@ pub(super) struct View {
     live: BTreeSet<u64>,
     /// The members that are paused because their disks are full. Set by [`Self::confirm_live`].
     paused: BTreeSet<u64>,
+    /// The members that respond, but don't keep up. Set by [`Self::confirm_live`].
+    stuck: BTreeSet<u64>,
     matched: BTreeMap<u64, u64>,
     last_log_index: u64,
 }
@@ -72,6 +75,7 @@ impl View {
             leaving: configs.iter().flatten().filter(|id| !voters.contains(id)).copied().collect(),
             live: nodes.keys().copied().filter(|id| live(*id)).collect(),
             paused: BTreeSet::new(),
+            stuck: BTreeSet::new(),
             matched: replication.filter_map(|(id, at)| Some((*id, at.as_ref()?.index))).collect(),
             last_log_index: metrics.last_log_index.unwrap_or(0),
             voters,
@@ -83,6 +87,8 @@ impl View {
     /// failed.
     pub(super) async fn confirm_live(&mut self, node: &Node, deadline: Instant) {
         self.paused = self.nodes.keys().copied().filter(|id| node.must_pause(*id)).collect();
+        self.stuck =
+            self.nodes.keys().copied().filter(|id| progress::is_stuck(node, *id)).collect();
         let started_at = Instant::now();
         let wait_until = deadline.min(started_at + node.local.tuning.election_timeout_max);
         // ReadIndex sends heartbeats to all members immediately instead of at the next interval.
@@ -146,7 +152,7 @@ impl View {
         Ok(())
     }
 
-    /// Checks that a majority of `voters` are live and not paused. Otherwise, the cluster would stop
+    /// Checks that a majority of `voters` are live and keep up. Otherwise, the cluster would stop
     /// accepting writes.
     pub(super) fn check_quorum(
         &self,
@@ -162,8 +168,16 @@ impl View {
         let quorum = voters.len() / 2 + 1;
         let full: Vec<_> =
             voters.intersection(&self.paused).filter(|id| self.is_live(**id)).collect();
-        if live - full.len() >= quorum || force {
+        let is_only_stuck = |id: &&u64| self.is_live(**id) && !self.paused.contains(id);
+        let stuck: Vec<_> = voters.intersection(&self.stuck).filter(is_only_stuck).collect();
+        if live - full.len() - stuck.len() >= quorum || force {
             return Ok(());
+        }
+        if live - full.len() >= quorum {
+            return Err(MemberError::QuorumAtRisk(format!(
+                "this change would block writes, because nodes {stuck:?} are missing committed \
+                writes; see `llm-config status`, and fix or replace those nodes first"
+            )));
         }
         if live >= quorum {
             return Err(MemberError::QuorumAtRisk(format!(
@@ -199,6 +213,7 @@ mod tests {
             nodes: voters.iter().map(|id| (*id, format!("h:{id}"))).collect(),
             live: live.iter().copied().collect(),
             paused: BTreeSet::new(),
+            stuck: BTreeSet::new(),
             matched: BTreeMap::from([(4, 5_000)]),
             last_log_index: 6_000,
         }

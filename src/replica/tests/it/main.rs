@@ -11,6 +11,7 @@ mod failures;
 mod histories;
 mod membership;
 mod membership_crash;
+mod progress;
 mod space;
 mod support;
 mod tls;

@@ -1,0 +1,226 @@
+//! Decides whether writes complete and whether each node keeps up. Readiness, health, failure
+//! tolerance, safe shutdown and the alerts all use these results.
+//!
+//! # Overview
+//!
+//! A heartbeat only proves that one small message arrived on one connection. This module instead
+//! looks at pending work. Work is *stuck* if it makes no progress for the progress timeout
+//! ([`timers`]). Applying an entry is progress, and so is receiving part of one. An idle cluster has
+//! no pending work, so it is healthy without writing anything.
+//!
+//! **A node is behind** if it is missing writes that another node has applied, and there is reason
+//! to think that those writes are not recent: the node is stuck, was paused, or was out of contact.
+//! It stays behind, and unready, until it has applied them. If no node can apply anything, no node
+//! is behind, so an outage of writes never takes cached reads out of a load balancer.
+//!
+//! **Writes are stalled** if the leader's pending entries are stuck. The leader says so in every
+//! message, so that no node reports a quorum, and it yields (see `cluster::yielding`). The next
+//! leader inherits the stall until it applies an entry. A follower also reports a stall if a broken
+//! link keeps its writes from reaching the leader.
+//!
+//! **A voter is available** if it responds, has disk space, keeps up, and can connect to the other
+//! available voters ([`tolerance`]).
+//!
+//! Progress also excuses late heartbeats ([`slowness`]).
+
+mod slowness;
+mod timers;
+mod tolerance;
+mod tracker;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver as _;
+
+use crate::cluster::{election, links};
+use crate::node::Node;
+use crate::peers::voters::Voters;
+use slowness::{Congestion, Traffic};
+use timers::{Follower, Leadership, Observation, Timers};
+use tolerance::BrokenLinks;
+pub(crate) use tracker::Tracker;
+
+const TICKS_PER_TIMEOUT: u32 = 20;
+
+/// What a node knows about the progress of its cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClusterProgress {
+    /// Why writes don't complete although there is a leader.
+    pub stall: Option<WriteStall>,
+    /// The members that are missing committed writes, and for how long.
+    pub behind: BTreeMap<u64, Duration>,
+    /// How many more voters can fail before writes stop.
+    pub failure_tolerance: usize,
+}
+
+/// The step at which writes are stuck.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WriteStall {
+    /// These voters don't store the leader's entries.
+    Replication(BTreeSet<u64>),
+    /// The leader doesn't apply committed entries.
+    Apply,
+    /// A broken link keeps this node's writes from reaching the leader.
+    Forwarding,
+    /// Another node reported the stall, and only that node knows the step.
+    Reported,
+}
+
+/// Completes a sentence whose subject is the leader.
+impl std::fmt::Display for WriteStall {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Replication(voters) => {
+                let voters: Vec<_> = voters.iter().map(|id| format!("node {id}")).collect();
+                write!(f, "cannot store entries on {}", voters.join(" or "))
+            }
+            Self::Apply => f.write_str("has stopped applying entries"),
+            Self::Forwarding => f.write_str("is not receiving this node's writes"),
+            Self::Reported => f.write_str("is not completing writes"),
+        }
+    }
+}
+
+/// Updates the node's [`Tracker`] until dropped.
+///
+/// Time is counted in ticks. A suspended process makes no progress, but that says nothing about its
+/// peers or its connections.
+pub(crate) async fn watch(node: &Node) {
+    let timeout = node.local.tuning.progress_timeout();
+    let tick = timeout / TICKS_PER_TIMEOUT;
+    let mut timers = Timers::new(tick);
+    let mut broken_links = BrokenLinks::default();
+    let mut congestion = Congestion::default();
+    let tracker = &node.local.progress;
+    loop {
+        tokio::time::sleep(tick).await;
+        let is_congested = congestion.tick(Traffic {
+            received: tracker.received(),
+            last_log: node.log.position().last_log_id.map_or(0, |log_id| log_id.index),
+            late_responses: tracker.late_responses(),
+        });
+        // A slow disk delays every step, and is reported separately.
+        let disk_allowance = election::disk_allowance(node);
+        tracker.allowances.set(if is_congested { timeout } else { Duration::ZERO }, disk_allowance);
+        let verdict = timers.tick(observe(node), timeout + disk_allowance);
+        let unlinked = broken_links.tick(&failing_links(node), TICKS_PER_TIMEOUT);
+        tracker.publish(verdict, unlinked);
+    }
+}
+
+/// Records the state in a message from the leader. Call this before the message counts as contact.
+pub(crate) fn record_leader(node: &Node, applied: u64, is_stalled: bool) {
+    let local = &node.local;
+    local.progress.record_leader(applied, is_stalled);
+    // The writes that this node missed in the meantime can be of any age, so it must not be ready for
+    // even one tick.
+    let timeout = local.tuning.progress_timeout().max(local.contact_timeout());
+    let was_out_of_contact = local.contacts.leader_age().is_none_or(|age| age > timeout);
+    if was_out_of_contact || node.must_pause(local.node_id()) {
+        local.progress.require_catch_up();
+    }
+}
+
+fn observe(node: &Node) -> Observation {
+    let local = &node.local;
+    let has_lease = local.unconfirmed().is_some_and(|age| age <= local.contact_timeout());
+    let metrics = node.raft.metrics().borrow_watched().clone();
+    let applied = local.state.progress().index;
+    // Without the lease, the node already reports that it has no quorum.
+    let leadership = (metrics.state == ServerState::Leader && has_lease).then(|| {
+        let follower = |(&id, matched): (&u64, &Option<crate::types::LogId>)| {
+            let is_local = id == local.node_id();
+            let is_running = if is_local { node.stalled().is_none() } else { local.reachable(id) };
+            let matched = matched.map_or(0, |log_id| log_id.index);
+            (id, Follower { is_running, matched, activity: local.progress.activity_of(id) })
+        };
+        Leadership {
+            term: metrics.current_term,
+            last_log: metrics.last_log_index.unwrap_or(0),
+            voters: Voters::of(&metrics),
+            followers: metrics.replication.iter().flatten().map(follower).collect(),
+        }
+    });
+    Observation {
+        applied,
+        committed: metrics.local_committed.map_or(0, |log_id| log_id.index),
+        cluster_applied: local.progress.cluster_applied(),
+        is_behind: local.progress.is_behind(applied),
+        received: local.progress.received(),
+        staleness: local.contacts.staleness(applied),
+        leadership,
+    }
+}
+
+/// Returns the voters that respond, have disk space and keep up.
+pub(crate) fn working_voters(node: &Node) -> BTreeSet<u64> {
+    let is_working = |id: &u64| {
+        let responds = *id == node.local.node_id() || node.local.reachable(*id);
+        responds && !node.is_disk_full(*id) && !is_stuck(node, *id)
+    };
+    node.voters().0.into_iter().flatten().filter(is_working).collect()
+}
+
+/// Returns whether member `id` is known to be behind, or to have stopped storing or applying entries.
+pub(crate) fn is_stuck(node: &Node, id: u64) -> bool {
+    if id != node.local.node_id() {
+        return node.local.progress.is_peer_stuck(id);
+    }
+    let report = node.local.progress.report(node.local.state.progress().index);
+    report.behind_ms.is_some() || report.is_apply_stuck || node.stalled().is_some()
+}
+
+/// Returns whether this node has no evidence that it would acknowledge a write promptly. Decisions
+/// that rely on the node, such as stopping another one, don't wait for it to be stuck.
+pub(crate) fn is_lagging(node: &Node) -> bool {
+    let local = &node.local;
+    let applied = local.state.progress().index;
+    let staleness = local.contacts.staleness(applied);
+    let is_stale = staleness.is_none_or(|age| age > local.tuning.progress_timeout());
+    let is_following_badly = is_stale || node.is_paused() || local.progress.is_behind(applied);
+    is_stuck(node, local.node_id()) || (!node.leads() && is_following_badly)
+}
+
+/// Returns the pairs of working voters in which the first can't connect to the second.
+fn failing_links(node: &Node) -> BTreeSet<(u64, u64)> {
+    let working = working_voters(node);
+    let mut failing = BTreeSet::new();
+    for &from in &working {
+        let unreachable = if from == node.local.node_id() {
+            links::unreachable(node)
+        } else {
+            node.local.progress.unreachable_from(from)
+        };
+        let targets = unreachable.into_iter().filter(|to| working.contains(to));
+        failing.extend(targets.map(|to| (from, to)));
+    }
+    failing
+}
+
+/// Returns why `leader` doesn't complete this node's writes.
+pub(crate) fn stall(node: &Node, leader: u64) -> Option<WriteStall> {
+    if node.local.connections.cannot_forward_to(leader) {
+        return Some(WriteStall::Forwarding);
+    }
+    node.local.progress.stall()
+}
+
+pub(crate) fn summarize(node: &Node, leader: Option<u64>) -> ClusterProgress {
+    let tracker = &node.local.progress;
+    let mut behind = tracker.peers_behind();
+    behind.retain(|id, _| node.local.reachable(*id));
+    if let Some(behind_ms) = tracker.report(node.local.state.progress().index).behind_ms {
+        behind.insert(node.local.node_id(), Duration::from_millis(behind_ms));
+    }
+    let stall = leader.and_then(|leader| stall(node, leader));
+    let mut failure_tolerance = 0;
+    if leader.is_some() && stall.is_none() {
+        let available = &working_voters(node) - &tracker.unlinked();
+        failure_tolerance = tolerance::spare_voters(&node.voters(), &available);
+    }
+    ClusterProgress { stall, behind, failure_tolerance }
+}

@@ -1,0 +1,256 @@
+//! Measures how long work has been pending without progress. This module does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::WriteStall;
+use crate::peers::voters::Voters;
+
+/// How many timeouts slow progress can excuse. A transfer that keeps restarting also moves bytes.
+const SLOW_TIMEOUTS: u32 = 20;
+
+/// A node's log positions at one tick.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Observation {
+    pub(super) applied: u64,
+    /// The last committed entry in this node's own log.
+    pub(super) committed: u64,
+    /// The last entry that any node is known to have applied.
+    pub(super) cluster_applied: u64,
+    pub(super) is_behind: bool,
+    /// A counter that changes while entries or a snapshot arrive.
+    pub(super) received: u64,
+    pub(super) staleness: Option<Duration>,
+    pub(super) leadership: Option<Leadership>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Leadership {
+    pub(super) term: u64,
+    pub(super) last_log: u64,
+    pub(super) voters: Voters,
+    /// All members, including the leader.
+    pub(super) followers: BTreeMap<u64, Follower>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Follower {
+    pub(super) is_running: bool,
+    pub(super) matched: u64,
+    /// A counter that changes while the member works. `None` if the member doesn't report one.
+    pub(super) activity: Option<u64>,
+}
+
+/// The state of a leader's writes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Writes {
+    /// An entry was just applied, or none is pending.
+    Completing,
+    Pending,
+    Stuck(WriteStall),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Verdict {
+    /// Whether the node must apply everything that others have applied before it is ready.
+    pub(super) must_catch_up: bool,
+    /// How long the node has been behind, once that exceeds the timeout.
+    pub(super) behind_for: Option<Duration>,
+    pub(super) is_apply_stuck: bool,
+    /// `None` unless the node is the leader.
+    pub(super) writes: Option<Writes>,
+}
+
+/// The time for which a condition has been true at every tick.
+#[derive(Debug, Default)]
+struct Streak(Duration);
+
+impl Streak {
+    fn update(&mut self, condition: bool, tick: Duration) -> Duration {
+        self.0 = if condition { self.0 + tick } else { Duration::ZERO };
+        self.0
+    }
+}
+
+/// A leader's wait for its next applied entry.
+#[derive(Debug)]
+struct Wait {
+    term: u64,
+    /// The last entry when the wait started. Entries of earlier terms can't commit without it.
+    index: u64,
+    duration: Duration,
+    /// Each member's last activity counter, and how long it has been unchanged.
+    activity: BTreeMap<u64, (Option<u64>, Streak)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Timers {
+    tick: Duration,
+    applied: u64,
+    received: u64,
+    not_applying: Streak,
+    not_receiving: Streak,
+    not_catching_up: Streak,
+    behind: Streak,
+    wait: Option<Wait>,
+}
+
+impl Timers {
+    pub(super) fn new(tick: Duration) -> Self {
+        Self { tick, ..Self::default() }
+    }
+
+    pub(super) fn tick(&mut self, now: Observation, timeout: Duration) -> Verdict {
+        let has_applied = std::mem::replace(&mut self.applied, now.applied) != now.applied;
+        let has_received = std::mem::replace(&mut self.received, now.received) != now.received;
+        let is_missing_writes = now.applied < now.cluster_applied;
+
+        let awaits_apply = now.applied < now.committed && !has_applied;
+        let is_apply_stuck = self.not_applying.update(awaits_apply, self.tick) >= timeout;
+        let is_silent = self.not_receiving.update(!has_received, self.tick) >= timeout;
+        let waited = self.not_catching_up.update(is_missing_writes && !has_applied, self.tick);
+        // More bytes don't help a node that can't apply the entries that it already has.
+        let is_stuck = is_apply_stuck || (waited >= timeout && is_silent);
+
+        let age = now.staleness.unwrap_or_default().max(waited);
+        // While a node is far behind, its target must move with the cluster.
+        let is_catching_up = now.is_behind && now.staleness.is_none_or(|age| age > timeout);
+        let is_too_slow = age >= timeout * SLOW_TIMEOUTS;
+        let must_catch_up = is_missing_writes && (is_stuck || is_too_slow || is_catching_up);
+
+        self.behind.update(must_catch_up || now.is_behind, self.tick);
+        if must_catch_up {
+            // Include the time that it took to notice.
+            self.behind.0 = self.behind.0.max(waited);
+        }
+        let behind_for = Some(self.behind.0).filter(|duration| *duration >= timeout);
+
+        let previous_wait = self.wait.take();
+        let writes = now.leadership.map(|leadership| {
+            if has_applied || leadership.last_log <= now.applied {
+                Writes::Completing
+            } else if is_apply_stuck {
+                Writes::Stuck(WriteStall::Apply)
+            } else {
+                self.await_replication(previous_wait, &leadership, timeout)
+            }
+        });
+        Verdict { must_catch_up, behind_for, is_apply_stuck, writes }
+    }
+
+    fn await_replication(
+        &mut self,
+        previous: Option<Wait>,
+        leadership: &Leadership,
+        timeout: Duration,
+    ) -> Writes {
+        let same_term = previous.filter(|wait| wait.term == leadership.term);
+        let wait = self.wait.insert(same_term.unwrap_or(Wait {
+            term: leadership.term,
+            index: leadership.last_log,
+            duration: Duration::ZERO,
+            activity: BTreeMap::new(),
+        }));
+        wait.duration += self.tick;
+        let is_too_slow = wait.duration >= timeout * SLOW_TIMEOUTS;
+        let mut working = BTreeSet::new();
+        for (&id, follower) in &leadership.followers {
+            let (activity, unchanged) = wait.activity.entry(id).or_default();
+            let is_unchanged = std::mem::replace(activity, follower.activity) == follower.activity;
+            let is_idle = unchanged.update(is_unchanged, self.tick) >= timeout;
+            // An older release may be receiving a large entry without saying so.
+            let may_be_receiving = !is_idle || follower.activity.is_none();
+            let has_entry = follower.matched >= wait.index;
+            if has_entry || (follower.is_running && may_be_receiving && !is_too_slow) {
+                working.insert(id);
+            }
+        }
+        if wait.duration < timeout || leadership.voters.is_majority(&working) {
+            return Writes::Pending;
+        }
+        let voters = leadership.voters.0.iter().flatten().copied();
+        Writes::Stuck(WriteStall::Replication(voters.filter(|id| !working.contains(id)).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TICK: Duration = Duration::from_secs(1);
+    const TIMEOUT: Duration = Duration::from_secs(3);
+
+    /// Returns the first of 100 ticks whose verdict matches.
+    fn first(observe: impl Fn(u64) -> Observation, matches: fn(&Verdict) -> bool) -> Option<u64> {
+        let mut timers = Timers::new(TICK);
+        (1..=100).find(|tick| matches(&timers.tick(observe(*tick), TIMEOUT)))
+    }
+
+    fn first_behind(observe: impl Fn(u64) -> Observation) -> Option<u64> {
+        first(observe, |verdict| verdict.must_catch_up)
+    }
+
+    fn first_stall(observe: impl Fn(u64) -> Observation) -> Option<u64> {
+        first(observe, |verdict| matches!(verdict.writes, Some(Writes::Stuck(_))))
+    }
+
+    fn missing_one_write() -> Observation {
+        Observation { cluster_applied: 1, ..Observation::default() }
+    }
+
+    /// Node 1 leads, and node 3 is idle.
+    fn leader(last_log: u64, activity_of_2: Option<u64>) -> Observation {
+        let follower = |matched, activity| Follower { is_running: true, matched, activity };
+        let followers =
+            [follower(last_log, None), follower(0, activity_of_2), follower(0, Some(0))];
+        let followers = (1..).zip(followers).collect();
+        let voters = Voters(vec![[1, 2, 3].into()]);
+        let leadership = Some(Leadership { term: 1, last_log, voters, followers });
+        Observation { leadership, ..Observation::default() }
+    }
+
+    #[test]
+    fn idle_cluster_is_healthy() {
+        assert_eq!(first_behind(|_| Observation::default()), None);
+        assert_eq!(first_stall(|_| leader(0, Some(0))), None);
+    }
+
+    #[test]
+    fn one_stuck_write_is_enough() {
+        assert_eq!(first_behind(|_| missing_one_write()), Some(3));
+        assert_eq!(first_stall(|_| leader(1, Some(0))), Some(4));
+    }
+
+    #[test]
+    fn received_bytes_are_progress_for_a_limited_time() {
+        let receiving = |received| Observation { received, ..missing_one_write() };
+        assert_eq!(first_behind(receiving), Some(60));
+        assert_eq!(first_stall(|tick| leader(1, Some(tick))), Some(60));
+        assert_eq!(first_stall(|_| leader(1, None)), Some(60), "node 2 runs an older release");
+    }
+
+    #[test]
+    fn received_bytes_do_not_hide_a_stuck_apply() {
+        let follower = |received| Observation { received, committed: 1, ..missing_one_write() };
+        assert_eq!(first_behind(follower), Some(3));
+        let leader = |tick| Observation { committed: 1, ..leader(1, Some(tick)) };
+        assert_eq!(first_stall(leader), Some(3));
+    }
+
+    #[test]
+    fn stall_of_every_node_leaves_no_node_behind() {
+        assert_eq!(first_behind(|_| Observation { committed: 1, ..Observation::default() }), None);
+    }
+
+    #[test]
+    fn lag_is_measured_in_time() {
+        let trailing = |applied, seconds| Observation {
+            applied,
+            cluster_applied: applied + 50_000,
+            staleness: Some(Duration::from_secs(seconds)),
+            ..Observation::default()
+        };
+        assert_eq!(first_behind(|tick| trailing(tick, 1)), None);
+        assert_eq!(first_behind(|tick| trailing(tick, tick)), Some(60));
+    }
+}

@@ -1,0 +1,205 @@
+//! Tests faults that let heartbeats through: what the nodes report, and how they recover.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use llm_config_domain::query;
+use llm_config_replica::{MemberChange, MemberError, ProposeError, Replica, Tuning};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::support::{
+    Cluster, address, assert_contains, eventually, propose, retry, set, set_text, test_deadline,
+    tuning, write,
+};
+
+/// The faults of a proxy in front of one node.
+#[derive(Default)]
+struct Proxy {
+    /// Whether connections discard everything from their next large message on.
+    drops_large: AtomicBool,
+    rejects_new: AtomicBool,
+}
+
+impl Proxy {
+    async fn serve(self: Arc<Self>, listener: TcpListener, target: String) {
+        while let Ok((client, _)) = listener.accept().await {
+            if !self.rejects_new.load(Ordering::Relaxed) {
+                tokio::spawn(Arc::clone(&self).relay(client, target.clone()));
+            }
+        }
+    }
+
+    async fn relay(self: Arc<Self>, mut client: TcpStream, target: String) -> std::io::Result<()> {
+        let mut server = TcpStream::connect(target).await?;
+        client.set_nodelay(true)?;
+        server.set_nodelay(true)?;
+        let (mut from_client, mut to_client) = client.split();
+        let (mut from_server, mut to_server) = server.split();
+        let requests = async {
+            let mut buffer = vec![0; 64 << 10];
+            let mut is_dead = false;
+            while let count @ 1.. = from_client.read(&mut buffer).await? {
+                is_dead |= count > 4_000 && self.drops_large.load(Ordering::Relaxed);
+                if !is_dead {
+                    to_server.write_all(&buffer[..count]).await?;
+                }
+            }
+            Ok(())
+        };
+        tokio::select! {
+            result = requests => result,
+            result = tokio::io::copy(&mut from_server, &mut to_client) => result.map(drop),
+        }
+    }
+}
+
+/// Starts three nodes behind proxies. Node 1 is the leader.
+async fn start_proxied() -> (Cluster, [Arc<Proxy>; 3]) {
+    let mut cluster = Cluster::prepare(3);
+    let proxies: [Arc<Proxy>; 3] = Default::default();
+    for (id, proxy) in (1..).zip(&proxies) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = cluster.raft_address(id).to_owned();
+        cluster.reach_through(id, listener.local_addr().unwrap().to_string());
+        tokio::spawn(Arc::clone(proxy).serve(listener, target));
+    }
+    cluster.start_all(&tuning()).await;
+    cluster.all_registered().await;
+    retry(cluster.node(1), MemberChange::TransferLeader { to: Some(1) }).await.unwrap();
+    cluster.converged().await;
+    (cluster, proxies)
+}
+
+fn prompt() -> llm_config_domain::Command {
+    set_text("prompt", &format!("\"{}\"", "x".repeat(8_000))).with_request_id("prompt")
+}
+
+async fn wait_for_tolerance(cluster: &Cluster, expected: usize) {
+    let matches = |node: &Replica| node.progress().failure_tolerance == expected;
+    eventually("the failure tolerance is as expected", || cluster.running().all(matches)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_that_misses_one_write_is_unready_and_not_counted() {
+    let (cluster, proxies) = start_proxied().await;
+    proxies[2].drops_large.store(true, Ordering::Relaxed);
+    propose(cluster.node(1), prompt()).await.result.unwrap();
+    let is_behind = |node: &Replica| node.progress().behind.contains_key(&3);
+    eventually("every node knows", || cluster.running().all(is_behind)).await;
+    assert!(!cluster.node(3).ready());
+    wait_for_tolerance(&cluster, 0).await;
+    let error = || cluster.node(1).connection_errors().remove(&3).unwrap_or_default();
+    eventually("the leader reports the cause", || error().contains("MTU")).await;
+    let change = MemberChange::Remove { id: 2 };
+    let removal = cluster.node(1).change_members(change, false, "test", test_deadline()).await;
+    assert!(matches!(removal, Err(MemberError::QuorumAtRisk(_))), "{removal:?}");
+
+    proxies[2].drops_large.store(false, Ordering::Relaxed);
+    cluster.all_ready().await;
+    query::get(&cluster.node(3).view(), &address("prompt")).unwrap();
+    wait_for_tolerance(&cluster, 1).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_yields_without_its_undeliverable_entry() {
+    let (cluster, proxies) = start_proxied().await;
+    // A voter that is already behind must not prevent the election.
+    proxies[2].drops_large.store(true, Ordering::Relaxed);
+    propose(cluster.node(1), prompt()).await.result.unwrap();
+    eventually("node 3 is behind", || cluster.node(1).progress().behind.contains_key(&3)).await;
+    proxies[1].drops_large.store(true, Ordering::Relaxed);
+    cluster.node(1).propose(prompt(), Instant::now() + Duration::from_secs(1)).await.unwrap_err();
+    propose(cluster.node(2), set("small", 1).with_request_id("small")).await.result.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_with_stuck_apply_yields() {
+    let cluster = Cluster::start(3).await;
+    let stuck = cluster.leader().await;
+    cluster.pause_apply(stuck, true);
+    propose(cluster.node(stuck % 3 + 1), prompt()).await.result.unwrap();
+    eventually("the old leader is behind", || !cluster.node(stuck).progress().behind.is_empty())
+        .await;
+    assert!(!cluster.node(stuck).ready());
+    cluster.pause_apply(stuck, false);
+    cluster.all_ready().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stall_of_every_node_ends_the_quorum_but_not_readiness() {
+    for size in [1, 3] {
+        let cluster = Cluster::start(size).await;
+        cluster.all_registered().await;
+        (1..=size).for_each(|id| cluster.pause_apply(id, true));
+        let observe = async {
+            let is_stalled = |node: &Replica| node.ready() && !node.status().has_quorum;
+            eventually("every node reports it", || cluster.running().all(is_stalled)).await;
+            (1..=size).for_each(|id| cluster.pause_apply(id, false));
+        };
+        tokio::join!(propose(cluster.node(1), prompt()), observe);
+        eventually("the stall ends", || cluster.running().all(|it| it.status().has_quorum)).await;
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failing_new_connections_are_reported_while_writes_work() {
+    let (cluster, proxies) = start_proxied().await;
+    proxies[2].rejects_new.store(true, Ordering::Relaxed);
+    let has_error = |id| cluster.node(id).connection_errors().contains_key(&3);
+    eventually("both peers report the link", || has_error(1) && has_error(2)).await;
+    wait_for_tolerance(&cluster, 0).await;
+    propose(cluster.node(2), prompt()).await.result.unwrap();
+    proxies[2].rejects_new.store(false, Ordering::Relaxed);
+    wait_for_tolerance(&cluster, 1).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn paused_node_is_never_ready_with_old_values() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.all_registered().await;
+    cluster.stop_node(3).await;
+    cluster.start_node_tuned(3, Tuning { disk_reserve_bytes: u64::MAX, ..tuning() }).await.unwrap();
+    eventually("node 3 is paused", || cluster.node(3).is_paused()).await;
+    write(cluster.node(1), "new", 1).await;
+    // The quorum needs node 3 now, which ends its pause.
+    cluster.stop_node(2).await;
+    eventually("node 3 is ready", || cluster.node(3).ready()).await;
+    query::get(&cluster.node(3).view(), &address("new")).unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_voter_acknowledges_nothing_while_its_files_are_gone() {
+    let cluster = Cluster::start(1).await;
+    let node = cluster.node(1);
+    for name in ["identity", "log"] {
+        assert_eq!(node.check_files(), Ok(()));
+        std::fs::rename(cluster.dir(1).join(name), cluster.file(name)).unwrap();
+        node.propose(set("first", 1), test_deadline()).await.unwrap_err();
+        let error = node.propose(set("second", 1), test_deadline()).await.unwrap_err();
+        assert!(matches!(error, ProposeError::Failed(_)), "{error}");
+        assert_contains(&node.check_files().unwrap_err(), "deleted or moved");
+        std::fs::rename(cluster.file(name), cluster.dir(1).join(name)).unwrap();
+        eventually("the files are back", || node.data_loss().is_none()).await;
+        write(node, "third", 1).await;
+    }
+    std::fs::remove_file(cluster.dir(1).join("CURRENT-STATE")).unwrap();
+    assert_contains(&node.check_files().unwrap_err(), "CURRENT-STATE");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn voter_with_peers_stops_when_its_files_are_gone() {
+    let cluster = Cluster::start(3).await;
+    cluster.all_registered().await;
+    std::fs::remove_dir_all(cluster.dir(3).join("log")).unwrap();
+    assert_contains(&cluster.exit_reason(3).await, "deleted or moved");
+    cluster.stop().await;
+}
