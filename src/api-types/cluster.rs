@@ -80,7 +80,7 @@ impl From<v1::Member> for MemberView {
     }
 }
 
-/// Leaves `has_quorum` and `upgrade` unset, since the protobuf message has no such fields.
+/// Leaves `has_quorum` and `upgrade` unset, since only the HTTP API returns them in this document.
 impl From<v1::StatusResponse> for ClusterView {
     fn from(status: v1::StatusResponse) -> Self {
         let members: Vec<MemberView> = all(status.members);

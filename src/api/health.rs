@@ -10,14 +10,12 @@ use axum::{Json, Router};
 use futures::FutureExt;
 use http::StatusCode;
 use llm_config_domain::query;
-use llm_config_replica::{Replica, Role, SpaceStats, Status};
+use llm_config_replica::{ClusterProgress, Replica, Role, SpaceStats, Status};
 use llm_config_service::Service;
 use llm_config_service::metrics::HealthSample;
 use serde::Serialize;
 
 const SERVICE: &str = "llm-config-manager";
-/// The node is degraded if more than this many committed entries are waiting to be applied.
-const APPLY_LAG_ENTRIES_MAX: u64 = 10_000;
 /// The node is degraded if the cache lags storage by more than this many revisions.
 const CACHE_LAG_REVISIONS_MAX: u64 = 1_000;
 const DISK_FREE_PERCENT_MIN: u64 = 10;
@@ -92,7 +90,7 @@ struct Body {
     applied_index: u64,
     uptime_seconds: u64,
     checks: Checks,
-    /// The last connection error for each unreachable member, keyed by node ID.
+    /// The last connection error for each member that has one, keyed by node ID.
     connection_errors: BTreeMap<u64, String>,
     /// Why the node is slow. This doesn't affect `status`, because the node still serves requests.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -106,6 +104,7 @@ struct Checks {
     cache: String,
     disk: String,
     secrets: String,
+    restart: String,
 }
 
 async fn health(State(service): State<Service>) -> Response {
@@ -124,16 +123,12 @@ async fn health(State(service): State<Service>) -> Response {
 pub fn checks(service: &Service, status: &Status) -> [(&'static str, Health); 5] {
     let replica = service.replica();
     let space = replica.stats().space;
+    let raft = match service.joining() {
+        Some(reason) => Health::Unhealthy(reason),
+        None => with_progress(raft(status, replica.awaits_cluster()), status, &replica.progress()),
+    };
     [
-        (
-            "raft",
-            with_connection_errors(
-                service
-                    .joining()
-                    .map_or_else(|| raft(status, replica.awaits_cluster()), Health::Unhealthy),
-                &replica.connection_errors(),
-            ),
-        ),
+        ("raft", with_connection_errors(raft, &replica.connection_errors())),
         ("storage", storage(replica, &space)),
         ("cache", cache(service)),
         ("disk", if replica.is_paused() { paused(&space) } else { disk(&space) }),
@@ -141,11 +136,19 @@ pub fn checks(service: &Service, status: &Status) -> [(&'static str, Health); 5]
     ]
 }
 
+/// Like [`checks`], but also checks whether the node would survive a restart.
+pub fn all_checks(service: &Service, status: &Status) -> [(&'static str, Health); 6] {
+    let [raft, storage, cache, disk, secrets] = checks(service, status);
+    [raft, storage, cache, disk, secrets, ("restart", restart(service))]
+}
+
 /// Returns the health levels to export as metrics, along with each component's problem, if any.
 pub fn look(service: &Service) -> (HealthSample, Vec<(&'static str, Option<String>)>) {
-    let checks = checks(service, &service.replica().status());
-    let parts = checks.each_ref().map(|(part, check)| (*part, check.level()));
-    let whole = parts.into_iter().map(|(_, level)| level).min().unwrap_or(2);
+    let checks = all_checks(service, &service.replica().status());
+    let levels = checks.each_ref().map(|(part, check)| (*part, check.level()));
+    let whole = levels.into_iter().map(|(_, level)| level).min().unwrap_or(2);
+    // The restart check has its own metric.
+    let [parts @ .., _] = levels;
     let problems = checks.map(|(part, check)| match check {
         Health::Healthy => (part, None),
         Health::LowSpace(problem) | Health::Degraded(problem) | Health::Unhealthy(problem) => {
@@ -162,9 +165,9 @@ pub fn parts(service: &Service) -> [(&'static str, String); 5] {
 
 fn report(service: &Service) -> (StatusCode, Body) {
     let status = service.replica().status();
-    let checks = checks(service, &status).map(|(_, check)| check);
+    let checks = all_checks(service, &status).map(|(_, check)| check);
     let worst = checks.iter().max().cloned().unwrap_or(Health::Healthy);
-    let [raft, storage, cache, disk, secrets] = checks.map(|check| check.message());
+    let [raft, storage, cache, disk, secrets, restart] = checks.map(|check| check.message());
     let body = Body {
         status: worst.as_str(),
         service: SERVICE,
@@ -176,7 +179,7 @@ fn report(service: &Service) -> (StatusCode, Body) {
         term: status.term,
         applied_index: status.applied_index,
         uptime_seconds: service.started().elapsed().as_secs(),
-        checks: Checks { raft, storage, cache, disk, secrets },
+        checks: Checks { raft, storage, cache, disk, secrets, restart },
         connection_errors: service.replica().connection_errors(),
         warnings: service.slowness(),
     };
@@ -212,10 +215,6 @@ fn raft(status: &Status, is_joining: bool) -> Health {
              this node"
         ));
     }
-    let lag = status.committed_index.saturating_sub(status.applied_index);
-    if lag > APPLY_LAG_ENTRIES_MAX {
-        return Health::Degraded(format!("{lag} committed entries have not been applied yet"));
-    }
     let unreachable_ids: Vec<_> = status
         .members
         .iter()
@@ -227,6 +226,31 @@ fn raft(status: &Status, is_joining: bool) -> Health {
         return Health::Degraded(format!("cannot reach node {}", unreachable_ids.join(", ")));
     }
     Health::Healthy
+}
+
+/// Adds the problems that heartbeats don't reveal to `contact`, the result of [`raft`].
+fn with_progress(contact: Health, status: &Status, progress: &ClusterProgress) -> Health {
+    let Some(leader) = status.leader_id else { return contact };
+    if let Some(stall) = &progress.stall {
+        return Health::Unhealthy(format!(
+            "writes are stalled: the leader (node {leader}) {stall}"
+        ));
+    }
+    let mut health = contact;
+    // The disk check explains a paused node.
+    for member in status.members.iter().filter(|member| !member.disk_full) {
+        let Some(duration) = progress.behind.get(&member.id) else { continue };
+        let problem = format!("is missing committed writes (for {}s)", duration.as_secs());
+        if member.id == status.node_id {
+            return Health::Unhealthy(format!("this node {problem}, and serves old values"));
+        }
+        // Only the leader knows why its entries don't arrive.
+        if status.role == Role::Leader && member.role != Role::Learner && health == Health::Healthy
+        {
+            health = Health::Degraded(format!("node {} {problem}", member.id));
+        }
+    }
+    health
 }
 
 /// Appends peer connection errors to the health message so that they are also logged.
@@ -259,6 +283,9 @@ fn no_leader_hint(status: &Status) -> String {
 fn storage(replica: &Replica, space: &SpaceStats) -> Health {
     if let Some(error) = replica.failure().now_or_never() {
         return Health::Unhealthy(error.to_string());
+    }
+    if let Some(problem) = replica.data_loss() {
+        return Health::Unhealthy(problem);
     }
     if let Some(age) = replica.stalled() {
         // Return before reading from storage, since the read would block too.
@@ -346,6 +373,15 @@ fn disk(space: &SpaceStats) -> Health {
 /// unhealthy.
 fn secrets(service: &Service) -> Health {
     service.problem_of_master_keys().map_or(Health::Healthy, Health::Degraded)
+}
+
+/// Checks whether the node would survive a restart. Until then it works, so it is only degraded.
+fn restart(service: &Service) -> Health {
+    let problems = service.restart_problems();
+    if problems.is_empty() {
+        return Health::Healthy;
+    }
+    Health::Degraded(format!("don't restart this node: {}", problems.join("; ")))
 }
 
 #[derive(Serialize)]

@@ -174,7 +174,7 @@ fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
     // Treat an empty environment variable as unset, like the other options do.
     let config = serve.config.as_deref().filter(|path| !path.as_os_str().is_empty());
     let stored_id = |data_dir: &Path| Disk::node_id(data_dir).map_err(|error| error.to_string());
-    let settings = Settings::load_with(serve.flags, matches, config, stored_id)?;
+    let settings = Settings::load_with(serve.flags.clone(), matches, config, stored_id)?;
     if serve.print_config {
         let yaml = settings.to_yaml()?;
         return write_out(&yaml);
@@ -191,6 +191,19 @@ fn run_serve(serve: Serve, matches: &clap::ArgMatches) -> Result<(), Failure> {
                 return Ok(());
             }
         };
+        // A pipe can only be read once.
+        if let Some(file) = config.filter(|path| path.is_file()).map(Path::to_owned) {
+            let flags = serve.flags.clone();
+            let matches = matches.clone();
+            node.watch_configuration(move || {
+                let loaded = Settings::load_with(flags.clone(), &matches, Some(&file), stored_id);
+                // The error can quote the file, and `/health` needs no token.
+                let advice = "run `serve --print-config` with the same options to see the error";
+                loaded
+                    .err()
+                    .map(|_| format!("--config {} no longer loads; {advice}", file.display()))
+            });
+        }
         let result = signals.or_failure(node.failure()).await;
         tokio::select! {
             () = node.wait_until_dispensable(settings.membership.shutdown_quorum_wait) => {}

@@ -172,6 +172,7 @@ struct Inner {
     /// The node's effective options as YAML, and its log.
     diagnostics: OnceLock<(String, Logs)>,
     slowness: parking_lot::Mutex<Vec<String>>,
+    restart_problems: parking_lot::Mutex<std::collections::BTreeMap<&'static str, Option<String>>>,
     /// The reason that this node has not finished joining automatically.
     joining: parking_lot::Mutex<Option<String>>,
     orchestrated_size: parking_lot::Mutex<Option<OrchestratedSize>>,
@@ -219,6 +220,7 @@ impl Service {
             join_token_file: OnceLock::new(),
             diagnostics: OnceLock::new(),
             slowness: parking_lot::Mutex::default(),
+            restart_problems: parking_lot::Mutex::default(),
             joining: parking_lot::Mutex::default(),
             orchestrated_size: parking_lot::Mutex::default(),
         };

@@ -19,6 +19,7 @@ mod examples;
 mod exit;
 mod failures;
 mod finalize;
+mod honest_health;
 mod hung_disk;
 mod import;
 mod live;

@@ -14,7 +14,8 @@ pub(crate) fn status(service: &Service, status: Status) -> v1::StatusResponse {
         ..member
     };
     v1::StatusResponse {
-        failure_tolerance: status.failure_tolerance().try_into().ok(),
+        failure_tolerance: service.replica().progress().failure_tolerance.try_into().ok(),
+        has_quorum: Some(status.has_quorum),
         cluster_id: status.cluster_id.unwrap_or_default(),
         node_id: status.node_id,
         role: status.role.as_str().to_owned(),

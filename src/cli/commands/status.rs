@@ -424,6 +424,7 @@ fn cluster(best: &v1::StatusResponse, nodes: &[NodeRow]) -> ClusterView {
     // The CLI can notice a failed node before the leader does.
     let spare = best.leader_id.map_or(0, |_| reachable.saturating_sub(quorum));
     let failure_tolerance = best.failure_tolerance.map_or(spare, |count| spare.min(count as usize));
+    let is_stalled = best.leader_id.is_some() && best.has_quorum == Some(false);
     ClusterView {
         cluster_id: best.cluster_id.clone(),
         leader_id: best.leader_id,
@@ -434,7 +435,7 @@ fn cluster(best: &v1::StatusResponse, nodes: &[NodeRow]) -> ClusterView {
         target_voters: best.target_voters,
         voters_reachable: reachable,
         quorum,
-        has_quorum: reachable >= quorum,
+        has_quorum: reachable >= quorum && !is_stalled,
         survives_one_more_loss: failure_tolerance > 0,
         failure_tolerance,
     }
@@ -483,8 +484,9 @@ pub(super) fn text(view: &StatusView, paint: Paint) -> String {
     for EndpointView { endpoint, error, .. } in view.others().filter(|other| other.waiting) {
         line(paint.bad(&format!("{endpoint}: {}", one_line(error.as_deref().unwrap_or_default()))));
     }
-    let has_quorum = view.cluster.as_ref().is_some_and(|cluster| cluster.has_quorum);
-    if !has_quorum && view.nodes.iter().any(|node| node.waiting) {
+    let has_majority =
+        view.cluster.as_ref().is_some_and(|cluster| cluster.voters_reachable >= cluster.quorum);
+    if !has_majority && view.nodes.iter().any(|node| node.waiting) {
         line(paint.strong(LOST_VOLUMES_ADVICE));
     }
     text
@@ -502,6 +504,9 @@ fn quorum(cluster: &ClusterView, paint: Paint) -> String {
     }
     if cluster.has_quorum {
         return summary + &paint.warn("failure tolerance 0");
+    }
+    if voters_reachable >= quorum {
+        return summary + &paint.bad("writes are stalled");
     }
     summary + &paint.bad("no quorum, writes will fail")
 }

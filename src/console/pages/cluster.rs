@@ -40,7 +40,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         @if problems.is_empty() { (health.no_problems("Cluster healthy.", "All nodes are reachable and have enough space.")) }
         @for problem in &problems { (problem) }
         p {
-            (tolerance(status))
+            (tolerance(status, health.cluster.progress.failure_tolerance))
             @if let Some(leader) = status.leader_id { " Leader: node " (leader) ", term " (status.term) "." }
         }
         p.notice[!upgrade.is_finalized()] { "The cluster uses " (upgrade.summary()) "." }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use llm_config_api::health::{Health as Check, checks};
+use llm_config_api::health::{Health as Check, all_checks};
 use llm_config_replica::{Role, Status};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{ClusterHealth, NodeHealth, Usage, UsageLevel};
@@ -26,7 +26,7 @@ impl Health {
             (call.service.cluster_health(&call.context()).await?, call.service.clone());
         // The health check can block on a slow disk.
         let check =
-            tokio::task::spawn_blocking(move || checks(&service, &service.replica().status()));
+            tokio::task::spawn_blocking(move || all_checks(&service, &service.replica().status()));
         let components = match tokio::time::timeout(CHECK_TIMEOUT, check).await {
             Ok(parts) => parts.map_err(|error| ServiceError::internal(error.to_string()))?.into(),
             Err(_) => vec![("storage", Check::Unhealthy("disk is not responding to reads".into()))],
@@ -106,12 +106,14 @@ impl Health {
 
     fn availability(&self) -> Option<Banner> {
         let (status, down) = (&self.cluster.status, self.nodes(|node| !node.member.reachable));
+        let tolerance = tolerance(status, self.cluster.progress.failure_tolerance);
         if status.has_quorum {
-            let meaning = html! { (tolerance(status)) " Check the process and the network, and leave the other nodes running." };
+            let meaning = html! { (tolerance) " Check the process and the network, and leave the other nodes running." };
             return Some(warning(format!("Cannot reach {}", down?), meaning, "NodeDown"));
         }
         let meaning = html! {
-            "Writes fail, and applications keep their current values. " (tolerance(status))
+            "Writes fail, and applications keep their current values. " (tolerance)
+            @if let Some(stall) = &self.cluster.progress.stall { " The leader " (stall) "." }
             @if let Some(down) = down { " Start or reconnect " (down) "." }
         };
         Some(Banner { is_critical: true, ..warning("No quorum".into(), meaning, "QuorumLost") })
@@ -178,12 +180,13 @@ fn warning(title: String, explanation: Markup, alert: &str) -> Banner {
     }
 }
 
-pub(crate) fn tolerance(status: &Status) -> String {
+pub(crate) fn tolerance(status: &Status, spare_voters: usize) -> String {
     let voters = || status.members.iter().filter(|member| member.role != Role::Learner);
     let (all, reachable) = (voters().count(), voters().filter(|member| member.reachable).count());
-    let verdict = match status.has_quorum && reachable > all / 2 {
-        true => format!("Failure tolerance: {}", status.failure_tolerance()),
-        false => format!("Quorum requires {}", all / 2 + 1),
+    let verdict = if status.has_quorum && reachable > all / 2 {
+        format!("Failure tolerance: {spare_voters}")
+    } else {
+        format!("Quorum requires {}", all / 2 + 1)
     };
     format!("Voters reachable: {reachable} of {all}. {verdict}.")
 }
@@ -193,6 +196,10 @@ mod tests {
     use super::*;
     use llm_config_replica::Member;
     use llm_config_service::testing::status;
+
+    fn tolerance(status: &Status) -> String {
+        super::tolerance(status, status.failure_tolerance())
+    }
 
     #[test]
     fn failure_tolerance_counts_reachable_voters() {

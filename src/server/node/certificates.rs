@@ -52,13 +52,14 @@ fn watch<T: Send + Sync + 'static>(
     running: &Running,
 ) {
     let source = Arc::clone(tls);
-    metrics.certificate(name, move || {
+    metrics.certificate_with_lifetime(name, move || {
         let reloads = source.reloads();
-        CertificateSample {
+        let sample = CertificateSample {
             expires_at_s: source.expires_at_s(),
             reloads: reloads.ok,
             reloads_failed: reloads.failed,
-        }
+        };
+        (sample, source.lifetime_s())
     });
     running.spawn(|closing| Arc::clone(tls).watch(closing.cancelled_owned()));
 }

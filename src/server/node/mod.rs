@@ -11,6 +11,7 @@ mod http_or_grpc;
 mod joining;
 mod listener;
 mod placeholder;
+mod restart_check;
 mod slowness;
 mod sockets;
 
@@ -230,6 +231,7 @@ impl Node {
                 kubernetes::follow_replicas(name.clone(), service.clone(), closing)
             });
         }
+        restart_check::start(settings, &certificates, &service, &running);
         let latest = Arc::new(Mutex::new(Sample::default()));
         metrics.sample_with({
             let (service, latest) = (service.clone(), Arc::clone(&latest));
@@ -282,6 +284,11 @@ impl Node {
 
     pub fn service(&self) -> &Service {
         &self.service
+    }
+
+    /// Calls `check` periodically, and reports the problem that it finds in the configuration file.
+    pub fn watch_configuration(&self, check: impl Fn() -> Option<String> + Send + Sync + 'static) {
+        restart_check::watch("configuration", &self.service, &self.running, check);
     }
 
     /// Resolves when the node has failed and the process must exit.
@@ -484,6 +491,8 @@ async fn measure(service: Service, latest: Arc<Mutex<Sample>>, closing: Cancella
 
 fn sample(service: &Service, latest: Sample) -> NodeSample {
     let replica = service.replica();
+    service.metrics().progress(replica.node_id(), &replica.progress());
+    service.metrics().restart_problems(service.restart_problems().len());
     NodeSample {
         status: replica.status(),
         stats: replica.stats(),

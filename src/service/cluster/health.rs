@@ -1,14 +1,13 @@
 //! Evaluates every member's lag, disk usage and backups. The thresholds match the alert rules
-//! `ReplicationLag`, `StorageNearCapacity` and `BackupTooOld`.
+//! `StorageNearCapacity` and `BackupTooOld`.
 
 use llm_config_domain::{Action, Need};
 use llm_config_proto::internal::BackupReport;
-use llm_config_replica::{Member, Status, wall_clock_ms};
+use llm_config_replica::{ClusterProgress, Member, Status, wall_clock_ms};
 
 use crate::error::Result;
 use crate::{Context, Service};
 
-const LAG_ENTRIES_MAX: u64 = 5_000;
 const HIGH_PERCENT: u128 = 85;
 const CRITICAL_PERCENT: u128 = 90;
 const BACKUP_AGE_SECONDS_MAX: u64 = 26 * 3_600;
@@ -16,6 +15,7 @@ const BACKUP_AGE_SECONDS_MAX: u64 = 26 * 3_600;
 #[derive(Debug, Clone)]
 pub struct ClusterHealth {
     pub status: Status,
+    pub progress: ClusterProgress,
     pub nodes: Vec<NodeHealth>,
     /// Whether the caller has the `backup` permission. If not, all backup fields are empty.
     pub includes_backups: bool,
@@ -30,6 +30,8 @@ pub struct NodeHealth {
     pub member: Member,
     /// The number of the leader's log entries that the member has yet to receive or apply.
     pub lag_entries: Option<u64>,
+    /// Whether the member is unready because it is missing committed writes.
+    pub is_behind: bool,
     pub disk: Option<Usage>,
     pub quota: Option<Usage>,
     pub backups: Option<BackupReport>,
@@ -37,7 +39,8 @@ pub struct NodeHealth {
 
 impl NodeHealth {
     pub fn is_lagging(&self) -> bool {
-        self.lag_entries.is_some_and(|lag| lag > LAG_ENTRIES_MAX)
+        // A full disk is reported as such.
+        self.is_behind && !self.member.disk_full
     }
 }
 
@@ -85,6 +88,7 @@ impl Service {
         // A `dev` cluster shares a laptop's disk, and misses backups while the laptop is suspended.
         let is_dev = self.sample_data_enabled();
         let leader = status.leader_id.and_then(|id| reports.get(&id));
+        let progress = self.replica().progress();
         let node = |member: &Member| {
             let report = reports.get(&member.id).filter(|_| member.reachable);
             let missing = leader.and_then(|leader| leader.replication_lag.get(&member.id));
@@ -92,6 +96,7 @@ impl Service {
             NodeHealth {
                 member: member.clone(),
                 lag_entries: missing.map(|missing| missing.saturating_add(unapplied)),
+                is_behind: progress.behind.contains_key(&member.id),
                 disk: report.map(|report| {
                     let disk = Usage::new(
                         report.disk_used_bytes,
@@ -116,7 +121,14 @@ impl Service {
         let backups: Vec<_> = nodes.iter().filter_map(|node| node.backups.as_ref()).collect();
         let latest_backup_s = latest(&backups);
         let is_backup_overdue = !is_dev && is_overdue(&backups, wall_clock_ms() / 1_000);
-        Ok(ClusterHealth { status, nodes, includes_backups, latest_backup_s, is_backup_overdue })
+        Ok(ClusterHealth {
+            status,
+            progress,
+            nodes,
+            includes_backups,
+            latest_backup_s,
+            is_backup_overdue,
+        })
     }
 }
 

@@ -8,5 +8,6 @@ pub(crate) mod maintenance;
 pub(crate) mod members;
 mod next_change;
 mod reconcile;
+mod restart;
 pub(crate) mod size;
 pub(crate) mod upgrade;

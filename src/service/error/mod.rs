@@ -436,7 +436,7 @@ impl ServiceError {
                 ServiceError::InvalidArgument { field: "request".into(), reason }
             }
             ProposeError::Failed(reason) => {
-                ServiceError::not_ready(format!("it is shutting down: {reason}"))
+                ServiceError::not_ready(format!("it cannot accept writes: {reason}"))
             }
         }
     }

@@ -191,6 +191,9 @@ pub struct Metrics {
     storage_reads: [Histogram; STORAGE_READS.len()],
     overloaded: IntCounterVec,
     watchers: IntGauge,
+    behind_seconds: IntGauge,
+    failure_tolerance: IntGauge,
+    restart_problems: IntGauge,
     pub(crate) target_voters: IntGauge,
     pub(crate) intended_learners: IntGauge,
     clients: IntGaugeVec,
@@ -264,6 +267,9 @@ impl Metrics {
             environments: environments::EnvironmentMetrics::new(),
             overloaded: counters(&registry, "llm_config_overloaded_total", &["bound"]),
             watchers: single_gauge(&registry, "llm_config_watchers"),
+            behind_seconds: single_gauge(&registry, "llm_config_raft_behind_seconds"),
+            failure_tolerance: single_gauge(&registry, "llm_config_raft_failure_tolerance"),
+            restart_problems: single_gauge(&registry, "llm_config_restart_problems"),
             target_voters: single_gauge(&registry, "llm_config_raft_target_voters"),
             intended_learners: single_gauge(&registry, "llm_config_raft_intended_learners"),
             clients: gauges(&registry, "llm_config_clients", &["state"]),
@@ -301,6 +307,16 @@ impl Metrics {
 
     pub fn sample_with(&self, sampler: impl Fn() -> NodeSample + Send + Sync + 'static) {
         *self.sampler.write() = Some(Box::new(sampler));
+    }
+
+    pub fn progress(&self, node_id: u64, progress: &llm_config_replica::ClusterProgress) {
+        let behind_ms = progress.behind.get(&node_id).map_or(0, Duration::as_millis);
+        self.behind_seconds.set(behind_ms.div_ceil(1_000).try_into().unwrap_or(i64::MAX));
+        self.failure_tolerance.set(progress.failure_tolerance.try_into().unwrap_or(i64::MAX));
+    }
+
+    pub fn restart_problems(&self, count: usize) {
+        self.restart_problems.set(count.try_into().unwrap_or(i64::MAX));
     }
 
     /// Drops the sampler to break a reference cycle: the sampler owns the replica, whose observer
@@ -466,6 +482,8 @@ impl Metrics {
     }
 
     fn page(&self) -> prometheus::Result<String> {
+        // Sample first, because the sampler also updates registered gauges.
+        let sample = self.sampler.read().as_ref().map(|sample| sample());
         let mut families = self.registry.gather();
         families.push(self.http_requests.family());
         families.extend(self.grpc_requests.get().map(Grid::family));
@@ -491,7 +509,6 @@ impl Metrics {
             "llm_config_log_lines_dropped_total",
             DROPPED_LOG_LINES.load(Ordering::Relaxed) as f64,
         ));
-        let sample = self.sampler.read().as_ref().map(|sample| sample());
         families.extend(self.cache_families(sample.as_ref()));
         families.extend(self.backup.families());
         families.extend(self.tls.families(sample.as_ref()));

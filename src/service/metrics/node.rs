@@ -53,7 +53,7 @@ impl NodeSample {
     }
 
     fn is_leader(&self) -> bool {
-        self.status.role == Role::Leader && self.status.has_quorum
+        self.status.role == Role::Leader && self.status.leader_id.is_some()
     }
 
     fn raft(&self) -> Vec<MetricFamily> {

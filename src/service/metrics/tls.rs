@@ -17,7 +17,8 @@ pub struct CertificateSample {
     pub reloads_failed: u64,
 }
 
-type Read = Box<dyn Fn() -> CertificateSample + Send + Sync>;
+/// Returns a certificate's sample, and its lifetime in seconds.
+type Read = Box<dyn Fn() -> (CertificateSample, i64) + Send + Sync>;
 
 #[derive(Default)]
 pub(super) struct TlsMetrics {
@@ -31,7 +32,7 @@ impl TlsMetrics {
         let certificates: Vec<_> =
             self.certificates.read().iter().map(|(name, read)| (*name, read())).collect();
         let sum = |count: fn(&CertificateSample) -> u64| {
-            certificates.iter().map(|(_, sample)| count(sample)).sum::<u64>() as f64
+            certificates.iter().map(|(_, (sample, _))| count(sample)).sum::<u64>() as f64
         };
         let raft = sample.map_or(0, |sample| sample.stats.tls_handshake_failures);
         let load = |number: &AtomicU64| number.load(Ordering::Relaxed) as f64;
@@ -39,7 +40,12 @@ impl TlsMetrics {
             gauges(
                 "tls_certificate_expiry_timestamp_seconds",
                 "certificate",
-                certificates.iter().map(|(name, sample)| (*name, sample.expires_at_s as f64)),
+                certificates.iter().map(|(name, (sample, _))| (*name, sample.expires_at_s as f64)),
+            ),
+            gauges(
+                "tls_certificate_lifetime_seconds",
+                "certificate",
+                certificates.iter().map(|(name, (_, lifetime_s))| (*name, *lifetime_s as f64)),
             ),
             counters(
                 "tls_reloads_total",
@@ -67,6 +73,20 @@ impl super::Metrics {
         &self,
         name: &'static str,
         read: impl Fn() -> CertificateSample + Send + Sync + 'static,
+    ) {
+        self.certificate_with_lifetime(name, move || {
+            let sample = read();
+            // Without a start date, assume the longest lifetime, so that alerts fire early.
+            let lifetime_s = sample.expires_at_s;
+            (sample, lifetime_s)
+        });
+    }
+
+    /// Like [`Self::certificate`], but `read` also returns the validity period in seconds.
+    pub fn certificate_with_lifetime(
+        &self,
+        name: &'static str,
+        read: impl Fn() -> (CertificateSample, i64) + Send + Sync + 'static,
     ) {
         self.tls.certificates.write().insert(name, Box::new(read));
     }

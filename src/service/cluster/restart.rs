@@ -1,0 +1,23 @@
+//! Collects the reasons why this node would not survive a restart.
+//!
+//! A running node works from open files, open connections and keys in memory. Without this check,
+//! an operator would find out about a deleted file or a new firewall rule from the next restart.
+
+use crate::Service;
+
+impl Service {
+    /// Records the result of the periodic file check `name`.
+    pub fn set_restart_problem(&self, name: &'static str, problem: Option<String>) {
+        self.inner.restart_problems.lock().insert(name, problem);
+    }
+
+    /// Describes what the next start would be missing. This method does no I/O.
+    pub fn restart_problems(&self) -> Vec<String> {
+        let mut problems: Vec<_> =
+            self.inner.restart_problems.lock().values().flatten().cloned().collect();
+        problems.extend(self.inner.guards.keys.masters().and_then(|masters| masters.problem()));
+        let links = self.replica().link_problems();
+        problems.extend(links.iter().map(|(id, problem)| format!("node {id} at {problem}")));
+        problems
+    }
+}
