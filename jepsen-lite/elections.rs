@@ -1,4 +1,4 @@
-//! Checks that a slow network or a busy machine doesn't cause spurious elections.
+//! Checks that a slow network or a busy machine doesn't cause spurious elections or false alarms.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
@@ -10,8 +10,10 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 
 use crate::lab::net::{self, Port};
+use crate::lab::shim::Field;
 use crate::lab::wire::LinkProfile;
 use crate::lab::{self, Lab, ballast, control};
+use crate::observer::Observer;
 use crate::report::Verdict;
 use crate::run;
 
@@ -22,6 +24,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// heartbeat failures.
 const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// At 2 Mbit/s, one value takes longer than the server's progress timeout.
+const IMPORT_BYTES: usize = 1_000_000;
 const BUSY_THREADS_PER_CORE: usize = 2;
 
 #[derive(Debug, Args)]
@@ -35,6 +39,12 @@ pub struct Options {
     /// Keep all CPU cores busy with other threads
     #[arg(long)]
     saturate: bool,
+    /// Delay every disk sync on every node
+    #[arg(long, default_value_t = 0, value_name = "MILLISECONDS")]
+    sync_delay: i64,
+    /// Limit each follower's link to this rate, such as 2mbit, and keep importing large values
+    #[arg(long, value_name = "RATE", conflicts_with = "rtt")]
+    thin_link: Option<String>,
     /// Path to the server binary
     #[arg(long, env = "LLM_CONFIG_SERVER", value_name = "FILE")]
     server: PathBuf,
@@ -79,6 +89,7 @@ pub fn check(options: &Options, run: String) -> anyhow::Result<Verdict> {
         server: std::path::absolute(&options.server)?,
         server_options: options.server_options.clone(),
         out,
+        shim: options.sync_delay > 0,
         ..lab::Settings::default()
     })?;
     net::enter(&lab.namespace(Port::Control))?;
@@ -90,15 +101,32 @@ pub fn check(options: &Options, run: String) -> anyhow::Result<Verdict> {
     let _wires = wires.collect::<anyhow::Result<Vec<_>>>()?;
     println!("measured round-trip time: {:.1?}", round_trip_time(&lab)?);
     lab.bootstrap(START_TIMEOUT)?;
+    let leader = lab.wait_leader(START_TIMEOUT)?;
+    for slot in lab.members() {
+        if options.sync_delay > 0 {
+            lab.page(slot)?.set(Field::SyncDelay, options.sync_delay * 1_000)?;
+        }
+        if let Some(rate) = &options.thin_link
+            && slot != leader
+        {
+            lab.network.throttle(Port::Node(slot), rate)?;
+        }
+    }
+    let importer = lab.node(leader)?.http();
 
     let nodes: Vec<_> = lab.nodes.iter().map(lab::Node::http).collect();
     let cores = if options.saturate { thread::available_parallelism()?.get() } else { 0 };
+    let mut observer = Observer::new();
+    observer.sample(&lab, PROBE_INTERVAL * 2);
     let done = AtomicBool::new(false);
     let (observed, writes) = thread::scope(|scope| {
         for _ in 0..cores * BUSY_THREADS_PER_CORE {
             scope.spawn(|| while !hint::black_box(&done).load(Ordering::Relaxed) {});
         }
-        let writer = scope.spawn(|| write_until(&done, &nodes));
+        let writer = scope.spawn(|| match options.thin_link {
+            Some(_) => import_until(&done, importer),
+            None => write_until(&done, &nodes),
+        });
         let observed = observe(&mut lab, Duration::from_secs(options.time), &interrupted);
         done.store(true, Ordering::Relaxed);
         (observed, writer.join())
@@ -108,10 +136,12 @@ pub fn check(options: &Options, run: String) -> anyhow::Result<Verdict> {
     println!("term changes: {term_changes}\nleader changes: {leader_changes}");
     println!("failed readiness probes: {} of {}", probes.failed, probes.total);
     println!("failed writes: {} of {}", writes.failed, writes.total);
+    let false_alarm = observer.finish(&lab.settings().out)?.false_alarm();
+    println!("{}", false_alarm.as_deref().unwrap_or("no false alarms"));
     for crash in &lab.crashes {
         println!("node {} exited with {}:\n{}", crash.id, crash.status, crash.log);
     }
-    Ok(if term_changes + leader_changes > 0 || !lab.crashes.is_empty() {
+    Ok(if term_changes + leader_changes > 0 || false_alarm.is_some() || !lab.crashes.is_empty() {
         Verdict::Fail
     } else if writes.failed == writes.total {
         Verdict::Invalid
@@ -143,6 +173,15 @@ fn write_until(done: &AtomicBool, nodes: &[SocketAddr]) -> Attempts {
     for node in nodes.iter().cycle().take_while(|_| !done.load(Ordering::Relaxed)) {
         writes.record(ballast::put(*node, "w", &writes.total.to_string(), REQUEST_TIMEOUT).is_ok());
         thread::sleep(WRITE_INTERVAL);
+    }
+    writes
+}
+
+fn import_until(done: &AtomicBool, node: SocketAddr) -> Attempts {
+    let mut writes = Attempts::default();
+    while !done.load(Ordering::Relaxed) {
+        let value = writes.total.to_string() + &"x".repeat(IMPORT_BYTES);
+        writes.record(ballast::put(node, "w", &value, control::CHANGE_TIMEOUT).is_ok());
     }
     writes
 }

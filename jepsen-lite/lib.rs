@@ -3,5 +3,6 @@
 pub mod check;
 pub mod history;
 pub mod judge;
+pub mod liveness;
 pub mod shrink;
 pub mod timeline;

@@ -4,8 +4,10 @@ mod child;
 mod client;
 mod elections;
 mod lab;
+mod lasting;
 mod matrix;
 mod nemesis;
+mod observer;
 mod report;
 mod run;
 mod seeded;
@@ -45,8 +47,10 @@ enum Command {
     Run(Run),
     /// Run a series of tests and exit with the worst result
     Matrix(matrix::Options),
-    /// Check for spurious elections under network latency or CPU load (same exit codes as `run`)
+    /// Check for spurious elections and false alarms on slow machines (same exit codes as `run`)
     Elections(elections::Options),
+    /// Leave partial faults in place, and check health reports and writes (same exit codes as `run`)
+    Liveness(lasting::Options),
     /// Verify that the checkers catch each seeded bug (exits with 1 if any bug is missed)
     Bugs(Bugs),
     /// Summarize reports and exit with the worst result
@@ -138,6 +142,7 @@ fn main() -> ExitCode {
         Command::Run(run) => run_once(&run),
         Command::Matrix(options) => matrix::matrix(&options),
         Command::Elections(options) => check_elections(&options),
+        Command::Liveness(options) => lasting::check(&options).map(Verdict::code),
         Command::Bugs(args) => check_bugs(args),
         Command::Sum { paths } => sum(&paths),
         Command::Check(args) => check(&args),

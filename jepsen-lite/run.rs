@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use jepsen_lite::history::{self, Fault, Header};
-use jepsen_lite::{check, judge};
+use jepsen_lite::{check, judge, liveness};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::runtime::Runtime;
@@ -25,6 +25,7 @@ use crate::lab::leak::Needles;
 use crate::lab::net::Port;
 use crate::lab::{self, Lab, ballast, command, net};
 use crate::nemesis::{self, Class, Installed, Outcome, Plan, Planned};
+use crate::observer::Observer;
 use crate::report::{CheckReport, FaultReport, Report, Verdict};
 use crate::workload::{self, Work, Workload};
 
@@ -38,6 +39,8 @@ const TICK: Duration = Duration::from_millis(50);
 const PROGRESS: Duration = Duration::from_secs(10);
 /// The server's default history limit.
 const HISTORY_LIMIT: u64 = 100;
+/// The interval between the liveness checker's samples and writes. Shorter ones slow the clients down.
+const OBSERVE_INTERVAL: Duration = Duration::from_secs(1);
 const SPARES: u8 = 2;
 
 #[derive(Debug, Clone)]
@@ -86,6 +89,7 @@ pub fn run(config: &Config) -> anyhow::Result<Report> {
             .faults
             .iter()
             .any(|class| matches!(class, Class::Wipe | Class::Replace)),
+        peer_tls: config.faults.contains(&Class::BadCertificate),
     })?;
     net::enter(&lab.namespace(Port::Control))?;
     let runtime = clients_runtime(&lab)?;
@@ -105,6 +109,7 @@ pub fn run(config: &Config) -> anyhow::Result<Report> {
         interrupted: listen(&runtime)?,
         runtime,
         recorder,
+        observer: Observer::new(),
         started_at: Instant::now(),
         report: Report {
             run: config.run.clone(),
@@ -143,7 +148,7 @@ pub fn run(config: &Config) -> anyhow::Result<Report> {
     history.header.notes.insert("server".to_owned(), report.server.clone());
     history::write_file(&path, &history)?;
     let verdicts = check::check(&history, &check::Limits::default());
-    report.checks = check_reports(&verdicts);
+    report.checks.extend(check_reports(&verdicts));
     for file in judge::explain(&history, &verdicts, config.shrink, &path)? {
         println!("see {}", file.display());
     }
@@ -248,6 +253,7 @@ struct Runner<'a> {
     lab: Lab,
     runtime: Runtime,
     recorder: Arc<Recorder>,
+    observer: Observer,
     interrupted: Arc<AtomicBool>,
     started_at: Instant,
     report: Report,
@@ -288,8 +294,13 @@ impl Runner<'_> {
             Work::start(&config.workloads, &self.recorder, targets, config.seed)
         };
         self.warm_up()?;
+        self.observer.sample(&self.lab, OBSERVE_INTERVAL);
+        self.observer.write_everywhere(&self.lab, OBSERVE_INTERVAL);
+        // Observe the healthy cluster first.
+        self.pause(OBSERVE_INTERVAL)?;
         self.run_nemesis()?;
         let healed = self.heal_cluster()?;
+        self.check_liveness()?;
         if healed {
             self.check_service()?;
         }
@@ -306,6 +317,22 @@ impl Runner<'_> {
         let completed = self.final_scan()?;
         self.record_crashes();
         Ok(completed)
+    }
+
+    fn check_liveness(&mut self) -> anyhow::Result<()> {
+        let observed = self.observer.finish(&self.config.out)?;
+        let mut violations = observed.check();
+        if self.config.faults == [Class::Upgrade] {
+            violations.extend(observed.false_alarm());
+        }
+        let (verdict, description) = if violations.is_empty() {
+            let samples = observed.samples.len();
+            (Verdict::Pass, format!("pass ({samples} samples, {} writes)", observed.writes.len()))
+        } else {
+            (Verdict::Fail, violations.join("; "))
+        };
+        self.report.checks.push(CheckReport { name: "liveness".to_owned(), verdict, description });
+        Ok(())
     }
 
     fn log(&self, message: &str) {
@@ -451,6 +478,11 @@ impl Runner<'_> {
             effective: Some(evidence.effective),
             description: evidence.detail.clone(),
         };
+        self.observer.record_fault(liveness::Fault {
+            time: fault_report.from_ms..fault_report.to_ms,
+            nodes: nodes.clone(),
+            is_slow: class.is_slow(),
+        });
         self.report.faults.push(fault_report);
         let detail = evidence.detail;
         self.recorder.fault(&Fault { name, nodes, from_ns, to_ns: Some(to_ns), detail });

@@ -5,6 +5,7 @@
 
 mod addresses;
 pub mod ballast;
+mod certificates;
 pub mod command;
 pub mod control;
 pub mod disk;
@@ -91,12 +92,23 @@ pub struct Settings {
     pub snapshots: bool,
     /// Whether members have the join token, so that wiped nodes can rejoin.
     pub automatic_membership: bool,
+    pub peer_tls: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Target {
     pub id: u64,
     pub grpc: SocketAddr,
+}
+
+impl Target {
+    pub fn http(&self) -> SocketAddr {
+        SocketAddr::new(self.grpc.ip(), HTTP)
+    }
+
+    pub fn metrics(&self) -> SocketAddr {
+        SocketAddr::new(self.grpc.ip(), METRICS)
+    }
 }
 
 /// The nodes that clients send requests to.
@@ -198,6 +210,8 @@ pub struct Lab {
     pub network: Network,
     pub nodes: Vec<Node>,
     pub targets: Targets,
+    /// Like `targets`, but includes a member that is hidden from clients.
+    pub all_targets: Targets,
     pub crashes: Vec<Crash>,
     /// The number of times a node lost unsynced data, and the number of times all members did so
     /// simultaneously.
@@ -218,6 +232,7 @@ impl Lab {
                 network,
                 nodes,
                 targets: Targets::default(),
+                all_targets: Targets::default(),
                 crashes: Vec::new(),
                 power_cuts: [0; 2],
                 shim,
@@ -298,6 +313,9 @@ impl Lab {
     pub fn bootstrap(&mut self, timeout: Duration) -> anyhow::Result<()> {
         let slots: Vec<u8> = self.nodes.iter().map(|node| node.slot).collect();
         self.publish_addresses(&slots)?;
+        if self.settings.peer_tls {
+            self.create_certificates(&slots)?;
+        }
         let initial_members: Vec<u8> = self.members();
         for slot in initial_members {
             self.start(slot)?;
@@ -321,10 +339,20 @@ impl Lab {
 
     /// Publishes the members to clients, optionally hiding one node.
     pub fn publish_targets_except(&self, slot: Option<u8>) {
-        let is_visible =
-            |node: &&Node| node.member && node.id != UNASSIGNED_ID && Some(node.slot) != slot;
-        let members = self.nodes.iter().filter(is_visible);
-        self.targets.set(members.map(|node| Target { id: node.id, grpc: node.grpc() }).collect());
+        let members = self.nodes.iter().filter(|node| node.member && node.id != UNASSIGNED_ID);
+        let target = |node: &Node| Target { id: node.id, grpc: node.grpc() };
+        self.all_targets.set(members.clone().map(target).collect());
+        self.targets.set(members.filter(|node| Some(node.slot) != slot).map(target).collect());
+    }
+
+    /// Returns the path of a file that exists for the duration of the run.
+    fn file(&self, name: &str) -> PathBuf {
+        Path::new(run_file::DIR).join(&self.settings.run).join(name)
+    }
+
+    /// Returns the file whose existence blocks a debug server's state machine.
+    pub fn apply_gate(&self, slot: u8) -> PathBuf {
+        self.file(&format!("n{slot}.gate"))
     }
 
     pub fn node(&mut self, slot: u8) -> anyhow::Result<&mut Node> {
@@ -385,6 +413,10 @@ impl Lab {
             command.args(["--join", &others.collect::<Vec<_>>().join(",")]);
         }
         command.env("LLM_CONFIG_TEST_COMPARISON_SECONDS", COMPARISON_SECONDS.to_string());
+        command.env("LLM_CONFIG_TEST_APPLY_GATE", self.apply_gate(slot));
+        if self.settings.peer_tls {
+            self.pass_certificates(slot, &mut command);
+        }
         if self.settings.snapshots {
             command.env(SNAPSHOT_ENTRIES.0, SNAPSHOT_ENTRIES.1);
         }

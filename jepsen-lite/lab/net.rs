@@ -195,6 +195,19 @@ impl Network {
         command::line(&format!("ip -n {} neigh flush all", self.namespace(port))).map(drop)
     }
 
+    /// Returns the local port of the node's connection to `remote_port` that has sent the most bytes.
+    pub fn busiest_connection(&self, port: Port, remote_port: u16) -> anyhow::Result<Option<u16>> {
+        let name = self.namespace(port);
+        let filter = format!("state established dport = :{remote_port}");
+        let sockets = command::line(&format!("ip netns exec {name} ss -HOtni {filter}"))?;
+        let parse = |line: &str| -> Option<(u64, u16)> {
+            let (_, local_port) = line.split_whitespace().nth(2)?.rsplit_once(':')?;
+            let sent = line.split_whitespace().find_map(|word| word.strip_prefix("bytes_sent:"))?;
+            Some((sent.parse().ok()?, local_port.parse().ok()?))
+        };
+        Ok(sockets.lines().filter_map(parse).max().map(|(_, local_port)| local_port))
+    }
+
     /// Resets a node's connections to `peer` and returns how many were reset.
     pub fn reset(&self, port: Port, peer: Ipv4Addr) -> anyhow::Result<usize> {
         let (name, peer) = (self.namespace(port), peer.to_string());

@@ -12,6 +12,7 @@ mod dns;
 mod full_minority;
 mod member;
 mod outage;
+pub mod partial;
 mod partition;
 mod plan;
 mod process;
@@ -119,6 +120,16 @@ pub enum Class {
     Upgrade,
     /// Starve a node of CPU, memory or file descriptors, or block its log output.
     Starve,
+    /// Drop a node's large peer packets, as a mismatched MTU does.
+    LargePackets,
+    /// Drop a node's new peer connections, as a stateful firewall does, and change the leader.
+    NewConnections,
+    /// Silently drop the packets of one peer connection.
+    DeadConnection,
+    /// Block a node's state machine.
+    StuckApply,
+    /// Give a node a certificate that its peers reject, and change the leader.
+    BadCertificate,
     /// Make syncs report success without writing anything. This breaks the store's durability
     /// assumptions, so the run is expected to fail.
     LyingSync,
@@ -126,7 +137,7 @@ pub enum Class {
 
 impl Class {
     /// The faults that the store must tolerate.
-    pub const TOLERATED: [Self; 33] = [
+    pub const TOLERATED: [Self; 38] = [
         Self::Kill,
         Self::Power,
         Self::Pause,
@@ -160,11 +171,28 @@ impl Class {
         Self::SwappedAddresses,
         Self::Rolling,
         Self::Starve,
+        Self::LargePackets,
+        Self::NewConnections,
+        Self::DeadConnection,
+        Self::StuckApply,
+        Self::BadCertificate,
+    ];
+
+    /// The faults that let heartbeats through.
+    pub const PARTIAL: [Self; 5] = [
+        Self::LargePackets,
+        Self::NewConnections,
+        Self::DeadConnection,
+        Self::StuckApply,
+        Self::BadCertificate,
     ];
 
     pub fn needs(self) -> &'static [Capability] {
         match self {
             Self::Partition | Self::OneWay | Self::Wipe | Self::Replace => &[Capability::Rules],
+            Self::LargePackets | Self::NewConnections | Self::DeadConnection => {
+                &[Capability::Rules]
+            }
             Self::Network => &[Capability::Rules, Capability::Throttle, Capability::Reset],
             Self::Delay => &[Capability::Wire],
             Self::Snapshot => &[Capability::Rules, Capability::Throttle],
@@ -192,6 +220,20 @@ impl Class {
     /// have files to read.
     pub fn needs_snapshots(self) -> bool {
         matches!(self, Self::Snapshot | Self::ThinLink | Self::ReadError | Self::Upgrade)
+    }
+
+    /// Returns whether the fault slows nodes down instead of stopping them.
+    pub fn is_slow(self) -> bool {
+        matches!(
+            self,
+            Self::Network
+                | Self::Snapshot
+                | Self::ThinLink
+                | Self::DiskSlow
+                | Self::SlowDisks
+                | Self::ClockRate
+                | Self::Starve
+        )
     }
 
     /// Returns whether nodes must address each other by DNS name.
@@ -330,6 +372,11 @@ pub fn install(
         Class::FailingDns => dns::failing(&mut nemesis),
         Class::SwappedAddresses => dns::swap_addresses(&mut nemesis),
         Class::Starve => starve::install(&mut nemesis),
+        Class::LargePackets
+        | Class::NewConnections
+        | Class::DeadConnection
+        | Class::StuckApply
+        | Class::BadCertificate => partial::install(&mut nemesis, planned.class),
     }
 }
 

@@ -253,3 +253,11 @@ pub fn probe() -> Request {
     let address = Address::parse("sim", "probe", "base").expect("address is valid");
     Request::Write(Box::new(command(address, 0, None, true, false)))
 }
+
+/// Like [`probe`], but too large for one packet.
+pub fn large_probe() -> Request {
+    let address = Address::parse("sim", "probe", "base").expect("address is valid");
+    let comment = "x".repeat(crate::partial::SMALL_BYTES * 2);
+    let delete = Delete { address, expected_version: None, comment };
+    Request::Write(Box::new(Command::new("client", Operation::Delete(delete))))
+}

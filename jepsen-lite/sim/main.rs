@@ -12,6 +12,7 @@ mod history;
 mod invariants;
 mod nemesis;
 mod node;
+mod partial;
 mod plan;
 mod run;
 mod sweep;

@@ -65,9 +65,8 @@ impl World for SimWorld {
         &self,
         address: String,
     ) -> Pin<Box<dyn Future<Output = io::Result<Connection>> + Send>> {
-        Box::pin(
-            async move { turmoil::net::TcpStream::connect(address).await.map(Connection::new) },
-        )
+        let from = current_node();
+        Box::pin(async move { crate::partial::connect(from, address).await.map(Connection::new) })
     }
 
     fn wall_clock_ms(&self) -> u64 {

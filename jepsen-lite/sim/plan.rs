@@ -8,6 +8,8 @@ use clap::ValueEnum;
 use llm_config_replica::Tuning;
 use llm_config_simdisk::Rng;
 
+use crate::partial::Partial;
+
 /// A deliberately injected bug that the simulation must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Mistake {
@@ -92,6 +94,8 @@ pub struct Plan {
     pub slow_disk: Duration,
     /// An optional leader fault and its duration, injected after all other faults have healed.
     pub last: Option<(Fault, u64)>,
+    /// The partial fault for runs without a `last` fault, and whether it affects the leader.
+    pub partial: (Partial, bool),
 }
 
 impl Plan {
@@ -140,6 +144,11 @@ impl Plan {
             slow_disk: Duration::from_millis(election) * [50, 100, 170][pick(rng, 3)] / 100,
             last: [Some((Fault::SlowDisks, some_ms)), Some((Fault::Hang, hang_ms)), None, None]
                 [pick(rng, 4)],
+            partial: (
+                [Partial::LargePackets, Partial::DeadConnections, Partial::NewConnections]
+                    [pick(rng, 3)],
+                rng.percent(70),
+            ),
         }
     }
 
@@ -184,6 +193,9 @@ impl fmt::Display for Plan {
         )?;
         writeln!(f, "  faults per minute: {:?}", self.rates)?;
         write!(f, "  slow disks {:?}, last fault {:?}", self.slow_disk, self.last)?;
+        if self.last.is_none() {
+            write!(f, ", partial fault {:?}", self.partial)?;
+        }
         if let Some(mistake) = self.mistake {
             write!(f, "\n  injected bug: {mistake:?}")?;
         }

@@ -1,8 +1,8 @@
-//! Runs a single seed. A run injects random faults, then an optional leader fault, then a
+//! Runs a single seed. A run injects random faults, then one lasting fault, then a
 //! cluster-wide power failure. The cluster must recover after each phase, and the history is
 //! checked at the end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,17 +16,21 @@ use llm_config_simdisk::Rng;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use crate::clients::{Clients, probe};
+use crate::clients::{Clients, large_probe, probe};
 use crate::cluster::Cluster;
 use crate::history::Totals;
 use crate::invariants::Invariants;
 use crate::nemesis::Nemesis;
-use crate::node::{Response, SimWorld, Submission, name};
+use crate::node::{Request, Response, SimWorld, Submission, name};
+use crate::partial::{self, Partial};
 use crate::plan::{Fault, Mistake, Plan};
 use crate::trace::Trace;
 
 /// Maximum time for a healed cluster to resume serving and converge.
 const RECOVERY_MS: u64 = 60_000;
+/// Maximum time for a healthy majority to resume writes during a partial fault.
+const RESUME_MS: u64 = 10_000;
+const PROBE_MS: u64 = 250;
 /// Interval between state comparisons across nodes.
 const COMPARE_MS: u64 = 250;
 /// The base for the request IDs of recovery probes.
@@ -160,6 +164,8 @@ impl Run {
         self.recover("after the faults")?;
         if let Some((fault, duration_ms)) = self.plan.last {
             self.lose_leader(fault, duration_ms)?;
+        } else {
+            self.survive_partial_fault()?;
         }
         for id in self.cluster.running() {
             self.cluster.stop(id, true);
@@ -236,6 +242,65 @@ impl Run {
         }
         self.nemesis.end(&mut self.cluster, &mut self.trace);
         self.recover("after the last fault")
+    }
+
+    /// Leaves a partial fault in place, and checks that every other voter completes a large write.
+    fn survive_partial_fault(&mut self) -> Result<(), String> {
+        let Some(raft_state) = self.leader().map(|leader| leader.raft_state()) else {
+            return Ok(());
+        };
+        let running = BTreeSet::from_iter(self.cluster.open());
+        let can_lose_one = |set: &BTreeSet<u64>| (set & &running).len() > set.len() / 2 + 1;
+        if !raft_state.voters.iter().all(can_lose_one) {
+            return Ok(());
+        }
+        let leader = raft_state.vote.node;
+        let mut waiting = &raft_state.voters[0] & &running;
+        let follower = waiting.iter().copied().find(|id| *id != leader).ok_or("no follower")?;
+        let (fault, is_on_leader) = self.plan.partial;
+        let faulty = if is_on_leader { leader } else { follower };
+        waiting.remove(&faulty);
+        let started = self.cluster.tick;
+        self.trace.line(started, format_args!("injecting {fault:?} on n{faulty}"));
+        partial::set(Some((fault, faulty)));
+        if fault == Partial::NewConnections {
+            // The fault spares open connections, and a leader change needs other ones.
+            self.submit(leader, Request::Transfer(follower));
+        }
+        self.clients.paused = false;
+        let mut probes = BTreeMap::new();
+        while !waiting.is_empty() {
+            if self.cluster.tick.is_multiple_of(PROBE_MS) {
+                for &id in &waiting {
+                    probes.insert(self.submit(id, large_probe()), id);
+                }
+            }
+            for (number, response) in self.tick()? {
+                // A write only counts once the fault has had an effect.
+                if let (Some(id), Response::Rejected(_)) = (probes.get(&number), response)
+                    && partial::effects() > 0
+                {
+                    waiting.remove(id);
+                }
+            }
+            waiting.retain(|id| !self.nemesis.removed.contains(id));
+            if self.cluster.tick > started + RESUME_MS {
+                return Err(format!(
+                    "no write through {waiting:?} for {RESUME_MS} ms during {fault:?} on n{faulty}: {}",
+                    self.describe()
+                ));
+            }
+        }
+        partial::set(None);
+        self.recover("after the partial fault")
+    }
+
+    /// Sends a request if the node is running, and returns the request's number.
+    fn submit(&mut self, id: u64, request: Request) -> u64 {
+        self.probes += 1;
+        let timeout = Duration::from_secs(2);
+        self.cluster.submit(id, Submission { number: self.probes, request, timeout });
+        self.probes
     }
 
     fn compare_states(&mut self) {
