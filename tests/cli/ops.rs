@@ -144,6 +144,34 @@ fn daily_check_passes_on_healthy_cluster() {
 }
 
 #[test]
+fn daily_check_reports_off_site_lag() {
+    const FIRST: &[(&str, &str)] = &[("instance", "a:9090")];
+    const SECOND: &[(&str, &str)] = &[("instance", "b:9090")];
+    let cli = Cli::start();
+    let recently = now() - 60.0;
+    for (first_is_leader, lags, last_attempt, expected) in [
+        (1.0, [600.0, 600.0], recently, "attention"),
+        // A follower only counts while there is no leader.
+        (1.0, [0.0, 600.0], recently, "ok"),
+        (0.0, [0.0, 600.0], recently, "attention"),
+        // Without a frequent job, the limit is 26 hours.
+        (1.0, [600.0, 600.0], 0.0, "ok"),
+        (1.0, [94_000.0, 94_000.0], 0.0, "attention"),
+        // An upgrade from 0.3.0 is pending.
+        (1.0, [-1.0, -1.0], recently, "attention"),
+        (1.0, [-1.0, -1.0], 0.0, "not_checked"),
+    ] {
+        let line = daily(vec![
+            ("llm_config_raft_is_leader", vec![(FIRST, first_is_leader), (SECOND, 0.0)]),
+            ("backup_off_site_lag", vec![(FIRST, lags[0]), (SECOND, lags[1])]),
+            ("backup_off_site_attempt", vec![(FIRST, last_attempt)]),
+            ("backup_last_taken", vec![(FIRST, now() - 600.0)]),
+        ]);
+        Report::of(&cli, &line, 0).row("off-site backup", "", expected);
+    }
+}
+
+#[test]
 fn daily_check_reports_failures() {
     let cli = Cli::start();
     let line = daily(vec![

@@ -1,13 +1,18 @@
-//! Checks the age of the latest backups and verifies backup files.
+//! Checks the age of the latest backups and the off-site lag, and verifies backup files.
 
 use std::path::{Path, PathBuf};
 
-use super::check::{Check, Outcome};
-use super::source::Source;
+use super::check::{Check, Outcome, WEEK_SECONDS};
+use super::source::{Reading, Source};
 use crate::error::Usage;
+use crate::output::span;
 
 const BACKUP: &str = "backup";
 const FILE: &str = "backup file";
+const OFF_SITE: &str = "off-site backup";
+/// The limits of the OffSiteBackupBehind alert, with and without a frequent backup job.
+const FREQUENT_LAG_SECONDS_MAX: u64 = 300;
+const NIGHTLY_LAG_SECONDS_MAX: u64 = 26 * 3_600;
 /// Attention and failure thresholds for backup age, assuming daily backups.
 const AGE_HOURS: (f64, f64) = (26.0, 50.0);
 /// The number of most recent files to verify.
@@ -21,7 +26,7 @@ pub(crate) async fn freshness(source: &Source, now: u64) -> Vec<Check> {
         true => age(now as f64 - value),
         false => (Outcome::Failed, "no successful backup".to_owned()),
     };
-    let row = |reading: super::source::Reading| {
+    let row = |reading: Reading| {
         let (result, detail) = newest(reading.value);
         Check::new(BACKUP, reading.instance, result, detail)
     };
@@ -31,6 +36,69 @@ pub(crate) async fn freshness(source: &Source, now: u64) -> Vec<Check> {
 fn age(seconds: f64) -> (Outcome, String) {
     let hours = (seconds / 3_600.0).max(0.0);
     (Outcome::at(hours, AGE_HOURS), format!("latest backup is {hours:.0} h old"))
+}
+
+/// Checks the age of the oldest change without an off-site backup, as OffSiteBackupBehind does.
+pub(crate) async fn off_site(source: &Source, now: u64) -> Check {
+    if let Source::Missing(reason) = source {
+        return reason.skip(OFF_SITE);
+    }
+    check_off_site(source, now).await.unwrap_or_else(|error| Check::from_error(OFF_SITE, &error))
+}
+
+async fn check_off_site(source: &Source, now: u64) -> anyhow::Result<Check> {
+    let Some(mut lag) = off_site_lag(source).await? else {
+        return Ok(Check::skipped(OFF_SITE, "no off-site backup metrics found"));
+    };
+    let is_frequent = has_frequent_job(source, now).await?;
+    if lag < 0.0 {
+        if !is_frequent {
+            return Ok(Check::skipped(OFF_SITE, "the cluster doesn't track off-site lag yet"));
+        }
+        // While an upgrade from 0.3.0 is pending, every run uploads, so the last backup's age applies.
+        let taken = source.readings("backup_last_taken_timestamp_seconds").await?;
+        lag = now as f64 - highest(&taken).unwrap_or(0.0);
+    }
+    if lag <= 0.0 {
+        return Ok(Check::new(OFF_SITE, "", Outcome::Ok, "no changes are waiting for upload"));
+    }
+    let limit = if is_frequent { FREQUENT_LAG_SECONDS_MAX } else { NIGHTLY_LAG_SECONDS_MAX };
+    let result = if lag > limit as f64 { Outcome::Attention } else { Outcome::Ok };
+    let age = if lag < 7_200.0 {
+        format!("{:.0}m", lag / 60.0)
+    } else {
+        format!("{:.0}h", lag / 3_600.0)
+    };
+    let detail = format!("a change has had no off-site backup for {age}; limit: {}", span(limit));
+    Ok(Check::new(OFF_SITE, "", result, detail))
+}
+
+/// Returns the leader's lag, because a follower can be out of date. Without a leader, returns the
+/// highest lag of any node.
+async fn off_site_lag(source: &Source) -> anyhow::Result<Option<f64>> {
+    let mut lags = source.readings("backup_off_site_lag_seconds").await?;
+    let roles = source.readings("llm_config_raft_is_leader").await?;
+    let on_any_node = highest(&lags);
+    lags.retain(|lag| roles.iter().any(|role| role.instance == lag.instance && role.value > 0.0));
+    Ok(highest(&lags).or(on_any_node))
+}
+
+/// Returns whether `backup create --if-changed` ran in the last week.
+async fn has_frequent_job(source: &Source, now: u64) -> anyhow::Result<bool> {
+    let metric = "backup_off_site_attempt_timestamp_seconds";
+    let last_attempt = if let Source::Prometheus(prometheus, selector) = source {
+        // A restart resets the metric, so use its history.
+        let expression = format!("max(max_over_time({}[1w]))", selector.of(metric, ""));
+        prometheus.number(&expression).await?
+    } else {
+        highest(&source.readings(metric).await?)
+    };
+    let week_ago = now.saturating_sub(WEEK_SECONDS) as f64;
+    Ok(last_attempt.is_some_and(|time| time > week_ago))
+}
+
+fn highest(readings: &[Reading]) -> Option<f64> {
+    readings.iter().map(|reading| reading.value).reduce(f64::max)
 }
 
 /// Verifies the most recent backup files in a data directory.

@@ -83,6 +83,7 @@ async fn daily(session: &Session, args: Daily, now: u64) -> anyhow::Result<Repor
     checks.extend(numbers);
     checks.extend(log);
     checks.extend(backups::freshness(&source, now).await);
+    checks.push(backups::off_site(&source, now).await);
     checks.extend(files.into_iter().flatten());
     checks.extend(numbers::storage_usage(&source).await);
     checks.extend(numbers::certificates(&source, now).await);

@@ -18,6 +18,8 @@ const DAY_SECONDS: f64 = 86_400.0;
 const USED: (f64, f64) = (0.8, 0.9);
 /// Attention and failure thresholds in days relative to expiry. Negative values are before expiry.
 const CERTIFICATE_DAYS: (f64, f64) = (-21.0, -3.0);
+/// Caps those thresholds at these fractions of the lifetime, as in the CertificateExpiring alert.
+const CERTIFICATE_LIFETIME_LEFT: (f64, f64) = (0.25, 0.1);
 const SECRETS_UNAVAILABLE: &str = "SECRETS_UNAVAILABLE";
 
 /// The error rate groups, as (report key, `group` label, operations).
@@ -357,18 +359,40 @@ pub(crate) fn bytes(number: f64) -> String {
 pub(crate) async fn certificates(source: &Source, now: u64) -> Vec<Check> {
     let metric = "tls_certificate_expiry_timestamp_seconds";
     let absent = (Outcome::Ok, "no TLS certificates in use");
-    source.checks(CERTIFICATE, metric, absent, |reading| certificate(&reading, now)).await
+    let lifetimes = match source.readings("tls_certificate_lifetime_seconds").await {
+        Ok(lifetimes) => lifetimes,
+        Err(error) => return vec![Check::from_error(CERTIFICATE, &error)],
+    };
+    source
+        .checks(CERTIFICATE, metric, absent, |reading| certificate(&reading, &lifetimes, now))
+        .await
 }
 
-fn certificate(reading: &Reading, now: u64) -> Check {
+fn certificate(reading: &Reading, lifetimes: &[Reading], now: u64) -> Check {
     let days = (reading.value - now as f64) / DAY_SECONDS;
     let name = reading.labels.get("certificate").map_or("", String::as_str);
-    let detail = if days < 0.0 {
-        format!("expired {:.0} days ago", -days)
+    let distance = if days.abs() < 2.0 {
+        format!("{:.1} hours", days.abs() * 24.0)
     } else {
-        format!("expires in {days:.0} days")
+        format!("{:.0} days", days.abs())
     };
-    let result = Outcome::at(-days, CERTIFICATE_DAYS);
+    let detail = if days < 0.0 {
+        format!("expired {distance} ago")
+    } else {
+        format!("expires in {distance}")
+    };
+    let lifetime = lifetimes.iter().find(|lifetime| {
+        lifetime.instance == reading.instance
+            && lifetime.labels.get("certificate") == reading.labels.get("certificate")
+    });
+    let (mut attention, mut failed) = CERTIFICATE_DAYS;
+    // Nodes on 0.4 don't report the lifetime.
+    if let Some(lifetime) = lifetime {
+        let lifetime_days = lifetime.value / DAY_SECONDS;
+        attention = attention.max(-lifetime_days * CERTIFICATE_LIFETIME_LEFT.0);
+        failed = failed.max(-lifetime_days * CERTIFICATE_LIFETIME_LEFT.1);
+    }
+    let result = Outcome::at(-days, (attention, failed));
     Check::new(CERTIFICATE, format!("{} {name}", reading.instance), result, detail)
 }
 
@@ -484,11 +508,31 @@ mod tests {
     }
 
     #[test]
+    fn certificate_thresholds_scale_with_lifetime() {
+        let reading = |name: &str, value: f64| Reading {
+            instance: "a:1".into(),
+            labels: BTreeMap::from([("certificate".to_owned(), name.to_owned())]),
+            value,
+        };
+        let lifetimes = [reading("client", 365.0 * DAY_SECONDS), reading("node", DAY_SECONDS)];
+        let left = |name: &str, hours: f64| {
+            certificate(&reading(name, NOW as f64 + hours * 3_600.0), &lifetimes, NOW)
+        };
+        assert_eq!(left("node", 24.0).result, Outcome::Ok);
+        assert_eq!(left("node", 8.0).result, Outcome::Ok);
+        assert_eq!(left("node", 5.0).result, Outcome::Attention);
+        assert_eq!(left("node", 2.0).result, Outcome::Failed);
+        assert_eq!(left("node", 2.0).found, "expires in 2.0 hours");
+        assert_eq!(left("client", 22.0 * 24.0).result, Outcome::Ok);
+        assert_eq!(left("client", 24.0).result, Outcome::Failed);
+    }
+
+    #[test]
     fn expiring_certificates_need_attention() {
         let left = |days: f64| {
             let labels = BTreeMap::from([("certificate".to_owned(), "node".to_owned())]);
             let value = NOW as f64 + days * DAY_SECONDS;
-            certificate(&Reading { instance: "a:1".into(), labels, value }, NOW)
+            certificate(&Reading { instance: "a:1".into(), labels, value }, &[], NOW)
         };
         assert_eq!(left(22.0).result, Outcome::Ok);
         assert_eq!(left(20.0).result, Outcome::Attention);

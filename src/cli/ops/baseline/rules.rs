@@ -9,7 +9,7 @@ use crate::ops::prometheus::Selector;
 const RUNBOOK: &str = "docs/operations/runbooks/alerts.md#baselinedeviation";
 
 /// Triage guidance, in the same format as the other alert descriptions.
-const GUIDANCE: &str = "Impact: none on its own; other alerts cover the static thresholds. Causes: traffic growth, application changes, a deployment, or an outdated baseline. Check: `llm-config baseline compare`, and recent changes and deployments. Fix: identify what changed; if the new level is expected, run `llm-config baseline record` again. Escalate: no.";
+const GUIDANCE: &str = "Impact: none on its own; other alerts cover the static thresholds. Run `llm-config baseline compare`, and look for recent changes and deployments.";
 
 pub(crate) fn yaml(file: &Baselines, selector: &Selector) -> anyhow::Result<String> {
     let since = match (&file.recorded_at, &file.window) {
