@@ -67,7 +67,7 @@ inhibit_rules:
   - source_matchers: ['product = "llm-config-manager"', 'alertname = "ServiceDown"']
     target_matchers: ['alertname !~ "ServiceDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|CPUStarvation|Watchdog"']
     equal: [job, cluster]
-  # The nodes are up but have no leader. NodeDown is not inhibited because it may be the cause.
+  # The nodes are up but can't commit. NodeDown is not inhibited because it may be the cause.
   - source_matchers: ['product = "llm-config-manager"', 'alertname = "QuorumLost"']
     target_matchers: ['alertname !~ "ServiceDown|QuorumLost|NodeDown|StorageFailure|OutOfMemory|DiskNotAnswering|DatabaseErrors|NodeStatesDiffer|CertificateExpiring|MultipleLeaders|AuditRecordsDropped|NodeWaiting|CPUStarvation|Watchdog"']
     equal: [job, cluster]

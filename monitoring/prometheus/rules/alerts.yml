@@ -46,20 +46,34 @@ groups:
           runbook_url: docs/operations/runbooks/alerts.md#servicedown
       # Fires one minute later than ServiceDown, which inhibits it. If every node is waiting,
       # only ServiceDown fires.
+      #
+      # When writes are stalled, each new leader reports quorum for a few seconds. An active alert
+      # therefore clears only after a node has had quorum for 30 seconds, or a minute once it is firing.
+      # That delay doesn't apply after ServiceDown, or this alert would page when its inhibition ends.
       - alert: QuorumLost
         expr: |
           (
             max by (job, cluster) (llm_config_raft_has_quorum{job="llm-config-manager"}) == 0
             or
             max by (job, cluster) (llm_config_raft_has_leader{job="llm-config-manager"}) == 0
+            or
+            (
+              max by (job, cluster) (min_over_time(llm_config_raft_has_quorum{job="llm-config-manager"}[30s])) == 0
+              and on (job, cluster) ALERTS{alertname="QuorumLost"}
+              or
+              max by (job, cluster) (min_over_time(llm_config_raft_has_quorum{job="llm-config-manager"}[1m])) == 0
+              and on (job, cluster) ALERTS{alertname="QuorumLost", alertstate="firing"}
+            )
+            unless on (job, cluster)
+            max_over_time(ALERTS{alertname="ServiceDown", alertstate="firing"}[2m])
           )
           unless on (job, cluster)
           max by (job, cluster) (instance:llm_config_serving:up{job="llm-config-manager"}) == 0
         for: 2m
         labels: {severity: critical, component: raft, product: llm-config-manager}
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has no leader."
-          description: "The nodes are running, but none of them reports quorum or a leader. Impact: writes and linearizable reads fail; cached reads still work. Run `llm-config status`, and don't restart healthy nodes."
+          summary: "Cluster {{ $labels.cluster }} cannot commit writes."
+          description: "The nodes are running, but they have no leader or their writes are stalled. Impact: writes and linearizable reads fail; cached reads still work. Run `llm-config status`, and don't restart healthy nodes."
           runbook_url: docs/operations/runbooks/alerts.md#quorumlost
       # Fires if a target is down, if there are fewer targets than voters, or if some peers cannot
       # reach each other even though every node has a leader.
@@ -98,6 +112,7 @@ groups:
     rules:
       # Also require errors in the last 2 minutes, so that an incident that is already over does not
       # page. The `other` group never pages, because applications don't depend on its operations.
+      # QuorumLost has already paged for the errors of its own outage.
       - alert: HighErrorRate
         expr: |
           job_group:error_rate:5m{job="llm-config-manager", group!="other"} > 0.10
@@ -105,6 +120,8 @@ groups:
           job_group:config_errors:rate5m{job="llm-config-manager"} > 10 / 300
           and
           job_group:config_errors:rate2m{job="llm-config-manager"} > 10 / 300
+          unless on (job, cluster)
+          max_over_time(ALERTS{alertname="QuorumLost", alertstate="firing"}[3m])
         for: 5m
         labels: {severity: critical, component: requests, product: llm-config-manager}
         annotations: &high_error_rate
@@ -112,7 +129,8 @@ groups:
           description: "{{ $value | humanizePercentage }} of operations ({{ $labels.group }}) are failing. The threshold is 10% over 5 minutes or 40% over 2 minutes. Impact: clients receive errors or have to retry. Check config_errors_total by operation and code."
           runbook_url: docs/operations/runbooks/alerts.md#higherrorrate
       # Detects an outage within three minutes, even if the request rate drops because each failure
-      # takes five seconds to time out. Suppressed if ServiceDown or QuorumLost fired recently.
+      # takes five seconds to time out. Suppressed if ServiceDown or QuorumLost fired recently,
+      # or if QuorumLost is about to fire.
       - alert: HighErrorRate
         expr: |
           job_group:config_errors:rate2m{job="llm-config-manager", group!="other"}
@@ -121,6 +139,8 @@ groups:
           job_group:config_errors:rate2m{job="llm-config-manager"} > 10 / 120
           unless on (job, cluster)
           max_over_time(ALERTS{alertname=~"QuorumLost|ServiceDown", alertstate="firing"}[3m])
+          unless on (job, cluster)
+          ALERTS{alertname="QuorumLost", alertstate="pending"}
         for: 30s
         labels: {severity: critical, component: requests, product: llm-config-manager, window: 2m}
         annotations: *high_error_rate

@@ -91,20 +91,33 @@ groups:
           summary: "Communication from {{ $labels.instance }} to node {{ $labels.peer }} is slow."
           description: "99th percentile `{{ $labels.rpc }}` latency is {{ $value | humanizeDuration }}. Impact: writes are slow, and leader elections may occur. Rule out CPU starvation on both nodes, then check the network."
           runbook_url: docs/operations/runbooks/alerts.md#peercommunicationslow
-      # Covers both local apply lag and lag behind the leader's log. NodeDown covers unreachable
-      # peers.
+      # StorageFailure covers a node that a full disk has paused, and NodeHasNoLeader covers one that is
+      # cut off. Nodes on 0.4 don't report how long they are behind, so their apply lag and their
+      # peers' lag are counted in entries. NodeDown covers unreachable peers.
       - alert: ReplicationLag
         expr: |
-          instance:llm_config_raft_apply_lag:entries{job="llm-config-manager"} > 5000
+          llm_config_raft_behind_seconds{job="llm-config-manager"} > 0
+          unless on (job, cluster, instance)
+          (
+            llm_config_storage_full{job="llm-config-manager", cause="disk"} == 1
+            or
+            max_over_time(llm_config_raft_has_leader{job="llm-config-manager"}[1m]) == 0
+          )
           or
-          llm_config_raft_peer_lag_entries{job="llm-config-manager"} > 5000
-          and
-          llm_config_raft_peer_reachable{job="llm-config-manager"} == 1
+          (
+            instance:llm_config_raft_apply_lag:entries{job="llm-config-manager"} > 5000
+            or
+            llm_config_raft_peer_lag_entries{job="llm-config-manager"} > 5000
+            and
+            llm_config_raft_peer_reachable{job="llm-config-manager"} == 1
+          )
+          unless on (job, cluster, instance)
+          llm_config_raft_behind_seconds{job="llm-config-manager"}
         for: 5m
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
-          summary: "{{ if $labels.peer }}Node {{ $labels.peer }} is lagging behind leader {{ $labels.instance }}{{ else }}{{ $labels.instance }} is slow to apply committed entries{{ end }}."
-          description: "The node is {{ $value | humanize }} log entries behind. Impact: its cached reads are stale, its linearizable reads are delayed, and it cannot take over as leader. Run `llm-config status`."
+          summary: "{{ if $labels.peer }}Node {{ $labels.peer }} is lagging behind leader {{ $labels.instance }}{{ else }}{{ $labels.instance }} is missing committed writes{{ end }}."
+          description: "The node has been behind the cluster for at least 5 minutes. Impact: its cached reads are stale, its linearizable reads are delayed, and it cannot take over as leader. Run `llm-config status`."
           runbook_url: docs/operations/runbooks/alerts.md#replicationlag
       - alert: ClockWrong
         expr: abs(llm_config_clock_ahead_seconds{job="llm-config-manager"}) > 30

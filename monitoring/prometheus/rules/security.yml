@@ -94,17 +94,45 @@ groups:
 
   - name: llm_config_certificates
     rules:
+      # A short-lived certificate is always close to expiry, so the thresholds are capped at a fraction
+      # of its lifetime. cert-manager renews with a third left. Nodes on 0.4 don't report the lifetime.
       - alert: CertificateExpiring
-        expr: tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} - time() < 21 * 86400
+        expr: |
+          tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} - time() < 21 * 86400
+          unless
+          tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} - time()
+          >= tls_certificate_lifetime_seconds{job="llm-config-manager"} / 4
         labels: {severity: warning, component: security, product: llm-config-manager}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} {{ if lt $value 0.0 }}has expired{{ else }}expires within 21 days{{ end }}."
+          summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} {{ if lt $value 0.0 }}has expired{{ else }}expires in {{ $value | humanizeDuration }}{{ end }}."
           description: "{{ if lt $value 0.0 }}The certificate has expired.{{ else }}The certificate expires in {{ $value | humanizeDuration }}.{{ end }} Impact: once it expires, clients or peers cannot connect to this node. Check the renewal job."
           runbook_url: docs/operations/runbooks/alerts.md#certificateexpiring
       - alert: CertificateExpiring
-        expr: tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} - time() < 3 * 86400
+        expr: |
+          tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} - time() < 3 * 86400
+          unless
+          tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} - time()
+          >= tls_certificate_lifetime_seconds{job="llm-config-manager"} / 10
         labels: {severity: critical, component: security, product: llm-config-manager}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} {{ if lt $value 0.0 }}has expired{{ else }}expires within 3 days{{ end }}."
+          summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} {{ if lt $value 0.0 }}has expired{{ else }}expires in {{ $value | humanizeDuration }}{{ end }}."
           description: "{{ if lt $value 0.0 }}The certificate has expired.{{ else }}The certificate expires in {{ $value | humanizeDuration }}.{{ end }} Impact: once it expires, clients (for the client certificate) or peers (for the node certificate) cannot connect to this node. If all node certificates expire together, the cluster becomes unavailable. Check the renewal job."
           runbook_url: docs/operations/runbooks/alerts.md#certificateexpiring
+      # The delay allows for a rotation that replaces files one at a time. MasterKeyMissing and
+      # CertificateExpiring already cover their causes. An expired node certificate also breaks the
+      # other nodes' new connections.
+      - alert: RestartUnsafe
+        expr: |
+          llm_config_restart_problems{job="llm-config-manager"} > 0
+          unless on (job, cluster, instance)
+          health_check_status{job="llm-config-manager", component="secrets"} < 2
+          unless on (job, cluster, instance)
+          tls_certificate_expiry_timestamp_seconds{job="llm-config-manager"} < time()
+          unless on (job, cluster)
+          tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", certificate="node"} < time()
+        for: 5m
+        labels: {severity: warning, component: availability, product: llm-config-manager}
+        annotations:
+          summary: "{{ $labels.instance }} in cluster {{ $labels.cluster }} would not survive a restart."
+          description: "A file that the node needs at startup is missing or invalid, or new connections to a peer fail. Impact: none yet, but a restart or leader change could cause an outage. Run `llm-config status` for the reasons, and don't restart any node."
+          runbook_url: docs/operations/runbooks/alerts.md#restartunsafe

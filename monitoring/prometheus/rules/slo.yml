@@ -106,6 +106,8 @@ groups:
           avg_over_time(slo:sli_total:rate5m{job="llm-config-manager"}[1h]) > 1
           unless on (job, cluster)
           max_over_time(ALERTS{alertname=~"HighErrorRate|QuorumLost|ServiceDown", alertstate="firing"}[10m])
+          unless on (job, cluster)
+          ALERTS{alertname="QuorumLost", alertstate="pending"}
         for: 2m
         labels: {severity: critical, component: slo, product: llm-config-manager}
         annotations:

@@ -195,3 +195,27 @@ tests:
       - expr: group by (job, cluster, instance) (ALERTS{alertname="SnapshotFailing", severity="warning", alertstate="firing"})
         eval_time: 11m
         exp_samples: [{labels: '{job="llm-config-manager", cluster="loud", instance="1"}', value: 1}]
+
+  - name: ReplicationLag for nodes that report how long they are behind
+    interval: 1m
+    input_series:
+      - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="loud", instance="1"}', values: '5+60x6 0'}
+      - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="quiet-caught-up", instance="1"}', values: '5 65 0x5'}
+      - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="quiet-import", instance="1"}', values: '0x7'}
+      - {series: 'llm_config_raft_committed_index{job="llm-config-manager", cluster="quiet-import", instance="1"}', values: '9000+9000x7'}
+      - {series: 'llm_config_raft_applied_index{job="llm-config-manager", cluster="quiet-import", instance="1"}', values: '0+9000x7'}
+      - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="quiet-full", instance="1"}', values: '5+60x7'}
+      - {series: 'llm_config_storage_full{job="llm-config-manager", cluster="quiet-full", instance="1", cause="disk"}', values: '1x7'}
+      - {series: 'llm_config_raft_behind_seconds{job="llm-config-manager", cluster="quiet-cut-off", instance="1"}', values: '5+60x7'}
+      - {series: 'llm_config_raft_has_leader{job="llm-config-manager", cluster="quiet-cut-off", instance="1"}', values: '0x7'}
+    promql_expr_test:
+      - expr: group by (cluster) (ALERTS{alertname="ReplicationLag", severity="warning", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: group by (cluster) (ALERTS{alertname="ReplicationLag", severity="warning", alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{cluster="loud"}', value: 1}
+      - expr: group by (cluster) (ALERTS{alertname="ReplicationLag", severity="warning", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: []

@@ -163,3 +163,55 @@ tests:
       - expr: group by (instance) (ALERTS{alertname="MasterKeyMissing", alertstate="firing"})
         eval_time: 7m
         exp_samples: [{labels: '{instance="loud"}', value: 1}]
+
+  - name: CertificateExpiring scales with the lifetime
+    interval: 1m
+    input_series:
+      - {series: 'tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", cluster="fresh", instance="1", certificate="node"}', values: '86400x1'}
+      - {series: 'tls_certificate_lifetime_seconds{job="llm-config-manager", cluster="fresh", instance="1", certificate="node"}', values: '86400x1'}
+      - {series: 'tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", cluster="renewal-due", instance="1", certificate="node"}', values: '28800x1'}
+      - {series: 'tls_certificate_lifetime_seconds{job="llm-config-manager", cluster="renewal-due", instance="1", certificate="node"}', values: '86400x1'}
+      - {series: 'tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", cluster="missed", instance="1", certificate="node"}', values: '18000x1'}
+      - {series: 'tls_certificate_lifetime_seconds{job="llm-config-manager", cluster="missed", instance="1", certificate="node"}', values: '86400x1'}
+      - {series: 'tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", cluster="urgent", instance="1", certificate="node"}', values: '7200x1'}
+      - {series: 'tls_certificate_lifetime_seconds{job="llm-config-manager", cluster="urgent", instance="1", certificate="node"}', values: '86400x1'}
+      - {series: 'tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", cluster="expired", instance="1", certificate="node"}', values: '-3600x1'}
+      - {series: 'tls_certificate_lifetime_seconds{job="llm-config-manager", cluster="expired", instance="1", certificate="node"}', values: '86400x1'}
+      - {series: 'tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", cluster="year", instance="1", certificate="node"}', values: '2592000x1'}
+      - {series: 'tls_certificate_lifetime_seconds{job="llm-config-manager", cluster="year", instance="1", certificate="node"}', values: '31536000x1'}
+      - {series: 'tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", cluster="year-missed", instance="1", certificate="node"}', values: '1728000x1'}
+      - {series: 'tls_certificate_lifetime_seconds{job="llm-config-manager", cluster="year-missed", instance="1", certificate="node"}', values: '31536000x1'}
+    promql_expr_test:
+      - expr: group by (cluster) (ALERTS{alertname="CertificateExpiring", severity="warning", alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{cluster="missed"}', value: 1}
+          - {labels: '{cluster="urgent"}', value: 1}
+          - {labels: '{cluster="expired"}', value: 1}
+          - {labels: '{cluster="year-missed"}', value: 1}
+      - expr: group by (cluster) (ALERTS{alertname="CertificateExpiring", severity="critical", alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{cluster="urgent"}', value: 1}
+          - {labels: '{cluster="expired"}', value: 1}
+
+  - name: RestartUnsafe
+    interval: 1m
+    input_series:
+      - {series: 'llm_config_restart_problems{job="llm-config-manager", cluster="loud", instance="1"}', values: '1 1 2x4'}
+      - {series: 'health_check_status{job="llm-config-manager", cluster="loud", instance="2", component="secrets"}', values: '1x6'}
+      - {series: 'llm_config_restart_problems{job="llm-config-manager", cluster="quiet-rotation", instance="1"}', values: '1 1 0x4'}
+      - {series: 'llm_config_restart_problems{job="llm-config-manager", cluster="quiet-key", instance="1"}', values: '1x6'}
+      - {series: 'health_check_status{job="llm-config-manager", cluster="quiet-key", instance="1", component="secrets"}', values: '1x6'}
+      - {series: 'llm_config_restart_problems{job="llm-config-manager", cluster="quiet-expired", instance="1"}', values: '1x6'}
+      - {series: 'tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", cluster="quiet-expired", instance="1", certificate="client"}', values: '1x6'}
+      - {series: 'llm_config_restart_problems{job="llm-config-manager", cluster="quiet-peer", instance="1"}', values: '1x6'}
+      - {series: 'tls_certificate_expiry_timestamp_seconds{job="llm-config-manager", cluster="quiet-peer", instance="2", certificate="node"}', values: '1x6'}
+    promql_expr_test:
+      - expr: group by (cluster) (ALERTS{alertname="RestartUnsafe", severity="warning", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: group by (cluster) (ALERTS{alertname="RestartUnsafe", severity="warning", alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{cluster="loud"}', value: 1}

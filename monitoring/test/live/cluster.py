@@ -91,7 +91,11 @@ class Node(launcher.Node):
         self, number: int, directory: Path, volume: Volume | None, syncs: Syncs | None, options: list[str]
     ) -> None:
         data, log = directory / "data", directory.with_suffix(".log")
-        variables = syncs.environment if syncs else {}
+        # The node needs this file to find its database at startup.
+        self.state_pointer = data / "CURRENT-STATE"
+        # A debug build stops applying entries while this file exists.
+        self.apply_gate = directory.with_suffix(".apply-gate")
+        variables = {"LLM_CONFIG_TEST_APPLY_GATE": str(self.apply_gate), **(syncs.environment if syncs else {})}
         # Start a new session so that Ctrl-C only reaches the test, which then shuts down gracefully.
         super().__init__(number, f"127.0.0.{10 + number}", PORTS, data, log, options, variables, start_new_session=True)
         self.instance = f"{self.host}:{PORTS.metrics}"

@@ -40,6 +40,8 @@ class Fault:
     expected: tuple[Expected, ...] = ()
     # Alerts that must not be delivered while the fault is active.
     forbidden: frozenset[str] = frozenset()
+    # Whether a critical alert may be delivered while the fault is active.
+    may_page = True
     # At least one of these alerts must fire and be inhibited by Alertmanager.
     inhibited: frozenset[str] = frozenset()
     # Whether the alert takes minutes to resolve, in which case resolution is checked later.
@@ -362,6 +364,60 @@ class SlowLeader(Fault):
         self.load.mix = Mix()
 
 
+class StuckFollower(Fault):
+    """Drains the node in advance, because the accelerated rules count three seconds of errors as 90."""
+
+    description = "one follower stops applying writes"
+    expected = _alert("ReplicationLag", "warning")
+    forbidden = frozenset({"NodeDown", "NodeHasNoLeader", "RestartUnsafe"})
+    may_page = False
+
+    def begin(self) -> None:
+        self.node = self.cluster.followers()[-1]
+        self.load.drained = self.node
+        time.sleep(1)  # Let requests in flight finish.
+        self.node.apply_gate.touch()
+
+    def end(self) -> None:
+        self.node.apply_gate.unlink()
+        self.node.wait_until_ready()
+        self.load.drained = None
+
+
+class StuckCluster(Fault):
+    """Allows HighErrorRate, whose accelerated rule can fire before the nodes detect the stall.
+
+    prometheus/tests/stalls.yml checks that only QuorumLost pages at normal speed.
+    """
+
+    description = "all nodes stop applying writes"
+    expected = _alert("QuorumLost", "critical")
+    forbidden = frozenset({"ServiceDown", "NodeDown", "DiskNotAnswering"})
+
+    def begin(self) -> None:
+        for node in self.cluster.nodes:
+            node.apply_gate.touch()
+
+    def end(self) -> None:
+        for node in self.cluster.nodes:
+            node.apply_gate.unlink()
+        self.cluster.leader(seconds=60)
+
+
+class MissingStartupFile(Fault):
+    description = "follower's state pointer file removed"
+    expected = _alert("RestartUnsafe", "warning")
+    forbidden = frozenset({"NodeDown", "MasterKeyMissing"})
+    may_page = False
+
+    def begin(self) -> None:
+        self._file = self.cluster.followers()[-1].state_pointer
+        self._moved = self._file.rename(self._file.with_suffix(".moved"))
+
+    def end(self) -> None:
+        self._moved.rename(self._file)
+
+
 class Kill(Fault):
     restarts = True
     description = "one node killed"
@@ -415,6 +471,9 @@ def _expect_denied(connection: Connection, method: str, path: str, body: object)
 STAGES: list[list[type[Fault]]] = [
     [Restart],
     [Spike],
+    # These must not page, so they run before other faults use up the error budgets.
+    [MissingStartupFile],
+    [StuckFollower],
     [Change, ClientRejectsValue, InvalidTokens, Denials, MemoryHigh, DiskNearlyFull],
     [ColdCache, MemoryExhausted, DiskAlmostFull],
     [CpuLimit],
@@ -423,6 +482,7 @@ STAGES: list[list[type[Fault]]] = [
     [DiskHangs],
     [FailingReceiver],
     [Kill],
+    [StuckCluster],
     [Partition],
     [KillMajority],
 ]

@@ -50,6 +50,8 @@ class Mix:
 class Load:
     def __init__(self, cluster: Cluster, client: Path) -> None:
         self.mix = Mix()
+        # A node that receives no requests, as if a load balancer had removed it.
+        self.drained: Node | None = None
         self._client = client
         self._cluster = cluster
         self._stop = threading.Event()
@@ -122,9 +124,9 @@ class Load:
 
         def body() -> None:
             rng = random.Random(number)
+            nodes = [only] if only else list(self._cluster.nodes)
             connections = [
-                Connection(node.host, node.ports.http, self._cluster.token, timeout=CALL_SECONDS)
-                for node in ([only] if only else self._cluster.nodes)
+                Connection(node.host, node.ports.http, self._cluster.token, timeout=CALL_SECONDS) for node in nodes
             ]
             turn = number
             due = time.monotonic() + rng.random() / rate
@@ -132,6 +134,8 @@ class Load:
                 # Skip missed requests, so that a pause isn't followed by a burst.
                 due = max(due + 1 / rate, time.monotonic() - 1 / rate)
                 turn += 1
+                if nodes[turn % len(nodes)] is self.drained:
+                    turn += 1
                 try:
                     status = call(connections[turn % len(connections)], rng)
                 except (OSError, http.client.HTTPException):
@@ -196,6 +200,9 @@ class Load:
 
         def body() -> None:
             while not self._stop.is_set():
+                if node is self.drained:
+                    self._stop.wait(1)
+                    continue
                 connection = http.client.HTTPConnection(node.host, node.ports.http, timeout=CALL_SECONDS)
                 try:
                     headers = {"Authorization": f"Bearer {self._cluster.token}"}
@@ -231,6 +238,8 @@ class Load:
         environment = self._client_environment()
         command = [str(self._client), "get", NAMESPACE, "model/0", "--env", ENVIRONMENT]
         while not self._stop.wait(1):
+            if self.drained is not None:
+                continue  # The CLI might choose the drained node.
             # Failures are expected during faults, and the node metrics record the result.
             with contextlib.suppress(subprocess.TimeoutExpired):
                 subprocess.run(

@@ -262,7 +262,8 @@ class Run:
             start, ended = outcomes[0].start_wall, outcomes[0].ended
             for notification in self._receiver.notifications():
                 new = notification.firing and notification.started >= start and notification.at <= ended
-                if new and notification.alert in fault.forbidden:
+                is_unexpected_page = notification.severity == "critical" and not fault.may_page
+                if new and (notification.alert in fault.forbidden or is_unexpected_page):
                     self.errors.append(
                         f"{fault.description}: unexpected {notification.alert} at {notification.receiver}"
                     )
