@@ -59,8 +59,11 @@ async fn check(node: &Node, id: u64, address: &str) {
     let link = node.local.link(id, address);
     if connections.is_ping_failing(id) {
         // A leader keeps its control connection when a ping times out, but that connection may be
-        // the only problem.
-        if node.leads() && try_new_connection(node, id, &link).await.is_ok() {
+        // the only problem. Its messages are small, so large ones don't have to work.
+        if node.leads()
+            && let Ok(mut client) = link.unshared().client(Purpose::Request)
+            && call(node, id, &mut client, &[]).await.is_ok()
+        {
             link.reset(Purpose::Control);
         }
         return;
