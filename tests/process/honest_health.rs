@@ -68,15 +68,21 @@ fn broken_configuration_file_degrades_the_node_without_being_quoted() {
 }
 
 #[test]
-fn single_node_can_be_backed_up_after_its_directory_is_deleted() {
-    let cluster = Cluster::started(1);
-    let node = &cluster.nodes[0];
-    node.put_with_retry("key", "1");
-    wait_until("the directory is deleted", || fs::remove_dir_all(&node.data_dir).is_ok());
-    wait_for_check(node, "storage", "llm-config backup create", 503);
-    assert_eq!(node.put("key", "2").unwrap().status, 503);
-    let store = tempfile::tempdir().unwrap();
-    succeed(cluster.cli().args(["backup", "create", "--to"]).arg(store.path()));
-    let list = succeed(cluster.cli().args(["backup", "list", "--from"]).arg(store.path()));
-    assert_contains(&list, "-r1.backup");
+fn cluster_can_be_backed_up_after_every_directory_is_deleted() {
+    for size in [1, 3] {
+        let cluster = Cluster::started(size);
+        cluster.nodes[0].put_with_retry("key", "1");
+        for node in &cluster.nodes {
+            wait_until("the directory is deleted", || fs::remove_dir_all(&node.data_dir).is_ok());
+        }
+        for node in &cluster.nodes {
+            node.wait_for_log("may be the last copy");
+            wait_for_check(node, "storage", "llm-config backup create", 503);
+            assert_eq!(node.put("key", "2").unwrap().status, 503);
+        }
+        let store = tempfile::tempdir().unwrap();
+        succeed(cluster.cli().args(["backup", "create", "--to"]).arg(store.path()));
+        let list = succeed(cluster.cli().args(["backup", "list", "--from"]).arg(store.path()));
+        assert_contains(&list, "-r1.backup");
+    }
 }

@@ -6,42 +6,55 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::cluster::ping::ping_voters;
 use crate::error::StartError;
+use crate::network::peer_identity::should_log;
 use crate::node::Node;
 use crate::platform::fs;
 use crate::storage::directory::{SNAPSHOT_POINTER, STATE_POINTER};
 
 const INTERVAL: Duration = Duration::from_millis(250);
+/// One command may be deleting every node's directory. An idle peer takes a second to notice.
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Describes the problem if new entries would be lost at the next start.
 pub(crate) fn data_loss(node: &Node) -> Option<String> {
-    if !node.log.stats().is_deleted() {
-        return None;
-    }
-    let advice = if is_only_voter(node) {
-        "keep this node running, and save its data with `llm-config backup create`"
-    } else {
-        "put the files back, or replace this node"
-    };
-    let root = node.directory.root().display();
-    Some(format!("{root}: the identity file or the log was deleted or moved; {advice}"))
+    let advice = "keep this node running, and save its data with `llm-config backup create`";
+    node.log.stats().is_deleted().then(|| describe(node, advice))
 }
 
-/// Stops a node that has lost its files. The only voter keeps serving reads, because its open files
-/// may be the last copy of the data.
+fn describe(node: &Node, advice: &str) -> String {
+    let root = node.directory.root().display();
+    format!("{root}: the identity file or the log was deleted or moved; {advice}")
+}
+
+/// Stops a node that has lost its files, if the cluster can continue without it. Otherwise, the
+/// node keeps serving reads, because its open files may be the last copy of the data.
 pub(crate) async fn watch(node: &Node) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if let Some(problem) = data_loss(node)
-            && !is_only_voter(node)
-        {
-            node.local.fail(StartError::DataDir(problem));
+        if !node.log.stats().is_deleted() {
+            continue;
+        }
+        tokio::time::sleep(GRACE_PERIOD).await;
+        let is_expendable = has_intact_majority(node).await;
+        // The files may have been moved back in the meantime.
+        let Some(problem) = data_loss(node) else { continue };
+        if is_expendable {
+            let reason = describe(node, "put the files back, or replace this node");
+            node.local.fail(StartError::DataDir(reason));
+        } else if should_log(&problem) {
+            tracing::error!(problem, "this node's open files may be the last copy of the data");
         }
     }
 }
 
-fn is_only_voter(node: &Node) -> bool {
-    node.voters().is_majority(&[node.local.node_id()].into())
+/// Returns whether a majority of the voters still have their files, and therefore every committed
+/// entry. Earlier pings don't count, because they may predate the deletion.
+async fn has_intact_majority(node: &Node) -> bool {
+    let mut replies = ping_voters(node).await;
+    replies.retain(|_, reply| !reply.has_lost_files);
+    node.voters().is_majority(&replies.into_keys().collect())
 }
 
 /// Checks that the files for the next start exist. This function performs blocking I/O.

@@ -1,5 +1,6 @@
 //! Pings a peer, verifies its identity, and records the status it reports.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::{Duration, Instant};
 
@@ -68,6 +69,17 @@ pub(crate) async fn ping_node(
             Err(error)
         }
     }
+}
+
+/// Pings the other voters, and returns the responses by node ID.
+pub(crate) async fn ping_voters(node: &Node) -> BTreeMap<u64, pb::IdentifyReply> {
+    let voters = node.voters();
+    let mut peers = node.members();
+    peers.retain(|id, _| *id != node.local.node_id() && voters.contains(*id));
+    let pings = peers
+        .iter()
+        .map(|(id, address)| async move { Some((*id, ping_node(node, *id, address).await.ok()?)) });
+    futures::future::join_all(pings).await.into_iter().flatten().collect()
 }
 
 async fn identify(

@@ -12,7 +12,7 @@ use llm_config_proto::internal::IdentifyReply;
 use llm_config_proto::internal::identify_reply::StopState;
 
 use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
-use crate::cluster::ping::ping_node;
+use crate::cluster::ping::ping_voters;
 use crate::node::Node;
 use crate::peers::voters::Voters;
 
@@ -38,10 +38,10 @@ pub(crate) async fn wait(node: &Node, has_quorum: impl Fn() -> bool) {
         if !is_needed || node.stalled().is_some() {
             return;
         }
-        let replies = ping_voters(node, &voters, &members).await;
+        let replies = ping_voters(node).await;
         if keeps_quorum(&voters, &replies) {
             node.local.set_stop_state(StopState::Stopping);
-            if keeps_quorum(&voters, &ping_voters(node, &voters, &members).await) {
+            if keeps_quorum(&voters, &ping_voters(node).await) {
                 return;
             }
             node.local.set_stop_state(StopState::Requested);
@@ -75,14 +75,6 @@ pub(crate) async fn wait(node: &Node, has_quorum: impl Fn() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(rand::random_range(250..1_000))).await;
     }
-}
-
-async fn ping_voters(node: &Node, voters: &Voters, members: &BTreeMap<u64, String>) -> Replies {
-    let peers = members.iter().filter(|(id, _)| **id != node.local.node_id());
-    let pings = peers
-        .filter(|(id, _)| voters.contains(**id))
-        .map(|(id, address)| async move { Some((*id, ping_node(node, *id, address).await.ok()?)) });
-    futures::future::join_all(pings).await.into_iter().flatten().collect()
 }
 
 fn available(replies: &Replies) -> BTreeSet<u64> {

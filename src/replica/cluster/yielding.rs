@@ -14,6 +14,7 @@ use crate::cluster::leader_change;
 use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
 use crate::format::codec::vote_to_proto;
 use crate::network::connections::Purpose;
+use crate::network::peer_identity::should_log;
 use crate::node::Node;
 use crate::progress;
 
@@ -52,7 +53,8 @@ impl Backoff {
     }
 
     pub(crate) fn to_proto(&self) -> Option<pb::Yields> {
-        let (at, count) = (*self.last.lock())?;
+        let last = *self.last.lock();
+        let (at, count) = last?;
         let elapsed = at.elapsed();
         if elapsed >= self.progress_timeout * RESET_AFTER {
             return None;
@@ -77,6 +79,10 @@ pub(crate) async fn watch(node: &Node) {
         if !node.leads() || node.stalled().is_some() {
             continue;
         }
+        // If the other voters have lost their files too, no successor could serve a backup.
+        if node.log.stats().is_deleted() {
+            continue;
+        }
         if let Some(stall) = node.local.progress.own_stall() {
             attempt(node, &format!("it {stall}")).await;
         } else if loses_forwarded_writes(node) {
@@ -98,9 +104,14 @@ fn loses_forwarded_writes(node: &Node) -> bool {
 pub(crate) async fn attempt(node: &Node, reason: &str) {
     let local = &node.local;
     let mut candidates = progress::working_voters(node);
-    candidates.remove(&local.node_id());
-    let could_help = !candidates.is_empty() && has_other_majority(node);
-    if !could_help || !local.yields.try_start(Instant::now()) {
+    candidates.retain(|id| *id != local.node_id() && !local.comparison.has_diverged(*id));
+    if candidates.is_empty() || !has_other_majority(node) {
+        if should_log(reason) {
+            tracing::error!("no other voter can take over from this leader, although {reason}");
+        }
+        return;
+    }
+    if !local.yields.try_start(Instant::now()) {
         return;
     }
     let errors = local.connections.errors();

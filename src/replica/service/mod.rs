@@ -629,6 +629,7 @@ impl Replication for Service {
             cannot_forward_to_you: local
                 .connections
                 .cannot_forward_to(peer_identity::source(request.metadata())),
+            has_lost_files: self.node.log.stats().is_deleted(),
             report,
             upgrade_timer,
             address: local.addresses.own.clone(),
