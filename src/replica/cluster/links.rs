@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use llm_config_proto::internal as pb;
 use tokio::task::{AbortHandle, JoinSet};
@@ -21,6 +22,8 @@ pub(crate) const METADATA_KEY: &str = "x-link-check";
 const PADDING: [u8; 9_216] = [b'X'; 9_216];
 /// One lost packet can fail an attempt.
 const ATTEMPTS: u32 = 2;
+/// How much longer the timeouts are for a peer that is too far away for the regular ones.
+const DISTANT_FACTOR: u32 = 3;
 
 /// Checks the link to every peer until dropped. Each peer has its own task, so that a dead one
 /// doesn't delay the others.
@@ -57,23 +60,28 @@ pub(crate) fn unreachable(node: &Node) -> Vec<u64> {
 async fn check(node: &Node, id: u64, address: &str) {
     let connections = &node.local.connections;
     let link = node.local.link(id, address);
+    let probe = Probe::new(node, id, 1);
     if connections.is_ping_failing(id) {
         // A leader keeps its control connection when a ping times out, but that connection may be
         // the only problem. Its messages are small, so large ones don't have to work.
         if node.leads()
             && let Ok(mut client) = link.unshared().client(Purpose::Request)
-            && call(node, id, &mut client, &[]).await.is_ok()
+            && probe.call(&mut client, &[]).await.is_ok()
         {
             link.reset(Purpose::Control);
         }
         return;
     }
-    let try_open = async |purpose| call(node, id, &mut link.client(purpose)?, &[]).await;
-    let (append, request, new) = tokio::join!(
+    let try_open = async |purpose| probe.call(&mut link.client(purpose)?, &[]).await;
+    let (append, request, mut new) = tokio::join!(
         try_open(Purpose::Append),
         try_open(Purpose::Request),
-        retry_new_connection(node, id, &link),
+        probe.retry_new_connection(&link),
     );
+    if new.is_none() {
+        // Otherwise, a link that is always slow would never be checked.
+        new = Probe::new(node, id, DISTANT_FACTOR).retry_new_connection(&link).await;
+    }
     let Some(new) = new else { return };
     connections.set_link_problem(&link, new.as_ref().err().map(String::as_str));
     if new.is_err() {
@@ -89,57 +97,70 @@ async fn check(node: &Node, id: u64, address: &str) {
     }
 }
 
-/// Returns `None` if the attempts prove nothing, because the peer is down or the link is congested.
-async fn retry_new_connection(
-    node: &Node,
+/// Sends test requests to one peer.
+struct Probe<'a> {
+    node: &'a Node,
     id: u64,
-    link: &Arc<Link>,
-) -> Option<Result<(), String>> {
-    let heartbeat_interval = node.local.tuning.heartbeat_interval;
-    let mut result = Ok(());
-    for _ in 0..ATTEMPTS {
-        result = try_new_connection(node, id, link).await;
-        if result.is_ok() {
-            break;
-        }
-        // A peer that is shutting down closes its listener first.
-        tokio::time::sleep(heartbeat_interval).await;
-        let mut control = link.client(Purpose::Control).ok()?;
-        let response =
-            tokio::time::timeout(heartbeat_interval * 2, call(node, id, &mut control, &[]));
-        let is_prompt = matches!(response.await, Ok(Ok(())));
-        if !is_prompt || !node.local.progress.allowances.network().is_zero() {
-            return None;
-        }
+    timeout: Duration,
+    /// A failed request only counts if the control connection responds within this much shorter time.
+    control_timeout: Duration,
+}
+
+impl<'a> Probe<'a> {
+    fn new(node: &'a Node, id: u64, timeout_factor: u32) -> Self {
+        let tuning = &node.local.tuning;
+        let timeout = tuning.election_timeout() * 2 * timeout_factor;
+        let control_timeout = tuning.heartbeat_interval * 2 * timeout_factor;
+        Self { node, id, timeout, control_timeout }
     }
-    Some(result)
-}
 
-/// Sends requests on a new connection. A handshake is not enough, because in TLS 1.3 the server
-/// rejects the client's certificate afterward.
-async fn try_new_connection(node: &Node, id: u64, link: &Link) -> Result<(), String> {
-    let mut client = link.unshared().client(Purpose::Request)?;
-    call(node, id, &mut client, &[]).await.map_err(|error| {
-        format!("new connections fail ({error}); check the firewall and the peer certificates")
-    })?;
-    call(node, id, &mut client, &PADDING).await.map_err(|error| {
-        format!("small messages arrive, but large ones don't ({error}); check the MTU")
-    })
-}
+    /// Returns `None` if the attempts prove nothing, because the peer is down or the link is slow.
+    async fn retry_new_connection(&self, link: &Arc<Link>) -> Option<Result<(), String>> {
+        let local = &self.node.local;
+        let mut result = Ok(());
+        for _ in 0..ATTEMPTS {
+            result = self.try_new_connection(link).await;
+            if result.is_ok() {
+                break;
+            }
+            // A peer that is shutting down closes its listener first.
+            tokio::time::sleep(local.tuning.heartbeat_interval).await;
+            let mut control = link.client(Purpose::Control).ok()?;
+            let response = tokio::time::timeout(self.control_timeout, self.call(&mut control, &[]));
+            let is_prompt = matches!(response.await, Ok(Ok(())));
+            if !is_prompt || !local.progress.allowances.network().is_zero() {
+                return None;
+            }
+        }
+        Some(result)
+    }
 
-async fn call(node: &Node, id: u64, client: &mut PeerClient, padding: &[u8]) -> Result<(), String> {
-    let timeout = node.local.tuning.election_timeout() * 2;
-    // An older release treats the call as a ping.
-    let message = pb::IdentifyRequest { address: node.local.addresses.own.clone() };
-    let mut request = node.request(id, message, timeout * 2);
-    let padding = MetadataValue::try_from(padding).map_err(|error| error.to_string())?;
-    request.metadata_mut().insert(METADATA_KEY, padding);
-    let reply = tokio::time::timeout(timeout, client.identify(request))
-        .await
-        .map_err(|_| format!("no response within {timeout:?}"))?
-        .map_err(|status| root_cause(&status))?;
-    match reply.get_ref().node_id {
-        other if other != id => Err(format!("reached node {other}")),
-        _ => Ok(()),
+    /// Sends requests on a new connection. A handshake is not enough, because in TLS 1.3 the server
+    /// rejects the client's certificate afterward.
+    async fn try_new_connection(&self, link: &Link) -> Result<(), String> {
+        let mut client = link.unshared().client(Purpose::Request)?;
+        self.call(&mut client, &[]).await.map_err(|error| {
+            format!("new connections fail ({error}); check the firewall and the peer certificates")
+        })?;
+        self.call(&mut client, &PADDING).await.map_err(|error| {
+            format!("small messages arrive, but large ones don't ({error}); check the MTU")
+        })
+    }
+
+    async fn call(&self, client: &mut PeerClient, padding: &[u8]) -> Result<(), String> {
+        let Self { node, id, timeout, .. } = *self;
+        // An older release treats the call as a ping.
+        let message = pb::IdentifyRequest { address: node.local.addresses.own.clone() };
+        let mut request = node.request(id, message, timeout * 2);
+        let padding = MetadataValue::try_from(padding).map_err(|error| error.to_string())?;
+        request.metadata_mut().insert(METADATA_KEY, padding);
+        let reply = tokio::time::timeout(timeout, client.identify(request))
+            .await
+            .map_err(|_| format!("no response within {timeout:?}"))?
+            .map_err(|status| root_cause(&status))?;
+        match reply.get_ref().node_id {
+            other if other != id => Err(format!("reached node {other}")),
+            _ => Ok(()),
+        }
     }
 }

@@ -20,6 +20,8 @@ struct Proxy {
     /// Whether connections discard everything from their next large message on.
     drops_large: AtomicBool,
     rejects_new: AtomicBool,
+    /// Whether requests take longer than a heartbeat may.
+    is_distant: AtomicBool,
 }
 
 impl Proxy {
@@ -37,19 +39,29 @@ impl Proxy {
         server.set_nodelay(true)?;
         let (mut from_client, mut to_client) = client.split();
         let (mut from_server, mut to_server) = server.split();
-        let requests = async {
+        let (queue, mut queued) = tokio::sync::mpsc::unbounded_channel();
+        let receive = async move {
             let mut buffer = vec![0; 64 << 10];
             let mut is_dead = false;
-            while let count @ 1.. = from_client.read(&mut buffer).await? {
+            while let Ok(count @ 1..) = from_client.read(&mut buffer).await {
                 is_dead |= count > 4_000 && self.drops_large.load(Ordering::Relaxed);
+                let delay = if self.is_distant.load(Ordering::Relaxed) { 250 } else { 0 };
+                let due = tokio::time::Instant::now() + Duration::from_millis(delay);
                 if !is_dead {
-                    to_server.write_all(&buffer[..count]).await?;
+                    queue.send((due, buffer[..count].to_vec())).unwrap();
                 }
             }
             Ok(())
         };
+        let deliver = async {
+            while let Some((due, bytes)) = queued.recv().await {
+                tokio::time::sleep_until(due).await;
+                to_server.write_all(&bytes).await?;
+            }
+            Ok(())
+        };
         tokio::select! {
-            result = requests => result,
+            result = futures::future::try_join(receive, deliver) => result.map(drop),
             result = tokio::io::copy(&mut from_server, &mut to_client) => result.map(drop),
         }
     }
@@ -157,6 +169,16 @@ async fn failing_new_connections_are_reported_while_writes_work() {
     propose(cluster.node(2), prompt()).await.result.unwrap();
     proxies[2].rejects_new.store(false, Ordering::Relaxed);
     wait_for_tolerance(&cluster, 1).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn firewall_in_front_of_distant_node_is_reported() {
+    let (cluster, proxies) = start_proxied().await;
+    proxies[2].is_distant.store(true, Ordering::Relaxed);
+    proxies[2].rejects_new.store(true, Ordering::Relaxed);
+    let has_problem = |node: &Replica| node.link_problems().contains_key(&3);
+    eventually("a peer reports the link", || cluster.running().any(has_problem)).await;
     cluster.stop().await;
 }
 
