@@ -111,7 +111,7 @@ impl Local {
             && !identity.founding.is_empty();
         let upgrade = Mutex::new(Upgrade::new(tuning.auto_finalize_after, is_new_cluster));
         Self {
-            connections: Connections::new(secure.clone(), tuning.election_timeout_min),
+            connections: Connections::new(secure.clone(), &tuning),
             progress: Tracker::default(),
             yields: Backoff::new(tuning.progress_timeout()),
             identity,

@@ -200,10 +200,10 @@ impl Node {
 
     /// Returns whether a leader is currently committing entries without this node.
     pub(crate) fn is_paused(&self) -> bool {
-        let lease = self.local.tuning.election_timeout_max;
+        let timeout = self.local.contact_timeout();
         self.must_pause(self.local.node_id())
             && !self.leads()
-            && self.local.contacts.leader_age().is_some_and(|age| age <= lease)
+            && self.local.contacts.leader_age().is_some_and(|age| age <= timeout)
     }
 
     /// Returns whether this node is out of space and cannot pause instead of blocking writes.

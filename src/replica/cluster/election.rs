@@ -33,15 +33,17 @@ pub(crate) fn sync_time(node: &Node) -> Duration {
 /// Estimates the duration of an election from the local disk latency and the latency of the last
 /// vote request.
 pub(crate) fn duration(node: &Node) -> Duration {
-    let max_duration = node.local.tuning.election_timeout_max * TIMEOUTS_MAX;
-    (sync_time(node).max(node.local.last_vote()) * SYNCS).min(max_duration)
+    consecutive_syncs(node, sync_time(node).max(node.local.last_vote()))
 }
 
 /// Returns the extra time that a write may need if all disks are as slow as the local one. Like a
 /// vote, it can wait for several syncs in a row.
 pub(crate) fn disk_allowance(node: &Node) -> Duration {
-    let max_duration = node.local.tuning.election_timeout_max * TIMEOUTS_MAX;
-    (node.log.stats().last_sync() * SYNCS).min(max_duration)
+    consecutive_syncs(node, node.log.stats().last_sync())
+}
+
+fn consecutive_syncs(node: &Node, sync_time: Duration) -> Duration {
+    (sync_time * SYNCS).min(node.local.tuning.election_timeout_max * TIMEOUTS_MAX)
 }
 
 /// Returns whether this node has voted in an election that may still be in progress.

@@ -129,9 +129,7 @@ impl Peer {
 
     fn report(&self, purpose: Purpose, error: &dyn std::fmt::Display) {
         // A paused node rejects data on purpose.
-        let reports = &self.local.reports;
-        let is_full = reports.lock().get(&self.target).is_some_and(|(_, report)| report.disk_full);
-        if !is_full {
+        if !is_disk_full(&self.local, self.target) {
             self.local.connections.call_failed(&self.link(), purpose, &error.to_string());
         }
     }
@@ -346,6 +344,10 @@ impl Peer {
     }
 }
 
+fn is_disk_full(local: &Local, peer: u64) -> bool {
+    local.reports.lock().get(&peer).is_some_and(|(_, report)| report.disk_full)
+}
+
 /// A sent message that is awaiting a response.
 struct InFlight {
     term: u64,
@@ -431,10 +433,8 @@ impl NetBackoff<Types> for Peer {
     fn backoff(&self) -> Option<Backoff> {
         let (local, target) = (Arc::clone(&self.local), self.target);
         // Each attempt reads entries or a snapshot, and a disk can stay full for days.
-        let steady = std::iter::repeat_with(move || match local.reports.lock().get(&target) {
-            Some((_, report)) if report.disk_full => 1_000,
-            _ => 150,
-        });
+        let steady =
+            std::iter::repeat_with(move || if is_disk_full(&local, target) { 1_000 } else { 150 });
         Some(Backoff::new([20, 40, 80].into_iter().chain(steady).map(Duration::from_millis)))
     }
 }

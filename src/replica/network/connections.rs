@@ -23,6 +23,7 @@ use tower::Service;
 
 use super::peer_tls;
 use super::resolver::Resolver;
+use crate::config::Tuning;
 use crate::local::Secure;
 use crate::platform;
 
@@ -36,8 +37,6 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Idle timeout for connections to nodes that are not members.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a failed call is reported. A lasting fault fails again sooner than this.
-const CALL_ERROR_LIFETIME: Duration = Duration::from_secs(6);
 
 pub(crate) type PeerClient = ReplicationClient<PeerChannel>;
 
@@ -70,16 +69,16 @@ struct Errors {
     ping: Option<String>,
     /// See `cluster::links`.
     link_check: Option<String>,
-    /// The last failed call on a connection other than the control connection.
+    /// The last failed call on a connection other than the control connection, and when it expires.
     call: Option<(Instant, String)>,
-    /// When a forwarded write last failed.
-    forward_failed_at: Option<Instant>,
+    /// When the last failure of a forwarded write expires.
+    forward_failing_until: Option<Instant>,
 }
 
 impl Errors {
     fn recent_call(&self) -> Option<&String> {
-        let (at, error) = self.call.as_ref()?;
-        (at.elapsed() < CALL_ERROR_LIFETIME).then_some(error)
+        let (expires_at, error) = self.call.as_ref()?;
+        (Instant::now() < *expires_at).then_some(error)
     }
 }
 
@@ -89,13 +88,21 @@ type Links = BTreeMap<(u64, String), (Arc<Link>, Instant)>;
 pub(crate) struct Connections {
     secure: Option<Arc<Secure>>,
     connect_timeout: Duration,
+    /// How long a failed call is reported. A lasting fault fails again sooner than this.
+    call_error_lifetime: Duration,
     links: Mutex<Links>,
     errors: Mutex<BTreeMap<u64, Errors>>,
 }
 
 impl Connections {
-    pub(crate) fn new(secure: Option<Arc<Secure>>, connect_timeout: Duration) -> Self {
-        Self { secure, connect_timeout, links: Mutex::default(), errors: Mutex::default() }
+    pub(crate) fn new(secure: Option<Arc<Secure>>, tuning: &Tuning) -> Self {
+        Self {
+            secure,
+            connect_timeout: tuning.election_timeout_min,
+            call_error_lifetime: tuning.progress_timeout() * 2,
+            links: Mutex::default(),
+            errors: Mutex::default(),
+        }
     }
 
     pub(crate) fn link(&self, target: u64, address: &str) -> Arc<Link> {
@@ -173,17 +180,19 @@ impl Connections {
                 "call on the {purpose} connection failed"
             );
         }
+        let expires_at = Instant::now() + self.call_error_lifetime;
         if purpose == Purpose::Request {
-            errors.forward_failed_at = Some(Instant::now());
+            errors.forward_failing_until = Some(expires_at);
         }
-        errors.call = Some((Instant::now(), format!("{address}: {purpose} connection: {error}")));
+        errors.call = Some((expires_at, format!("{address}: {purpose} connection: {error}")));
     }
 
     /// Returns whether writes for node `id` are failing, and a new connection wouldn't help.
     pub(crate) fn cannot_forward_to(&self, id: u64) -> bool {
         self.errors.lock().get(&id).is_some_and(|errors| {
-            let is_recent = |at: Instant| at.elapsed() < CALL_ERROR_LIFETIME;
-            errors.link_check.is_some() && errors.forward_failed_at.is_some_and(is_recent)
+            let is_failing =
+                errors.forward_failing_until.is_some_and(|until| Instant::now() < until);
+            is_failing && errors.link_check.is_some()
         })
     }
 

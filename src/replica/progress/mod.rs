@@ -180,7 +180,7 @@ pub(crate) fn is_lagging(node: &Node) -> bool {
     let local = &node.local;
     let applied = local.state.progress().index;
     let staleness = local.contacts.staleness(applied);
-    let is_stale = staleness.is_none_or(|age| age > local.tuning.progress_timeout());
+    let is_stale = staleness.is_none_or(|age| age > local.tuning.election_timeout_max * 2);
     let is_following_badly = is_stale || node.is_paused() || local.progress.is_behind(applied);
     is_stuck(node, local.node_id()) || (!node.leads() && is_following_badly)
 }
