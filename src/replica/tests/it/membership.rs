@@ -115,10 +115,18 @@ async fn joins_via_snapshot_and_is_promoted_under_load() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotes_learner_once_caught_up() {
-    let mut cluster = Cluster::start(3).await;
+    // Seven nodes share two threads. At the usual rate, heartbeats time out on a busy machine.
+    let slow = Tuning {
+        heartbeat_interval: Duration::from_secs(1),
+        election_timeout_min: Duration::from_secs(3),
+        election_timeout_max: Duration::from_secs(5),
+        ..tuning()
+    };
+    let mut cluster = Cluster::start_tuned(3, &slow).await;
     let leader = cluster.node(cluster.leader().await).clone();
     for id in 4..8 {
-        cluster.start_joiner(id).await;
+        cluster.prepare_joiner(id, None);
+        cluster.start_node_tuned(id, slow.clone()).await.unwrap();
         change(&leader, cluster.add(id)).await.unwrap();
         eventually("the leader has the learner's match index", || {
             let members = leader.status().members;
