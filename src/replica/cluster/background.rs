@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use llm_config_domain::{
     Applied, BootstrapCluster, Command, Node as Registration, Operation, Rejection,
 };
+use llm_config_proto::internal::IdentifyReply;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
 use tokio::sync::watch;
@@ -233,11 +234,9 @@ impl BackgroundTasks {
         let voters = self.node.voters();
         let voting_peers: BTreeSet<u64> =
             peers.iter().copied().filter(|id| voters.contains(*id)).collect();
-        let from_voters = replies.iter().flatten().filter(|reply| voters.contains(reply.node_id));
-        let unreachable_from = from_voters.filter(|reply| reply.cannot_reach_you).count();
+        let is_unreachable = is_unreachable_from_most(&voting_peers, replies.iter().flatten());
         // Require several rounds, because a peer that just started has not reached any node yet.
-        *unreachable_rounds =
-            if unreachable_from * 2 > voting_peers.len() { *unreachable_rounds + 1 } else { 0 };
+        *unreachable_rounds = if is_unreachable { *unreachable_rounds + 1 } else { 0 };
         // A sole voter can't be deposed, and only learners can correct its clock.
         let has_sole_voter = voters.0.iter().all(|set| set.len() == 1);
         let clock_peers = if has_sole_voter { &peers } else { &voting_peers };
@@ -353,5 +352,28 @@ impl BackgroundTasks {
             tokio::time::sleep(INTERVAL).await;
         }
         std::future::pending::<()>().await;
+    }
+}
+
+/// Returns whether most of `peers` report that they cannot reach this node.
+fn is_unreachable_from_most<'a>(
+    peers: &BTreeSet<u64>,
+    replies: impl Iterator<Item = &'a IdentifyReply>,
+) -> bool {
+    let failing = replies.filter(|reply| reply.cannot_reach_you && peers.contains(&reply.node_id));
+    failing.count() * 2 > peers.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_replicas_do_not_make_a_leader_unreachable() {
+        let failing =
+            |node_id| IdentifyReply { node_id, cannot_reach_you: true, ..Default::default() };
+        let voters = BTreeSet::from([2, 3]);
+        assert!(!is_unreachable_from_most(&voters, [3, 4, 5, 6].map(failing).iter()));
+        assert!(is_unreachable_from_most(&voters, [2, 3].map(failing).iter()));
     }
 }
