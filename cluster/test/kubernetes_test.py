@@ -323,6 +323,14 @@ class Manifests(unittest.TestCase):
         self.assertEqual(labels["job"], "llm-config-manager")
         self.assertEqual(set(labels), {"job", "cluster", "instance"})
 
+    def test_notifications_alert_can_be_omitted(self):
+        def names(included):
+            values = {"monitoring": {"prometheusRule": {"enabled": True, "notificationsFailing": included}}}
+            groups = find_one(render(values), "PrometheusRule")["spec"]["groups"]
+            return {rule.get("alert") or rule["record"] for group in groups for rule in group["rules"]}
+
+        self.assertEqual(names(True) - names(False), {"NotificationsFailing"})
+
     def test_alerts_have_absolute_runbooks_and_a_namespace(self) -> None:
         groups = find_one(render(ALERTING), "PrometheusRule")["spec"]["groups"]
         rules = [rule for group in groups for rule in group["rules"]]
