@@ -11,6 +11,7 @@ use llm_config_domain::{
 use llm_config_proto::internal::IdentifyReply;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
+use openraft::metrics::{RaftMetrics, WaitError};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use uuid::Uuid;
@@ -27,6 +28,7 @@ use crate::progress;
 use crate::requests::propose;
 use crate::status::Replay;
 use crate::storage::directory::Identity;
+use crate::types::Types;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const PING_INTERVAL: Duration = Duration::from_secs(1);
@@ -322,11 +324,27 @@ impl BackgroundTasks {
         }
     }
 
+    /// Waits until the entries that are in the log when a leader makes contact have been applied or
+    /// replaced. openraft's `wait_for_recovery` also waits for later entries, and under steady writes
+    /// the newest one is never committed yet.
+    async fn replayed(&self) -> Result<(), WaitError> {
+        let wait = self.node.raft.wait(None);
+        let committed = |metrics: &RaftMetrics<Types>| metrics.cluster_committed.map(|id| id.index);
+        let first = wait.metrics(|now| committed(now).is_some(), "leader contact").await?;
+        let covers_log = |now: &RaftMetrics<Types>| {
+            committed(now) >= now.last_log_index.min(first.last_log_index)
+        };
+        let covered = wait.metrics(covers_log, "log is committed").await?;
+        wait.applied_index_at_least(committed(&covered), "log is applied").await?;
+        Ok(())
+    }
+
     /// Enables cached reads once all entries committed before the restart have been reapplied, or
     /// once it is clear that there is no leader to provide the commit index.
     async fn watch_recovery(&self) {
         loop {
-            if self.node.raft.wait_for_recovery(Some(Duration::from_secs(5))).await.is_ok() {
+            if let Ok(Ok(())) = tokio::time::timeout(Duration::from_secs(5), self.replayed()).await
+            {
                 self.replay.send_replace(Replay::Complete);
                 break;
             }

@@ -1,7 +1,7 @@
 //! Tests faults that let heartbeats through: what the nodes report, and how they recover.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use llm_config_domain::query;
@@ -20,8 +20,7 @@ struct Proxy {
     /// Whether connections discard everything from their next large message on.
     drops_large: AtomicBool,
     rejects_new: AtomicBool,
-    /// Whether requests take longer than a heartbeat may.
-    is_distant: AtomicBool,
+    delay_ms: AtomicU64,
 }
 
 impl Proxy {
@@ -45,7 +44,7 @@ impl Proxy {
             let mut is_dead = false;
             while let Ok(count @ 1..) = from_client.read(&mut buffer).await {
                 is_dead |= count > 4_000 && self.drops_large.load(Ordering::Relaxed);
-                let delay = if self.is_distant.load(Ordering::Relaxed) { 250 } else { 0 };
+                let delay = self.delay_ms.load(Ordering::Relaxed);
                 let due = tokio::time::Instant::now() + Duration::from_millis(delay);
                 if !is_dead {
                     queue.send((due, buffer[..count].to_vec())).unwrap();
@@ -175,10 +174,37 @@ async fn failing_new_connections_are_reported_while_writes_work() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn firewall_in_front_of_distant_node_is_reported() {
     let (cluster, proxies) = start_proxied().await;
-    proxies[2].is_distant.store(true, Ordering::Relaxed);
+    // This is longer than a heartbeat may take.
+    proxies[2].delay_ms.store(250, Ordering::Relaxed);
     proxies[2].rejects_new.store(true, Ordering::Relaxed);
     let has_problem = |node: &Replica| node.link_problems().contains_key(&3);
     eventually("a peer reports the link", || cluster.running().any(has_problem)).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_node_turns_ready_while_writes_overlap() {
+    let (mut cluster, proxies) = start_proxied().await;
+    cluster.stop_node(3).await;
+    proxies.iter().for_each(|proxy| proxy.delay_ms.store(150, Ordering::Relaxed));
+    let leader = cluster.node(1).clone();
+    // Each write starts before the previous one can commit, so the log always has an open end.
+    let writer = tokio::spawn(async move {
+        let mut writes = tokio::task::JoinSet::new();
+        for number in 0.. {
+            let leader = leader.clone();
+            writes.spawn(async move { leader.propose(set("key", number), test_deadline()).await });
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            // Don't overload a busy machine.
+            if writes.len() > 5 {
+                writes.join_next().await;
+            }
+        }
+    });
+    cluster.start_node(3).await.unwrap();
+    eventually("node 3 is ready", || cluster.node(3).ready()).await;
+    writer.abort();
+    writer.await.unwrap_err();
     cluster.stop().await;
 }
 
