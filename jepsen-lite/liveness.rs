@@ -59,6 +59,8 @@ pub struct Fault {
     pub nodes: Vec<u64>,
     /// Whether the fault slows nodes down instead of stopping them.
     pub is_slow: bool,
+    /// Whether the nodes' storage has failed. They may keep up from memory, but they don't work.
+    pub breaks_storage: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -224,8 +226,13 @@ impl Observations {
         let is_wrong = |sample: &Sample| {
             let claims_failure = !sample.is_ready || !sample.is_healthy || !sample.has_quorum;
             let recent = self.cluster_applied(sample.at_ms.saturating_sub(CURRENT_MS));
+            let has_failed = self.faults.iter().any(|fault| {
+                fault.breaks_storage
+                    && fault.nodes.contains(&node)
+                    && fault.time.contains(&sample.at_ms)
+            });
             // A joining node is unready until it votes.
-            claims_failure && sample.applied >= recent && sample.role != "learner"
+            claims_failure && !has_failed && sample.applied >= recent && sample.role != "learner"
         };
         let writes_work = |time: &Range<u64>| {
             let during = |write: &&Write| write.node == node && time.contains(&write.time.start);
@@ -244,9 +251,9 @@ impl Observations {
 mod tests {
     use super::*;
 
-    /// Checks 20 seconds in which node 3 has a fault. `edit` alters the claims of healthy nodes.
+    /// Checks 20 seconds in which node 3's disk hangs. `edit` alters the claims of healthy nodes.
     fn check(completed: bool, edit: fn(&mut Sample)) -> String {
-        let fault = Fault { time: 0..20_000, nodes: vec![3], is_slow: false };
+        let fault = Fault { time: 0..20_000, nodes: vec![3], is_slow: false, breaks_storage: true };
         let mut observed = Observations { faults: vec![fault], ..Observations::default() };
         for (second, node) in (0..20).flat_map(|second| (1..=3).map(move |node| (second, node))) {
             let at_ms = second * 1_000;
@@ -303,5 +310,6 @@ mod tests {
     fn detects_working_node_that_reports_a_failure() {
         let violations = check(true, |sample| sample.is_ready = sample.node != 2);
         assert!(violations.contains("node 2 was current"), "{violations}");
+        assert_eq!(check(true, |sample| sample.is_ready = sample.node != 3), "", "it has failed");
     }
 }
