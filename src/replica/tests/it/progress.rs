@@ -14,6 +14,9 @@ use crate::support::{
     tuning, write,
 };
 
+/// The number of reads that a proxied connection can hold back.
+const DELAYED_READS: usize = 1_024;
+
 /// The faults of a proxy in front of one node.
 #[derive(Default)]
 struct Proxy {
@@ -38,7 +41,7 @@ impl Proxy {
         server.set_nodelay(true)?;
         let (mut from_client, mut to_client) = client.split();
         let (mut from_server, mut to_server) = server.split();
-        let (queue, mut queued) = tokio::sync::mpsc::unbounded_channel();
+        let (queue, mut queued) = tokio::sync::mpsc::channel(DELAYED_READS);
         let receive = async move {
             let mut buffer = vec![0; 64 << 10];
             let mut is_dead = false;
@@ -47,7 +50,7 @@ impl Proxy {
                 let delay = self.delay_ms.load(Ordering::Relaxed);
                 let due = tokio::time::Instant::now() + Duration::from_millis(delay);
                 if !is_dead {
-                    queue.send((due, buffer[..count].to_vec())).unwrap();
+                    queue.send((due, buffer[..count].to_vec())).await.unwrap();
                 }
             }
             Ok(())
