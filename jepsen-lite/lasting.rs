@@ -126,8 +126,7 @@ impl Scenario<'_> {
             observer.write_rarely(targets, QUIET_INTERVAL);
         }
         self.wait(Duration::from_secs(self.options.time), || false)?;
-        let period =
-            Fault { time: from_ms..u64::MAX, nodes, is_slow: false, breaks_storage: false };
+        let period = Fault { time: from_ms..u64::MAX, nodes, is_slow: false, hangs_disk: false };
         observer.record_fault(period.clone());
         let observed = observer.finish(&lab.settings().out)?;
 

@@ -59,8 +59,8 @@ pub struct Fault {
     pub nodes: Vec<u64>,
     /// Whether the fault slows nodes down instead of stopping them.
     pub is_slow: bool,
-    /// Whether the nodes' storage has failed. They may keep up from memory, but they don't work.
-    pub breaks_storage: bool,
+    /// Whether the nodes' disks hang. Such a node may keep up from memory, but it has failed.
+    pub hangs_disk: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -227,7 +227,7 @@ impl Observations {
             let claims_failure = !sample.is_ready || !sample.is_healthy || !sample.has_quorum;
             let recent = self.cluster_applied(sample.at_ms.saturating_sub(CURRENT_MS));
             let has_failed = self.faults.iter().any(|fault| {
-                fault.breaks_storage
+                fault.hangs_disk
                     && fault.nodes.contains(&node)
                     && fault.time.contains(&sample.at_ms)
             });
@@ -253,7 +253,7 @@ mod tests {
 
     /// Checks 20 seconds in which node 3's disk hangs. `edit` alters the claims of healthy nodes.
     fn check(completed: bool, edit: fn(&mut Sample)) -> String {
-        let fault = Fault { time: 0..20_000, nodes: vec![3], is_slow: false, breaks_storage: true };
+        let fault = Fault { time: 0..20_000, nodes: vec![3], is_slow: false, hangs_disk: true };
         let mut observed = Observations { faults: vec![fault], ..Observations::default() };
         for (second, node) in (0..20).flat_map(|second| (1..=3).map(move |node| (second, node))) {
             let at_ms = second * 1_000;

@@ -482,7 +482,7 @@ impl Runner<'_> {
             time: fault_report.from_ms..fault_report.to_ms,
             nodes: nodes.clone(),
             is_slow: class.is_slow(),
-            breaks_storage: class.breaks_storage(),
+            hangs_disk: class == Class::Hang,
         });
         self.report.faults.push(fault_report);
         let detail = evidence.detail;

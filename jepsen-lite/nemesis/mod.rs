@@ -236,11 +236,6 @@ impl Class {
         )
     }
 
-    /// Returns whether the fault keeps a running node from storing entries.
-    pub fn breaks_storage(self) -> bool {
-        matches!(self, Self::Hang | Self::DiskFull | Self::FullMinority)
-    }
-
     /// Returns whether nodes must address each other by DNS name.
     pub fn needs_dns(self) -> bool {
         matches!(self, Self::SlowDns | Self::FailingDns | Self::SwappedAddresses)
