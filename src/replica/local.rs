@@ -152,8 +152,9 @@ impl Local {
     /// Returns whether a peer has recently responded to this node. Requests from the peer don't
     /// count, because they can arrive even when the peer itself is unreachable.
     pub(crate) fn reachable(&self, id: u64) -> bool {
-        let fresh =
-            self.tuning.election_timeout_max + PING_MARGIN + self.progress.allowances.network();
+        let fresh = self.tuning.election_timeout_max
+            + PING_MARGIN
+            + self.progress.allowances.excused_silence();
         self.contacts.age(id).is_some_and(|age| age <= fresh)
     }
 

@@ -5,7 +5,9 @@
 //! connections. An election would only restart the transfer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::TICKS_PER_TIMEOUT;
 
@@ -14,10 +16,16 @@ use super::TICKS_PER_TIMEOUT;
 pub(crate) struct Allowances {
     network_ms: AtomicU64,
     disk_ms: AtomicU64,
+    congested_since: Mutex<Option<Instant>>,
 }
 
 impl Allowances {
     pub(super) fn set(&self, network: Duration, disk: Duration) {
+        if network.is_zero() {
+            *self.congested_since.lock() = None;
+        } else {
+            self.congested_since.lock().get_or_insert_with(Instant::now);
+        }
         for (millis, time) in [(&self.network_ms, network), (&self.disk_ms, disk)] {
             millis.store(time.as_millis().try_into().unwrap_or(u64::MAX), Ordering::Relaxed);
         }
@@ -26,6 +34,13 @@ impl Allowances {
     /// Returns zero unless a slow transfer is under way.
     pub(crate) fn network(&self) -> Duration {
         Duration::from_millis(self.network_ms.load(Ordering::Relaxed))
+    }
+
+    /// Returns how much of a peer's silence a slow transfer explains. That excludes the time before
+    /// the transfer, so a peer that was already unreachable doesn't count as reachable again.
+    pub(crate) fn excused_silence(&self) -> Duration {
+        let since = *self.congested_since.lock();
+        since.map_or(Duration::ZERO, |since| since.elapsed().min(self.network()))
     }
 
     pub(crate) fn total(&self) -> Duration {
@@ -78,6 +93,19 @@ mod tests {
             congestion.tick(Traffic { received, last_log, late_responses: 0 })
         };
         (1..1_000).filter(is_congested).collect()
+    }
+
+    #[test]
+    fn congestion_does_not_excuse_earlier_silence() {
+        let allowances = Allowances::default();
+        let before = Instant::now();
+        allowances.set(Duration::from_secs(3_600), Duration::ZERO);
+        assert!(allowances.excused_silence() <= before.elapsed());
+
+        let limit = Duration::from_secs(1);
+        *allowances.congested_since.lock() = Some(before - limit * 2);
+        allowances.set(limit, Duration::ZERO);
+        assert_eq!(allowances.excused_silence(), limit);
     }
 
     #[test]
