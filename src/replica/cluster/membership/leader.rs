@@ -430,7 +430,7 @@ impl ActiveChange {
             self.transfer_if_leader(view, old).await?;
         }
         // No operator retries an automatic replacement. The mark lets the next leader complete it.
-        if !view.is_live(old) {
+        if view.votes(old) && !view.is_live(old) {
             self.mark_removed(old).await?;
         }
         self.set_voters(&voters).await?;
