@@ -402,8 +402,7 @@ async fn rejects_invalid_changes() {
     // Re-adding an existing member succeeds even if it is down.
     change(cluster.node(1), add.clone()).await.unwrap();
     cluster.wipe(4);
-    cluster.start_node(4).await.unwrap();
-    assert_contains(&cluster.exit_reason(4).await, "different data directory");
+    assert_contains(&cluster.error_on_first_contact(4).await, "different data directory");
     assert_conflict(change(cluster.node(1), add).await.unwrap_err(), "cannot be reused");
     other_cluster.stop_node(1).await;
     other_cluster.stop().await;

@@ -297,6 +297,16 @@ impl Cluster {
         reason
     }
 
+    /// Starts a node that fails on a peer's first request, and returns the reason. That request can
+    /// arrive during startup or after it.
+    pub async fn error_on_first_contact(&mut self, id: u64) -> String {
+        match self.start_node(id).await {
+            Ok(()) => self.exit_reason(id).await,
+            Err(StartError::DataDir(reason)) => reason,
+            Err(error) => panic!("node {id}: {error:?}"),
+        }
+    }
+
     fn ids(&self) -> Vec<u64> {
         self.slots.keys().copied().collect()
     }
