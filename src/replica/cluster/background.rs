@@ -285,7 +285,7 @@ impl BackgroundTasks {
     async fn transfer_if_unfit(&self, peers: &BTreeSet<u64>, is_unreachable: bool) {
         let local = &self.node.local;
         let ahead_ms = local.clocks.compare(peers);
-        if peers.is_empty() || !self.node.leads() {
+        if peers.is_empty() || !self.node.leads() || lost_files::must_keep_leading(&self.node) {
             return;
         }
         let reason = if ahead_ms != 0 {

@@ -23,6 +23,12 @@ pub(crate) fn data_loss(node: &Node) -> Option<String> {
     node.log.stats().is_deleted().then(|| describe(node, advice))
 }
 
+/// Returns whether this leader must not hand over. If the other voters have lost their files too, no
+/// successor could serve a backup. If they haven't, [`watch`] stops this node.
+pub(crate) fn must_keep_leading(node: &Node) -> bool {
+    node.log.stats().is_deleted()
+}
+
 fn describe(node: &Node, advice: &str) -> String {
     let root = node.directory.root().display();
     format!("{root}: the identity file or the log was deleted or moved; {advice}")

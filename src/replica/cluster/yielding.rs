@@ -10,8 +10,8 @@ use llm_config_proto::internal as pb;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 
-use crate::cluster::leader_change;
 use crate::cluster::leader_transfer::{self, TRANSFER_TIMEOUT};
+use crate::cluster::{leader_change, lost_files};
 use crate::format::codec::vote_to_proto;
 use crate::network::connections::Purpose;
 use crate::network::peer_identity::should_log;
@@ -79,8 +79,7 @@ pub(crate) async fn watch(node: &Node) {
         if !node.leads() || node.stalled().is_some() {
             continue;
         }
-        // If the other voters have lost their files too, no successor could serve a backup.
-        if node.log.stats().is_deleted() {
+        if lost_files::must_keep_leading(node) {
             continue;
         }
         if let Some(stall) = node.local.progress.own_stall() {
