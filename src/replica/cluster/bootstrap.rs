@@ -94,7 +94,7 @@ pub(crate) async fn create_cluster(
 }
 
 /// Checks the local disk against the last durable position that each peer has recorded for it. See
-/// [`super::confirmed::check`]. Peers that time out are checked on the next ping.
+/// [`super::confirmed::check`]. Peers that time out are checked on their first contact.
 pub(crate) async fn check_disk(node: &Node) -> Result<(), StartError> {
     let peers = node.local.state.registry().nodes;
     let peers = peers.into_iter().map(|(id, member)| (id, member.raft)).collect();

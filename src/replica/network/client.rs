@@ -26,6 +26,7 @@ use tonic::{Code, Request, Status};
 
 use super::connections::{Link, PeerClient, Purpose};
 use super::peer_identity;
+use crate::cluster::confirmed;
 use crate::format::ENTRIES_FORMAT;
 use crate::format::codec::{
     entry_to_proto, log_id_from_proto, log_id_to_proto, required_vote, vote_to_proto,
@@ -110,6 +111,7 @@ impl Peer {
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         peer_identity::stamp(&self.local, self.target, &mut request);
+        confirmed::stamp(&self.local, self.target, request.metadata_mut());
         request
     }
 

@@ -79,7 +79,17 @@ impl Service {
         if caller.joins.is_some() {
             return Err(Status::failed_precondition("this node is waiting to join a cluster"));
         }
+        self.check_own_disk(request)?;
         Ok(caller.source)
+    }
+
+    #[allow(clippy::result_large_err, reason = "tonic's error type is large by design")]
+    fn check_own_disk<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let source = peer_identity::source(request.metadata());
+        if confirmed::rejects_request(&self.node, source, request.metadata()) {
+            return Err(Status::failed_precondition("this node's data directory is a stale copy"));
+        }
+        Ok(())
     }
 
     /// Like [`Self::check`], but for messages that only a leader sends. A node that is waiting to
@@ -88,7 +98,7 @@ impl Service {
     async fn check_leader<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let local = &self.node.local;
         if peer_identity::check(local, request)?.joins.is_none() {
-            return Ok(());
+            return self.check_own_disk(request);
         }
         let _guard = self.joining.lock().await;
         // Check again under the lock. Another message may have won the race, possibly from a

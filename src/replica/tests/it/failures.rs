@@ -203,6 +203,31 @@ async fn rejects_disk_that_lost_its_own_vote() {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rejects_stale_disk_that_cannot_reach_its_peers() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.all_registered().await;
+    retry(cluster.node(1), MemberChange::TransferLeader { to: Some(1) }).await.unwrap();
+    cluster.stop_node(3).await;
+    let stale = cluster.file("stale");
+    copy(cluster.dir(3), &stale);
+    cluster.start_node(3).await.unwrap();
+    cluster.all_ready().await;
+    // Without node 2, this write needs node 3's acknowledgment.
+    cluster.stop_node(2).await;
+    write(cluster.node(1), "key", 1).await;
+    cluster.stop_nodes([3, 1]).await;
+    cluster.wipe(3);
+    copy(&stale, cluster.dir(3));
+
+    // Node 1 asks for a vote, but node 3 has the wrong address for it.
+    cluster.start_node(1).await.unwrap();
+    cluster.moved.insert(1, cluster.raft_address(2).to_owned());
+    assert_contains(&cluster.error_on_first_contact(3).await, "stale copy");
+    assert!(!cluster.node(1).ready(), "the stale copy must not vote");
+    cluster.stop().await;
+}
+
 async fn assert_rejected_as_stale(cluster: &mut Cluster, id: u64) {
     let reason = cluster.start_error(id).await;
     assert!(reason.contains("stale copy") && reason.contains("replace this node"), "{reason}");
