@@ -91,7 +91,12 @@ async fn check(node: &Node, id: u64, address: &str) {
     for (purpose, result) in [(Purpose::Append, append), (Purpose::Request, request)] {
         // The connection may only be congested. That is harmless, because its calls continue.
         if let Err(error) = result {
-            tracing::info!(peer = id, address, error, "reopening the {purpose} connection");
+            tracing::info!(
+                peer = id,
+                address,
+                reason = error,
+                "reopening the {purpose} connection"
+            );
             link.reset(purpose);
         }
     }

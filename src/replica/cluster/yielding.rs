@@ -131,7 +131,7 @@ pub(crate) async fn attempt(node: &Node, reason: &str) {
     }
     leader_change::expect(node, format!("node {} yielded because {reason}", local.node_id()));
     if let Err(error) = request_election(node, successor, metrics.vote).await {
-        tracing::warn!(successor, error, "failed to request an election");
+        tracing::warn!(successor, reason = error, "failed to request an election");
     }
 }
 

@@ -176,7 +176,7 @@ impl Connections {
             tracing::info!(
                 peer = target,
                 address,
-                error,
+                reason = error,
                 "call on the {purpose} connection failed"
             );
         }
