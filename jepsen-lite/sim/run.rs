@@ -276,9 +276,10 @@ impl Run {
                 }
             }
             for (number, response) in self.tick()? {
-                // A write only counts once the fault has had an effect.
+                // A write only counts once the fault has had an effect, unless an earlier membership
+                // change has removed the node first.
                 if let (Some(id), Response::Rejected(_)) = (probes.get(&number), response)
-                    && partial::effects() > 0
+                    && (partial::effects() > 0 || self.nemesis.removed.contains(&faulty))
                 {
                     waiting.remove(id);
                 }
