@@ -13,7 +13,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tonic::metadata::MetadataValue;
 
 use crate::cluster::ping::root_cause;
-use crate::network::connections::{Link, PeerClient, Purpose};
+use crate::network::connections::{Link, LinkProblem, PeerClient, Purpose};
 use crate::node::Node;
 
 /// The metadata key that marks a link check. Its value is padding.
@@ -83,7 +83,7 @@ async fn check(node: &Node, id: u64, address: &str) {
         new = Probe::new(node, id, DISTANT_FACTOR).retry_new_connection(&link).await;
     }
     let Some(new) = new else { return };
-    connections.set_link_problem(&link, new.as_ref().err().map(String::as_str));
+    connections.set_link_problem(&link, new.as_ref().err());
     if new.is_err() {
         // Keep the open connections, because there is no replacement.
         return;
@@ -120,7 +120,7 @@ impl<'a> Probe<'a> {
     }
 
     /// Returns `None` if the attempts prove nothing, because the peer is down or the link is slow.
-    async fn retry_new_connection(&self, link: &Arc<Link>) -> Option<Result<(), String>> {
+    async fn retry_new_connection(&self, link: &Arc<Link>) -> Option<Result<(), LinkProblem>> {
         let local = &self.node.local;
         let mut result = Ok(());
         for _ in 0..ATTEMPTS {
@@ -142,14 +142,11 @@ impl<'a> Probe<'a> {
 
     /// Sends requests on a new connection. A handshake is not enough, because in TLS 1.3 the server
     /// rejects the client's certificate afterward.
-    async fn try_new_connection(&self, link: &Link) -> Result<(), String> {
-        let mut client = link.unshared().client(Purpose::Request)?;
-        self.call(&mut client, &[]).await.map_err(|error| {
-            format!("new connections fail ({error}); check the firewall and the peer certificates")
-        })?;
-        self.call(&mut client, &PADDING).await.map_err(|error| {
-            format!("small messages arrive, but large ones don't ({error}); check the MTU")
-        })
+    async fn try_new_connection(&self, link: &Link) -> Result<(), LinkProblem> {
+        let client = link.unshared().client(Purpose::Request);
+        let mut client = client.map_err(LinkProblem::NewConnections)?;
+        self.call(&mut client, &[]).await.map_err(LinkProblem::NewConnections)?;
+        self.call(&mut client, &PADDING).await.map_err(LinkProblem::LargeMessages)
     }
 
     async fn call(&self, client: &mut PeerClient, padding: &[u8]) -> Result<(), String> {

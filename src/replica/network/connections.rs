@@ -63,12 +63,22 @@ impl std::fmt::Display for Purpose {
     }
 }
 
+/// A failed link check, and its cause.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LinkProblem {
+    #[error("new connections fail ({0}); check the firewall and the peer certificates")]
+    NewConnections(String),
+    #[error("small messages arrive, but large ones don't ({0}); check the MTU")]
+    LargeMessages(String),
+}
+
 /// The current errors of one peer, from most to least informative. Each starts with the address.
 #[derive(Default)]
 struct Errors {
     ping: Option<String>,
     /// See `cluster::links`.
     link_check: Option<String>,
+    drops_large_messages: bool,
     /// The last failed call on a connection other than the control connection, and when it expires.
     call: Option<(Instant, String)>,
     /// When the last failure of a forwarded write expires.
@@ -159,10 +169,12 @@ impl Connections {
     }
 
     /// Records the result of a link check.
-    pub(crate) fn set_link_problem(&self, link: &Link, problem: Option<&str>) {
+    pub(crate) fn set_link_problem(&self, link: &Link, problem: Option<&LinkProblem>) {
         let Dialer { target, address, .. } = &*link.dialer;
-        self.errors.lock().entry(*target).or_default().link_check =
-            problem.map(|problem| format!("{address}: {problem}"));
+        let mut errors = self.errors.lock();
+        let errors = errors.entry(*target).or_default();
+        errors.drops_large_messages = matches!(problem, Some(LinkProblem::LargeMessages(_)));
+        errors.link_check = problem.map(|problem| format!("{address}: {problem}"));
     }
 
     /// Records a failed call to a peer that responds to pings, and logs the first in a series.
@@ -194,6 +206,12 @@ impl Connections {
                 errors.forward_failing_until.is_some_and(|until| Instant::now() < until);
             is_failing && errors.link_check.is_some()
         })
+    }
+
+    /// Returns the peers that no large message reaches, even on an open connection.
+    pub(crate) fn dropping_large_messages(&self) -> BTreeSet<u64> {
+        let errors = self.errors.lock();
+        errors.iter().filter(|(_, errors)| errors.drops_large_messages).map(|(id, _)| *id).collect()
     }
 
     /// Returns the most informative error for each peer that has one.

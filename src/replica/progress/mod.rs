@@ -206,7 +206,25 @@ pub(crate) fn stall(node: &Node, leader: u64) -> Option<WriteStall> {
     if node.local.connections.cannot_forward_to(leader) {
         return Some(WriteStall::Forwarding);
     }
-    node.local.progress.stall()
+    node.local.progress.stall().or_else(|| large_write_stall(node, leader))
+}
+
+/// Reports a stall if writes are being lost on links that drop large messages, and this node's next
+/// write would need such a link. Those writes are pending nowhere, and a new leader's small first
+/// entry commits, so with few clients the node would otherwise look healthy after every election.
+fn large_write_stall(node: &Node, leader: u64) -> Option<WriteStall> {
+    let local = &node.local;
+    let mut broken = local.connections.dropping_large_messages();
+    broken.retain(|id| local.is_voter(*id));
+    let has_lost_write =
+        |id: &u64| local.connections.cannot_forward_to(*id) || local.progress.cannot_forward(*id);
+    if !broken.iter().any(has_lost_write) {
+        return None;
+    }
+    if leader == local.node_id() {
+        return node.voters().needs_any_of(&broken).then_some(WriteStall::Replication(broken));
+    }
+    broken.contains(&leader).then_some(WriteStall::Forwarding)
 }
 
 pub(crate) fn summarize(node: &Node, leader: Option<u64>) -> ClusterProgress {
