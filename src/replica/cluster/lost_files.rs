@@ -85,7 +85,12 @@ fn required_files(node: &Node) -> io::Result<Vec<PathBuf>> {
     let mut files = node.log.files();
     files.push(node.directory.root().join(STATE_POINTER));
     for pointer in [STATE_POINTER, SNAPSHOT_POINTER] {
-        files.extend(node.directory.pointer(pointer)?.map(|database| database.join("CURRENT")));
+        let Some(database) = node.directory.pointer(pointer)? else { continue };
+        let current = database.join("CURRENT");
+        // This file contains the name of RocksDB's manifest. If it is unreadable, the caller says so.
+        let manifest = fs::read_to_string(&current).map(|name| database.join(name.trim_end()));
+        files.push(current);
+        files.extend(manifest);
     }
     #[cfg(not(feature = "simulation"))]
     {

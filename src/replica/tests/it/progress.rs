@@ -241,6 +241,11 @@ async fn only_voter_acknowledges_nothing_while_its_files_are_gone() {
         eventually("the files are back", || node.data_loss().is_none()).await;
         write(node, "third", 1).await;
     }
+    let follow = |dir: &std::path::Path, pointer| {
+        dir.join(std::fs::read_to_string(dir.join(pointer)).unwrap().lines().next().unwrap())
+    };
+    std::fs::remove_file(follow(&follow(cluster.dir(1), "CURRENT-STATE"), "CURRENT")).unwrap();
+    assert_contains(&node.check_files().unwrap_err(), "MANIFEST");
     std::fs::remove_file(cluster.dir(1).join("CURRENT-STATE")).unwrap();
     assert_contains(&node.check_files().unwrap_err(), "CURRENT-STATE");
     cluster.stop().await;
