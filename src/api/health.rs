@@ -231,9 +231,12 @@ fn raft(status: &Status, is_joining: bool) -> Health {
 /// Adds the problems that heartbeats don't reveal to `contact`, the result of [`raft`].
 fn with_progress(contact: Health, status: &Status, progress: &ClusterProgress) -> Health {
     let Some(leader) = status.leader_id else { return contact };
+    // On the leader, the stall already says this.
+    let is_stuck_follower = progress.is_apply_stuck && leader != status.node_id;
+    let cause = if is_stuck_follower { "; this node has stopped applying entries" } else { "" };
     if let Some(stall) = &progress.stall {
         return Health::Unhealthy(format!(
-            "writes are stalled: the leader (node {leader}) {stall}"
+            "writes are stalled: the leader (node {leader}) {stall}{cause}"
         ));
     }
     let mut health = contact;
@@ -242,7 +245,7 @@ fn with_progress(contact: Health, status: &Status, progress: &ClusterProgress) -
         let Some(duration) = progress.behind.get(&member.id) else { continue };
         let problem = format!("is missing committed writes (for {}s)", duration.as_secs());
         if member.id == status.node_id {
-            return Health::Unhealthy(format!("this node {problem}, and serves old values"));
+            return Health::Unhealthy(format!("this node {problem}, and serves old values{cause}"));
         }
         // Only the leader knows why its entries don't arrive.
         if status.role == Role::Leader && member.role != Role::Learner && health == Health::Healthy
@@ -381,7 +384,7 @@ fn restart(service: &Service) -> Health {
     if problems.is_empty() {
         return Health::Healthy;
     }
-    Health::Degraded(format!("don't restart this node: {}", problems.join("; ")))
+    Health::Degraded(format!("don't restart any node: {}", problems.join("; ")))
 }
 
 #[derive(Serialize)]

@@ -59,7 +59,7 @@ fn broken_configuration_file_degrades_the_node_without_being_quoted() {
     let cluster = Cluster::started_with(1, &["--config", file.to_str().unwrap()]);
     let node = &cluster.nodes[0];
     fs::write(&file, "hunter2: [\n").unwrap();
-    wait_for_check(node, "restart", "degraded: don't restart this node: --config", 200);
+    wait_for_check(node, "restart", "degraded: don't restart any node: --config", 200);
     assert!(!node.get("/health").unwrap().json().to_string().contains("hunter2"));
     assert_eq!(node.metric("llm_config_restart_problems"), Some(1.0));
     assert!(node.get_ok("/health/ready").is_some());

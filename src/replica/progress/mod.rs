@@ -52,6 +52,8 @@ pub struct ClusterProgress {
     pub stall: Option<WriteStall>,
     /// The members that are missing committed writes, and for how long.
     pub behind: BTreeMap<u64, Duration>,
+    /// Whether this node has committed entries that it doesn't apply.
+    pub is_apply_stuck: bool,
     /// How many more voters can fail before writes stop.
     pub failure_tolerance: usize,
 }
@@ -231,7 +233,8 @@ pub(crate) fn summarize(node: &Node, leader: Option<u64>) -> ClusterProgress {
     let tracker = &node.local.progress;
     let mut behind = tracker.peers_behind();
     behind.retain(|id, _| node.local.reachable(*id));
-    if let Some(behind_ms) = tracker.report(node.local.state.progress().index).behind_ms {
+    let report = tracker.report(node.local.state.progress().index);
+    if let Some(behind_ms) = report.behind_ms {
         behind.insert(node.local.node_id(), Duration::from_millis(behind_ms));
     }
     let stall = leader.and_then(|leader| stall(node, leader));
@@ -240,5 +243,5 @@ pub(crate) fn summarize(node: &Node, leader: Option<u64>) -> ClusterProgress {
         let available = &working_voters(node) - &tracker.unlinked();
         failure_tolerance = tolerance::spare_voters(&node.voters(), &available);
     }
-    ClusterProgress { stall, behind, failure_tolerance }
+    ClusterProgress { stall, behind, is_apply_stuck: report.is_apply_stuck, failure_tolerance }
 }

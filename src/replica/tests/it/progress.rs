@@ -138,7 +138,7 @@ async fn leader_with_stuck_apply_yields() {
     propose(cluster.node(stuck % 3 + 1), prompt()).await.result.unwrap();
     eventually("the old leader is behind", || !cluster.node(stuck).progress().behind.is_empty())
         .await;
-    assert!(!cluster.node(stuck).ready());
+    assert!(!cluster.node(stuck).ready() && cluster.node(stuck).progress().is_apply_stuck);
     cluster.pause_apply(stuck, false);
     cluster.all_ready().await;
     cluster.stop().await;
