@@ -75,7 +75,7 @@ run: build ## start a local three-node cluster (Ctrl-C to stop)
 # The Rust and compatibility tests each saturate two CPUs, so concurrent tests would time out.
 .PHONY: test
 test: test-build ## run the Rust, Python, Node and compatibility tests
-	@status=0; .ci/stages 'rust-test doc-test' || status=1; \
+	@status=0; .ci/stages 'rust-test doc-test count-test' || status=1; \
 		.ci/stages python-test node-test || status=1; \
 		.ci/stages compat-test && exit $$status
 
@@ -360,6 +360,10 @@ jepsen-bugs: lab seeded-server ## check that the fault injection suite detects i
 # The simulation is a separate workspace that reuses the root lock file.
 SIM := cp Cargo.lock jepsen-lite/sim/Cargo.lock && cd jepsen-lite/sim && \
 	CARGO_TARGET_DIR="$(CARGO_TARGET_DIR)/sim" $(CARGO)
+
+.PHONY: count-test
+count-test: ## check the messages, fsyncs and allocations per write. UPDATE=1 records new counts
+	@$(SIM) run --quiet --profile count -- count $(if $(UPDATE),--update)
 
 .PHONY: sim
 sim: ## run the deterministic simulation. SIM_ARGS='sweep --from 1 --seeds 2000', 'run --seed 7', 'prove'

@@ -178,6 +178,13 @@ impl Cluster {
         disk::set_latency(&name(id), Duration::from_micros(min), Duration::from_micros(max));
     }
 
+    /// Gives every link a fixed one-way delay.
+    pub fn set_delay(&mut self, delay: Duration) {
+        for (a, b) in self.links.keys() {
+            self.sim.set_link_latency(name(*a), name(*b), delay);
+        }
+    }
+
     pub fn set_loss(&mut self, rate: f64) {
         self.sim.set_fail_rate(rate);
         if rate == 0.0 {

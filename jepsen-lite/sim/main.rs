@@ -8,6 +8,8 @@ compile_error!(
 
 mod clients;
 mod cluster;
+mod counters;
+mod counts;
 mod history;
 mod invariants;
 mod nemesis;
@@ -68,6 +70,12 @@ enum Action {
         #[arg(long)]
         seed: u64,
     },
+    /// Count the steps of a put, and compare them with counts.txt
+    Count {
+        /// Record the counts instead
+        #[arg(long)]
+        update: bool,
+    },
     /// Inject each bug in turn and check that the simulation detects it
     Prove {
         /// Maximum number of seeds to try per bug
@@ -81,6 +89,7 @@ fn main() -> ExitCode {
         Action::Run { seed, mistake, trace, log } => run::run(seed, mistake, trace, log),
         Action::Sweep { from, seeds, jobs } => sweep::sweep(from, seeds, jobs),
         Action::ReplayCheck { seed } => sweep::replay_check(seed),
+        Action::Count { update } => counts::run(update),
         Action::Prove { seeds } => sweep::prove(seeds),
     };
     match outcome {

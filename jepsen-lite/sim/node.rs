@@ -39,17 +39,23 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Maps each tokio runtime to its node, and each node to its wall-clock skew.
+/// Maps each tokio runtime to its node, and each node to its wall-clock skew and runtime metrics.
 #[derive(Default)]
 struct Registry {
     nodes: HashMap<tokio::runtime::Id, u64>,
     skew_ms: BTreeMap<u64, i64>,
+    metrics: BTreeMap<u64, tokio::runtime::RuntimeMetrics>,
 }
 
 static REGISTRY: LazyLock<Mutex<Registry>> = LazyLock::new(Mutex::default);
 
 pub fn set_skew(id: u64, skew_ms: i64) {
     lock(&REGISTRY).skew_ms.insert(id, skew_ms);
+}
+
+/// Returns the number of task polls on all nodes since they last started.
+pub fn task_polls() -> u64 {
+    lock(&REGISTRY).metrics.values().map(|metrics| metrics.worker_poll_count(0)).sum()
 }
 
 fn current_node() -> u64 {
@@ -238,8 +244,9 @@ impl NodeProcess {
 
     /// Runs the node. This never returns; the task is dropped when the machine is stopped.
     pub async fn run(self) -> turmoil::Result {
-        let runtime = tokio::runtime::Handle::current().id();
-        lock(&REGISTRY).nodes.insert(runtime, self.id);
+        let runtime = tokio::runtime::Handle::current();
+        lock(&REGISTRY).nodes.insert(runtime.id(), self.id);
+        lock(&REGISTRY).metrics.insert(self.id, runtime.metrics());
         let exit_reason = match self.serve().await {
             Ok(reason) => reason,
             Err(error) => format!("failed to start: {error}"),

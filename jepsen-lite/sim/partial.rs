@@ -12,6 +12,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::TcpStream;
 
+use crate::counters::record_packet;
 use crate::node::{address, lock};
 
 /// The largest write that is not affected by these faults.
@@ -69,7 +70,11 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(cx, buffer)
+        let before = buffer.filled().len();
+        let result = Pin::new(&mut self.inner).poll_read(cx, buffer);
+        // A read never spans two of the peer's writes.
+        record_packet(buffer.filled().len() - before);
+        result
     }
 }
 
@@ -90,6 +95,7 @@ impl AsyncWrite for Stream {
         if self.is_dead {
             return Poll::Ready(Ok(bytes.len()));
         }
+        record_packet(bytes.len());
         Pin::new(&mut self.inner).poll_write(cx, bytes)
     }
 

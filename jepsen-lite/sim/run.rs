@@ -64,10 +64,7 @@ pub fn run(
     }
     let plan = Plan::of(seed, mistake);
     println!("{plan}");
-    mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
-    let _clocks = mad_turmoil::time::SimClocksGuard::init();
-    set_world(Box::new(SimWorld));
-    disk::seed(seed);
+    let _clocks = seed_process(seed);
     inject_bug(mistake);
     let trace =
         Trace::new(trace).map_err(|error| format!("failed to create trace file: {error}"))?;
@@ -102,6 +99,15 @@ pub fn run(
     }
     println!("verdict: VIOLATION ({})", verdict.violations.len());
     Ok(ExitCode::FAILURE)
+}
+
+/// Makes this process deterministic until the guard is dropped.
+pub fn seed_process(seed: u64) -> mad_turmoil::time::SimClocksGuard {
+    mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
+    let clocks = mad_turmoil::time::SimClocksGuard::init();
+    set_world(Box::new(SimWorld));
+    disk::seed(seed);
+    clocks
 }
 
 fn inject_bug(mistake: Option<Mistake>) {

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use llm_config_simdisk::fs::{self, File};
@@ -89,6 +90,7 @@ impl DB {
             inner.failed |= written.is_err();
             written?;
         }
+        simulated::KEYS_WRITTEN.fetch_add(batch.ops.len() as u64, Ordering::Relaxed);
         inner.unlogged |= options.no_wal;
         inner.dirty |= !batch.ops.is_empty();
         let map = Arc::make_mut(&mut inner.map);
@@ -99,6 +101,7 @@ impl DB {
     }
 
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, Error> {
+        simulated::KEYS_READ.fetch_add(1, Ordering::Relaxed);
         Ok(locked(&self.inner).map.get(key.as_ref()).map(|value| value.to_vec()))
     }
 
@@ -254,6 +257,7 @@ pub struct SnapshotWithThreadMode<'a, D> {
 
 impl<D> SnapshotWithThreadMode<'_, D> {
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, Error> {
+        simulated::KEYS_READ.fetch_add(1, Ordering::Relaxed);
         Ok(self.map.get(key.as_ref()).map(|value| value.to_vec()))
     }
 

@@ -1,8 +1,14 @@
-//! Simulation-only state: an injected checkpoint bug and the set of open databases.
+//! Simulation-only state: an injected checkpoint bug, the set of open databases, and key counts.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+
+/// The number of keys written to all databases.
+pub static KEYS_WRITTEN: AtomicU64 = AtomicU64::new(0);
+/// The number of keys looked up in all databases.
+pub static KEYS_READ: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Default)]
 struct World {
