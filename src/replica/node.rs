@@ -10,7 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use openraft::{Raft, ServerState};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tonic::Request;
 
 use crate::batch::Batcher;
@@ -118,6 +118,9 @@ pub(crate) struct Node {
     pub(crate) engines: Mutex<[EngineStats; 2]>,
     pub(crate) maintenance: Maintenance,
     pub(crate) stall: Stall,
+    /// Signals a change of the leader or of this node's role. openraft's own channel changes with
+    /// every append, which would wake every request in flight.
+    pub(crate) leader_changed: watch::Sender<()>,
     /// Writes to be forwarded to the leader.
     pub(crate) forwards: Batcher<Write, Attempt>,
     /// Local reads waiting for the leader's commit index. The response is `None` if no leader
@@ -154,6 +157,7 @@ impl Node {
             engines: Mutex::default(),
             maintenance: Maintenance::new(),
             stall: Stall::default(),
+            leader_changed: watch::Sender::default(),
             forwards: Batcher::default(),
             reads: Batcher::default(),
             slots,
@@ -164,7 +168,13 @@ impl Node {
 
     /// Returns the leader's ID and peer address, if known.
     pub(crate) fn leader(&self) -> Option<(u64, String)> {
-        leader_of(&self.raft.server_metrics().borrow_watched())
+        let server = self.raft.server_metrics();
+        leader_of(&server.borrow_watched()).map(|(id, address)| (id, address.to_owned()))
+    }
+
+    /// Like [`Self::leader`], without the address.
+    pub(crate) fn leader_id(&self) -> Option<u64> {
+        leader_of(&self.raft.server_metrics().borrow_watched()).map(|(id, _)| id)
     }
 
     pub(crate) fn appended_bytes(&self) -> u64 {
@@ -265,10 +275,13 @@ impl Node {
 
     /// Waits until this node observes that it is no longer the leader.
     pub(crate) async fn deposed(&self) {
-        let mut server = self.raft.server_metrics();
-        while server.borrow_watched().state == ServerState::Leader && server.changed().await.is_ok()
-        {
-        }
+        let server = self.raft.server_metrics();
+        self.wait_for_leadership(|| server.borrow_watched().state != ServerState::Leader).await;
+    }
+
+    async fn wait_for_leadership(&self, condition: impl Fn() -> bool) {
+        // This cannot fail, because the node owns the sender.
+        drop(self.leader_changed.subscribe().wait_for(|()| condition()).await);
     }
 
     /// Returns the peer address of every voter and learner.
@@ -308,25 +321,13 @@ impl Node {
 
     /// Waits until a node other than `previous` becomes the leader.
     pub(crate) async fn another_leader(&self, previous: Option<u64>) {
-        let mut server = self.raft.server_metrics();
-        loop {
-            let leader = leader_of(&server.borrow_watched()).map(|(id, _)| id);
-            if leader.is_some() && leader != previous {
-                return;
-            }
-            if server.changed().await.is_err() {
-                // The Raft core has stopped. Block until the caller times out, to avoid a tight
-                // retry loop.
-                std::future::pending::<()>().await;
-            }
-        }
+        self.wait_for_leadership(|| self.leader_id().is_some_and(|id| Some(id) != previous)).await;
     }
 }
 
 /// Returns the leader's ID and address, or `None` if either is unknown. For example, a joining node
 /// has no addresses until it receives the membership.
-fn leader_of(server: &RaftServerMetrics<Types>) -> Option<(u64, String)> {
+fn leader_of(server: &RaftServerMetrics<Types>) -> Option<(u64, &str)> {
     let id = server.current_leader?;
-    let address = server.membership_config.get_node(&id)?.addr.clone();
-    Some((id, address))
+    Some((id, &server.membership_config.get_node(&id)?.addr))
 }

@@ -1,4 +1,4 @@
-//! Counts elections, and logs each leader change with its term and reason.
+//! Counts elections, wakes the requests that wait for a leader change, and logs its term and reason.
 
 use std::time::{Duration, Instant};
 
@@ -33,11 +33,18 @@ pub(crate) async fn watch(node: &Node) {
     // The term of the last election counted. The leader state counts too, in case the candidate
     // state was too brief to observe.
     let mut last_term = 0;
+    let mut published = None;
     loop {
-        let (current_leader, state, term) = {
+        let leadership = {
             let server = server.borrow_watched();
-            (server.current_leader, server.state, server.vote.leader_id.term)
+            // The membership matters because it contains the leader's address.
+            let membership = *server.membership_config.log_id();
+            (server.current_leader, server.state, server.vote.leader_id.term, membership)
         };
+        if published.replace(leadership) != Some(leadership) {
+            node.leader_changed.send_replace(());
+        }
+        let (current_leader, state, term, _) = leadership;
         if matches!(state, ServerState::Candidate | ServerState::Leader) && term > last_term {
             last_term = term;
             Counters::add(&node.counters.elections);
