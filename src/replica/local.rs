@@ -65,6 +65,8 @@ pub(crate) struct Local {
     pub(crate) followers: QuorumContact,
     /// Whether the leader can commit entries without the nodes whose disks are full.
     pub(crate) majority_has_space: AtomicBool,
+    /// On the leader, a lower bound for the log index of the newest write, which may still be held.
+    pub(crate) expected_index: AtomicU64,
     pub(crate) peers: Peers,
     pub(crate) snapshots_sent: SnapshotTimings,
     last_vote_micros: AtomicU64,
@@ -130,6 +132,7 @@ impl Local {
             addresses,
             comparison: Comparison::default(),
             followers: QuorumContact::default(),
+            expected_index: AtomicU64::new(0),
             majority_has_space: AtomicBool::new(false),
             peers: Peers::default(),
             snapshots_sent: SnapshotTimings::default(),

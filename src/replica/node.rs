@@ -20,6 +20,7 @@ use crate::local::{Local, Proof};
 use crate::network::connections::{PeerClient, Purpose};
 use crate::network::peer_identity;
 use crate::peers::voters::Voters;
+use crate::requests::group;
 use crate::status::EngineStats;
 use crate::storage::directory::Directory;
 use crate::storage::log::LogStore;
@@ -121,6 +122,7 @@ pub(crate) struct Node {
     /// Signals a change of the leader or of this node's role. openraft's own channel changes with
     /// every append, which would wake every request in flight.
     pub(crate) leader_changed: watch::Sender<()>,
+    pub(crate) held_writes: group::Queue,
     /// Writes to be forwarded to the leader.
     pub(crate) forwards: Batcher<Write, Attempt>,
     /// Local reads waiting for the leader's commit index. The response is `None` if no leader
@@ -148,6 +150,7 @@ impl Node {
         let space = Space::new(&local.tuning);
         let units = local.tuning.proposal_bytes_in_flight_max / Self::BYTES_UNIT;
         Self {
+            held_writes: group::Queue::new(local.tuning.proposals_in_flight_max),
             local,
             raft,
             log,

@@ -36,10 +36,16 @@ impl fmt::Debug for Proposal {
 /// Delivers the result of a write, and keeps the write's memory reserved until then.
 pub(crate) struct Responder<T> {
     pub(crate) reply_to: oneshot::Sender<T>,
+    /// Dropped on commit, which releases the next batch.
+    pub(crate) uncommitted: Option<oneshot::Sender<()>>,
     pub(crate) _admitted: Admitted,
 }
 
 impl<T: OptionalSend + 'static> openraft::raft::responder::Responder<Types, T> for Responder<T> {
+    fn on_commit(&mut self, _log_id: LogId) {
+        self.uncommitted = None;
+    }
+
     fn on_complete(self, result: T) {
         // The caller may have timed out or been canceled.
         drop(self.reply_to.send(result));

@@ -1,5 +1,6 @@
 //! Counts elections, wakes the requests that wait for a leader change, and logs its term and reason.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use openraft::ServerState;
@@ -42,6 +43,8 @@ pub(crate) async fn watch(node: &Node) {
             (server.current_leader, server.state, server.vote.leader_id.term, membership)
         };
         if published.replace(leadership) != Some(leadership) {
+            // The writes that were held under another leadership may never be appended.
+            node.local.expected_index.store(0, Ordering::Relaxed);
             node.leader_changed.send_replace(());
         }
         let (current_leader, state, term, _) = leadership;

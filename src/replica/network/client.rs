@@ -280,7 +280,9 @@ impl Peer {
         let Some(first) = input.next().await else {
             return Ok(futures::stream::empty().boxed());
         };
-        let input = futures::stream::iter([first]).chain(input);
+        let local = Arc::clone(&self.local);
+        let rest = input.filter(move |message| std::future::ready(!is_redundant(&local, message)));
+        let input = futures::stream::iter([first]).chain(rest);
         let mut client = self.client(Purpose::Append)?;
         // Track in-flight messages. Responses arrive in the same order.
         let in_flight = Arc::new(Mutex::new(VecDeque::new()));
@@ -344,6 +346,15 @@ impl Peer {
         });
         Ok(responses.boxed())
     }
+}
+
+/// Returns whether a message only announces a commit that releases more writes. Their append follows
+/// immediately, with the same commit. If they are all canceled, the next heartbeat carries it.
+fn is_redundant(local: &Local, message: &AppendEntriesRequest<Types>) -> bool {
+    let Some(last_sent) = message.prev_log_id else { return false };
+    message.entries.is_empty()
+        && message.leader_commit == Some(last_sent)
+        && local.expected_index.load(Ordering::Relaxed) > last_sent.index
 }
 
 fn is_disk_full(local: &Local, peer: u64) -> bool {

@@ -3,10 +3,9 @@
 //! # Batching and retries
 //!
 //! The node that receives a write encodes the command once and sends it to the leader
-//! ([`propose`]). If the node is the leader, the command goes to the local Raft core. Otherwise, it
-//! is forwarded over the network ([`forward`]) in a [`batch`](crate::batch). No write waits for an
-//! earlier one: openraft pipelines the log, and the log writer groups fsyncs. Admission limits the
-//! number and size of the writes in flight.
+//! ([`propose`]), over the network if necessary ([`forward`]). The leader passes writes to its Raft
+//! core in batches ([`group`]), and openraft pipelines them. Admission limits the number and size of
+//! the writes in flight.
 //!
 //! Each [`Attempt`](crate::batch::write::Attempt) has one of three outcomes:
 //!
@@ -28,5 +27,6 @@
 //! Linearizable reads use ReadIndex ([`read`]), and reads that arrive together share a round.
 
 pub(crate) mod forward;
+pub(crate) mod group;
 pub(crate) mod propose;
 pub(crate) mod read;

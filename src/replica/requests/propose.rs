@@ -11,14 +11,12 @@ use bytes::Bytes;
 use llm_config_domain::limits::COMMAND_BYTES_MAX;
 use llm_config_domain::{Applied, Command, LAST_AUTOMATIC_FORMAT, Operation};
 use openraft::errors::ClientWriteError;
-use tokio::sync::oneshot;
 
 use crate::batch::write::{Admitted, Attempt, Write};
 use crate::cluster::lost_files;
 use crate::error::ProposeError;
-use crate::node::{Counters, Node};
-use crate::requests::{forward, read};
-use crate::types::{Proposal, Responder};
+use crate::node::Node;
+use crate::requests::{forward, group, read};
 
 /// Initial backoff, which is reset whenever the leader changes. A new leader rejects writes until
 /// it has received a response from a quorum.
@@ -47,12 +45,12 @@ pub(crate) async fn propose(
         if let Some(failure) = node.local.failure() {
             return Err(final_error(maybe_proposed, ProposeError::Failed(failure.to_string())));
         }
-        let leader = node.leader();
+        let leader = node.leader_id();
         let write = || Write { command: bytes.clone(), deadline, admitted: Arc::clone(&permits) };
-        let attempt = match &leader {
+        let attempt = match leader {
             // A Raft core that is blocked on disk I/O doesn't notice that it has been deposed.
-            Some((id, _)) if *id == node.local.node_id() && node.is_deposed() => Attempt::NO_LEADER,
-            Some((id, _)) if *id == node.local.node_id() => propose_locally(node, write()).await,
+            Some(id) if id == node.local.node_id() && node.is_deposed() => Attempt::NO_LEADER,
+            Some(id) if id == node.local.node_id() => propose_locally(node, write()).await,
             Some(_) => {
                 let attempt = forward::forward(node, write()).await;
                 if let Attempt::Completed(applied) = &attempt {
@@ -75,7 +73,6 @@ pub(crate) async fn propose(
         };
         let retry = matches!(error, ProposeError::NoLeader | ProposeError::OutcomeUnknown);
         if retry {
-            let leader = leader.map(|(id, _)| id);
             backoff = if leader == last_leader {
                 (backoff * 2).min(Duration::from_secs(1))
             } else {
@@ -130,19 +127,19 @@ fn admit(node: &Node, operation: &Operation, bytes: usize) -> Result<Admitted, P
     Ok(Arc::new((slot, byte_permit)))
 }
 
-/// Proposes a write to the local Raft core, which merges the writes that arrive together. Dropping
-/// the future only cancels the write if it has not reached the core yet.
+/// Proposes a write to the local Raft core. Dropping the future only cancels the write if it has not
+/// reached the core yet.
 async fn propose_locally(node: &Node, write: Write) -> Attempt {
     if let Some(problem) = lost_files::data_loss(node) {
         return Attempt::NotProposed(ProposeError::Failed(problem));
     }
-    Counters::add(&node.counters.proposals);
-    let proposal = Proposal { time_ms: node.local.clocks.now_ms(), command: write.command };
-    let (reply_to, response) = oneshot::channel();
-    let responder = Responder { reply_to, _admitted: write.admitted };
+    let deadline = write.deadline;
+    let response = match group::submit(node, write) {
+        Ok(response) => response,
+        Err(error) => return Attempt::NotProposed(error),
+    };
     let result = async {
-        // Both steps fail only if the core has stopped. The cause is logged elsewhere.
-        node.raft.client_write_ff(proposal, Some(responder)).await.ok()?;
+        // The channel closes only if the core has stopped. The cause is logged elsewhere.
         match response.await.ok()? {
             // The write was applied, but this node's copy won't survive a restart.
             Ok(_) if node.log.stats().is_deleted() => None,
@@ -154,7 +151,7 @@ async fn propose_locally(node: &Node, write: Write) -> Attempt {
             }
         }
     };
-    Attempt::of(result, write.deadline).await
+    Attempt::of(result, deadline).await
 }
 
 /// Proposes a forwarded write. The write is decoded first, because every log entry must be a valid
@@ -162,7 +159,7 @@ async fn propose_locally(node: &Node, write: Write) -> Attempt {
 pub(crate) async fn on_leader(node: Arc<Node>, command: Bytes, deadline: Instant) -> Attempt {
     // After a leadership transfer, this node may be about to shut down. Don't accept a write that
     // the core may never respond to.
-    if node.leader().is_some_and(|(id, _)| id != node.local.node_id()) {
+    if node.leader_id().is_some_and(|id| id != node.local.node_id()) {
         return Attempt::NO_LEADER;
     }
     let decoded = match Command::decode(command.clone()) {
