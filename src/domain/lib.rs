@@ -41,6 +41,7 @@ mod membership;
 mod meta;
 pub mod names;
 mod numbering;
+mod omitted;
 pub mod outcome;
 pub mod overlay;
 pub mod policy;

@@ -20,7 +20,7 @@ use crate::local::{Local, Proof};
 use crate::network::connections::{PeerClient, Purpose};
 use crate::network::peer_identity;
 use crate::peers::voters::Voters;
-use crate::requests::group;
+use crate::requests::{group, stream};
 use crate::status::EngineStats;
 use crate::storage::directory::Directory;
 use crate::storage::log::LogStore;
@@ -123,7 +123,9 @@ pub(crate) struct Node {
     /// every append, which would wake every request in flight.
     pub(crate) leader_changed: watch::Sender<()>,
     pub(crate) held_writes: group::Queue,
-    /// Writes to be forwarded to the leader.
+    /// The newest stream to a leader, which may be closed.
+    pub(crate) forward_stream: Mutex<Option<Arc<stream::Writes>>>,
+    /// Writes to be forwarded to the leader while no stream is open.
     pub(crate) forwards: Batcher<Write, Attempt>,
     /// Local reads waiting for the leader's commit index. The response is `None` if no leader
     /// confirmed it.
@@ -161,6 +163,7 @@ impl Node {
             maintenance: Maintenance::new(),
             stall: Stall::default(),
             leader_changed: watch::Sender::default(),
+            forward_stream: Mutex::default(),
             forwards: Batcher::default(),
             reads: Batcher::default(),
             slots,

@@ -25,7 +25,7 @@ use crate::cluster::{
 use crate::error::StartError;
 use crate::node::Node;
 use crate::progress;
-use crate::requests::{group, propose};
+use crate::requests::{group, propose, stream};
 use crate::status::Replay;
 use crate::storage::directory::Identity;
 use crate::types::Types;
@@ -83,6 +83,7 @@ impl BackgroundTasks {
             futures::future::join(progress::watch(&node), yielding::watch(&node)).await;
         });
         tasks.spawn(group::run(Arc::clone(&self.node)));
+        tasks.spawn(stream::maintain(Arc::clone(&self.node)));
         tasks.spawn(links::watch(Arc::clone(&self.node)));
         // On a follower, every append wakes this future, which would poll all of those below.
         tasks.spawn(Self::watch_core(Arc::clone(&self.node)));

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -242,7 +243,8 @@ impl Connections {
 /// The set of connections to one node at one address.
 pub(crate) struct Link {
     dialer: Arc<Dialer>,
-    channels: Mutex<BTreeMap<Purpose, Channel>>,
+    /// Each channel and its ID.
+    channels: Mutex<BTreeMap<Purpose, (Channel, u64)>>,
 }
 
 impl Link {
@@ -250,14 +252,23 @@ impl Link {
     /// the address is malformed.
     pub(crate) fn client(self: &Arc<Self>, purpose: Purpose) -> Result<PeerClient, String> {
         let mut channels = self.channels.lock();
-        let channel = match channels.get(&purpose) {
+        let (channel, _) = match channels.get(&purpose) {
             Some(channel) => channel,
-            None => channels.entry(purpose).or_insert(self.dialer.channel(purpose)?),
+            None => {
+                static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+                let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+                channels.entry(purpose).or_insert((self.dialer.channel(purpose)?, id))
+            }
         };
         let channel = PeerChannel { channel: channel.clone(), link: Arc::clone(self), purpose };
         Ok(ReplicationClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// Returns a value that changes when the connection for `purpose` is reset.
+    pub(crate) fn connection_id(&self, purpose: Purpose) -> Option<u64> {
+        self.channels.lock().get(&purpose).map(|(_, id)| *id)
     }
 
     /// Returns a link to the same peer with its own connections, which close when it is dropped.

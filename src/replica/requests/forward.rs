@@ -1,15 +1,17 @@
-//! Forwards batches of writes to the leader.
+//! Forwards writes to the leader: over the open [`stream`], or else with one call per batch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use llm_config_domain::Operation;
 use llm_config_proto::internal as pb;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
+use super::stream;
 use crate::batch::Batch;
 use crate::batch::write::{Attempt, Write};
 use crate::cluster::ping::root_cause;
@@ -33,16 +35,25 @@ fn has_time_left(write: &Write) -> bool {
     time_left(write) > REPLY_MARGIN
 }
 
-fn to_proto(write: &Write) -> pb::propose_request::Write {
+pub(super) fn to_proto(write: &Write) -> pb::propose_request::Write {
     let timeout = time_left(write).saturating_sub(REPLY_MARGIN);
     let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     pb::propose_request::Write { command: write.command.clone(), timeout_ms }
 }
 
-/// Forwards a write to whichever node is the leader when its batch is sent.
-pub(crate) async fn forward(node: &Arc<Node>, write: Write) -> Attempt {
-    if !has_time_left(&write) {
+/// Forwards a write whose command contains `operation`.
+pub(crate) async fn forward(
+    node: &Arc<Node>,
+    leader: u64,
+    write: Write,
+    operation: &Operation,
+) -> Attempt {
+    // Sending a write to an unresponsive leader could only result in an unknown outcome.
+    if !has_time_left(&write) || node.local.leader_silence.is_gone() {
         return Attempt::NO_LEADER;
+    }
+    if let Some(stream) = stream::to(node, leader) {
+        return stream.forward(node, write, operation).await;
     }
     let (deadline, bytes) = (write.deadline, write.command.len());
     let response = node.forwards.submit(write, bytes, |batch| send(Arc::clone(node), batch));
@@ -62,21 +73,31 @@ async fn send(node: Arc<Node>, batch: Batch<Write, Attempt>) {
         }
     }
     let Some(max_timeout) = writes.iter().map(time_left).max() else { return };
-    let leader = node.leader().map(|(id, _)| id);
-    let superseded = async {
-        node.another_leader(leader).await;
-        tokio::time::sleep(OLD_LEADER_TIMEOUT).await;
-    };
+    let leader = node.leader_id();
     let proposal = timeout(max_timeout, propose(&node, &writes, max_timeout, &mut reply_to));
     let outcome = tokio::select! {
         outcome = proposal => outcome.unwrap_or_else(|_| timed_out(&node)),
-        () = superseded => NoResponse::Unknown,
+        () = superseded(&node, leader) => NoResponse::Unknown,
     };
     if let NoResponse::NotProposed = outcome {
         for reply_to in reply_to {
             drop(reply_to.send(Attempt::NO_LEADER));
         }
     }
+}
+
+/// Resolves when `leader` has been replaced, and has had time to respond.
+pub(super) async fn superseded(node: &Node, leader: Option<u64>) {
+    node.another_leader(leader).await;
+    tokio::time::sleep(OLD_LEADER_TIMEOUT).await;
+}
+
+pub(super) fn log_unknown_outcome(leader: u64, status: &Status) {
+    tracing::warn!(
+        reason = status.message(),
+        leader,
+        "request to leader failed; outcome of forwarded writes is unknown"
+    );
 }
 
 fn timed_out(node: &Node) -> NoResponse {
@@ -106,10 +127,6 @@ async fn propose(
     else {
         return NoResponse::NotProposed;
     };
-    // Sending a write to an unresponsive leader could only result in an unknown outcome.
-    if node.local.leader_silence.is_gone() {
-        return NoResponse::NotProposed;
-    }
     let Ok(mut peer) = node.peer(leader, &address) else { return NoResponse::NotProposed };
     node.counters.forwarded.fetch_add(writes.len() as u64, Ordering::Relaxed);
     let writes = writes.iter().map(to_proto).collect();
@@ -119,11 +136,7 @@ async fn propose(
         node.local.connections.call_failed(&link, Purpose::Request, &root_cause(status));
     };
     let unknown = |status: &Status| {
-        tracing::warn!(
-            reason = status.message(),
-            leader,
-            "request to leader failed; outcome of forwarded writes is unknown"
-        );
+        log_unknown_outcome(leader, status);
         NoResponse::Unknown
     };
     let mut responses = match peer.propose(request).await.inspect_err(report) {

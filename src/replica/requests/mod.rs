@@ -30,3 +30,4 @@ pub(crate) mod forward;
 pub(crate) mod group;
 pub(crate) mod propose;
 pub(crate) mod read;
+pub(crate) mod stream;

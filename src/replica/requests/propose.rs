@@ -51,8 +51,8 @@ pub(crate) async fn propose(
             // A Raft core that is blocked on disk I/O doesn't notice that it has been deposed.
             Some(id) if id == node.local.node_id() && node.is_deposed() => Attempt::NO_LEADER,
             Some(id) if id == node.local.node_id() => propose_locally(node, write()).await,
-            Some(_) => {
-                let attempt = forward::forward(node, write()).await;
+            Some(id) => {
+                let attempt = forward::forward(node, id, write(), &command.operation).await;
                 if let Attempt::Completed(applied) = &attempt {
                     catch_up(node, applied.revision, deadline).await;
                 }
@@ -154,20 +154,21 @@ async fn propose_locally(node: &Node, write: Write) -> Attempt {
     Attempt::of(result, deadline).await
 }
 
-/// Proposes a forwarded write. The write is decoded first, because every log entry must be a valid
-/// command.
-pub(crate) async fn on_leader(node: Arc<Node>, command: Bytes, deadline: Instant) -> Attempt {
+/// Proposes a forwarded write. `operation` must be the result of decoding `command`, because every
+/// log entry must be a valid command.
+pub(crate) async fn on_leader(
+    node: &Node,
+    command: Bytes,
+    operation: &Operation,
+    deadline: Instant,
+) -> Attempt {
     // After a leadership transfer, this node may be about to shut down. Don't accept a write that
     // the core may never respond to.
     if node.leader_id().is_some_and(|id| id != node.local.node_id()) {
         return Attempt::NO_LEADER;
     }
-    let decoded = match Command::decode(command.clone()) {
-        Ok(decoded) => decoded,
-        Err(error) => return Attempt::NotProposed(ProposeError::Invalid(error.to_string())),
-    };
-    match admit(&node, &decoded.operation, command.len()) {
-        Ok(permits) => propose_locally(&node, Write { command, deadline, admitted: permits }).await,
+    match admit(node, operation, command.len()) {
+        Ok(admitted) => propose_locally(node, Write { command, deadline, admitted }).await,
         Err(error) => Attempt::NotProposed(error),
     }
 }

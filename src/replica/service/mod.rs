@@ -1,6 +1,7 @@
 //! The gRPC service for peer messages. It verifies identities, decodes messages, and passes them to
 //! the Raft core.
 
+mod forwarded;
 mod meter;
 pub(crate) mod peer_listener;
 
@@ -9,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::stream::{BoxStream, FuturesOrdered};
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use llm_config_domain::COMMAND_FORMAT;
 use llm_config_proto::internal as pb;
 use llm_config_proto::internal::replication_server::{Replication, ReplicationServer};
@@ -40,7 +41,7 @@ use crate::network::snapshot_receiver::{ReceiveError, Receiver};
 use crate::node::Node;
 use crate::platform;
 use crate::progress;
-use crate::requests::{propose, read};
+use crate::requests::read;
 use crate::storage::directory::Identity;
 use crate::types::{LogId, Types, Vote};
 
@@ -373,6 +374,7 @@ fn unavailable(error: impl std::fmt::Display) -> Status {
 impl Replication for Service {
     type AppendStream = BoxStream<'static, Result<pb::AppendReply, Status>>;
     type ProposeStream = BoxStream<'static, Result<pb::Proposed, Status>>;
+    type ForwardStream = BoxStream<'static, Result<pb::ForwardReply, Status>>;
 
     async fn append(
         &self,
@@ -507,16 +509,30 @@ impl Replication for Service {
         request: Request<pb::ProposeRequest>,
     ) -> Result<Response<Self::ProposeStream>, Status> {
         self.check(&request)?;
-        let now = Instant::now();
-        let attempts = request.into_inner().writes.into_iter().map(|write| {
-            let timeout = Duration::from_millis(write.timeout_ms).min(PROPOSE_TIMEOUT_MAX);
-            propose::on_leader(Arc::clone(&self.node), write.command, now + timeout)
-        });
+        let writes = request.into_inner().writes.into_iter();
+        let attempts = writes.map(|write| forwarded::from_call(Arc::clone(&self.node), write));
         let mut attempts: FuturesOrdered<_> = attempts.collect();
         // Delay the response headers until the first result is ready, so that both are sent in one
         // packet.
         let attempts = futures::stream::iter(attempts.next().await).chain(attempts);
         Ok(Response::new(attempts.map(|attempt| Ok(attempt.into_proto())).boxed()))
+    }
+
+    async fn forward(
+        &self,
+        request: Request<Streaming<pb::ForwardRequest>>,
+    ) -> Result<Response<Self::ForwardStream>, Status> {
+        let source = self.check(&request)?;
+        let node = Arc::clone(&self.node);
+        // The extra write lets admission reject the excess, which would otherwise wait in the stream.
+        let concurrency = node.local.tuning.proposals_in_flight_max + 1;
+        let requests = request.into_inner().take_until(stopped(self.stop.clone()));
+        let replies = requests
+            .map_ok(move |request| {
+                forwarded::from_stream(Arc::clone(&node), source, request).map(Ok)
+            })
+            .try_buffer_unordered(concurrency);
+        Ok(Response::new(replies.boxed()))
     }
 
     async fn change_members(

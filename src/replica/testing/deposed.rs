@@ -88,6 +88,7 @@ fn not_implemented<T>() -> Result<Response<T>, Status> {
 impl Replication for Follower {
     type AppendStream = BoxStream<'static, Result<pb::AppendReply, Status>>;
     type ProposeStream = BoxStream<'static, Result<pb::Proposed, Status>>;
+    type ForwardStream = BoxStream<'static, Result<pb::ForwardReply, Status>>;
 
     async fn append(
         &self,
@@ -152,6 +153,13 @@ impl Replication for Follower {
         &self,
         _: Request<pb::ProposeRequest>,
     ) -> Result<Response<Self::ProposeStream>, Status> {
+        not_implemented()
+    }
+
+    async fn forward(
+        &self,
+        _: Request<Streaming<pb::ForwardRequest>>,
+    ) -> Result<Response<Self::ForwardStream>, Status> {
         not_implemented()
     }
 

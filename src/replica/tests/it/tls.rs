@@ -219,6 +219,8 @@ async fn rejects_spoofed_sender_id() {
         writes: vec![pb::propose_request::Write { command, timeout_ms: 1_000 }],
     };
     assert_rejected(peer.propose(from_to(propose, other, target, &cluster_id)).await.map(drop));
+    let no_writes = futures::stream::empty::<pb::ForwardRequest>();
+    assert_rejected(peer.forward(from_to(no_writes, other, target, &cluster_id)).await.map(drop));
     let change = pb::ChangeMembersRequest::default();
     assert_rejected(
         peer.change_members(from_to(change, other, target, &cluster_id)).await.map(drop),
