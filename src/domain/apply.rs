@@ -19,6 +19,7 @@ use crate::backups;
 use crate::bans;
 use crate::basis::{self, Basis};
 use crate::change_log;
+use crate::checked::CheckedCommand;
 use crate::command::{
     AuditRetention, BootstrapCluster, Command, Compact, Compare, DeleteSchema, Node, Operation,
     Origin, PutSchema, RemovedNode, Txn, TxnOp,
@@ -77,7 +78,17 @@ impl<'a, R: Reader + ?Sized> Batch<'a, R> {
         command: &Command,
     ) -> Result<(Applied, Vec<Change>), StoreError> {
         let meta = load_meta(&self.overlay, &mut self.meta)?;
-        apply_at(&mut self.overlay, meta, time_ms, command)
+        apply_at(&mut self.overlay, meta, time_ms, command, command.validate())
+    }
+
+    /// Like [`Self::apply`], without repeating the validation.
+    pub fn apply_checked(
+        &mut self,
+        time_ms: u64,
+        command: &CheckedCommand,
+    ) -> Result<(Applied, Vec<Change>), StoreError> {
+        let meta = load_meta(&self.overlay, &mut self.meta)?;
+        apply_at(&mut self.overlay, meta, time_ms, command, command.validate())
     }
 
     /// Returns the metadata, including updates from the commands applied so far.
@@ -136,7 +147,7 @@ pub fn apply<R: Reader + ?Sized>(
 ) -> Result<(Applied, Vec<Change>), StoreError> {
     let initial = Meta::from_record(overlay.get(&keys::meta())?)?;
     let mut meta = initial.clone();
-    let result = apply_at(overlay, &mut meta, time_ms, command)?;
+    let result = apply_at(overlay, &mut meta, time_ms, command, command.validate())?;
     if meta != initial {
         overlay.put(keys::meta(), meta.to_record());
     }
@@ -186,8 +197,15 @@ fn apply_at<R: Reader + ?Sized>(
     current: &mut Meta,
     time_ms: u64,
     command: &Command,
+    validation: Result<(), InvalidArgument>,
 ) -> Result<(Applied, Vec<Change>), StoreError> {
     let revision = current.revision;
+    if let Err(invalid) = validation {
+        return Ok((
+            Applied { revision, result: Err(invalid.into()), replayed: false },
+            Vec::new(),
+        ));
+    }
     let state = WithoutMeta(&*overlay);
     let mut scratch = Overlay::new(&state);
     match execute(&mut scratch, current, time_ms, command) {
@@ -214,7 +232,6 @@ fn execute<R: Reader + ?Sized>(
     time_ms: u64,
     command: &Command,
 ) -> QueryResult<Execution> {
-    command.validate().map_err(Rejection::from)?;
     let mut meta = before.clone();
     meta.last_time_ms = log_time(before, time_ms);
     if meta.is_restore_pending {

@@ -20,6 +20,7 @@ pub mod backups;
 pub mod bans;
 mod basis;
 mod change_log;
+mod checked;
 pub mod command;
 pub mod details;
 mod diff;
@@ -70,6 +71,7 @@ pub use approvals::{ApprovalPolicy, Approvals, Clearance, PolicyScope, Review, S
 pub use audit::AuditQuery;
 pub use basis::Basis;
 pub use change_log::compaction_that_frees;
+pub use checked::CheckedCommand;
 pub use command::{
     AddNode, AuditRetention, Authorization, Ban, BanOrder, BootstrapCluster, CheckedSchema,
     Command, Compact, Compare, DecodeError, Delete, DeleteSchema, DropDataKey, Node, Operation,

@@ -91,17 +91,7 @@ impl Command {
         }
         self.origin.as_ref().map_or(Ok(()), validate_origin)?;
         self.clearance().map_or(Ok(()), Clearance::validate)?;
-        if self.schemas.len() > limits::SCHEMAS_CHECKED_MAX {
-            let reason = format!("must reference at most {} schemas", limits::SCHEMAS_CHECKED_MAX);
-            return Err(InvalidArgument::new("request", reason));
-        }
-        let is_ordered = |previous: &CheckedSchema, next: &CheckedSchema| {
-            (&previous.namespace, &previous.key) < (&next.namespace, &next.key)
-        };
-        if !self.schemas.is_sorted_by(is_ordered) {
-            let reason = "schema references must be sorted and unique";
-            return Err(InvalidArgument::new("request", reason));
-        }
+        self.validate_schemas()?;
         match &self.operation {
             Operation::Set(set) => validate_set(set),
             Operation::Delete(delete) => {
@@ -150,6 +140,25 @@ impl Command {
                 check_text("comment", &delete.comment, limits::COMMENT_BYTES_MAX)
             }
         }?;
+        self.validate_size()
+    }
+
+    pub(crate) fn validate_schemas(&self) -> Result<(), InvalidArgument> {
+        if self.schemas.len() > limits::SCHEMAS_CHECKED_MAX {
+            let reason = format!("must reference at most {} schemas", limits::SCHEMAS_CHECKED_MAX);
+            return Err(InvalidArgument::new("request", reason));
+        }
+        let is_ordered = |previous: &CheckedSchema, next: &CheckedSchema| {
+            (&previous.namespace, &previous.key) < (&next.namespace, &next.key)
+        };
+        if !self.schemas.is_sorted_by(is_ordered) {
+            let reason = "schema references must be sorted and unique";
+            return Err(InvalidArgument::new("request", reason));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn validate_size(&self) -> Result<(), InvalidArgument> {
         let size = self.size();
         if size > limits::COMMAND_BYTES_MAX {
             let reason = format!(

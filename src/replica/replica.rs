@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use llm_config_archive::Summary;
-use llm_config_domain::{Applied, Command, IntendedMembership, Node as Registration};
+use llm_config_domain::{Applied, CheckedCommand, IntendedMembership, Node as Registration};
 use llm_config_proto::internal::identify_reply::StopState;
 use llm_config_proto::internal::{IdentifyReply, NodeReport};
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -214,7 +214,16 @@ impl Replica {
     /// means that it was not.
     pub fn propose(
         &self,
-        command: Command,
+        command: impl Into<CheckedCommand>,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Applied, ProposeError>> {
+        self.propose_checked(command.into(), deadline)
+    }
+
+    /// This is not generic, so that each caller's crate doesn't compile the whole write path.
+    fn propose_checked(
+        &self,
+        command: CheckedCommand,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Applied, ProposeError>> {
         Box::pin(async move {
@@ -228,7 +237,7 @@ impl Replica {
 
     async fn propose_in_cluster(
         &self,
-        command: &Command,
+        command: &CheckedCommand,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
         if self.inner.node.local.cluster_id().is_none() {

@@ -267,9 +267,9 @@ fn cluster_id_in_log(engine: &dyn Engine, base: &Base) -> io::Result<Option<Stri
         let entry = decode_entry(key, value)?;
         if let EntryPayload::Normal(proposal) = entry.payload
             && let Operation::BootstrapCluster(bootstrap) =
-                decode(&entry.log_id, proposal.command)?.operation
+                &decode(&entry.log_id, proposal.command)?.operation
         {
-            cluster_id = Some(bootstrap.cluster_id);
+            cluster_id = Some(bootstrap.cluster_id.clone());
             return Ok(ControlFlow::Break(()));
         }
         Ok(ControlFlow::Continue(()))

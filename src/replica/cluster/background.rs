@@ -198,7 +198,7 @@ impl BackgroundTasks {
     /// Proposes `operation`. Returns `None` on failure, and the caller retries on the next tick.
     async fn propose(&self, operation: Operation) -> Option<Applied> {
         let command = Command::new(ACTOR, operation);
-        propose::propose(&self.node, &command, Instant::now() + PROPOSE_TIMEOUT).await.ok()
+        propose::propose(&self.node, &command.into(), Instant::now() + PROPOSE_TIMEOUT).await.ok()
     }
 
     async fn ping(&self, unreachable_rounds: &mut u32) {

@@ -174,7 +174,7 @@ async fn start_idle_periods(node: &Arc<Node>, interval: Duration) {
             // Compacting to revision 0 is a no-op that every release can apply. Errors are retried
             // on the next iteration.
             let command = Command::new("system", Operation::Compact(Compact { revision: 0 }));
-            drop(propose::propose(node, &command, Instant::now() + PROPOSE_TIMEOUT).await);
+            drop(propose::propose(node, &command.into(), Instant::now() + PROPOSE_TIMEOUT).await);
         }
     }
 }

@@ -44,6 +44,6 @@ async fn sweep_backlog(node: &Arc<Node>, is_full: bool) {
 
 /// Returns whether the command was applied successfully.
 pub(super) async fn commit(node: &Arc<Node>, command: Command) -> bool {
-    let applied = propose::propose(node, &command, Instant::now() + PROPOSE_TIMEOUT).await;
+    let applied = propose::propose(node, &command.into(), Instant::now() + PROPOSE_TIMEOUT).await;
     applied.is_ok_and(|applied| applied.result.is_ok())
 }

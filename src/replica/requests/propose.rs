@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use llm_config_domain::limits::COMMAND_BYTES_MAX;
-use llm_config_domain::{Applied, Command, LAST_AUTOMATIC_FORMAT, Operation};
+use llm_config_domain::{Applied, CheckedCommand, Command, LAST_AUTOMATIC_FORMAT, Operation};
 use openraft::errors::ClientWriteError;
 
 use crate::batch::write::{Admitted, Attempt, Write};
@@ -25,7 +25,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(5);
 /// Proposes a command, forwarding it to the leader if necessary.
 pub(crate) async fn propose(
     node: &Arc<Node>,
-    command: &Command,
+    command: &CheckedCommand,
     deadline: Instant,
 ) -> Result<Applied, ProposeError> {
     // Every node must be able to decode every log entry. A node that cannot decode one stops.

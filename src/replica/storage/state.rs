@@ -16,7 +16,7 @@ use std::vec::IntoIter;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use llm_config_domain::{
-    Applied, Batch, COMMAND_FORMAT, Change, Command, DecodeError, IntendedMembership, Node,
+    Applied, Batch, COMMAND_FORMAT, Change, CheckedCommand, DecodeError, IntendedMembership, Node,
     Operation, QueryError, Reader, query,
 };
 use llm_config_proto::internal as pb;
@@ -406,8 +406,9 @@ impl StateMachine {
                     );
                     access_changed |= command.operation.invalidates_caches();
                     has_erased |= matches!(command.operation, Operation::Erase(_));
-                    let (response, changes) =
-                        domain_batch.apply(proposal.time_ms, &command).map_err(state_error)?;
+                    let (response, changes) = domain_batch
+                        .apply_checked(proposal.time_ms, &command)
+                        .map_err(state_error)?;
                     if !changes.is_empty() {
                         revisions.push((response.revision, changes));
                     }
@@ -524,8 +525,8 @@ fn period_of(state: &StateDb, length: Duration) -> io::Result<u64> {
     Ok(checksum::period(meta.last_time_ms, length))
 }
 
-pub(crate) fn decode(log_id: &LogId, command: Bytes) -> io::Result<Command> {
-    Command::decode_appended(command).map_err(|error| match error {
+pub(crate) fn decode(log_id: &LogId, command: Bytes) -> io::Result<CheckedCommand> {
+    CheckedCommand::decode_appended(command).map_err(|error| match error {
         DecodeError::Format(found) if found > COMMAND_FORMAT => NewerFormat {
             form: format!("the command in log entry {log_id}"),
             found: found.into(),

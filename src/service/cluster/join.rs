@@ -161,7 +161,7 @@ impl Service {
         let node = Registration { id, incarnation, http, grpc, raft, version: "unknown".into() };
         let command = Command::new(&*context.caller.name, Operation::AddNode(AddNode { node }));
         command.validate()?;
-        match self.submit(context, command).await? {
+        match self.submit(context, command.into()).await? {
             Ok(_) => Ok(id),
             Err(rejection) => conflict(rejection.to_string()),
         }

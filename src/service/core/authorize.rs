@@ -132,7 +132,7 @@ impl Core {
         let command = Command::new(caller.name.to_string(), Operation::Record(vec![event]))
             .from_origin(caller.origin(self.replica.node_id()))
             .with_request_id(uuid::Uuid::now_v7().to_string());
-        match self.submit(context, command).boxed().await {
+        match self.submit(context, command.into()).boxed().await {
             Ok(Ok(_)) => {
                 self.metrics.audit_event(kind.as_str());
                 Ok(())

@@ -1,8 +1,8 @@
 //! Builds commands, submits them to the replica and converts the results.
 
 use llm_config_domain::{
-    AuditKind, AuditQuery, Clearance, Command, Feature, Operation, Outcome, Rejection, RequestId,
-    audit, limits, query,
+    AuditKind, AuditQuery, CheckedCommand, Clearance, Command, Feature, Operation, Outcome,
+    Rejection, RequestId, audit, limits, query,
 };
 
 use super::{Context, Core};
@@ -34,8 +34,7 @@ impl Core {
             Operation::DeleteSchema(delete) => delete.expected_version,
             _ => None,
         };
-        let command = self.command(context, operation, idempotency_key)?;
-        command.validate()?;
+        let command = CheckedCommand::new(self.command(context, operation, idempotency_key)?)?;
         match self.submit(context, command).await? {
             Ok(commit) => Ok(commit),
             Err(rejection) => {
@@ -69,7 +68,7 @@ impl Core {
     pub(crate) async fn submit(
         &self,
         context: &Context,
-        command: Command,
+        command: CheckedCommand,
     ) -> Result<Result<Commit, Rejection>> {
         self.check_not_paused()?;
         let idempotent = command.request.is_some();
@@ -110,10 +109,9 @@ impl Core {
         context: &Context,
         operation: Operation,
         request: Option<RequestId>,
-    ) -> Result<Command> {
+    ) -> Result<CheckedCommand> {
         let command = Command { request, ..self.command(context, operation, None)? };
-        command.validate()?;
-        Ok(command)
+        Ok(CheckedCommand::new(command)?)
     }
 
     /// Converts a state machine rejection to an error, and audits it if access was denied.

@@ -8,8 +8,8 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use llm_config_domain::{
-    AuditKind, Basis, Compare, Delete, Operation, Outcome, Set, Txn, TxnOp, TxnResult, limits,
-    rollouts,
+    AuditKind, Basis, CheckedCommand, Compare, Delete, Operation, Outcome, Set, Txn, TxnOp,
+    TxnResult, limits, rollouts,
 };
 
 use crate::approvals::advisory;
@@ -122,8 +122,7 @@ impl Service {
             let is_sealed = secret.contains(&true);
             has_secrets.store(is_sealed, Ordering::Relaxed);
             let key = idempotency_key.clone().filter(|_| !is_sealed);
-            let mut command = self.command(context, plain.clone(), key)?;
-            command.validate()?;
+            let mut command = CheckedCommand::new(self.command(context, plain.clone(), key)?)?;
             let check = self.check_values(context, &plain).await?;
             if !is_sealed {
                 if let Operation::Set(set) = &plain
@@ -139,7 +138,7 @@ impl Service {
             let flags: Vec<_> = choices.iter().map(|choice| choice.map_or(2, u8::from)).collect();
             let parts: [&[u8]; 2] = [&command.content(), &flags];
             let request = self.secret_request_id(context, idempotency_key.clone(), &parts).await?;
-            let operation = self.sealed(context, command.operation, &secret).await?;
+            let operation = self.sealed(context, plain.clone(), &secret).await?;
             let context = &context.based_on(Basis::default().with_secrets(&secret, &choices));
             Ok((self.valid_command(context, operation, request)?, check))
         };

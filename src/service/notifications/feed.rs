@@ -86,7 +86,7 @@ impl Feed {
             Log::Audit(_) => Operation::AdvanceAuditNotifications(self.position()),
         };
         if let Err(error) =
-            service.submit(&service.as_system(), Command::new("system", operation)).await
+            service.submit(&service.as_system(), Command::new("system", operation).into()).await
         {
             tracing::warn!(reason = %error, "failed to record the delivered notifications");
         }

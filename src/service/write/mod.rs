@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use llm_config_domain::{
-    AuditKind, Command, Entry, Feature, Operation, Outcome, Rejection, RequestId, Transition, Txn,
-    TxnOp, TxnResult, UNREACHABLE_VERSION,
+    AuditKind, CheckedCommand, Command, Entry, Feature, Operation, Outcome, Rejection, RequestId,
+    Transition, Txn, TxnOp, TxnResult, UNREACHABLE_VERSION,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -34,7 +34,7 @@ impl Service {
         mut build: impl FnMut() -> F,
     ) -> Result<Commit>
     where
-        F: Future<Output = Result<(Command, SchemaCheck)>>,
+        F: Future<Output = Result<(CheckedCommand, SchemaCheck)>>,
     {
         for _ in 0..ATTEMPTS_MAX {
             let (mut command, check) = build().await?;
@@ -80,7 +80,7 @@ impl Service {
         build: impl FnMut() -> F,
     ) -> Result<Option<Commit>>
     where
-        F: Future<Output = Result<(Command, SchemaCheck)>>,
+        F: Future<Output = Result<(CheckedCommand, SchemaCheck)>>,
     {
         match self.submit_with_retries(context, String::new, build).await {
             Ok(commit) if !commit.replayed => Ok(Some(commit)),
@@ -123,8 +123,7 @@ impl Service {
                 true => SchemaCheck::default(),
                 false => self.check_values(context, plain).await?,
             };
-            command.validate()?;
-            Ok((command, check))
+            Ok((CheckedCommand::new(command)?, check))
         };
         let Some(commit) = self.submit_conditional(context, build).await? else { return Ok(None) };
         match &commit.outcome {

@@ -604,16 +604,16 @@ impl ActiveChange {
         let command = Command::new(self.actor.clone(), operation);
         let deadline = self.caller_deadline;
         let response =
-            propose::propose(&self.node, &command, deadline).await.map_err(
-                |error| match error {
+            propose::propose(&self.node, &command.into(), deadline).await.map_err(|error| {
+                match error {
                     ProposeError::NoLeader | ProposeError::NotReady => Stop::NotLeader,
                     ProposeError::OutcomeUnknown => Stop::Unknown,
                     ProposeError::Overloaded => MemberError::Overloaded.into(),
                     ProposeError::Invalid(reason) => MemberError::Invalid(reason).into(),
                     ProposeError::Failed(reason) => MemberError::Failed(reason).into(),
                     full => MemberError::StorageFull(full.to_string()).into(),
-                },
-            )?;
+                }
+            })?;
         match response.result {
             Ok(_) => Ok(()),
             Err(Rejection::InvalidArgument(invalid)) => {
