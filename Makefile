@@ -410,6 +410,7 @@ bench: load ## benchmark a local three-node cluster. BENCH_ARGS='run --help'
 
 .PHONY: bench-compare
 bench-compare: load ## compare performance with etcd under the same load (40 minutes)
+	@.ci/optimize
 	@.ci/deps openssl
 	@.ci/node pack "$(CARGO_TARGET_DIR)/node" >/dev/null
 	@etcd="$$(.ci/etcd)"; python="$$(.ci/python-environment src/client-python/requirements-test.txt)"; \

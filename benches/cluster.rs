@@ -42,6 +42,10 @@ impl ClusterArgs {
         self.server.clone().context("--server is required")
     }
 
+    pub fn with_server(&self, server: PathBuf) -> Self {
+        Self { server: Some(server), ..self.clone() }
+    }
+
     pub fn create_data_dir(&self) -> anyhow::Result<TempDir> {
         let parent = self.data_dir.clone().unwrap_or_else(std::env::temp_dir);
         TempDir::with_prefix_in("llm-config-load-", &parent)
@@ -130,9 +134,9 @@ impl Cluster {
         self.addresses_for(self.system)
     }
 
-    /// Returns the addresses for the protocol of `system`. etcd serves both on one port.
+    /// Returns the addresses for the protocol of `system`.
     pub fn addresses_for(&self, system: System) -> Vec<Remote> {
-        let http = system == System::LlmConfigHttp;
+        let http = system == system.over_http();
         let address = |node: &Node| if http { node.ports.http } else { node.ports.grpc };
         let remote =
             |node| Remote { address: address(node).to_string(), ..self.credentials.clone() };
@@ -239,6 +243,8 @@ impl Cluster {
         command.args(["--name", &node.id.to_string(), "--initial-cluster", &peers]);
         command.args(["--initial-cluster-state", state]);
         command.args(["--listen-client-urls", &url(node.ports.grpc)]);
+        // With both protocols on one TLS port, etcd uses a slower gRPC server and logs a warning.
+        command.args(["--listen-client-http-urls", &url(node.ports.http)]);
         command.args(["--advertise-client-urls", &url(node.ports.grpc)]);
         command.args(["--listen-peer-urls", &url(node.ports.raft)]);
         command.args(["--initial-advertise-peer-urls", &peer_url((index, node))]);

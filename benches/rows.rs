@@ -14,7 +14,7 @@ pub const PUT: Load = Load {
 pub const PUT_ALL: Load = Load { target: Target::All, ..PUT };
 pub const GET: Load = Load { target: Target::All, reads_percent: 100, ..PUT };
 
-pub const LOADS: [(&str, Load); 12] = [
+pub const LOADS: [(&str, Load); 13] = [
     ("put-1-leader", Load { clients: 1, ..PUT }),
     ("put-1-followers", Load { clients: 1, target: Target::Followers, ..PUT }),
     ("put-16-all", Load { clients: 16, target: Target::All, ..PUT }),
@@ -26,12 +26,15 @@ pub const LOADS: [(&str, Load); 12] = [
     ("get-64-cached", Load { target: Target::Followers, reads: Reads::Cached, ..GET }),
     ("mix-64-95-5", Load { reads_percent: 95, ..GET }),
     ("watch-100", Load { target: Target::All, rate: Some(200), watchers: 100, ..PUT }),
+    (CAPACITY, PUT_ALL),
     (TAIL, Load { target: Target::All, rate: Some(1500), ..PUT }),
 ];
 
 /// The tail latency workload. It writes enough data to trigger several compactions, which cause the
-/// longest stalls.
+/// longest stalls. `compare` derives its rate from [`CAPACITY`].
 pub const TAIL: &str = "tail";
+/// The writes of [`TAIL`], as fast as possible.
+pub const CAPACITY: &str = "capacity";
 
 /// Returns true if `--rows` lists the row or is not set.
 pub fn is_selected(selection: &[String], row: &str) -> bool {
@@ -39,5 +42,10 @@ pub fn is_selected(selection: &[String], row: &str) -> bool {
 }
 
 pub fn scale(row: &str, scale: Scale) -> Scale {
-    if row == TAIL { Scale { value_bytes: 1024, seconds: 30, ..scale } } else { scale }
+    match row {
+        TAIL => Scale { value_bytes: 1024, seconds: 30, ..scale },
+        // A shorter run would leave its compactions for later.
+        CAPACITY => Scale { value_bytes: 1024, seconds: 10, ..scale },
+        _ => scale,
+    }
 }

@@ -8,10 +8,11 @@ use anyhow::Context as _;
 use crate::REPOSITORY;
 use crate::application::{Application, PROMPTS};
 use crate::cluster::{Cluster, NODES};
+use crate::delay::Delay;
 use crate::meter::millis;
 use crate::process::cpu_ms;
 use crate::report::{Measures, median};
-use crate::system::{Link, Reads, System};
+use crate::system::{Link, Reads, Remote, System};
 
 const LOADS: u32 = 30;
 
@@ -43,6 +44,17 @@ pub async fn resolve(cluster: &Cluster) -> anyhow::Result<Measures> {
 /// Starts applications one after another. With etcd, each one reads the namespace and watches it.
 pub async fn start(cluster: &Cluster, system: System) -> anyhow::Result<Measures> {
     let follower = cluster.addresses().remove((cluster.leader().await? + 1) % NODES);
+    start_at(cluster, system, follower).await
+}
+
+/// Like [`start`], over a 1 Gbit/s link. On loopback, the size of the download costs almost nothing.
+pub async fn start_over_gigabit(cluster: &Cluster, system: System) -> anyhow::Result<Measures> {
+    let follower = cluster.addresses().remove((cluster.leader().await? + 1) % NODES);
+    let link = Delay::gigabit(follower.address.parse()?).await?;
+    start_at(cluster, system, Remote { address: link.address.to_string(), ..follower }).await
+}
+
+async fn start_at(cluster: &Cluster, system: System, follower: Remote) -> anyhow::Result<Measures> {
     repeat(cluster, async || {
         if system != System::Etcd {
             return Application::start(system, &follower).await;

@@ -5,6 +5,7 @@ mod chart;
 mod table;
 mod workloads;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,12 +17,22 @@ use clap::builder::PossibleValuesParser;
 use self::workloads::Workload;
 use crate::REPOSITORY;
 use crate::cluster::{Cluster, ClusterArgs};
-use crate::drive::{Scale, positive};
+use crate::drive::{Load, Scale, positive};
 use crate::report::Measures;
-use crate::rows::is_selected;
+use crate::rows::{CAPACITY, PUT_ALL, TAIL, is_selected};
 use crate::system::System;
 
-const SYSTEMS: [System; 2] = [System::LlmConfig, System::Etcd];
+/// A system under test, and its binary.
+struct Candidate {
+    name: &'static str,
+    system: System,
+    args: ClusterArgs,
+}
+
+/// The positions of the candidates, and of their samples.
+const OURS: usize = 0;
+const ETCD: usize = 1;
+const BASELINE: usize = 2;
 
 #[derive(Debug, Args)]
 #[command(mut_arg("seconds", |arg| arg.default_value("1")))]
@@ -43,6 +54,9 @@ pub struct Options {
     /// Number of watches for the idle-watchers benchmark
     #[arg(long, value_name = "N", default_value_t = 9000)]
     idle_watchers: usize,
+    /// Another server binary to compare with etcd in the same run. Its results are not published
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
     /// Replace the results in this Markdown file, and write benchmarks.svg next to it
     #[arg(long, value_name = "FILE", conflicts_with = "rows")]
     publish: Option<PathBuf>,
@@ -55,41 +69,97 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
         with_results(path, "")?;
     }
     let caption = caption(&options.cluster_args).await?;
-    let (mut lines, mut order) = (Vec::new(), [0, 1]);
-    for (name, workload) in Workload::all().filter(|(name, _)| is_selected(&options.rows, name)) {
-        let mut rounds = Vec::with_capacity(options.rounds);
-        for round in 1..=options.rounds {
-            let (mut clusters, turns) = ([None, None], workload.turns(name));
-            for turn in 1..=turns {
-                let mut samples = [Measures::new(), Measures::new()];
-                for index in order {
-                    let system = SYSTEMS[index];
-                    let label = format!("{name}, round {round}.{turn}, {system:?}");
-                    let mut cluster = match clusters[index].take() {
-                        Some(cluster) => cluster,
-                        None => {
-                            workload.prepare(name, system, options).await.context(label.clone())?
-                        }
-                    };
-                    let sample = workload.measure(name, &mut cluster, system, options).await;
-                    samples[index] = sample.context(label.clone())?;
-                    eprintln!("{label}: {:.2?}", samples[index]);
-                    clusters[index] = (turn < turns).then_some(cluster);
-                }
-                // The second system can inherit disk activity from the first, so they take turns.
-                order.reverse();
-                rounds.push(samples);
-            }
+    let candidates = candidates(options);
+    let mut lines = Vec::new();
+    let mut baseline_lines = Vec::new();
+    for (name, mut workload) in Workload::all() {
+        let is_needed = name == CAPACITY && is_selected(&options.rows, TAIL);
+        if !is_selected(&options.rows, name) && !is_needed {
+            continue;
         }
-        lines.extend(table::lines(name, &rounds));
+        if name == TAIL {
+            workload = Workload::Load(Load { rate: Some(tail_rate(&lines)?), ..PUT_ALL });
+        }
+        let turns = measure(name, workload, &candidates, options).await?;
+        let against_etcd = |index: usize| {
+            let pairs = turns.iter().map(|samples| [samples[index].clone(), samples[ETCD].clone()]);
+            table::lines(name, &Vec::from_iter(pairs))
+        };
+        lines.extend(against_etcd(OURS));
+        if options.baseline.is_some() {
+            baseline_lines.extend(against_etcd(BASELINE));
+        }
     }
     let results = format!("{caption}\n\n{}\n{}", table::summary(&lines), table::details(&lines));
     println!("{results}");
+    if let Some(baseline) = &options.baseline {
+        println!("## Baseline: {}\n\n{}", baseline.display(), table::details(&baseline_lines));
+    }
     if let Some(path) = &options.publish {
         fs::write(path, with_results(path, &results)?)?;
         fs::write(path.with_file_name("benchmarks.svg"), chart::svg(&lines))?;
     }
     Ok(())
+}
+
+fn candidates(options: &Options) -> Vec<Candidate> {
+    let args = &options.cluster_args;
+    let mut candidates = vec![
+        Candidate { name: "LlmConfig", system: System::LlmConfig, args: args.clone() },
+        Candidate { name: "Etcd", system: System::Etcd, args: args.clone() },
+    ];
+    if let Some(server) = &options.baseline {
+        let args = args.with_server(server.clone());
+        candidates.push(Candidate { name: "Baseline", system: System::LlmConfig, args });
+    }
+    candidates
+}
+
+/// Returns half of the slower system's capacity. Near saturation, latency only measures the queue.
+fn tail_rate(lines: &[table::Line]) -> anyhow::Result<u32> {
+    let is_capacity =
+        |line: &&table::Line| line.workload == CAPACITY && line.measure == table::THROUGHPUT;
+    let capacity = lines.iter().find(is_capacity).context("the capacity was not measured")?;
+    Ok((capacity.lower_value() / 2.0).ceil() as u32)
+}
+
+/// Runs one workload. Returns each turn's samples, in the order of `candidates`.
+async fn measure(
+    name: &str,
+    workload: Workload,
+    candidates: &[Candidate],
+    options: &Options,
+) -> anyhow::Result<Vec<Vec<Measures>>> {
+    let turns = workload.turns(name);
+    let mut order = Vec::from_iter(0..candidates.len());
+    let mut results = Vec::new();
+    for round in 1..=options.rounds {
+        let mut clusters = BTreeMap::new();
+        for turn in 1..=turns {
+            let mut samples = vec![Measures::new(); candidates.len()];
+            for &index in &order {
+                let Candidate { name: candidate, system, args } = &candidates[index];
+                let label = format!("{name}, round {round}.{turn}, {candidate}");
+                let mut cluster = match clusters.remove(&index) {
+                    Some(cluster) => cluster,
+                    None => workload
+                        .prepare(name, *system, args, options)
+                        .await
+                        .context(label.clone())?,
+                };
+                let sample = workload.measure(name, &mut cluster, *system, options).await;
+                samples[index] = sample.context(label.clone())?;
+                eprintln!("{label}: {:.2?}", samples[index]);
+                if turn < turns {
+                    clusters.insert(index, cluster);
+                }
+            }
+            // A system can inherit disk activity from the previous one, so they take turns.
+            order.reverse();
+            results.push(samples);
+        }
+    }
+    Ok(results)
 }
 
 /// Returns the page at `path` with its results replaced.

@@ -6,13 +6,13 @@ use anyhow::{Context as _, ensure};
 
 use super::Options;
 use super::table::THROUGHPUT;
-use crate::cluster::{Cluster, NODES};
+use crate::cluster::{Cluster, ClusterArgs, NODES};
 use crate::drive::{self, Load, Outcome, Scale};
 use crate::failover::{self, Failure};
 use crate::meter::millis;
 use crate::propagation::{self, Sdk};
 use crate::report::{Measures, median};
-use crate::rows::{self, GET, LOADS, PUT, PUT_ALL, TAIL};
+use crate::rows::{self, CAPACITY, GET, LOADS, PUT, PUT_ALL, TAIL};
 use crate::system::{Link, Reads, System, Target};
 use crate::{fan_out, idle_watchers, process, startup};
 
@@ -38,6 +38,7 @@ pub enum Workload {
     Distant(Load, u64),
     Resolve,
     Start,
+    GigabitStart,
     Propagation(Sdk),
     FanOut,
     IdleWatchers,
@@ -59,6 +60,7 @@ impl Workload {
             ("get-followers-50ms", Self::Distant(FOLLOWER_GET, 50)),
             ("resolve", Self::Resolve),
             ("application-start", Self::Start),
+            ("application-start-1gbit", Self::GigabitStart),
             ("propagation-rust", Self::Propagation(Sdk::Rust)),
             ("propagation-python", Self::Propagation(Sdk::Python)),
             ("propagation-node", Self::Propagation(Sdk::Node)),
@@ -82,8 +84,9 @@ impl Workload {
 
     /// Returns the number of measurements per cluster.
     pub fn turns(self, name: &str) -> usize {
-        let is_short = self.load().is_some() || matches!(self, Self::Resolve | Self::Start);
-        if is_short && name != TAIL { TURNS } else { 1 }
+        let is_short = self.load().is_some()
+            || matches!(self, Self::Resolve | Self::Start | Self::GigabitStart);
+        if is_short && ![TAIL, CAPACITY].contains(&name) { TURNS } else { 1 }
     }
 
     /// Starts a cluster, writes the initial data and warms up.
@@ -91,9 +94,9 @@ impl Workload {
         self,
         name: &str,
         system: System,
+        args: &ClusterArgs,
         options: &Options,
     ) -> anyhow::Result<Cluster> {
-        let args = &options.cluster_args;
         let cluster = match self {
             Self::Secure(_) => Cluster::start_secure(system, args, true).await?,
             Self::Http(_) => Cluster::start_secure(system, args, false).await?,
@@ -108,7 +111,7 @@ impl Workload {
             if scale.warmup > 0 {
                 self.run(&cluster, system, load, Scale { seconds: scale.warmup, ..scale }).await?;
             }
-        } else if matches!(self, Self::Resolve | Self::Start) {
+        } else if matches!(self, Self::Resolve | Self::Start | Self::GigabitStart) {
             startup::prepare(&cluster).await?;
         }
         Ok(cluster)
@@ -139,6 +142,7 @@ impl Workload {
             }
             Self::Resolve => startup::resolve(cluster).await,
             Self::Start => startup::start(cluster, system).await,
+            Self::GigabitStart => startup::start_over_gigabit(cluster, system).await,
             Self::Propagation(sdk) => propagation::measure(cluster, system, sdk).await,
             Self::FanOut => fan_out::measure(cluster, system).await,
             Self::IdleWatchers => idle_watchers::measure(cluster, options.idle_watchers).await,
