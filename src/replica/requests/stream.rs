@@ -276,3 +276,34 @@ impl Drop for Session {
         self.writes.state.lock().pending.clear();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::Semaphore;
+
+    use super::*;
+    use crate::error::ProposeError;
+
+    #[test]
+    fn closing_makes_only_unsent_writes_retryable() {
+        let permits = Arc::new(Semaphore::new(6));
+        let permit = || Arc::clone(&permits).try_acquire_owned().unwrap();
+        let write = || {
+            let admitted = Arc::new((permit(), permit()));
+            Write { command: "command".into(), deadline: Instant::now(), admitted }
+        };
+        let writes = Writes { leader: 1, state: Mutex::default(), sender: AtomicWaker::new() };
+        let mut sent = writes.add(write()).unwrap();
+        let mut unsent = writes.add(write()).unwrap();
+        let id = writes.next_request().unwrap().id;
+
+        writes.close();
+        assert!(writes.add(write()).is_none() && writes.next_request().is_none());
+        let attempt = Attempt::from_proto(unsent.try_recv().unwrap().result.unwrap());
+        assert!(matches!(attempt, Attempt::NotProposed(ProposeError::NoLeader)));
+        assert_eq!(permits.available_permits(), 4, "the sent write keeps its permits");
+        assert!(sent.try_recv().is_err());
+        writes.deliver(pb::ForwardReply { id, ..Default::default() });
+        assert!(sent.try_recv().is_ok());
+    }
+}

@@ -15,3 +15,4 @@ mod progress;
 mod space;
 mod support;
 mod tls;
+mod writes;

@@ -131,6 +131,22 @@ async fn leader_yields_without_its_undeliverable_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_replaces_a_silently_dead_stream() {
+    let (cluster, proxies) = start_proxied().await;
+    write(cluster.node(2), "before", 1).await;
+    proxies[0].drops_large.store(true, Ordering::Relaxed);
+    let lost = cluster.node(2).propose(prompt(), Instant::now() + Duration::from_millis(500)).await;
+    assert_eq!(lost, Err(ProposeError::OutcomeUnknown));
+    proxies[0].drops_large.store(false, Ordering::Relaxed);
+    let deadline = test_deadline();
+    while cluster.node(2).propose(prompt(), Instant::now() + Duration::from_secs(1)).await.is_err()
+    {
+        assert!(Instant::now() < deadline, "writes did not resume");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_with_stuck_apply_yields() {
     let cluster = Cluster::start(3).await;
     let stuck = cluster.leader().await;
