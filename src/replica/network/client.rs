@@ -140,7 +140,7 @@ impl Peer {
     /// replication forever. Responses arrive in order, so only the oldest in-flight message
     /// matters.
     fn response_timeout(&self, in_flight: &VecDeque<InFlight>) -> Duration {
-        let bytes = in_flight.front().map_or(0, |in_flight| in_flight.bytes);
+        let bytes = awaited(in_flight).map_or(0, |in_flight| in_flight.bytes);
         let transfer = Duration::from_secs((bytes / MIN_BYTES_PER_SECOND) as u64);
         self.local.tuning.election_timeout_min * 2
             + transfer
@@ -292,10 +292,17 @@ impl Peer {
         // send for a long time, and an open request would keep the stream and the connection alive.
         let (keep_open, request_end) = oneshot::channel::<()>();
         let messages = input
-            .map(move |message| {
-                let (term, sent) = (message.vote.leader_id.term, Instant::now());
+            .enumerate()
+            .map(move |(position, message)| {
+                let term = message.vote.leader_id.term;
+                let sent = Instant::now();
+                // The first message may be a probe. A later one without entries only announces a
+                // commit, so its response would repeat the previous one.
+                let is_reply_optional = position > 0 && message.entries.is_empty();
                 let message = append_to_proto(message, &local, &clock);
-                queue.lock().push_back(InFlight { term, sent, bytes: message.encoded_len() });
+                let message = pb::AppendRequest { is_reply_optional, ..message };
+                let bytes = message.encoded_len();
+                queue.lock().push_back(InFlight { term, sent, bytes, is_reply_optional });
                 message
             })
             .take_until(request_end);
@@ -314,7 +321,7 @@ impl Peer {
             loop {
                 let (has_in_flight, timeout) = {
                     let in_flight = in_flight.lock();
-                    (!in_flight.is_empty(), peer.response_timeout(&in_flight))
+                    (awaited(&in_flight).is_some(), peer.response_timeout(&in_flight))
                 };
                 let result = tokio::select! {
                     biased;
@@ -326,13 +333,15 @@ impl Peer {
                     Some(Err(_)) if !has_in_flight => continue,
                     Some(Err(_)) => Err(timed_out("append request")),
                     Some(Ok(Ok(None))) => return None,
-                    Some(Ok(Ok(Some(reply)))) => match in_flight.lock().pop_front() {
-                        Some(InFlight { term, sent, .. }) => {
-                            peer.timings.responded(Rpc::Append, sent.elapsed());
-                            peer.handle_reply(reply, None, (term, sent))
+                    Some(Ok(Ok(Some(reply)))) => {
+                        match take_request(&mut in_flight.lock(), &reply) {
+                            Some(InFlight { term, sent, .. }) => {
+                                peer.timings.responded(Rpc::Append, sent.elapsed());
+                                peer.handle_reply(reply, None, (term, sent))
+                            }
+                            None => Err(malformed("no request in flight")),
                         }
-                        None => Err(malformed("no request in flight")),
-                    },
+                    }
                     Some(Ok(Err(status))) => Err(rpc_error(&status)),
                 };
                 let result = result.and_then(|result| peer.check_progress(result, &mut reading));
@@ -366,6 +375,20 @@ struct InFlight {
     term: u64,
     sent: Instant,
     bytes: usize,
+    is_reply_optional: bool,
+}
+
+/// Returns the oldest message that must get a response.
+fn awaited(in_flight: &VecDeque<InFlight>) -> Option<&InFlight> {
+    in_flight.iter().find(|message| !message.is_reply_optional)
+}
+
+/// Removes the message that `reply` responds to, and the earlier ones whose responses were omitted.
+fn take_request(in_flight: &mut VecDeque<InFlight>, reply: &pb::AppendReply) -> Option<InFlight> {
+    for _ in 0..reply.omitted_replies {
+        in_flight.pop_front_if(|message| message.is_reply_optional)?;
+    }
+    in_flight.pop_front()
 }
 
 fn append_to_proto(
@@ -396,6 +419,7 @@ fn append_to_proto(
         majority_has_space: local.majority_has_space.load(Ordering::Relaxed),
         is_stalled: local.progress.is_stalled(),
         yields: local.yields.to_proto(),
+        is_reply_optional: false,
     }
 }
 
@@ -651,5 +675,28 @@ impl Peer {
         if let Err(error) = check.await {
             tracing::error!(%error, "failed to verify rejected snapshot");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reply_is_credited_to_its_own_request() {
+        let credited = |omitted_replies| {
+            let message = |(term, is_reply_optional)| InFlight {
+                term,
+                sent: Instant::now(),
+                bytes: 0,
+                is_reply_optional,
+            };
+            let mut in_flight = [(1, true), (2, false), (3, false)].map(message).into();
+            let reply = pb::AppendReply { omitted_replies, ..Default::default() };
+            take_request(&mut in_flight, &reply).map(|request| request.term)
+        };
+        assert_eq!(credited(0), Some(1), "release 0.4 responds to every request");
+        assert_eq!(credited(1), Some(2));
+        assert_eq!(credited(2), None, "a required response cannot be omitted");
     }
 }

@@ -1,6 +1,7 @@
 //! The gRPC service for peer messages. It verifies identities, decodes messages, and passes them to
 //! the Raft core.
 
+mod append_stream;
 mod forwarded;
 mod meter;
 pub(crate) mod peer_listener;
@@ -10,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::stream::{BoxStream, FuturesOrdered};
-use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use llm_config_domain::COMMAND_FORMAT;
 use llm_config_proto::internal as pb;
 use llm_config_proto::internal::replication_server::{Replication, ReplicationServer};
@@ -25,8 +26,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::cluster::confirmed;
 use crate::cluster::leader_change;
-use crate::cluster::leader_failure::StreamEnd;
-use crate::cluster::{full_disk, links, lost_files, membership, reports};
+use crate::cluster::{full_disk, links, membership, reports};
 use crate::error::is_corruption;
 use crate::failpoint::crash_point;
 use crate::format::codec::{
@@ -235,6 +235,7 @@ fn append_reply(result: AppendResult<Types>, local: &Local) -> pb::AppendReply {
         vote: vote.as_ref().map(vote_to_proto),
         clock_ms: local.contacts.clock_ms(),
         activity: Some(local.progress.received().wrapping_add(local.state.progress().index)),
+        omitted_replies: 0,
     }
 }
 
@@ -310,41 +311,6 @@ fn proof(message: &pb::AppendRequest) -> Option<Proof> {
     })
 }
 
-/// Decodes append requests until the first error, storing the proof from the latest one in
-/// `newest`.
-fn decode_all(
-    node: Arc<Node>,
-    messages: Streaming<pb::AppendRequest>,
-    newest: Arc<parking_lot::Mutex<Option<Proof>>>,
-) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send {
-    let end = StreamEnd::new(&node);
-    let state = (node, messages, newest, end);
-    futures::stream::unfold(state, |(node, mut messages, newest, end)| async move {
-        let message = match messages.message().await {
-            Ok(Some(message)) => message,
-            // The sender closed the stream or disconnected. It will open a new stream.
-            Ok(None) | Err(_) => return None,
-        };
-        // openraft loads committed entries into memory before it applies them. Stop accepting entries
-        // while that backlog exceeds the log cache.
-        let mut progress = node.local.state.watch_progress();
-        progress.wait_for(|applied| node.log.caches_backlog(applied.index)).await.ok()?;
-        let proof = proof(&message);
-        match decode_append(&node, message) {
-            Ok(_) if full_disk::rejects_entries(&node) => None,
-            Ok(message) => {
-                *newest.lock() = proof;
-                end.sent_by(*message.vote.leader_id.node_id());
-                Some((message, (node, messages, newest, end)))
-            }
-            Err(error) => {
-                tracing::error!(reason = error.message(), "rejected append request");
-                None
-            }
-        }
-    })
-}
-
 fn vote_from_proto(
     node: &Node,
     message: pb::VoteRequest,
@@ -386,23 +352,8 @@ impl Replication for Service {
         }
         meter::attach(&request, &self.node.local.progress.received);
         let node = Arc::clone(&self.node);
-        // The proof from the latest request. When used for the response to an older request, it may
-        // be weaker than necessary, but is never too strong.
-        let newest = Arc::new(parking_lot::Mutex::default());
-        let messages = decode_all(Arc::clone(&node), request.into_inner(), Arc::clone(&newest))
-            .take_until(stopped(self.stop.clone()));
-        let replies = self.node.raft.stream_append(messages).map(move |result| {
-            let result = result.map_err(unavailable)?;
-            if let Some(problem) = lost_files::data_loss(&node) {
-                return Err(unavailable(problem));
-            }
-            if result.is_ok() {
-                let proof = *newest.lock();
-                node.record_leader_contact(proof);
-            }
-            Ok(append_reply(result, &node.local))
-        });
-        Ok(Response::new(replies.take_until(stopped(self.stop.clone())).boxed()))
+        let replies = append_stream::serve(node, request.into_inner(), self.stop.clone());
+        Ok(Response::new(replies.boxed()))
     }
 
     async fn heartbeat(
