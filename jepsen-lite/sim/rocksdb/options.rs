@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::Error;
-use crate::statistics::Ticker;
+use crate::statistics::{StatsLevel, Ticker};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DBRecoveryMode {
@@ -46,6 +46,7 @@ impl BlockBasedOptions {
     pub fn set_cache_index_and_filter_blocks(&mut self, _cache: bool) {}
     pub fn set_index_type(&mut self, _kind: BlockBasedIndexType) {}
     pub fn set_partition_filters(&mut self, _partition: bool) {}
+    pub fn set_pin_l0_filter_and_index_blocks_in_cache(&mut self, _pin: bool) {}
     pub fn set_format_version(&mut self, _version: i32) {}
 }
 
@@ -73,6 +74,7 @@ impl Options {
     pub fn set_level_zero_stop_writes_trigger(&mut self, _files: i32) {}
     pub fn set_block_based_table_factory(&mut self, _options: &BlockBasedOptions) {}
     pub fn enable_statistics(&mut self) {}
+    pub fn set_statistics_level(&mut self, _level: StatsLevel) {}
 
     pub fn get_options_from_string(&mut self, _options: impl AsRef<str>) -> Result<Self, Error> {
         Ok(self.clone())

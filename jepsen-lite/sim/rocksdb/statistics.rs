@@ -7,3 +7,8 @@ pub enum Ticker {
     BlockCacheAdd,
     BlockCacheBytesWrite,
 }
+
+#[derive(Debug, Clone, Copy)]
+pub enum StatsLevel {
+    ExceptHistogramOrTimers,
+}

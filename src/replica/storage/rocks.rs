@@ -4,6 +4,7 @@
 use std::io;
 use std::path::Path;
 
+use rocksdb::statistics::StatsLevel;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, Options, WriteBatch,
 };
@@ -34,6 +35,8 @@ pub(crate) fn state_options(cache: &Cache) -> Options {
     // Don't compress level 0, since its tables are soon compacted into the next level.
     options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
     options.enable_statistics();
+    // The metrics only use counters. Timers read the clock several times per operation.
+    options.set_statistics_level(StatsLevel::ExceptHistogramOrTimers);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
     blocks.set_bloom_filter(10.0, false);
@@ -42,6 +45,8 @@ pub(crate) fn state_options(cache: &Cache) -> Options {
     // every lookup would have to reread and verify it.
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     blocks.set_partition_filters(true);
+    // Every SDK write checks the filter of each level 0 table for its idempotency key.
+    blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
     blocks.set_format_version(5);
     options.set_block_based_table_factory(&blocks);
     with_named_options(options)
