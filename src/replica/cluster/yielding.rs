@@ -73,8 +73,14 @@ impl Backoff {
 
 /// Yields whenever this leader's writes are stuck. Runs until dropped.
 pub(crate) async fn watch(node: &Node) {
+    let mut reached_all_at = Instant::now();
     loop {
         tokio::time::sleep(node.local.tuning.heartbeat_interval).await;
+        if !node.leads() || reached_only_by_peers(node).is_empty() {
+            reached_all_at = Instant::now();
+        }
+        // Peers take a moment to report that they have lost a voter too.
+        let misses_a_voter = reached_all_at.elapsed() > node.local.tuning.progress_timeout();
         // `disk_stall` handles an unresponsive disk, which can block the Raft core.
         if !node.leads() || node.stalled().is_some() {
             continue;
@@ -84,19 +90,38 @@ pub(crate) async fn watch(node: &Node) {
         }
         if let Some(stall) = node.local.progress.own_stall() {
             attempt(node, &format!("it {stall}")).await;
-        } else if loses_forwarded_writes(node) {
-            attempt(node, "forwarded writes cannot reach it").await;
+        } else if misses_a_voter || cuts_off_a_voter(node) {
+            attempt(node, "its broken links cut off a voter").await;
         }
     }
 }
 
-/// Returns whether a voter's writes fail before they reach this leader, which then has nothing
-/// pending. If most of the leader's links work, the fault is that voter's.
-fn loses_forwarded_writes(node: &Node) -> bool {
+/// Returns whether a broken link keeps a voter from sending writes or receiving entries. This leader
+/// may still commit everything that reaches it. If most of its links work, the fault is that voter's.
+fn cuts_off_a_voter(node: &Node) -> bool {
     let voters = node.voters();
     let mut broken: BTreeSet<u64> = node.local.connections.link_problems().into_keys().collect();
     broken.retain(|id| voters.contains(*id));
-    voters.needs_any_of(&broken) && broken.iter().any(|id| node.local.progress.cannot_forward(*id))
+    let is_cut_off =
+        |id: &u64| node.local.progress.cannot_forward(*id) || progress::is_stuck(node, *id);
+    voters.needs_any_of(&broken) && broken.iter().any(is_cut_off)
+}
+
+/// Returns the voters that the others reach, but this node doesn't, if it has no working link at all.
+/// Behind a firewall, a node keeps its open connections, but loses every peer that restarts.
+fn reached_only_by_peers(node: &Node) -> BTreeSet<u64> {
+    let local = &node.local;
+    let peers = node.voters().0.into_iter().flatten().filter(|id| *id != local.node_id());
+    let (reached, mut missed): (BTreeSet<u64>, BTreeSet<u64>) =
+        peers.partition(|id| local.reachable(*id));
+    let problems = local.connections.link_problems();
+    if reached.is_empty() || !reached.iter().all(|id| problems.contains_key(id)) {
+        return BTreeSet::new();
+    }
+    for id in reached.into_iter().flat_map(|peer| local.progress.unreachable_from(peer)) {
+        missed.remove(&id);
+    }
+    missed
 }
 
 /// Makes another voter the leader, if that could help and the backoff allows it.
@@ -138,8 +163,10 @@ pub(crate) async fn attempt(node: &Node, reason: &str) {
 /// Returns whether a successor could commit without this node. Voters that are behind count, because
 /// this node may be the reason.
 fn has_other_majority(node: &Node) -> bool {
+    let reached_by_peers = reached_only_by_peers(node);
     let can_store = |id: &u64| {
-        *id != node.local.node_id() && node.local.reachable(*id) && !node.is_disk_full(*id)
+        let is_running = node.local.reachable(*id) || reached_by_peers.contains(id);
+        *id != node.local.node_id() && is_running && !node.is_disk_full(*id)
     };
     node.voters().is_majority(&node.members().into_keys().filter(can_store).collect())
 }

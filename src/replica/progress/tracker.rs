@@ -143,7 +143,7 @@ impl Tracker {
         self.peers.lock().get(&id)?.activity
     }
 
-    pub(super) fn unreachable_from(&self, id: u64) -> Vec<u64> {
+    pub(crate) fn unreachable_from(&self, id: u64) -> Vec<u64> {
         self.peers.lock().get(&id).map(|peer| peer.unreachable.clone()).unwrap_or_default()
     }
 
