@@ -113,8 +113,7 @@ pub(crate) fn stamp(local: &Local, target: u64, metadata: &mut MetadataMap) {
 /// a vote from a stale copy could elect a leader that is missing acknowledged writes.
 pub(crate) fn rejects_request(node: &Node, source: u64, metadata: &MetadataMap) -> bool {
     let is_new = node.local.cluster_id().is_none();
-    let is_checked_by_pings = node.local.contacts.age(source).is_some();
-    if is_new || is_checked_by_pings {
+    if is_new {
         return false;
     }
     // Release 0.4 sends no position.

@@ -228,6 +228,23 @@ async fn rejects_stale_disk_that_cannot_reach_its_peers() {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stale_disk_rejects_vote_from_a_peer_that_it_reaches() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.all_registered().await;
+    let vote = pb::Vote { term: 1001, node_id: 1, committed: false };
+    let message = pb::VoteRequest { vote: Some(vote), ..pb::VoteRequest::default() };
+    let mut request = from_to(message, 1, 3, &cluster.node(1).cluster_id().unwrap());
+    let recorded = prost::Message::encode_to_vec(&pb::confirmed::Disk { term: 1000, last: None });
+    let recorded = tonic::metadata::MetadataValue::from_bytes(&recorded);
+    request.metadata_mut().insert_bin("x-target-position-bin", recorded);
+    let address = format!("http://{}", cluster.raft_address(3));
+    let mut client = ReplicationClient::connect(address).await.unwrap();
+    client.vote(request).await.expect_err("the stale copy must not vote");
+    assert_contains(&cluster.exit_reason(3).await, "stale copy");
+    cluster.stop().await;
+}
+
 async fn assert_rejected_as_stale(cluster: &mut Cluster, id: u64) {
     let reason = cluster.start_error(id).await;
     assert!(reason.contains("stale copy") && reason.contains("replace this node"), "{reason}");
