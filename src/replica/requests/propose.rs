@@ -162,11 +162,6 @@ pub(crate) async fn on_leader(
     operation: &Operation,
     deadline: Instant,
 ) -> Attempt {
-    // After a leadership transfer, this node may be about to shut down. Don't accept a write that
-    // the core may never respond to.
-    if node.leader_id().is_some_and(|id| id != node.local.node_id()) {
-        return Attempt::NO_LEADER;
-    }
     match admit(node, operation, command.len()) {
         Ok(admitted) => propose_locally(node, Write { command, deadline, admitted }).await,
         Err(error) => Attempt::NotProposed(error),

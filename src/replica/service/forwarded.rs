@@ -14,7 +14,7 @@ use crate::requests::propose;
 
 /// Executes a write from a `Propose` call.
 pub(super) async fn from_call(node: Arc<Node>, write: pb::propose_request::Write) -> Attempt {
-    match decode(&write) {
+    match accept(&node, &write) {
         Ok(command) => execute(&node, write, &command).await,
         Err(error) => Attempt::NotProposed(error),
     }
@@ -28,7 +28,7 @@ pub(super) async fn from_stream(
 ) -> pb::ForwardReply {
     let write = request.write.unwrap_or_default();
     let mut omitted_values = Vec::new();
-    let attempt = match &decode(&write) {
+    let attempt = match &accept(&node, &write) {
         // The sender's identity was checked when the stream opened, possibly before its removal.
         Ok(_) if node.local.state.is_removed(source) => Attempt::NO_LEADER,
         Ok(command) => {
@@ -43,7 +43,12 @@ pub(super) async fn from_stream(
     pb::ForwardReply { id: request.id, result: Some(attempt.into_proto()), omitted_values }
 }
 
-fn decode(write: &pb::propose_request::Write) -> Result<Command, ProposeError> {
+/// Decodes a write, unless another node leads. A former leader may be about to shut down, so its core
+/// might never respond. It may also run an older release, and mistake the write for an invalid one.
+fn accept(node: &Node, write: &pb::propose_request::Write) -> Result<Command, ProposeError> {
+    if node.leader_id().is_some_and(|id| id != node.local.node_id()) {
+        return Err(ProposeError::NoLeader);
+    }
     Command::decode(write.command.clone()).map_err(|error| ProposeError::Invalid(error.to_string()))
 }
 

@@ -123,3 +123,16 @@ async fn open_stream_rejects_invalid_commands_and_a_removed_sender() {
     assert!(matches!(stream.send(set("key", 2).encode()).await.0, Outcome::Refused(_)));
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn former_leader_leaves_an_unknown_command_to_its_successor() {
+    let cluster = Cluster::start(3).await;
+    let mut stream = Stream::open(&cluster).await;
+    retry(cluster.node(1), MemberChange::TransferLeader { to: Some(2) }).await.unwrap();
+    write(cluster.node(1), "key", 1).await;
+    let (Outcome::Refused(rejection), _) = stream.send("a newer format".into()).await else {
+        panic!("the write was accepted");
+    };
+    assert_eq!(rejection.reason(), pb::proposed::refused::Reason::NotLeader);
+    cluster.stop().await;
+}
