@@ -143,6 +143,7 @@ fn observe(node: &Node) -> Observation {
         Leadership {
             term: metrics.current_term,
             last_log: metrics.last_log_index.unwrap_or(0),
+            holds_writes: !node.held_writes.is_empty(),
             voters: Voters::of(&metrics),
             followers: metrics.replication.iter().flatten().map(follower).collect(),
         }

@@ -28,6 +28,8 @@ pub(super) struct Observation {
 pub(super) struct Leadership {
     pub(super) term: u64,
     pub(super) last_log: u64,
+    /// Whether writes are waiting to enter the log.
+    pub(super) holds_writes: bool,
     pub(super) voters: Voters,
     /// All members, including the leader.
     pub(super) followers: BTreeMap<u64, Follower>,
@@ -127,7 +129,8 @@ impl Timers {
 
         let previous_wait = self.wait.take();
         let writes = now.leadership.map(|leadership| {
-            if has_applied || leadership.last_log <= now.applied {
+            let is_idle = leadership.last_log <= now.applied && !leadership.holds_writes;
+            if has_applied || is_idle {
                 Writes::Completing
             } else if is_apply_stuck {
                 Writes::Stuck(WriteStall::Apply)
@@ -147,7 +150,7 @@ impl Timers {
         let same_term = previous.filter(|wait| wait.term == leadership.term);
         let wait = self.wait.insert(same_term.unwrap_or(Wait {
             term: leadership.term,
-            index: leadership.last_log,
+            index: leadership.last_log.max(self.applied + 1),
             duration: Duration::ZERO,
             activity: BTreeMap::new(),
         }));
@@ -205,7 +208,8 @@ mod tests {
             [follower(last_log, None), follower(0, activity_of_2), follower(0, Some(0))];
         let followers = (1..).zip(followers).collect();
         let voters = Voters(vec![[1, 2, 3].into()]);
-        let leadership = Some(Leadership { term: 1, last_log, voters, followers });
+        let leadership =
+            Some(Leadership { term: 1, last_log, holds_writes: false, voters, followers });
         Observation { leadership, ..Observation::default() }
     }
 
@@ -219,6 +223,13 @@ mod tests {
     fn one_stuck_write_is_enough() {
         assert_eq!(first_behind(|_| missing_one_write()), Some(3));
         assert_eq!(first_stall(|_| leader(1, Some(0))), Some(4));
+    }
+
+    #[test]
+    fn write_that_never_enters_the_log_is_stuck() {
+        let mut holding = leader(0, Some(0));
+        holding.leadership.as_mut().unwrap().holds_writes = true;
+        assert_eq!(first_stall(|_| holding.clone()), Some(4));
     }
 
     #[test]

@@ -38,6 +38,10 @@ impl Queue {
         let (sender, receiver) = mpsc::channel(capacity.max(1));
         Self { sender, receiver: Mutex::new(Some(receiver)) }
     }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sender.capacity() == self.sender.max_capacity()
+    }
 }
 
 /// Adds a write to the next batch. Dropping the receiver cancels the write if it is still held.
@@ -45,7 +49,7 @@ pub(crate) fn submit(
     node: &Node,
     write: Write,
 ) -> Result<oneshot::Receiver<Response>, ProposeError> {
-    let next_index = node.log.position().last_log_id.map_or(0, |last| last.index + 1);
+    let next_index = node.log.position().next_index();
     let (reply_to, response) = oneshot::channel();
     node.held_writes.sender.try_send((write, reply_to)).map_err(|error| match error {
         TrySendError::Full(_) => ProposeError::Overloaded,

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::engine::{Engine, Op};
 use super::keys;
 use super::watermark::{Position, Watermark};
-use super::writer::{Committed, Request, Writer, WriterStats, end};
+use super::writer::{Committed, Request, Writer, WriterStats};
 use crate::error::corruption_error;
 use crate::format::codec::{
     entry_from_proto, entry_size, log_id_from_proto, log_id_to_proto, seal, unseal,
@@ -452,7 +452,7 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: Send,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let durable_end = end(&self.durable());
+        let durable_end = self.durable().next_index();
         {
             let mut recent = self.shared.recent.lock();
             for entry in &entries {

@@ -113,10 +113,6 @@ struct Batch {
     stop: bool,
 }
 
-pub(super) fn end(position: &Position) -> u64 {
-    position.last_log_id.map_or(0, |id| id.index + 1)
-}
-
 /// A commit position that has not been persisted yet. It is written with the next batch, or when
 /// the writer is idle. Persisting it lazily is safe, because a restarted node learns the commit
 /// index from the leader.
