@@ -1,6 +1,7 @@
 //! Sends Raft messages to peers by implementing openraft's network traits on top of tonic.
 
-use std::collections::VecDeque;
+mod pipeline;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -20,8 +21,6 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
-use prost::Message as _;
-use tokio::sync::oneshot;
 use tonic::{Code, Request, Status};
 
 use super::connections::{Link, PeerClient, Purpose};
@@ -33,7 +32,6 @@ use crate::format::codec::{
 };
 use crate::local::{Local, PeerClock};
 use crate::platform;
-use crate::storage::purge_guard::ReadProgress;
 use crate::storage::snapshot::{self, Snapshot, SnapshotDir};
 use crate::timings::{PeerTimings, Rpc};
 use crate::types::{Types, Vote};
@@ -46,8 +44,6 @@ type Responses<'s> = BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>
 
 /// A voter only responds once its vote is durable, so this timeout has to allow for slow disks.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Minimum assumed bandwidth in bytes per second, used to extend the timeout for large messages.
-const MIN_BYTES_PER_SECOND: usize = 128 << 10;
 /// The length of a pause in heartbeats, in leases. It must outlast a follower's lease and an election.
 const QUIET_LEASES: u32 = 3;
 
@@ -124,27 +120,11 @@ impl Peer {
         }
     }
 
-    fn append_failed(&self, error: &RPCError<Types>) {
-        self.timings.failed(Rpc::Append);
-        self.report(Purpose::Append, error);
-    }
-
     fn report(&self, purpose: Purpose, error: &dyn std::fmt::Display) {
         // A paused node rejects data on purpose.
         if !is_disk_full(&self.local, self.target) {
             self.local.connections.call_failed(&self.link(), purpose, &error.to_string());
         }
-    }
-
-    /// Returns the timeout for the next response, which prevents a hung peer from stalling
-    /// replication forever. Responses arrive in order, so only the oldest in-flight message
-    /// matters.
-    fn response_timeout(&self, in_flight: &VecDeque<InFlight>) -> Duration {
-        let bytes = awaited(in_flight).map_or(0, |in_flight| in_flight.bytes);
-        let transfer = Duration::from_secs((bytes / MIN_BYTES_PER_SECOND) as u64);
-        self.local.tuning.election_timeout_min * 2
-            + transfer
-            + self.local.progress.allowances.network()
     }
 
     /// Handles the response to a message that this node sent at `sent` as the leader of `term`.
@@ -166,31 +146,6 @@ impl Peer {
             _ => {}
         }
         result
-    }
-
-    /// Fails the stream if it is reading log entries that must be purged to free space. openraft
-    /// then falls back to a snapshot.
-    fn check_progress(
-        &self,
-        result: AppendResult<Types>,
-        reading: &mut ReadProgress,
-    ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let Ok(Some(last)) = &result else { return Ok(result) };
-        let state = &self.local.state;
-        if !reading.reached(last.index) {
-            return Err(self.too_slow());
-        }
-        if last.index + self.local.tuning.log_entries_kept >= state.progress().index {
-            state.log_guard.caught_up(self.target);
-        }
-        Ok(result)
-    }
-
-    fn too_slow(&self) -> RPCError<Types> {
-        unreachable(&format!(
-            "node {} is too slow; the log entries it needs are being purged",
-            self.target
-        ))
     }
 
     /// Returns whether heartbeats are paused. A leader without a quorum alternates between pausing and
@@ -270,125 +225,10 @@ impl Peer {
         });
         Err(timed_out("heartbeat"))
     }
-
-    async fn pipeline<'s, S>(&'s mut self, input: S) -> Result<Responses<'s>, RPCError<Types>>
-    where
-        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
-    {
-        // Connect only when there is a message to send.
-        let mut input = input;
-        let Some(first) = input.next().await else {
-            return Ok(futures::stream::empty().boxed());
-        };
-        let local = Arc::clone(&self.local);
-        let rest = input.filter(move |message| std::future::ready(!is_redundant(&local, message)));
-        let input = futures::stream::iter([first]).chain(rest);
-        let mut client = self.client(Purpose::Append)?;
-        // Track in-flight messages. Responses arrive in the same order.
-        let in_flight = Arc::new(Mutex::new(VecDeque::new()));
-        let queue = Arc::clone(&in_flight);
-        let (local, clock) = (Arc::clone(&self.local), Arc::clone(&self.clock));
-        // Close the request stream when the response stream ends. The Raft core may have nothing to
-        // send for a long time, and an open request would keep the stream and the connection alive.
-        let (keep_open, request_end) = oneshot::channel::<()>();
-        let messages = input
-            .enumerate()
-            .map(move |(position, message)| {
-                let term = message.vote.leader_id.term;
-                let sent = Instant::now();
-                // The first message may be a probe. A later one without entries only announces a
-                // commit, so its response would repeat the previous one.
-                let is_reply_optional = position > 0 && message.entries.is_empty();
-                let message = append_to_proto(message, &local, &clock);
-                let message = pb::AppendRequest { is_reply_optional, ..message };
-                let bytes = message.encoded_len();
-                queue.lock().push_back(InFlight { term, sent, bytes, is_reply_optional });
-                message
-            })
-            .take_until(request_end);
-        let call = client.append(self.request(messages));
-        let timeout = self.response_timeout(&VecDeque::new());
-        let response = tokio::time::timeout(timeout, call)
-            .await
-            .map_err(|_| timed_out("append stream setup"))
-            .and_then(|response| response.map_err(|status| rpc_error(&status)));
-        let peer: &'s Self = self;
-        let replies = response.inspect_err(|error| peer.append_failed(error))?.into_inner();
-        let reading = peer.local.state.log_guard.reading();
-        let initial_state = Some((replies, in_flight, reading, keep_open));
-        let responses = futures::stream::unfold(initial_state, move |state| async move {
-            let (mut replies, in_flight, mut reading, keep_open) = state?;
-            loop {
-                let (has_in_flight, timeout) = {
-                    let in_flight = in_flight.lock();
-                    (awaited(&in_flight).is_some(), peer.response_timeout(&in_flight))
-                };
-                let result = tokio::select! {
-                    biased;
-                    result = tokio::time::timeout(timeout, replies.message()) => Some(result),
-                    () = reading.released() => None,
-                };
-                let result = match result {
-                    None => Err(peer.too_slow()),
-                    Some(Err(_)) if !has_in_flight => continue,
-                    Some(Err(_)) => Err(timed_out("append request")),
-                    Some(Ok(Ok(None))) => return None,
-                    Some(Ok(Ok(Some(reply)))) => {
-                        match take_request(&mut in_flight.lock(), &reply) {
-                            Some(InFlight { term, sent, .. }) => {
-                                peer.timings.responded(Rpc::Append, sent.elapsed());
-                                peer.handle_reply(reply, None, (term, sent))
-                            }
-                            None => Err(malformed("no request in flight")),
-                        }
-                    }
-                    Some(Ok(Err(status))) => Err(rpc_error(&status)),
-                };
-                let result = result.and_then(|result| peer.check_progress(result, &mut reading));
-                if let Err(error) = &result {
-                    peer.append_failed(error);
-                }
-                let continues = matches!(result, Ok(Ok(_)));
-                let next = continues.then_some((replies, in_flight, reading, keep_open));
-                return Some((result, next));
-            }
-        });
-        Ok(responses.boxed())
-    }
-}
-
-/// Returns whether a message only announces a commit that releases more writes. Their append follows
-/// immediately, with the same commit. If they are all canceled, the next heartbeat carries it.
-fn is_redundant(local: &Local, message: &AppendEntriesRequest<Types>) -> bool {
-    let Some(last_sent) = message.prev_log_id else { return false };
-    message.entries.is_empty()
-        && message.leader_commit == Some(last_sent)
-        && local.expected_index.load(Ordering::Relaxed) > last_sent.index
 }
 
 fn is_disk_full(local: &Local, peer: u64) -> bool {
     local.reports.lock().get(&peer).is_some_and(|(_, report)| report.disk_full)
-}
-
-/// A sent message that is awaiting a response.
-struct InFlight {
-    term: u64,
-    sent: Instant,
-    bytes: usize,
-    is_reply_optional: bool,
-}
-
-/// Returns the oldest message that must get a response.
-fn awaited(in_flight: &VecDeque<InFlight>) -> Option<&InFlight> {
-    in_flight.iter().find(|message| !message.is_reply_optional)
-}
-
-/// Removes the message that `reply` responds to, and the earlier ones whose responses were omitted.
-fn take_request(in_flight: &mut VecDeque<InFlight>, reply: &pb::AppendReply) -> Option<InFlight> {
-    for _ in 0..reply.omitted_replies {
-        in_flight.pop_front_if(|message| message.is_reply_optional)?;
-    }
-    in_flight.pop_front()
 }
 
 fn append_to_proto(
@@ -675,28 +515,5 @@ impl Peer {
         if let Err(error) = check.await {
             tracing::error!(%error, "failed to verify rejected snapshot");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reply_is_credited_to_its_own_request() {
-        let credited = |omitted_replies| {
-            let message = |(term, is_reply_optional)| InFlight {
-                term,
-                sent: Instant::now(),
-                bytes: 0,
-                is_reply_optional,
-            };
-            let mut in_flight = [(1, true), (2, false), (3, false)].map(message).into();
-            let reply = pb::AppendReply { omitted_replies, ..Default::default() };
-            take_request(&mut in_flight, &reply).map(|request| request.term)
-        };
-        assert_eq!(credited(0), Some(1), "release 0.4 responds to every request");
-        assert_eq!(credited(1), Some(2));
-        assert_eq!(credited(2), None, "a required response cannot be omitted");
     }
 }
