@@ -395,7 +395,7 @@ fn replay(engine: &dyn Engine, state: &StateDb, base: &Base) -> io::Result<()> {
             }
             EntryPayload::Normal(proposal) => {
                 let command = decode(&entry.log_id, proposal.command)?;
-                batch.apply(proposal.time_ms, &command).map_err(io::Error::other)?;
+                batch.apply_checked(proposal.time_ms, &command).map_err(io::Error::other)?;
             }
         }
         if batch.bytes() >= BATCH_BYTES_MAX {

@@ -224,7 +224,7 @@ impl Session {
         self.writes.close();
     }
 
-    /// Returns whether the stream should still be used. A dead one reports no error of its own.
+    /// Returns whether the stream should still be used. A stream can die without an error.
     fn check(&self) -> bool {
         // The leader responds before the deadline, even if the write doesn't commit.
         let earliest = self.writes.deadlines().into_iter().min();

@@ -8,7 +8,7 @@
 use std::iter::successors;
 use std::path::PathBuf;
 
-use llm_config_domain::{AddNode, Command, Node as Registration, Operation};
+use llm_config_domain::{AddNode, CheckedCommand, Command, Node as Registration, Operation};
 use llm_config_replica::{Advertise, MemberChange, Role};
 use serde::{Deserialize, Serialize};
 
@@ -160,8 +160,7 @@ impl Service {
         // The node reports its release when it is added.
         let node = Registration { id, incarnation, http, grpc, raft, version: "unknown".into() };
         let command = Command::new(&*context.caller.name, Operation::AddNode(AddNode { node }));
-        command.validate()?;
-        match self.submit(context, command.into()).await? {
+        match self.submit(context, CheckedCommand::new(command)?).await? {
             Ok(_) => Ok(id),
             Err(rejection) => conflict(rejection.to_string()),
         }
