@@ -26,7 +26,7 @@ groups:
         labels: {severity: warning, component: security, product: llm-config-manager}
         annotations:
           summary: "{{ $labels.instance }} in cluster {{ $labels.cluster }} is missing a master key."
-          description: "Some secrets require a master key that this node does not have. Impact: the node cannot read or write these secrets. If no node has the key, they are unrecoverable. Read the `secrets` component of the node's /health, and don't stop any node yet."
+          description: "Some secrets require a master key that this node does not have, or only has in memory. Impact: the node cannot read or write these secrets, now or after a restart. If no node has the key, they are unrecoverable. Read the `secrets` component of the node's /health, and don't stop any node yet."
           runbook_url: docs/operations/runbooks/alerts.md#masterkeymissing
       # Require a minimum count, so that a few denials after an idle hour do not count as a spike.
       - alert: PermissionDenialSpike
