@@ -230,7 +230,7 @@ async fn rejects_stale_disk_that_cannot_reach_its_peers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_disk_rejects_vote_from_a_peer_that_it_reaches() {
-    let mut cluster = Cluster::start(3).await;
+    let cluster = Cluster::start(3).await;
     cluster.all_registered().await;
     let vote = pb::Vote { term: 1001, node_id: 1, committed: false };
     let message = pb::VoteRequest { vote: Some(vote), ..pb::VoteRequest::default() };
