@@ -409,7 +409,7 @@ bench: load ## benchmark a local three-node cluster. BENCH_ARGS='run --help'
 	@"$(BIN)/llm-config-load" $(BENCH_ARGS)
 
 .PHONY: bench-compare
-bench-compare: load ## compare performance with etcd under the same load (40 minutes)
+bench-compare: load ## compare performance with etcd under the same load (40 minutes, after up to an hour of builds)
 	@.ci/optimize
 	@.ci/deps openssl
 	@.ci/node pack "$(CARGO_TARGET_DIR)/node" >/dev/null
