@@ -43,7 +43,8 @@ impl Peer {
         // Track in-flight messages. Responses arrive in the same order.
         let in_flight = Arc::new(Mutex::new(VecDeque::new()));
         let queue = Arc::clone(&in_flight);
-        let (local, clock) = (Arc::clone(&self.local), Arc::clone(&self.clock));
+        let local = Arc::clone(&self.local);
+        let clock = Arc::clone(&self.clock);
         // Close the request stream when the response stream ends. The Raft core may have nothing to
         // send for a long time, and an open request would keep the stream and the connection alive.
         let (keep_open, request_end) = oneshot::channel::<()>();
