@@ -19,6 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use llm_config_archive::Summary;
 use llm_config_domain::{Batch, Operation, query};
+use openraft::LogIdOptionExt as _;
 use rocksdb::Cache;
 use uuid::Uuid;
 
@@ -201,7 +202,7 @@ impl Base {
     }
 
     fn next_index(&self) -> u64 {
-        self.meta.last_log_id.map_or(0, |id| id.index + 1)
+        self.meta.last_log_id.next_index()
     }
 
     fn report(

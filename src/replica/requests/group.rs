@@ -5,9 +5,10 @@
 //! batch is under way. A lone write finds no such batch, and never waits.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use openraft::LogIdOptionExt as _;
 use openraft::errors::{ClientWriteError, ForwardToLeader};
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
@@ -31,16 +32,19 @@ pub(crate) struct Queue {
     sender: mpsc::Sender<Held>,
     /// [`run`] takes the receiver, so that the queue closes when the node stops.
     receiver: Mutex<Option<mpsc::Receiver<Held>>>,
+    /// Whether [`run`] holds a write that has already left the channel.
+    is_waiting: AtomicBool,
 }
 
 impl Queue {
     pub(crate) fn new(capacity: usize) -> Self {
         let (sender, receiver) = mpsc::channel(capacity.max(1));
-        Self { sender, receiver: Mutex::new(Some(receiver)) }
+        Self { sender, receiver: Mutex::new(Some(receiver)), is_waiting: AtomicBool::new(false) }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.sender.capacity() == self.sender.max_capacity()
+        !self.is_waiting.load(Ordering::Relaxed)
+            && self.sender.capacity() == self.sender.max_capacity()
     }
 }
 
@@ -49,7 +53,7 @@ pub(crate) fn submit(
     node: &Node,
     write: Write,
 ) -> Result<oneshot::Receiver<Response>, ProposeError> {
-    let next_index = node.log.position().next_index();
+    let next_index = node.log.position().last_log_id.next_index();
     let (reply_to, response) = oneshot::channel();
     node.held_writes.sender.try_send((write, reply_to)).map_err(|error| match error {
         TrySendError::Full(_) => ProposeError::Overloaded,
@@ -64,10 +68,12 @@ pub(crate) async fn run(node: Arc<Node>) {
     let Some(mut queue) = node.held_writes.receiver.lock().take() else { return };
     let mut previous: Option<SentBatch> = None;
     while let Some(first) = queue.recv().await {
+        node.held_writes.is_waiting.store(true, Ordering::Relaxed);
         let is_leader = match previous.take() {
             Some(previous) => previous.wait_for_turn(&node).await,
             None => true,
         };
+        node.held_writes.is_waiting.store(false, Ordering::Relaxed);
         let rest = std::iter::from_fn(|| queue.try_recv().ok());
         let writes = std::iter::once(first).chain(rest);
         if is_leader {

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _, stream};
 use llm_config_proto::internal as pb;
+use openraft::LogIdOptionExt as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -357,7 +358,7 @@ fn load(engine: &dyn Engine) -> io::Result<Recent> {
     };
     let purged = log_id(keys::PURGED, "purged position")?;
     let committed = log_id(keys::COMMITTED, "committed position")?;
-    let mut next = purged.map_or(0, |id| id.index + 1);
+    let mut next = purged.next_index();
     let mut last = purged;
     engine.scan(&keys::entry(next), keys::END, &mut |key, value| {
         let entry = decode_entry(key, value)?;
@@ -452,7 +453,7 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: Send,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let durable_end = self.durable().next_index();
+        let durable_end = self.durable().last_log_id.next_index();
         {
             let mut recent = self.shared.recent.lock();
             for entry in &entries {
@@ -468,7 +469,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let (from, to) = {
             let mut recent = self.shared.recent.lock();
-            let from = last_log_id.map_or(0, |id| id.index + 1);
+            let from = last_log_id.next_index();
             let Some(to) = recent.last.map(|id| id.index).filter(|to| *to >= from) else {
                 return Ok(());
             };

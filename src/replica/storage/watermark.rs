@@ -33,12 +33,6 @@ pub(crate) struct Position {
     pub(crate) last_log_id: Option<LogId>,
 }
 
-impl Position {
-    pub(crate) fn next_index(&self) -> u64 {
-        self.last_log_id.map_or(0, |id| id.index + 1)
-    }
-}
-
 /// An open watermark file and its latest position.
 #[derive(Debug)]
 pub(crate) struct Watermark {
