@@ -90,15 +90,7 @@ impl Peer {
                     Some(Err(_)) if !has_in_flight => continue,
                     Some(Err(_)) => Err(timed_out("append request")),
                     Some(Ok(Ok(None))) => return None,
-                    Some(Ok(Ok(Some(reply)))) => {
-                        match take_request(&mut in_flight.lock(), &reply) {
-                            Some(InFlight { term, sent, .. }) => {
-                                peer.timings.responded(Rpc::Append, sent.elapsed());
-                                peer.handle_reply(reply, None, (term, sent))
-                            }
-                            None => Err(malformed("no request in flight")),
-                        }
-                    }
+                    Some(Ok(Ok(Some(reply)))) => peer.credit_reply(reply, &mut in_flight.lock()),
                     Some(Ok(Err(status))) => Err(rpc_error(&status)),
                 };
                 let result = result.and_then(|result| peer.check_progress(result, &mut reading));
@@ -111,6 +103,18 @@ impl Peer {
             }
         });
         Ok(responses.boxed())
+    }
+
+    fn credit_reply(
+        &self,
+        reply: pb::AppendReply,
+        in_flight: &mut VecDeque<InFlight>,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let Some(InFlight { term, sent, .. }) = take_request(in_flight, &reply) else {
+            return Err(malformed("no request in flight"));
+        };
+        self.timings.responded(Rpc::Append, sent.elapsed());
+        self.handle_reply(reply, None, (term, sent))
     }
 
     fn append_failed(&self, error: &RPCError<Types>) {
