@@ -50,7 +50,7 @@ ATTEMPT_MIN = 0.1
 WRITE_ATTEMPT_MIN = 1.0
 #: Nodes remember idempotency keys for ten minutes. A later retry could apply the write twice.
 IDEMPOTENCY_WINDOW = 540.0
-#: Timeout for fetching the member list. Kept short because discovery only saves a network hop.
+#: Timeout for fetching the member list. Kept short because a call may be waiting for it.
 DISCOVERY_TIMEOUT = 1.0
 #: Path prefixes that older nodes don't have, and their features. The first match applies.
 FEATURES = (
@@ -262,6 +262,12 @@ class Core:
         """The cluster ID that a node last reported."""
         return self._cluster
 
+    def inherit(self, parent: Core) -> None:
+        """Continues the session of another client, and shares its node list from now on."""
+        self.nodes = parent.nodes
+        self.set_cluster(parent.cluster)
+        self.seen(parent.revision)
+
     def check_open(self) -> None:
         """Raises `Closed` if the client has been closed."""
         if self.closed:
@@ -386,6 +392,9 @@ def call(core: Core, request: Request[T]) -> Calling[T]:
         node = core.nodes.pick(to_leader, avoid=last)
         outcome, token = yield from _attempt(core, request, node, deadline, newest)
         if isinstance(outcome, _Success):
+            if last is not None and last is not node:
+                # The node that failed may have returned an outdated member list.
+                core.nodes.attempt_failed()
             return outcome.value
         last = node
         # Alternate between linearizable and cached reads. A restored cluster may never reach the
@@ -407,6 +416,9 @@ def call(core: Core, request: Request[T]) -> Calling[T]:
                 raise _detect_unsupported(request, outcome.error)
             reason, code = str(outcome.error), outcome.error.code
         else:
+            is_rate_limited = isinstance(outcome, Retryable) and outcome.everywhere
+            if not is_rate_limited:
+                core.nodes.attempt_failed()
             if isinstance(outcome, Lost) and request.write and not lost:
                 lost = True
                 deadline = min(deadline, sent_at + IDEMPOTENCY_WINDOW)
@@ -547,10 +559,16 @@ def _attempt(
 
 @dataclass(frozen=True)
 class Member:
-    """A cluster member's ID and HTTP address."""
+    """A cluster member, as seen by the responding node."""
 
     id: int
     http: str
+    role: str = ""
+    reachable: bool = True
+
+    def is_dead(self) -> bool:
+        """Excludes voters, because the responding node may be the one that is partitioned."""
+        return self.role == "learner" and not self.reachable
 
 
 @dataclass(frozen=True)
@@ -564,10 +582,19 @@ class ClusterView:
 
 def discover(core: Core, for_leader: bool, deadline: float) -> Calling[None]:
     """Refreshes the member list if a refresh is due. Errors are ignored."""
-    if not core.nodes.discovery_due(for_leader and core.options.follow_leader):
+    node = core.nodes.start_discovery(for_leader and core.options.follow_leader)
+    if node is None:
         return
     timeout = min(DISCOVERY_TIMEOUT, (deadline - time.monotonic()) / 4)
-    yield from view(core, core.nodes.pick(False), max(timeout, 0.001))
+    yield from view(core, node, max(timeout, 0.001))
+
+
+def discover_at(core: Core, due: float) -> Calling[None]:
+    """Refreshes the member list at `due`, unless another call or watch has done so by then."""
+    while (remaining := due - time.monotonic()) > 0:
+        yield Sleep(remaining)
+    if not core.closed:
+        yield from discover(core, False, math.inf)
 
 
 def view(core: Core, node: Node, timeout: float) -> Calling[str | None]:
@@ -581,9 +608,12 @@ def view(core: Core, node: Node, timeout: float) -> Calling[str | None]:
     headers, _ = core.headers({})
     url = core.nodes.url(node) + "/api/v1/cluster"
     timeout = min(core.options.attempt_timeout, timeout)
+    sent_at = time.monotonic()
     reply = yield Send("GET", url, headers, None, timeout, timeout)
     if isinstance(reply, Fault):
-        core.nodes.silent(node)
+        # Closing a live config interrupts its request, and its client still uses the node list.
+        if not core.closed:
+            core.nodes.silent(node)
         return None
     assert isinstance(reply, Response)
     failure = classify(reply)
@@ -599,7 +629,7 @@ def view(core: Core, node: Node, timeout: float) -> Calling[str | None]:
     if cluster.cluster_id:
         core.set_cluster(cluster.cluster_id)
     core.responded(node, reply)
-    core.nodes.discovered(
-        [(member.id, member.http) for member in cluster.members], cluster.leader_id
-    )
+    members = [(member.id, member.http) for member in cluster.members]
+    dead_ids = {member.id for member in cluster.members if member.is_dead()}
+    core.nodes.discovered(members, cluster.leader_id, dead_ids, sent_at)
     return cluster.cluster_id

@@ -15,9 +15,9 @@ from urllib.parse import urlsplit
 import anyio
 import httpx
 
-from ._core import Fault, Reply, Response, Send, Sleep
-from ._local import LoopHandle, PerProcess, current_loop
-from ._watch import Open, Opened, WatchEffect, WatchReply
+from ._core import Calling, Fault, Reply, Response, Send, Sleep
+from ._local import LoopHandle, PerProcess, current_loop, spawn
+from ._watch import Open, Opened, Spawn, WatchEffect, WatchReply
 from .options import Options
 
 #: Upper bound on the size of a response from a node.
@@ -48,6 +48,18 @@ class Transport:
         """Closes all connections."""
         self.http().close()
         self.streams().close()
+
+    def spawn(self, call: Calling[None]) -> None:
+        """Runs a call in a new thread. Skips the call if no thread can be started."""
+
+        def run() -> None:
+            reply: Reply = None
+            with contextlib.suppress(StopIteration):
+                while True:
+                    reply = self.perform(call.send(reply))
+
+        with contextlib.suppress(RuntimeError):
+            threading.Thread(target=run, name="llm-config discovery", daemon=True).start()
 
     def perform(self, effect: Send | Sleep) -> Reply:
         """Executes one effect of a call."""
@@ -87,6 +99,9 @@ class Stream:
 
     def perform(self, effect: WatchEffect) -> WatchReply:
         """Executes one effect of a watch."""
+        if isinstance(effect, Spawn):
+            self._transport.spawn(effect.call)
+            return None
         connection = self._connection()
         with connection.performing:
             if isinstance(effect, Send):
@@ -202,6 +217,17 @@ class AsyncTransport:
         for place in filter(condition, list(self._pools)):
             self._pools.pop(place, None)
 
+    def spawn(self, call: Calling[None]) -> None:
+        """Runs a call in a new task."""
+
+        async def run() -> None:
+            reply: Reply = None
+            with contextlib.suppress(StopIteration):
+                while True:
+                    reply = await self.perform(call.send(reply))
+
+        spawn(run)
+
     async def perform(self, effect: Send | Sleep) -> Reply:
         """Executes one effect of a call."""
         if isinstance(effect, Sleep):
@@ -234,6 +260,9 @@ class AsyncStream:
 
     async def perform(self, effect: WatchEffect) -> WatchReply:
         """Executes one effect of a watch."""
+        if isinstance(effect, Spawn):
+            self._transport.spawn(effect.call)
+            return None
         if isinstance(effect, (Send, Sleep)):
             return await self._transport.perform(effect)
         if isinstance(effect, Open):

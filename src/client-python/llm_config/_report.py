@@ -174,6 +174,8 @@ class Reporter:
 
     async def _put(self, report: Mapping[str, Any]) -> None:
         self._schedule.sending(anyio.current_time(), report)
+        nodes = self._client._core.nodes
+        self._node = nodes.pick_for_report(self._node, has_failed=False)
         response = await self._send("PUT", self._node, _json.dumps(report))
         if response is not None and 200 <= response.status < 300:
             self._accepted_by = self._node
@@ -182,9 +184,7 @@ class Reporter:
         status = None if response is None else response.status
         logger.debug("failed to send report to %s: %s", self._node.address, status or "no response")
         self._schedule.failed(anyio.current_time(), status)
-        nodes = self._client._core.nodes.all()
-        index = nodes.index(self._node) if self._node in nodes else -1
-        self._node = nodes[(index + 1) % len(nodes)]
+        self._node = nodes.pick_for_report(self._node, has_failed=True)
 
     async def _send(self, method: str, node: Node, body: bytes | None = None) -> Response | None:
         core = self._client._core

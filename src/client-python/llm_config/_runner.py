@@ -143,7 +143,7 @@ class ThreadRunner(Status[Client, T]):
         if self._start_with_fixed_values():
             return self
         client = AsyncClient(self._client.options)
-        client._core.seen(self._client.revision)
+        client._core.inherit(self._client._core)
         self._updater = self._new_updater(client)
         started: Future[None] = Future()
         self._start_thread(self._updater, started)

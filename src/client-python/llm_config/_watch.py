@@ -32,6 +32,7 @@ from ._core import (
     classify,
     classify_problem,
     discover,
+    discover_at,
     is_cut_short,
     view,
 )
@@ -84,7 +85,14 @@ class Emit:
     event: WatchEvent
 
 
-WatchEffect = Union[CallEffect, Open, Receive]
+@dataclass(frozen=True)
+class Spawn:
+    """Effect: run a short call in the background, so that it doesn't delay events."""
+
+    call: Calling[None]
+
+
+WatchEffect = Union[CallEffect, Open, Receive, Spawn]
 WatchReply = Union[Response, Fault, Opened, bytes, None]
 Watching = Generator[Union[WatchEffect, Emit], WatchReply, None]
 
@@ -187,6 +195,9 @@ def watch(core: Core, request: WatchRequest) -> Watching:
             core.responded(node, Response(200, reply.headers, b""))
             if core.bearer is not None and token is not None:
                 core.bearer.accepted(token)
+            if failed:
+                # The watch missed any signal that was sent while it was disconnected.
+                core.nodes.attempt_failed()
             core.nodes.failed_over(failed - {node})
             failed.clear()
             before, opened_at = progress.mark(), time.monotonic()
@@ -195,7 +206,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
                 deadline = None
                 # Older releases don't report a cluster ID or mark the last event of a revision.
                 marks_last = "x-config-cluster" in reply.headers
-                yield from _stream(core, request, progress, token, marks_last)
+                yield from _stream(core, node, request, progress, token, marks_last)
             except _Broken as broken:
                 core.nodes.silent(node)
                 reason = str(broken)
@@ -211,6 +222,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
                 reason = new_reason
         last = node
         failed.add(node)
+        core.nodes.attempt_failed()
         # Keep the backoff short while there is a deadline, so the stream can still open in time.
         pause += backoff(failures, PAUSE_MAX if deadline is None else BACKOFF_MAX)
         failures += 1
@@ -278,10 +290,16 @@ def _handle_open_failure(
 
 
 def _stream(
-    core: Core, request: WatchRequest, progress: Progress, token: Token | None, marks_last: bool
+    core: Core,
+    node: Node,
+    request: WatchRequest,
+    progress: Progress,
+    token: Token | None,
+    marks_last: bool,
 ) -> Watching:
     """Reads one stream until it breaks (`_Broken`) or the cluster rejects it (`Rejected`)."""
     parser = Parser()
+    scheduled_at: float | None = None
     last_event_at = time.monotonic()
     while True:
         if time.monotonic() - last_event_at > SLOW_EVENT_FACTOR * core.options.watch_silence:
@@ -298,7 +316,17 @@ def _stream(
         for raw_event in received:
             last_event_at = time.monotonic()
             event = _event(core, raw_event, token, marks_last)
-            if event is None or not progress.accept(event):
+            if event is None:
+                continue
+            # Even a bookmark that is dropped for its old revision can carry a signal.
+            if event.entry is None:
+                if event._members_changed:
+                    core.nodes.members_changed(node)
+                due = core.nodes.next_discovery()
+                if due is not None and due != scheduled_at:
+                    scheduled_at = due
+                    yield Spawn(discover_at(core, due))
+            if not progress.accept(event):
                 continue
             core.seen(event.revision)
             if event.entry is not None or request.bookmarks:
@@ -321,6 +349,7 @@ def _event(
         if marks_last:
             # Event IDs have a leading zero, except for the last event of a revision.
             event["_complete"] = received.id.isdigit() and not received.id.startswith("0")
+        event["_members_changed"] = document.get("members_changed") is True
         return _decode_event({**event, "_report": document.get("report") is True})
     except ValueError as error:
         raise _Broken(f"failed to decode event: {error}") from error

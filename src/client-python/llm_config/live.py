@@ -39,8 +39,8 @@ class LiveConfig(View[Client, T], ThreadRunner[T]):
         live.values["model"]
     ```
 
-    The thread opens its own connections using the client's options. After a fork, each child
-    process starts its own thread.
+    The thread opens its own connections using the client's options, and shares the client's member
+    list. After a fork, each child process starts its own thread.
     """
 
     def _new_updater(self, client: AsyncClient) -> Updater[Any]:

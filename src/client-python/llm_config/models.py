@@ -256,6 +256,8 @@ class WatchEvent:
     """Whether this is the last event of its revision. None if the node does not report it."""
     _report: bool = field(default=False, repr=False, compare=False)
     """Whether the node is requesting a client report."""
+    _members_changed: bool = field(default=False, repr=False, compare=False)
+    """Whether the node is signaling a change to the member list."""
 
 
 def of(kind: type[T]) -> Callable[[Any], T]:

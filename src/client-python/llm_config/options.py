@@ -132,7 +132,10 @@ class Options:
     watch_silence: float = 8.0
     """Idle timeout after which a watch switches nodes. Nodes send a bookmark every 4.5 seconds."""
     discovery_interval: float = 60.0
-    """Minimum interval between member list refreshes while the leader is known."""
+    """Interval between member list refreshes.
+
+    Failovers and membership changes trigger an early refresh, unless this is the maximum, 86400.
+    """
     parse_float: ParseFloat | None = None
     """Parses non-integer JSON numbers, e.g. `decimal.Decimal`. Defaults to `float`."""
 
