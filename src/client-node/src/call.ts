@@ -56,18 +56,25 @@ export async function call<T>(core: Core, request: Request<T>): Promise<T> {
       await core.discover(toLeader, deadline, scope);
       const sentAt = now();
       if (failures > 0 && sentAt > deadline - ATTEMPT_MIN_MS) break;
+      const previous = last;
       const node: Node = (last = core.nodes.pick(toLeader, last));
       const authError = core.bearer?.recentRejection();
       const headers = authError ? {} : core.headers(request.headers);
       const outcome: Outcome<T> = authError
         ? final(authError)
         : await attempt(core, request, node, headers, deadline, linearizable);
-      if (outcome.kind === "success") return outcome.value;
+      if (outcome.kind === "success") {
+        // The node that failed may have returned an outdated member list.
+        if (previous && previous !== node) core.nodes.attemptFailed();
+        return outcome.value;
+      }
       if (outcome.kind === "lost" && key !== undefined && !lost) {
         lost = true;
         deadline = Math.min(deadline, sentAt + IDEMPOTENCY_WINDOW_MS);
       }
       scope.check();
+      const isRateLimited = outcome.kind === "retryable" && outcome.everywhere;
+      if (outcome.kind !== "final" && !isRateLimited) core.nodes.attemptFailed();
       // A cluster restored from a backup may never reach the revision this client last saw, so only
       // a linearizable read can succeed. But if there is no leader, a follower may still have that
       // revision. Alternate between the two kinds of read.

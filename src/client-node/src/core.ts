@@ -10,7 +10,7 @@ import { now, Scope, Stop } from "./scope.js";
 import { Bearer } from "./token.js";
 import { version } from "./version.js";
 
-/** Timeout for fetching the member list. Discovery only saves a hop, so it shouldn't delay a call for long. */
+/** Timeout for fetching the member list. Kept short because a call may be waiting for it. */
 const DISCOVERY_TIMEOUT_MS = 1000;
 
 export type Params = Readonly<Record<string, string>>;
@@ -88,8 +88,15 @@ export class Core {
 
   /** Refreshes the member list if a refresh is due. Errors are ignored. */
   async discover(forLeader: boolean, deadline: number, scope: Scope): Promise<void> {
-    if (!this.nodes.discoveryDue(forLeader)) return;
-    await this.view(this.nodes.pick(false), Math.min(DISCOVERY_TIMEOUT_MS, (deadline - now()) / 4), scope);
+    const node = this.nodes.startDiscovery(forLeader);
+    if (node) await this.view(node, Math.min(DISCOVERY_TIMEOUT_MS, (deadline - now()) / 4), scope);
+  }
+
+  /** Refreshes the member list at `due`, unless another call or watch has done so by then. Rejects on `close`. */
+  async discoverAt(due: number): Promise<void> {
+    const scope = this.scope.inBackground();
+    while (now() < due) await scope.sleep(due - now());
+    await this.discover(false, Infinity, scope);
   }
 
   /**
@@ -102,6 +109,7 @@ export class Core {
     if (this.bearer?.recentRejection()) return undefined;
     const silenceMs = Math.min(this.settings.attemptTimeoutMs, timeoutMs);
     const url = this.url(node, "/api/v1/cluster");
+    const sentAt = now();
     try {
       const send = { method: "GET", url, headers: this.headers(), silenceMs, deadline: now() + silenceMs };
       const response = await this.transport.send(send, scope);
@@ -114,7 +122,7 @@ export class Core {
       const { members, leaderId, clusterId } = decode(clusterView, response.body);
       this.#observeCluster(clusterId);
       this.recordResponse(node, response.headers);
-      this.nodes.discovered(members, leaderId);
+      this.nodes.discovered(members, leaderId, sentAt);
       return clusterId;
     } catch (error) {
       scope.check();

@@ -224,7 +224,7 @@ export const rolloutResult = shape<models.RolloutResult>({
 export const bookmark = shape({ revision: integer });
 
 export const clusterView = shape({
-  members: list(shape({ id: integer, http: string })),
+  members: list(shape({ id: integer, http: string, role: optionalString, reachable: or(boolean, "true") })),
   leaderId: nullable(integer),
   clusterId: optionalString,
 });

@@ -1,5 +1,8 @@
 // Node selection. Tracks the current leader and temporarily avoids failed nodes. Configured
 // endpoints are never removed, but discovered nodes are dropped when they leave the member list.
+//
+// The list is refreshed periodically, and early after a failed attempt or a watch's membership
+// signal. A pending refresh is only a due time that any call or watch can claim.
 
 import { InvalidOption } from "./errors.js";
 import { now } from "./scope.js";
@@ -14,10 +17,29 @@ const FAILOVER_PAUSE_MS = 5000;
 /** Retry delays for failed discovery. The longer delay applies when permission is denied. */
 const DISCOVERY_PAUSE_MS = 2000;
 const DISCOVERY_DENIED_PAUSE_MS = 300_000;
+/**
+ * Minimum time between the previous discovery and an early one. A stopping node serves the member
+ * list for only one second after its signal.
+ */
+const SIGNAL_DISCOVERY_GAP_MS = 200;
+const FAILOVER_DISCOVERY_GAP_MS = 1000;
+/** The longest valid discovery interval, which also turns off early discovery. */
+const DISCOVERY_OFF_INTERVAL_MS = 86_400_000;
+
+interface Member {
+  readonly id: number;
+  readonly http: string;
+  readonly role?: string;
+  readonly reachable?: boolean;
+}
 
 export class Node {
   failures = 0;
   suspectUntil = 0;
+  /** Whether this address has ever been in the member list. A proxy's address never is. */
+  isAdvertised = false;
+  /** Whether the node appears to have been replaced, which makes it a last resort. */
+  isGone = false;
 
   /** `id` is undefined until it is learned from a response or the member list. */
   constructor(readonly address: string, readonly learned = false, public id?: number) {}
@@ -31,6 +53,14 @@ export class Nodes {
   #leaderId: number | undefined;
   #searchedLeaderId: number | undefined;
   #discoverAt = 0;
+  #discoverEarlyAt = Infinity;
+  #discoveryStartedAt = -Infinity;
+  #listRequestedAt = -Infinity;
+  #isDenied = false;
+  #signaledBy: Node | undefined;
+  #lastResponder: Node | undefined;
+  /** Whether an advertised address has ever responded. Behind a proxy, none does. */
+  #reachesMembers = false;
 
   constructor(endpoints: string | readonly string[], tls: boolean, private readonly discoveryIntervalMs: number) {
     const listed = typeof endpoints === "string" ? endpoints.split(",").filter((part) => part.trim()) : endpoints;
@@ -58,7 +88,8 @@ export class Nodes {
   /**
    * Picks the leader if it is preferred and healthy. Otherwise, picks healthy nodes round-robin,
    * preferring configured endpoints. If no node is healthy, picks the node whose backoff expires
-   * first. `avoid` is the node that just failed and is only used as a last resort.
+   * first. `avoid` is the node that just failed and is only used as a last resort. Replaced nodes
+   * are only used if no other node is healthy.
    */
   pick(preferLeader: boolean, avoid?: Node): Node {
     const isHealthy = (node: Node) => node.suspectUntil <= now() && node !== avoid;
@@ -66,17 +97,29 @@ export class Nodes {
       const leader = this.all.find((node) => node.id === this.#leaderId && isHealthy(node));
       if (leader) return leader;
     }
-    const healthy = this.all.filter(isHealthy);
-    const configured = healthy.filter((node) => !node.learned);
-    const candidates = configured.length > 0 ? configured : healthy;
+    const present = prefer(this.all.filter(isHealthy), (node) => !node.isGone);
+    const candidates = prefer(present, (node) => !node.learned);
     return (
       candidates[++this.#cursor % candidates.length] ??
       this.all.reduce((best, node) => (node.suspectUntil < best.suspectUntil ? node : best))
     );
   }
 
+  /** Picks the node for a client report: the previous one, unless it failed or is gone. */
+  pickForReport(previous: Node, { hasFailed }: { hasFailed: boolean }): Node {
+    const present = prefer(this.all, (node) => !node.isGone);
+    if (!present.includes(previous)) {
+      const candidates = prefer(present, (node) => !node.learned);
+      return candidates[Math.floor(Math.random() * candidates.length)]!;
+    }
+    return hasFailed ? present[(present.indexOf(previous) + 1) % present.length]! : previous;
+  }
+
   recordResponse(node: Node, id: number | undefined, leaderId: number | undefined): void {
     node.failures = node.suspectUntil = 0;
+    node.isGone = false;
+    this.#lastResponder = node;
+    if (node.isAdvertised) this.#reachesMembers = true;
     if (id !== undefined) node.id = id;
     this.#leaderId = leaderId ?? this.#leaderId;
   }
@@ -84,6 +127,8 @@ export class Nodes {
   /** Marks a node as unresponsive, so that it is temporarily avoided and no longer treated as the leader. */
   markUnresponsive(node: Node): void {
     node.suspectUntil = now() + Math.min(SUSPECT_FIRST_MS * 2 ** node.failures++, SUSPECT_MAX_MS);
+    if (node === this.#signaledBy) this.#signaledBy = undefined;
+    if (node === this.#lastResponder) this.#lastResponder = undefined;
     if (node.id === this.#leaderId) this.#leaderId = undefined;
   }
 
@@ -92,49 +137,116 @@ export class Nodes {
     for (const node of failed) node.suspectUntil = Math.max(node.suspectUntil, now() + FAILOVER_PAUSE_MS);
   }
 
-  /** Returns true if the member list should be refreshed. Only one concurrent caller gets true. */
-  discoveryDue(forLeader: boolean): boolean {
+  /** Requests an early discovery from `node`, since other nodes may not have the change yet. */
+  membersChanged(node: Node): void {
+    this.#signaledBy = node;
+    this.#requestDiscovery(SIGNAL_DISCOVERY_GAP_MS);
+  }
+
+  /** Requests an early discovery, because the node that failed may have been replaced. */
+  attemptFailed(): void {
+    this.#requestDiscovery(FAILOVER_DISCOVERY_GAP_MS);
+  }
+
+  #requestDiscovery(gapMs: number): void {
+    if (this.discoveryIntervalMs >= DISCOVERY_OFF_INTERVAL_MS) return;
+    if (this.#isDenied && now() < this.#discoverAt) return;
+    this.#discoverEarlyAt = Math.min(this.#discoverEarlyAt, this.#discoveryStartedAt + gapMs);
+  }
+
+  /** Returns when an open watch should run discovery, or undefined if no discovery is pending. */
+  nextDiscovery(): number | undefined {
+    if (now() >= this.#discoverAt && !this.#isDenied) return now();
+    return this.#discoverEarlyAt === Infinity ? undefined : Math.max(now(), this.#discoverEarlyAt);
+  }
+
+  /** Returns the node to ask if discovery is due. Only one concurrent caller gets a node. */
+  startDiscovery(forLeader: boolean): Node | undefined {
     const id = this.#leaderId;
     // If the leader's address is unknown, refresh early, but only once per leader.
     const isLeaderMissing =
       id !== undefined && id !== this.#searchedLeaderId && this.all.every((node) => node.id !== id);
-    if (now() < this.#discoverAt && !(forLeader && isLeaderMissing)) return false;
+    const source = this.#signaledBy ?? this.#lastResponder;
+    // Behind a proxy, wait until it responds again. Any other address would time out.
+    const hasSource = source !== undefined || this.#reachesMembers;
+    const isRequested = hasSource && now() >= this.#discoverEarlyAt;
+    if (now() < this.#discoverAt && !(forLeader && isLeaderMissing) && !isRequested) return undefined;
     this.#searchedLeaderId = id;
+    this.#discoveryStartedAt = now();
     this.#discoverAt = now() + DISCOVERY_PAUSE_MS;
-    return true;
+    // Reset these before the request, so that a signal during the request stays pending.
+    this.#discoverEarlyAt = Infinity;
+    this.#signaledBy = undefined;
+    return source ?? this.pick(false);
   }
 
-  /** Updates the node list. The member list is untrusted input, so invalid addresses are skipped. */
-  discovered(members: readonly { id: number; http: string }[], leaderId: number | null): void {
-    this.#discoverAt = now() + this.discoveryIntervalMs;
+  /**
+   * Updates the node list. The member list is untrusted input, so invalid addresses are skipped.
+   *
+   * Unreachable learners are kept if there is room, because a node that has just joined looks the
+   * same. `sentAt` orders the responses of overlapping requests.
+   */
+  discovered(members: readonly Member[], leaderId: number | null, sentAt = 0): void {
+    if (sentAt < this.#listRequestedAt) return;
+    this.#listRequestedAt = sentAt;
+    this.#isDenied = false;
+    // If a later discovery has started, keep its retry time in case it fails.
+    if (sentAt >= this.#discoveryStartedAt) this.#discoverAt = now() + this.discoveryIntervalMs;
     this.#leaderId = leaderId ?? this.#leaderId;
+    const live = members.filter((member) => !isDead(member));
     const usable = new Map<string, number>();
-    for (const { id, http } of members) {
+    for (const { id, http } of [...live, ...members.filter(isDead)]) {
       const url = parse(http);
-      if (url && (url.scheme ?? this.scheme) === this.scheme) usable.set(url.address, id);
+      if (url && (url.scheme ?? this.scheme) === this.scheme && !usable.has(url.address)) usable.set(url.address, id);
     }
     if (usable.size === 0) return;
-    this.all = this.all.filter((node) => !node.learned || usable.has(node.address));
-    for (const [address, id] of usable) this.#learn(id, address);
+    this.#learn(usable);
+    const liveIds = new Set<number | undefined>(live.map(({ id }) => id));
+    for (const node of this.all) {
+      if (usable.has(node.address)) node.isAdvertised = true;
+      if (node.isAdvertised) {
+        node.isGone = !liveIds.has(usable.get(node.address));
+      } else if (this.#reachesMembers) {
+        // This is a DNS alias or a proxy. A proxy outlives its nodes, so the ID alone is not enough
+        // evidence.
+        node.isGone = node.failures > 0 && !liveIds.has(node.id);
+      }
+    }
   }
 
-  #learn(id: number, address: string): void {
-    const existing = this.all.find((node) => node.address === address);
-    if (existing) {
+  /** Replaces the learned nodes with the first members that fit, and keeps their backoff. */
+  #learn(members: ReadonlyMap<string, number>): void {
+    const configured = this.all.filter((node) => !node.learned);
+    const learned: Node[] = [];
+    for (const [address, id] of members) {
+      const existing = this.all.find((node) => node.address === address);
+      // Skip a member that is already configured under a different address.
+      if (!existing && configured.some((endpoint) => endpoint.id === id)) continue;
+      const node = existing ?? new Node(address, true);
       // An ID reported by the node itself takes precedence over the member list.
-      if (existing.id === undefined || existing.learned) existing.id = id;
-      return;
+      if (node.id === undefined || node.learned) node.id = id;
+      if (node.learned) learned.push(node);
     }
-    const isEndpoint = this.all.some((node) => node.id === id && !node.learned);
-    if (!isEndpoint && this.all.filter((node) => node.learned).length < LEARNED_MAX) {
-      this.all.push(new Node(address, true, id));
-    }
+    this.all = [...configured, ...learned.slice(0, LEARNED_MAX)];
   }
 
   /** Delays discovery after a permission error. Unless an endpoint is the leader, followers forward the writes. */
   discoveryDenied(): void {
     this.#discoverAt = now() + DISCOVERY_DENIED_PAUSE_MS;
+    this.#discoverEarlyAt = Infinity;
+    this.#isDenied = true;
   }
+}
+
+/** Excludes voters, because the responding node may be the one that is partitioned. */
+function isDead({ role, reachable }: Member): boolean {
+  return role === "learner" && reachable === false;
+}
+
+/** Returns the nodes that match, or all nodes if none does. */
+function prefer(nodes: Node[], matches: (node: Node) => boolean): Node[] {
+  const preferred = nodes.filter(matches);
+  return preferred.length > 0 ? preferred : nodes;
 }
 
 function parse(endpoint: unknown): { scheme: string | undefined; address: string } | undefined {

@@ -41,7 +41,10 @@ export type Options = Optional<{
    * every 4.5 seconds. Defaults to 8 seconds.
    */
   watchSilenceMs: number;
-  /** Minimum interval between member list refreshes while the leader is known. Defaults to 60 seconds. */
+  /**
+   * Interval between member list refreshes. Defaults to 60 seconds. Failovers and membership changes trigger an early
+   * refresh, unless this is the maximum, one day.
+   */
   discoveryIntervalMs: number;
   /** Whether reads wait for the highest revision this client has seen, making them monotonic. Defaults to true. */
   session: boolean;

@@ -87,6 +87,7 @@ export class Reporter {
   async #put(): Promise<void> {
     const report = this.#report();
     this.#schedule.sending(now(), report);
+    this.#node = this.core.nodes.pickForReport(this.#node, { hasFailed: false });
     const response = await this.#send("PUT", this.#node, JSON.stringify(report));
     if (response && response.status >= 200 && response.status < 300) {
       this.#acceptedBy = this.#node;
@@ -95,8 +96,7 @@ export class Reporter {
       return;
     }
     this.#schedule.failed(now(), response?.status);
-    const { all } = this.core.nodes;
-    this.#node = all[(all.indexOf(this.#node) + 1) % all.length]!;
+    this.#node = this.core.nodes.pickForReport(this.#node, { hasFailed: true });
   }
 
   async #send(method: "PUT" | "DELETE", node: Node, body?: string): Promise<HttpResponse | undefined> {

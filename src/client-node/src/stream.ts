@@ -123,13 +123,15 @@ export async function* events(core: Core, request: StreamRequest, scope: Scope):
       }
       core.recordResponse(node, exchange.headers);
       core.bearer?.accepted(headers.authorization);
+      // The watch missed any signal that was sent while it was disconnected.
+      if (failed.size > 0) core.nodes.attemptFailed();
       failed.delete(node);
       core.nodes.failedOver(failed);
       failed.clear();
       openedAt = now();
       clusterId = await checkCluster(core, node, exchange, clusterId, scope);
       deadline = Infinity;
-      return yield* receive(core, exchange, progress, headers);
+      return yield* receive(core, node, exchange, progress, headers);
     } catch (error) {
       scope.check();
       if (error instanceof Broken) broken = error;
@@ -137,6 +139,7 @@ export async function* events(core: Core, request: StreamRequest, scope: Scope):
       else throw error;
       if (!exchange || openedAt !== undefined) core.nodes.markUnresponsive(node);
       failed.add(node);
+      core.nodes.attemptFailed();
     } finally {
       exchange?.close();
     }
@@ -190,18 +193,29 @@ function responseError(core: Core, node: Node, response: HttpResponse, headers: 
   return new Broken(failure.reason, noAlternative ? failure.afterMs : Math.min(failure.afterMs, 1000));
 }
 
-async function* receive(core: Core, exchange: Exchange, progress: Progress, sent: Headers): Events {
+async function* receive(core: Core, node: Node, exchange: Exchange, progress: Progress, sent: Headers): Events {
   const parser = new Parser();
   // Servers that don't send a cluster ID also don't mark the last event of a revision.
   const marksLast = exchange.headers["x-config-cluster"] !== undefined;
   const timedOut = "timed out waiting for an event";
   const { watchSilenceMs } = core.settings;
+  let scheduledAt: number | undefined;
   for (let aliveAt = now(); now() - aliveAt < SLOW_EVENT_FACTOR * watchSilenceMs; ) {
     const chunk = await exchange.next(watchSilenceMs, timedOut);
     if (!chunk) throw new Broken("stream closed unexpectedly");
     for (const received of parser.feed(chunk)) {
       if (received.event === "error") throw streamError(core, received, sent);
       const event = eventOf(received);
+      // Even a bookmark that is dropped for its old revision can carry a signal.
+      if (event?.kind === "bookmark") {
+        if (JSON.parse(received.data).members_changed === true) core.nodes.membersChanged(node);
+        const due = core.nodes.nextDiscovery();
+        if (due !== undefined && due !== scheduledAt) {
+          scheduledAt = due;
+          // Run in the background, so that discovery doesn't delay events.
+          core.discoverAt(due).catch(() => {});
+        }
+      }
       if (event && progress.accept(event)) {
         core.observeRevision(event.revision);
         const wantsReport = !event.entry && JSON.parse(received.data).report === true;
