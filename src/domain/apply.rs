@@ -647,6 +647,7 @@ fn remove_node<R: Reader + ?Sized>(
     };
     let tombstone = RemovedNode { id, incarnation };
     writer.store.put(keys::node(id), record::removed_node_to_bytes(&tombstone));
+    crate::membership::forget_standby(writer.store, id)?;
     Ok(Outcome::NodeRemoved)
 }
 

@@ -96,11 +96,13 @@ pub enum AuditKind {
     EnvironmentAdd,
     /// A custom environment was removed.
     EnvironmentRemove,
+    /// The cluster was restored from a backup.
+    ClusterRestore,
 }
 
 impl AuditKind {
     /// All kinds, ordered by code.
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 45] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -145,6 +147,7 @@ impl AuditKind {
         Self::AuthUserDelete,
         Self::EnvironmentAdd,
         Self::EnvironmentRemove,
+        Self::ClusterRestore,
     ];
 
     /// Returns the name used in the API.
@@ -194,6 +197,7 @@ impl AuditKind {
             Self::AuthUserDelete => "auth.user_delete",
             Self::EnvironmentAdd => "environment.add",
             Self::EnvironmentRemove => "environment.remove",
+            Self::ClusterRestore => "cluster.restore",
         }
     }
 
@@ -221,6 +225,7 @@ impl AuditKind {
         match self {
             Self::ClusterFinalize => Feature::Finalization.format(),
             Self::ClusterMembershipUpdate => Feature::TargetSize.format(),
+            Self::ClusterRestore => Feature::RestoreEvents.format(),
             Self::AuthSignIn => Feature::Users.format(),
             _ => 2,
         }

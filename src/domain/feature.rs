@@ -110,6 +110,12 @@ features! {
     RolloutUsers,
     /// A schema can apply to all child namespaces.
     ChildSchemas;
+
+    8:
+    /// The cluster stores which members are standbys, so that the leader can swap and evict them.
+    Standbys,
+    /// A restore has its own audit event type.
+    RestoreEvents;
 }
 
 impl Feature {

@@ -16,15 +16,23 @@ pub struct IntendedMembership {
     /// The learners that are not meant to vote.
     #[prost(uint64, repeated, tag = "2")]
     pub read_replicas: Vec<u64>,
-    /// The latest voters that the leader replaced because they were down, newest first. Unlike a node
+    /// The latest members that the leader evicted because they were down, newest first. Unlike a node
     /// that an operator removed, they join again when they return.
     #[prost(uint64, repeated, tag = "3")]
     pub replaced: Vec<u64>,
+    /// The members that are standbys whenever they don't vote. A voter is listed before it loses its
+    /// vote in a swap, so that an interrupted swap can't turn it into a manual learner.
+    #[prost(uint64, repeated, tag = "4")]
+    pub standbys: Vec<u64>,
 }
 
 impl Record for IntendedMembership {
     const TABLE: &'static str = "membership";
     const FORMAT: u8 = Feature::TargetSize.format();
+
+    fn format(&self) -> u8 {
+        if self.standbys.is_empty() { Self::FORMAT } else { Feature::Standbys.format() }
+    }
 }
 
 impl IntendedMembership {
@@ -32,6 +40,22 @@ impl IntendedMembership {
     pub fn load<R: Reader + ?Sized>(reader: &R) -> Result<Self, StoreError> {
         reader.get(&[keys::MEMBERSHIP])?.map_or_else(|| Ok(Self::default()), Self::from_bytes)
     }
+
+    /// Returns whether the leader is allowed to swap and evict learner `id`.
+    pub fn is_standby(&self, id: u64) -> bool {
+        self.standbys.contains(&id) && !self.read_replicas.contains(&id)
+    }
+}
+
+/// Drops a removed node from the standbys. Before format 8, this never writes anything.
+pub(crate) fn forget_standby<R: Reader + ?Sized>(
+    store: &mut Overlay<'_, R>,
+    id: u64,
+) -> Result<(), StoreError> {
+    if IntendedMembership::load(&*store)?.standbys.contains(&id) {
+        UpdateMembership { unmark_standby: Some(id), ..Default::default() }.apply(store)?;
+    }
+    Ok(())
 }
 
 /// A change to the [`IntendedMembership`].
@@ -46,9 +70,15 @@ pub struct UpdateMembership {
     /// A node that is no longer a read replica.
     #[prost(uint64, optional, tag = "3")]
     pub unmark: Option<u64>,
-    /// A voter that the leader has replaced.
+    /// A member that the leader has evicted.
     #[prost(uint64, optional, tag = "4")]
     pub replaced: Option<u64>,
+    /// A node to add to the standbys.
+    #[prost(uint64, optional, tag = "5")]
+    pub mark_standby: Option<u64>,
+    /// A node to remove from the standbys.
+    #[prost(uint64, optional, tag = "6")]
+    pub unmark_standby: Option<u64>,
 }
 
 impl UpdateMembership {
@@ -64,6 +94,13 @@ impl UpdateMembership {
         Err(InvalidArgument::new("target_voters", reason))
     }
 
+    pub(crate) fn format(&self) -> u8 {
+        if self.mark_standby.is_some() || self.unmark_standby.is_some() {
+            return Feature::Standbys.format();
+        }
+        Feature::TargetSize.format()
+    }
+
     pub(crate) fn apply<R: Reader + ?Sized>(
         &self,
         store: &mut Overlay<'_, R>,
@@ -72,6 +109,8 @@ impl UpdateMembership {
         record.target_voters = self.target_voters.unwrap_or(record.target_voters);
         record.read_replicas.retain(|id| ![self.mark, self.unmark].contains(&Some(*id)));
         record.read_replicas.extend(self.mark);
+        record.standbys.retain(|id| ![self.mark_standby, self.unmark_standby].contains(&Some(*id)));
+        record.standbys.extend(self.mark_standby);
         let replaced = self.replaced.into_iter().chain(record.replaced);
         record.replaced = replaced.take(TARGET_VOTERS_MAX as usize).collect();
         store.put(vec![keys::MEMBERSHIP], record.to_bytes());

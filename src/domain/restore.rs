@@ -16,8 +16,9 @@ use bytes::Bytes;
 use crate::entry::Entry;
 use crate::feature::Feature;
 use crate::keys;
+use crate::membership::IntendedMembership;
 use crate::meta::Meta;
-use crate::record::check_format;
+use crate::record::{Record as _, check_format};
 use crate::store::{Order, Reader, StoreError};
 
 /// Only a jump reaches this revision. As a time, it is in 2001.
@@ -116,6 +117,16 @@ pub fn adopt(key: &[u8], value: &[u8], cluster_id: &str) -> Result<Option<Bytes>
             Ok(Some(meta.to_record()))
         }
     }
+}
+
+/// Returns the old cluster's target size, if it is stored in this record. [`adopt`] drops it.
+pub fn target_voters(key: &[u8], value: &[u8]) -> Option<u32> {
+    if key != [keys::MEMBERSHIP] {
+        return None;
+    }
+    // The size is only used for a warning, so an unreadable record must not fail the restore.
+    let record = IntendedMembership::from_bytes(Bytes::copy_from_slice(value)).ok()?;
+    (record.target_voters > 0).then_some(record.target_voters)
 }
 
 /// Checks that [`adopt`] accepts a record. Returns the metadata if this is its record.

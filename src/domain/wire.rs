@@ -37,7 +37,7 @@ pub(crate) use schema::*;
 pub(crate) use security::*;
 
 /// The newest command and result format supported by this release. See [`Feature`].
-pub const COMMAND_FORMAT: u8 = 7;
+pub const COMMAND_FORMAT: u8 = 8;
 /// The oldest format supported by this release. Still used for commands that need no newer
 /// features.
 pub(crate) const COMMAND_FORMAT_OLDEST: u8 = 1;
@@ -98,7 +98,7 @@ impl command::Command {
             Operation::ConfirmBackup(_) => Feature::BackupCopies.format(),
             Operation::StartKeyRotation(_) => Feature::KeyRotation.format(),
             Operation::Sweep => Feature::AuditIndex.format(),
-            Operation::UpdateMembership(_) => Feature::TargetSize.format(),
+            Operation::UpdateMembership(update) => update.format(),
             Operation::Delete(_)
             | Operation::Compact(_)
             | Operation::BootstrapCluster(_)

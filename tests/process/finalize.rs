@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use llm_config_domain::COMMAND_FORMAT;
 use llm_config_tests::{Cluster, Node, assert_contains, finish, has, http, succeed, wait_until};
 use serde_json::{Value, json};
 
@@ -68,7 +69,7 @@ fn finalize_needs_every_member_and_saves_a_backup_in_the_old_format() {
         cluster.nodes.iter().all(|node| upgrade(node)["blockers"] == json!([]))
     });
     let result: Value = serde_json::from_str(&succeed(cluster.cli().args(finalize))).unwrap();
-    has(&result, json!({"state": "finalized", "active_format": 7}));
+    has(&result, json!({"state": "finalized", "active_format": COMMAND_FORMAT}));
     assert!(!succeed(cluster.cli().args(finalize)).contains("backup"));
     let audit = succeed(cluster.cli().args(["audit", "list", "--type", "cluster.finalize"]));
     assert_eq!(audit.matches("cluster.finalize").count(), 1, "{audit}");
@@ -80,7 +81,7 @@ fn finalize_needs_every_member_and_saves_a_backup_in_the_old_format() {
     assert_contains(&verify(), "record_format: 6");
     std::fs::remove_file(&backup).unwrap();
     create(&cluster, &backup);
-    assert_contains(&verify(), "record_format: 7");
+    assert_contains(&verify(), &format!("record_format: {COMMAND_FORMAT}"));
 }
 
 #[test]

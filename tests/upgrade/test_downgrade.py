@@ -12,7 +12,7 @@ from launcher import TIMEOUT, Cluster, Node, Ports, cli, free_ports, server, unt
 from load import COUNTERS, check_counters, writers
 from rolling import VARIABLES, check_states_match, metrics, restart, start
 
-OLD_FORMAT, NEW_FORMAT = 6, 7
+OLD_FORMAT, NEW_FORMAT = 6, 8
 
 
 def use_features(company: Company, name: str, binary: Path) -> dict[str, tuple[int, int, int]]:

@@ -22,7 +22,7 @@ const LIMIT_SCOPES: [&str; 2] = ["principal", "address"];
 const SECRET_ACCESS: [&str; 2] = ["reveal", "write"];
 
 /// Known audit record types. Any other type is counted as [`OTHER`] to limit cardinality.
-const AUDIT_TYPES: [&str; 43] = [
+const AUDIT_TYPES: [&str; 44] = [
     "access.denied",
     "admin.audit_retention",
     "admin.backup",
@@ -51,6 +51,7 @@ const AUDIT_TYPES: [&str; 43] = [
     "cluster.member_remove",
     "cluster.member_replace",
     "cluster.membership_update",
+    "cluster.restore",
     "cluster.transfer_leader",
     "config.delete",
     "config.erase",

@@ -7,6 +7,7 @@ mod approvals;
 mod audit_index;
 mod backups;
 mod identity;
+mod membership;
 mod properties;
 mod restore;
 mod rollouts;
