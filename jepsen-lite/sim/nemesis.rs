@@ -290,6 +290,7 @@ impl Nemesis {
         }
         if let Some(new) = learners.first() {
             choices.extend(voters.iter().map(|old| MemberChange::Replace { old: *old, new: *new }));
+            choices.extend(voters.iter().map(|old| MemberChange::Swap { old: *old, new: *new }));
         }
         let Some(change) = self.rng.pick(&choices).cloned() else { return };
         match &change {

@@ -279,7 +279,7 @@ impl Replica {
         (registry.nodes, registry.removed)
     }
 
-    /// Returns the stored target size and read replicas.
+    /// Returns the stored target size, read replicas and standbys.
     #[must_use]
     pub fn intended_membership(&self) -> IntendedMembership {
         self.inner.node.local.state.registry().intended
@@ -292,6 +292,26 @@ impl Replica {
         let metrics = metrics.borrow_watched();
         *metrics.membership_config.log_id() <= metrics.last_applied
             && metrics.membership_config.voter_ids().any(|id| id == self.node_id())
+    }
+
+    /// Returns whether no change to the Raft membership is under way.
+    #[must_use]
+    pub fn is_membership_settled(&self) -> bool {
+        let metrics = self.inner.node.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        *metrics.membership_config.log_id() <= metrics.last_applied
+            && metrics.membership_config.membership().get_joint_config().len() == 1
+    }
+
+    /// Returns the voters that respond, have disk space and keep up.
+    #[must_use]
+    pub fn working_voters(&self) -> BTreeSet<u64> {
+        progress::working_voters(&self.inner.node)
+    }
+
+    /// Tells the other nodes that this node will stop soon.
+    pub fn announce_stop(&self) {
+        self.inner.node.local.set_stop_state(StopState::Requested);
     }
 
     /// Returns the random ID of this node's data directory.
@@ -391,11 +411,14 @@ impl Replica {
 
     /// Pings every other member. Returns `None` for a member that did not respond.
     pub async fn ping_others(&self) -> Vec<(u64, Option<IdentifyReply>)> {
-        let node = &self.inner.node;
-        let replies = self.others().map(|Member { id, addresses, .. }| async move {
-            (id, ping::ping_node(node, id, &addresses.raft).await.ok())
-        });
+        let replies =
+            self.others().map(|member| async move { (member.id, self.ping(&member).await) });
         futures::future::join_all(replies).await
+    }
+
+    /// Pings another member. Returns `None` if it did not respond.
+    pub async fn ping(&self, member: &Member) -> Option<IdentifyReply> {
+        ping::ping_node(&self.inner.node, member.id, &member.addresses.raft).await.ok()
     }
 
     fn others(&self) -> impl Iterator<Item = Member> {

@@ -54,6 +54,13 @@ pub enum MemberChange {
         /// The ID of a caught-up learner.
         new: u64,
     },
+    /// Atomically promotes `new` and demotes `old`, which becomes a standby.
+    Swap {
+        /// The ID of the voter that gives up its vote.
+        old: u64,
+        /// The ID of a caught-up learner.
+        new: u64,
+    },
     /// Transfers leadership to another voter.
     TransferLeader {
         /// The target voter. Defaults to the live voter with the most up-to-date log.
@@ -209,6 +216,7 @@ pub(crate) fn change_to_proto(change: &MemberChange) -> pb::change_members_reque
         MemberChange::Replace { old, new } => {
             Change::Replace(Replace { old_id: *old, new_id: *new })
         }
+        MemberChange::Swap { old, new } => Change::Swap(Replace { old_id: *old, new_id: *new }),
         MemberChange::TransferLeader { to } => Change::Transfer(Transfer { to: *to }),
     }
 }
@@ -227,6 +235,7 @@ pub(crate) fn change_from_proto(change: pb::change_members_request::Change) -> M
         Change::Replace(replace) => {
             MemberChange::Replace { old: replace.old_id, new: replace.new_id }
         }
+        Change::Swap(swap) => MemberChange::Swap { old: swap.old_id, new: swap.new_id },
         Change::Transfer(transfer) => MemberChange::TransferLeader { to: transfer.to },
     }
 }
@@ -292,6 +301,7 @@ mod tests {
             MemberChange::Demote { id: 3 },
             MemberChange::Remove { id: 2 },
             MemberChange::Replace { old: 1, new: 4 },
+            MemberChange::Swap { old: 1, new: 4 },
             MemberChange::TransferLeader { to: Some(2) },
             MemberChange::TransferLeader { to: None },
         ];

@@ -232,6 +232,10 @@ fn audit_record(change: &MemberChange) -> (AuditKind, String) {
         MemberChange::Replace { old, new } => {
             (AuditKind::ClusterMemberReplace, format!("node {old} by node {new}"))
         }
+        MemberChange::Swap { old, new } => (
+            AuditKind::ClusterMemberReplace,
+            format!("node {old} by node {new}; node {old} becomes a standby"),
+        ),
         MemberChange::TransferLeader { to } => (
             AuditKind::ClusterTransferLeader,
             to.map_or_else(|| "to the best candidate".into(), |to| format!("to node {to}")),

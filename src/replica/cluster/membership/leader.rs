@@ -4,6 +4,8 @@
 //! directory can claim its ID. A node is marked as removed in the state machine before it leaves
 //! the Raft membership, so that its ID is never reused.
 
+mod swap;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -151,6 +153,7 @@ impl ActiveChange {
         let mut view = self.committed_view().await?;
         if let MemberChange::Promote { id }
         | MemberChange::Replace { new: id, .. }
+        | MemberChange::Swap { new: id, .. }
         | MemberChange::TransferLeader { to: Some(id) } = change
         {
             view.await_progress(&self.node, id, self.caller_deadline).await;
@@ -164,6 +167,7 @@ impl ActiveChange {
             MemberChange::Demote { id } => self.demote(&view, id).await,
             MemberChange::Remove { id } => self.remove(&view, id).await,
             MemberChange::Replace { old, new } => self.replace(&view, old, new).await,
+            MemberChange::Swap { old, new } => self.swap(&view, old, new).await,
             MemberChange::TransferLeader { to } => self.transfer(&view, to).await,
         }
     }
@@ -376,6 +380,7 @@ impl ActiveChange {
             view.check_quorum(&voters, self.force)?;
             self.transfer_if_leader(view, id).await?;
         }
+        self.unmark_standby(id).await?;
         self.set_voters(&voters).await?;
         tracing::info!(node = id, "demoted voter to learner");
         Ok(())

@@ -18,7 +18,7 @@ const ROOT: &str = "LLM_CONFIG_TEST_MEMBERS_ROOT";
 const CRASH_AT: &str = "LLM_CONFIG_TEST_CRASH_AT";
 
 /// Changes that require node 4 to be started with `--join`.
-const JOINING: [&str; 3] = ["add", "promote", "replace"];
+const JOINING: [&str; 4] = ["add", "promote", "replace", "swap"];
 
 /// Entry point for child processes. Does nothing when run as a regular test.
 #[test]
@@ -31,10 +31,14 @@ fn child_main() {
         cluster.all_ready().await;
         cluster.all_registered().await;
         cluster.node(1).propose(set("before", 1), test_deadline()).await.unwrap();
+        if operation == "swap" {
+            let is_finalized = || cluster.node(1).upgrade_status().is_finalized();
+            eventually("the newest format is active", is_finalized).await;
+        }
         if JOINING.contains(&operation.as_str()) {
             cluster.start_joiner(4).await;
         }
-        if operation == "replace" || operation == "promote" {
+        if operation == "replace" || operation == "promote" || operation == "swap" {
             retry(cluster.node(1), cluster.add(4)).await.unwrap();
             eventually("the learner is ready", || cluster.node(4).ready()).await;
         }
@@ -58,6 +62,7 @@ fn change_for(operation: &str, cluster: &Cluster) -> MemberChange {
         "demote" => MemberChange::Demote { id: 3 },
         "remove" | "remove-leader" => MemberChange::Remove { id: 3 },
         "replace" => MemberChange::Replace { old: 3, new: 4 },
+        "swap" => MemberChange::Swap { old: 3, new: 4 },
         other => panic!("unknown operation: {other}"),
     }
 }
@@ -192,4 +197,15 @@ async fn replace_completes_after_crash() {
     {
         check_completed_after_crash("replace", point, &[1, 2, 4], &[]).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn swap_completes_after_crash_and_leaves_a_standby() {
+    check_completed_after_crash("swap", "members.standby.after", &[1, 2, 4], &[3]).await;
+    // Once joint consensus has begun, the next leader needs no retry.
+    let root = tempfile::tempdir().unwrap();
+    let cluster = restart_after_crash(root.path(), "swap", "members.joint", false).await;
+    wait_for_members(&cluster, &[1, 2, 4], &[3]).await;
+    eventually("node 3 is a standby", || cluster.node(1).intended_membership().is_standby(3)).await;
+    cluster.stop().await;
 }
