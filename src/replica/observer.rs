@@ -27,6 +27,9 @@ pub trait Observer: Send + Sync + 'static {
     /// Called after a batch that erased old values. Implementations must discard their copies.
     fn erased(&self) {}
 
+    /// Called after a member was added, removed, promoted, demoted or moved.
+    fn members_changed(&self) {}
+
     /// Clears the cache on behalf of `actor` and returns the number of entries removed. May be
     /// called from any thread.
     fn clear_cache(&self, _actor: &str) -> u64 {

@@ -185,6 +185,10 @@ impl Observer for Shared {
         self.hub.reset(self.published_revision());
     }
 
+    fn members_changed(&self) {
+        self.hub.announce_members();
+    }
+
     fn clear_cache(&self, actor: &str) -> u64 {
         let entries = self.cache.size().entries as u64;
         self.cache.reset();

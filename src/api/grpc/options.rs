@@ -71,7 +71,9 @@ pub(super) fn watch_batch(batch: WatchBatch, is_brief: bool) -> v1::WatchRespons
     v1::WatchResponse {
         revision: batch.revision,
         events: batch.changes.into_iter().map(|change| event(change, is_brief)).collect(),
-        report: batch.report,
+        // One flag has both meanings, because a new field would break Rust programs that
+        // construct this message.
+        report: batch.report || batch.members_changed,
     }
 }
 

@@ -39,7 +39,8 @@ parameters! {
 ///
 /// A bookmark (`data: {"revision": N}`) confirms that all changes up to revision N have been sent.
 /// Bookmarks are sent when the stream opens and at least every 5 seconds. If a bookmark has
-/// `"report": true`, clients that report their status should send a report.
+/// `"report": true`, clients that report their status should send a report. If it has
+/// `"members_changed": true`, clients that discover nodes should fetch the member list.
 ///
 /// On failure, the stream closes with an `error` event containing problem details. To resume, send
 /// `Last-Event-ID`, which takes precedence over `from_revision`. The stream continues after that
@@ -113,7 +114,9 @@ fn events(batch: &WatchBatch, client_revision: u64) -> Bytes {
             chunk.extend(format!("id: {revision}\n").into_bytes());
         }
         let report = if batch.report { ",\"report\":true" } else { "" };
-        let bookmark = format!("event: bookmark\ndata: {{\"revision\":{revision}{report}}}\n\n");
+        let members = if batch.members_changed { ",\"members_changed\":true" } else { "" };
+        let bookmark =
+            format!("event: bookmark\ndata: {{\"revision\":{revision}{report}{members}}}\n\n");
         chunk.extend(bookmark.into_bytes());
     }
     for (number, change) in batch.changes.iter().enumerate() {

@@ -376,6 +376,7 @@ impl StateMachine {
         let mut access_changed = self.shared.progress().is_restore_pending;
         let mut has_erased = false;
         let mut voters_changed = false;
+        let previous_membership = *self.applied.last_membership.log_id();
         let mut count = 0;
         while domain_batch.bytes() + response_bytes < BATCH_BYTES_MAX
             && let Some((entry, responder)) =
@@ -456,6 +457,9 @@ impl StateMachine {
         if has_erased {
             self.shared.observer.erased();
         }
+        if *self.applied.last_membership.log_id() != previous_membership {
+            self.shared.observer.members_changed();
+        }
         self.shared.publish(&self.record_cache.reader(&state), index)?;
         self.shared.stats.entries.fetch_add(count, Ordering::Relaxed);
         self.shared.stats.applies.observe(started_at.elapsed());
@@ -508,12 +512,16 @@ impl StateMachine {
         old.retire();
         self.record_cache.clear();
         shared.checksums.reset();
+        let members_changed = self.applied.last_membership != state_meta.last_membership;
         self.applied = state_meta;
         self.period = period_of(&state, self.period_length)?;
         shared.reload_registry(&state, &self.applied)?;
         let revision = query::revision(state.as_ref()).map_err(query_error)?;
         shared.observer.access_changed(state.as_ref(), None);
         shared.observer.reset(revision);
+        if members_changed {
+            shared.observer.members_changed();
+        }
         shared.publish(state.as_ref(), self.applied.last_log_id.map_or(0, |id| id.index))?;
         Ok(())
     }

@@ -42,6 +42,8 @@ pub const PULL_BYTES: usize = 256 << 10;
 /// Maximum bytes that a watcher can buffer without a reservation. Most changes are small and
 /// shouldn't have to wait for slow watchers.
 const SMALL_BYTES: usize = 4 << 10;
+/// How long clients need to fetch the member list after a bookmark has announced a change.
+const DISCOVERY_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy)]
 pub struct WatchLimits {
@@ -79,11 +81,13 @@ pub struct WatchBatch {
     pub changes: Vec<Change>,
     /// Whether this bookmark requests a status report from the client.
     pub report: bool,
+    /// Whether this bookmark announces a change to the cluster's membership.
+    pub members_changed: bool,
 }
 
 impl WatchBatch {
     pub fn new(revision: u64, changes: Vec<Change>) -> Self {
-        Self { revision, changes, report: false }
+        Self { revision, changes, report: false, members_changed: false }
     }
 }
 
@@ -140,6 +144,8 @@ pub struct WatchHub {
     pub(crate) head: watch::Sender<u64>,
     /// The revision and time of the latest request for client reports.
     report_request: watch::Sender<Option<(u64, Instant)>>,
+    /// The time of the latest membership change that a watcher was told about.
+    members_changed_at: watch::Sender<Option<Instant>>,
     budget: Arc<Budget>,
     log_readers: Semaphore,
     limits: WatchLimits,
@@ -153,6 +159,7 @@ impl WatchHub {
             subscriptions: Mutex::default(),
             head: watch::Sender::new(0),
             report_request: watch::Sender::new(None),
+            members_changed_at: watch::Sender::new(None),
             budget: Budget::new(limits.held_bytes),
             log_readers: Semaphore::new(LOG_READERS),
             limits,
@@ -209,6 +216,22 @@ impl WatchHub {
         self.report_request.borrow().map_or(0, |(revision, _)| revision)
     }
 
+    /// Sends every watcher a bookmark that announces a membership change.
+    pub(crate) fn announce_members(&self) {
+        // This fails if there are no watchers, so a node without clients never delays its shutdown.
+        if self.members_changed_at.send(Some(Instant::now())).is_ok() {
+            self.subscriptions.lock().wake_all();
+        }
+    }
+
+    /// Waits until the watchers have had time to fetch the latest member list.
+    pub(crate) async fn wait_for_discovery(&self) {
+        let changed_at = *self.members_changed_at.borrow();
+        if let Some(changed_at) = changed_at {
+            tokio::time::sleep_until(changed_at + DISCOVERY_TIME).await;
+        }
+    }
+
     pub fn watchers_max(&self) -> usize {
         self.limits.watchers
     }
@@ -250,6 +273,7 @@ impl WatchHub {
             subscription: self.subscribe(filter)?,
             scope,
             report_request: self.report_request.subscribe(),
+            members_changed_at: self.members_changed_at.subscribe(),
             next,
             unreported: Some(next.saturating_sub(1)),
             pending: VecDeque::new(),
@@ -286,6 +310,7 @@ pub struct Watcher {
     subscription: Arc<Subscription>,
     scope: WatchScope,
     report_request: watch::Receiver<Option<(u64, Instant)>>,
+    members_changed_at: watch::Receiver<Option<Instant>>,
     /// The next revision to deliver. All earlier revisions have been delivered or filtered out.
     next: u64,
     /// The first delivered revision for which no report has been requested.
@@ -328,14 +353,15 @@ impl Watcher {
             };
             let report = self.unreported.take_if(is_requested).is_some();
             let now = Instant::now();
-            if report || self.bookmark.deadline() <= now {
+            let members_changed = self.members_changed_at.borrow_and_update().has_changed();
+            if report || members_changed || self.bookmark.deadline() <= now {
                 self.hub.check_staleness(&*self.log)?;
                 let pause = to_tick(now.into_std(), self.hub.limits.bookmark_interval);
                 self.bookmark.as_mut().reset(now + pause);
                 // If the watch starts at a future revision, don't report a revision that doesn't
                 // exist yet.
                 let revision = self.next.saturating_sub(1).min(head);
-                return Ok(WatchBatch { revision, changes: Vec::new(), report });
+                return Ok(WatchBatch { revision, changes: Vec::new(), report, members_changed });
             }
             if let Some(batch) = self.pending.pop_front() {
                 self.next = batch.revision.saturating_add(1);

@@ -125,6 +125,10 @@ impl Subscriptions {
 
     pub(super) fn stop(&mut self) {
         self.is_stopped = true;
+        self.wake_all();
+    }
+
+    pub(super) fn wake_all(&self) {
         self.all.values().for_each(|subscription| subscription.wake.notify_one());
     }
 }

@@ -113,6 +113,25 @@ async fn revisions(watcher: &mut Watcher, count: usize) -> Vec<u64> {
 }
 
 #[tokio::test]
+async fn announces_membership_change_once_and_allows_time_for_discovery() {
+    use futures::FutureExt as _;
+
+    let fixture = Fixture::at_revision(3);
+    fixture.hub.announce_members();
+    assert!(fixture.hub.wait_for_discovery().now_or_never().is_some(), "no client was watching");
+    let mut watcher = fixture.watch_all(WatchFrom::Now).await.unwrap();
+    assert!(!next(&mut watcher).await.members_changed);
+
+    let announced_at = Instant::now();
+    let (bookmark, ()) = tokio::join!(next(&mut watcher), async { fixture.hub.announce_members() });
+    assert!(bookmark.members_changed && bookmark.revision == 3);
+    fixture.apply_all(4..=4);
+    assert_eq!(next(&mut watcher).await.changes.len(), 1);
+    fixture.hub.wait_for_discovery().await;
+    assert!(announced_at.elapsed() >= DISCOVERY_TIME);
+}
+
+#[tokio::test]
 async fn starts_with_bookmark() {
     let fixture = Fixture::at_revision(3);
     let mut watcher = fixture.watch_all(WatchFrom::Now).await.unwrap();
