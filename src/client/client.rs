@@ -603,6 +603,7 @@ impl Client {
         let failure = match result {
             Some(Ok(mut response)) => {
                 nodes.mark_healthy(&node.address);
+                self.discover(&node.address);
                 if matches!(effect, Effect::Stream) {
                     response.extensions_mut().insert(Upstream { address: node.address, link });
                 }
@@ -610,7 +611,6 @@ impl Client {
                     bearer.accepted(credential);
                 }
                 self.observe(response.metadata());
-                self.discover();
                 if matches!(effect, Effect::Read) {
                     self.shared.failed_reads.store(0, Ordering::Relaxed);
                 }
@@ -658,6 +658,9 @@ impl Client {
         ) {
             self.shared.failed_reads.fetch_add(1, Ordering::Relaxed);
         }
+        if !matches!(failure, Failure::Rejected(_)) && !failure.is_overload() {
+            self.mark_members_outdated();
+        }
         Err(failure.at(&node.address))
     }
 
@@ -695,10 +698,17 @@ impl Client {
         &self.shared.nodes
     }
 
-    /// Starts member discovery if it is due.
-    pub(crate) fn discover(&self) {
+    /// Starts member discovery if it is due, after a response from `responder`.
+    pub(crate) fn discover(&self, responder: &Arc<str>) {
         if let Some(discovery) = &self.shared.discovery {
-            discovery.run(&self.shared.nodes, self.shared.bearer.as_ref());
+            discovery.run(&self.shared.nodes, self.shared.bearer.as_ref(), responder);
+        }
+    }
+
+    /// Makes discovery due, because a node has failed or has announced a membership change.
+    pub(crate) fn mark_members_outdated(&self) {
+        if let Some(discovery) = &self.shared.discovery {
+            discovery.mark_outdated();
         }
     }
 

@@ -1,7 +1,8 @@
 //! Discovers cluster members so that reads can be balanced across all of them.
 //!
 //! While the client is in use, a background task periodically fetches the member list and verifies
-//! the identity of any new addresses. Discovery failures don't affect calls.
+//! the identity of any new addresses. It also runs after a failover, and when a watch announces a
+//! membership change. Discovery failures don't affect calls.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -18,6 +19,9 @@ use crate::v1::{StatusRequest, StatusResponse};
 /// Delays the first discovery so that short-lived processes skip it entirely.
 const FIRST_DELAY: Duration = Duration::from_millis(500);
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// The minimum time between two rounds that run ahead of schedule. A stopping node only serves the
+/// member list for one second after a change.
+const EARLY_PAUSE: Duration = Duration::from_millis(250);
 /// How long to back off after a node rejects the request.
 const REJECTED_BACKOFF: Duration = Duration::from_secs(300);
 /// The number of nodes to try in each round.
@@ -28,6 +32,10 @@ const TASK_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 struct Schedule {
     due: Instant,
+    /// The earliest time for a round that runs ahead of schedule.
+    earliest: Instant,
+    /// Whether the member list may have changed since the last round started.
+    is_outdated: bool,
     task: Option<AbortHandle>,
 }
 
@@ -48,34 +56,52 @@ impl Discovery {
     pub(crate) fn new(interval: Duration, response_timeout: Duration) -> Self {
         let interval = interval.max(INTERVAL_MIN);
         let due = Instant::now() + FIRST_DELAY.min(interval);
-        let schedule = Schedule { due, task: None };
+        let schedule = Schedule { due, earliest: due, is_outdated: false, task: None };
         Self { interval, response_timeout, schedule: Arc::new(Mutex::new(schedule)) }
     }
 
-    /// Starts discovery if it is due. This is only called after a response, so an idle client
-    /// generates no traffic.
-    pub(crate) fn run(&self, nodes: &Arc<Nodes>, bearer: Option<&Arc<Bearer>>) {
+    /// Makes the next call to [`Self::run`] start a round ahead of schedule.
+    pub(crate) fn mark_outdated(&self) {
+        lock(&self.schedule).is_outdated = true;
+    }
+
+    /// Starts discovery if it is due. This is only called after a response from `responder`, so an
+    /// idle client generates no traffic.
+    pub(crate) fn run(
+        &self,
+        nodes: &Arc<Nodes>,
+        bearer: Option<&Arc<Bearer>>,
+        responder: &Arc<str>,
+    ) {
         let now = Instant::now();
         let mut schedule = lock(&self.schedule);
         // Schedule the task on the first call even if it isn't due yet, since there may never be a
         // second call.
         let first = schedule.task.is_none();
-        if schedule.due > now && !first {
+        let is_early = std::mem::take(&mut schedule.is_outdated);
+        if schedule.due > now && !first && !is_early {
             return;
         }
-        let delay = schedule.due.saturating_duration_since(now);
+        let start = if is_early { schedule.earliest.min(schedule.due) } else { schedule.due };
+        let delay = start.saturating_duration_since(now);
+        // The other nodes may be gone, or may not know about the change yet.
+        let preferred = is_early.then(|| Arc::clone(responder));
         schedule.due = now + delay + TASK_MAX;
         let (nodes, bearer) = (Arc::clone(nodes), bearer.cloned());
         let (shared_schedule, interval, timeout) =
             (Arc::clone(&self.schedule), self.interval, self.response_timeout);
         let task = tokio::spawn(async move {
             tokio::time::sleep(delay).await;
-            let outcome = members(&nodes, bearer.as_deref(), timeout).await;
+            lock(&shared_schedule).earliest = Instant::now() + EARLY_PAUSE;
+            let outcome = members(&nodes, bearer.as_deref(), preferred, timeout).await;
             // Add jitter so that clients started together don't stay in sync.
             let mut pause = interval.mul_f64(rand::random_range(0.75..=1.0));
             match outcome {
                 Outcome::Members(status) => learn(&nodes, bearer.as_ref(), status, timeout).await,
-                Outcome::Rejected => pause = pause.max(REJECTED_BACKOFF),
+                Outcome::Rejected => {
+                    pause = pause.max(REJECTED_BACKOFF);
+                    lock(&shared_schedule).earliest = Instant::now() + pause;
+                }
                 Outcome::Unavailable => {}
             }
             lock(&shared_schedule).due = Instant::now() + pause;
@@ -99,9 +125,18 @@ fn lock(schedule: &Mutex<Schedule>) -> MutexGuard<'_, Schedule> {
     schedule.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn members(nodes: &Nodes, bearer: Option<&Bearer>, timeout: Duration) -> Outcome {
+async fn members(
+    nodes: &Nodes,
+    bearer: Option<&Bearer>,
+    mut preferred: Option<Arc<str>>,
+    timeout: Duration,
+) -> Outcome {
     for _ in 0..ATTEMPTS_MAX {
-        let Some(node) = nodes.pick(false) else { return Outcome::Unavailable };
+        let node = match preferred.take() {
+            Some(address) => nodes.pick_out_of_band(Some(&address), None),
+            None => nodes.pick(false),
+        };
+        let Some(node) = node else { return Outcome::Unavailable };
         let address = Arc::clone(&node.address);
         match fetch_status(node, bearer, timeout).await {
             Ok(status) => return Outcome::Members(status),

@@ -192,7 +192,11 @@ impl Feed {
             };
             match message {
                 Some(Ok(Some(response))) => {
-                    self.client.discover();
+                    // This flag also announces a membership change.
+                    if response.report {
+                        self.client.mark_members_outdated();
+                    }
+                    self.client.discover(&upstream.address);
                     if response.revision < self.delivered.unwrap_or(0) && self.is_restored().await {
                         self.ended = true;
                         return Some(Err(self.restored().into()));
@@ -334,6 +338,7 @@ impl Feed {
         if let (Some(_), Some(upstream)) = (self.stream.take(), &self.upstream) {
             self.client.nodes().mark_unresponsive(&upstream.address);
             self.client.nodes().reconnect(&upstream.address);
+            self.client.mark_members_outdated();
         }
         self.reopen_at = Some(Instant::now() + backoff_within(self.failures, LONG_BACKOFF_MAX));
         self.failures = self.failures.saturating_add(1);

@@ -150,3 +150,24 @@ async fn short_lived_client_skips_discovery() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(node.script(|script| script.statuses), 0);
 }
+
+#[tokio::test]
+async fn discovers_members_after_announcement_and_after_failover() {
+    let announce: fn(&Fake) = |node| {
+        node.notify(v1::WatchResponse { report: true, ..bookmark(5) });
+    };
+    for trigger in [announce, Fake::disconnect_watches] {
+        let old = Fake::start().await;
+        let new = Fake::start().await;
+        old.set_membership(1, &[(1, &old.endpoint())]).store(5, "k", "1");
+        let client = builder(&old).members_interval(Duration::from_secs(3_600)).build().unwrap();
+        let _config = client.namespace("n").live::<serde_json::Value>().await.unwrap();
+        // The watch requests the status once. Discovery lists the members and verifies the node.
+        wait_until("the first round ends", || old.script(|script| script.statuses) >= 3).await;
+
+        old.set_membership(1, &[(2, &new.endpoint())]);
+        new.set_membership(2, &[(2, &new.endpoint())]).store(5, "k", "1");
+        trigger(&old);
+        read_until_routed_to(&client, &new, 1).await;
+    }
+}
