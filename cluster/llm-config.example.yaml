@@ -34,8 +34,16 @@ initial-cluster: 1=127.0.0.1:50061
 # StatefulSet whose replica count sets the cluster's size. Set by the Helm chart.
 #kubernetes-statefulset: null
 
-# How long a voter must be unreachable before the leader replaces it with a standby.
+# How long a standby, or a voter that a standby can replace, must be unreachable before the leader
+# removes it.
 #dead-voter-timeout: 5m
+
+# How long a voter must be down, paused or stuck before a standby takes its vote. If you set only
+# dead-voter-timeout, that value applies here too.
+#vote-swap-delay: 10s
+
+# Availability zone or rack of this node. The leader uses standbys to spread the votes across zones.
+#zone: null
 
 # How long a voter keeps serving after SIGTERM while stopping would cost the cluster its quorum.
 # With systemd, raise TimeoutStopSec by the same amount.

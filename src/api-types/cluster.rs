@@ -36,6 +36,9 @@ pub struct ClusterView {
     /// How many more voters can fail before writes stop. A voter with a full disk has already failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure_tolerance: Option<u32>,
+    /// The zones whose loss would end the quorum. Omitted if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub critical_zones: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeView>,
 }
@@ -64,6 +67,9 @@ pub struct MemberView {
     /// `unavailable`, `disk_full` or `wrong_master_key`. Only set in the cluster status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub learner_state: Option<String>,
+    /// The member's `--zone`. Only set in the cluster status, and only while the member responds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 impl From<v1::Member> for MemberView {
@@ -76,6 +82,7 @@ impl From<v1::Member> for MemberView {
             matched_index: member.matched_index,
             version: member.version,
             learner_state: member.learner_state,
+            zone: member.zone,
         }
     }
 }
@@ -101,6 +108,7 @@ impl From<v1::StatusResponse> for ClusterView {
             members,
             target_voters: status.target_voters,
             failure_tolerance: status.failure_tolerance,
+            critical_zones: status.critical_zones,
             upgrade: None,
         }
     }

@@ -11,6 +11,8 @@ use super::{SettingsError, optional, parse};
 
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 const DEAD_VOTER_TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);
+const VOTE_SWAP_DELAY_DEFAULT: Duration = Duration::from_secs(10);
+const ZONE_BYTES_MAX: usize = 63;
 
 /// Returns the node ID that a data directory contains.
 pub(super) type ReadNodeId = fn(&Path) -> Result<Option<u64>, String>;
@@ -23,8 +25,11 @@ pub struct MembershipSettings {
     pub kubernetes_statefulset: Option<String>,
     /// The maximum time to delay a shutdown that would cost the cluster its quorum.
     pub shutdown_quorum_wait: Duration,
-    /// How long a voter must be unreachable before a standby replaces it.
+    /// How long a member must be unreachable before the leader evicts it.
     pub dead_voter_timeout: Duration,
+    /// How long a voter must be down, paused or stuck before a standby takes its vote.
+    pub vote_swap_delay: Duration,
+    pub zone: Option<String>,
 }
 
 impl Default for MembershipSettings {
@@ -35,6 +40,8 @@ impl Default for MembershipSettings {
             kubernetes_statefulset: None,
             shutdown_quorum_wait: Duration::ZERO,
             dead_voter_timeout: DEAD_VOTER_TIMEOUT_DEFAULT,
+            vote_swap_delay: VOTE_SWAP_DELAY_DEFAULT,
+            zone: None,
         }
     }
 }
@@ -45,9 +52,10 @@ impl MembershipSettings {
             "0" => Ok(Duration::ZERO),
             _ => parse::duration(text, Duration::ZERO, QUORUM_WAIT_MAX),
         })?;
-        let timeout = optional(&raw.dead_voter_timeout, |text| {
-            parse::duration(text, Duration::from_secs(1), QUORUM_WAIT_MAX)
-        })?;
+        let delay = |text: &str| parse::duration(text, Duration::from_secs(1), QUORUM_WAIT_MAX);
+        let timeout = optional(&raw.dead_voter_timeout, delay)?;
+        // An operator who sets only the timeout expects a failed voter to keep its vote that long.
+        let swap_delay = optional(&raw.vote_swap_delay, delay)?.or(timeout);
         let statefulset = optional(&raw.kubernetes_statefulset, resource_name)?;
         Ok(Self {
             join_token_file: optional(&raw.join_token_file, file)?,
@@ -56,18 +64,33 @@ impl MembershipSettings {
             kubernetes_statefulset: statefulset,
             shutdown_quorum_wait: wait.unwrap_or_default(),
             dead_voter_timeout: timeout.unwrap_or(DEAD_VOTER_TIMEOUT_DEFAULT),
+            vote_swap_delay: swap_delay.unwrap_or(VOTE_SWAP_DELAY_DEFAULT),
+            zone: optional(&raw.zone, zone)?,
         })
     }
 
-    pub(super) fn fields(&self) -> [(&'static str, Value); 5] {
+    pub(super) fn fields(&self) -> [(&'static str, Value); 7] {
         [
             ("join-token-file", json!(self.join_token_file)),
             ("retired-members-file", json!(self.retired_members_file)),
             ("dead-voter-timeout", json!(format!("{}ms", self.dead_voter_timeout.as_millis()))),
+            ("vote-swap-delay", json!(format!("{}ms", self.vote_swap_delay.as_millis()))),
+            ("zone", json!(self.zone)),
             ("kubernetes-statefulset", json!(self.kubernetes_statefulset)),
             ("shutdown-quorum-wait", json!(format!("{}ms", self.shutdown_quorum_wait.as_millis()))),
         ]
     }
+}
+
+/// Ignores case, because two spellings of one zone would look like redundancy.
+fn zone(text: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if !(1..=ZONE_BYTES_MAX).contains(&text.len()) || !text.bytes().all(is_allowed) {
+        return Err(format!(
+            "expected up to {ZONE_BYTES_MAX} letters, digits, hyphens, underscores and periods, such as eu-west-1a"
+        ));
+    }
+    Ok(text.to_ascii_lowercase())
 }
 
 fn resource_name(text: &str) -> Result<String, String> {

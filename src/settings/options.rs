@@ -128,7 +128,11 @@ options! {
         retired_members_file "retired-members-file" "LLM_CONFIG_RETIRED_MEMBERS_FILE" "FILE"
             "File listing Raft addresses, one per line. The leader removes a member at such an address once it is stopping or down. Reloaded every second" []
         dead_voter_timeout "dead-voter-timeout" "LLM_CONFIG_DEAD_VOTER_TIMEOUT" "TIME"
-            "How long a voter must be unreachable before the leader replaces it with a standby [default: 5m]" []
+            "How long a standby, or a voter that a standby can replace, must be unreachable before the leader removes it [default: 5m]" []
+        vote_swap_delay "vote-swap-delay" "LLM_CONFIG_VOTE_SWAP_DELAY" "TIME"
+            "How long a voter must be down, paused or stuck before a standby takes its vote [default: --dead-voter-timeout if you set it, and otherwise 10s]" []
+        zone "zone" "LLM_CONFIG_ZONE" "NAME"
+            "Availability zone or rack of this node, e.g. eu-west-1a. The leader uses standbys to spread the votes across zones" []
         kubernetes_statefulset "kubernetes-statefulset" "LLM_CONFIG_KUBERNETES_STATEFULSET" "NAME"
             "StatefulSet whose replica count sets the cluster's size. Overrides --retired-members-file. Set by the Helm chart" []
         shutdown_quorum_wait "shutdown-quorum-wait" "LLM_CONFIG_SHUTDOWN_QUORUM_WAIT" "TIME"

@@ -36,6 +36,7 @@ mod rollout_safety;
 mod rollouts;
 mod sdk;
 mod secrets;
+mod standbys;
 mod stored_formats;
 mod target_size;
 mod tenants;

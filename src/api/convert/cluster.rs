@@ -9,12 +9,15 @@ use super::timestamp;
 
 pub(crate) fn status(service: &Service, status: Status) -> v1::StatusResponse {
     let states = service.learner_states(&status);
+    let zones = service.zones();
     let with_state = |member: v1::Member| v1::Member {
         learner_state: states.get(&member.id).map(|state| state.name()),
+        zone: zones.get(&member.id).cloned(),
         ..member
     };
     v1::StatusResponse {
         failure_tolerance: service.replica().progress().failure_tolerance.try_into().ok(),
+        critical_zones: service.critical_zones(&status),
         has_quorum: Some(status.has_quorum),
         cluster_id: status.cluster_id.unwrap_or_default(),
         node_id: status.node_id,
@@ -42,6 +45,7 @@ pub(crate) fn member(member: Member) -> v1::Member {
         matched_index: member.matched_index,
         version: member.version,
         learner_state: None,
+        zone: None,
     }
 }
 

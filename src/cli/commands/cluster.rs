@@ -152,7 +152,7 @@ fn print_cluster(session: &Session, status: v1::StatusResponse) -> anyhow::Resul
     Ok(())
 }
 
-/// Describes the target size and the state of each learner.
+/// Describes the target size, the zones and the state of each learner.
 pub(super) fn membership_notes(target: Option<u32>, members: &[MemberView]) -> Vec<String> {
     let voters = members.iter().filter(|member| member.role != "learner").count();
     let target = target.map(|target| {
@@ -166,7 +166,12 @@ pub(super) fn membership_notes(target: Option<u32>, members: &[MemberView]) -> V
     let learners = members.iter().filter_map(|MemberView { id, learner_state, .. }| {
         Some(format!("node {id} doesn't vote: {}", cell(learner_state.as_ref()?)))
     });
-    target.into_iter().chain(learners).collect()
+    let zone_of = |member: &MemberView| {
+        Some(format!("node {} in {}", member.id, cell(member.zone.as_ref()?)))
+    };
+    let zones: Vec<_> = members.iter().filter_map(zone_of).collect();
+    let zones = (!zones.is_empty()).then(|| format!("zones: {}", zones.join(", ")));
+    target.into_iter().chain(zones).chain(learners).collect()
 }
 
 async fn finalize(session: &Session, skip_backup: bool) -> anyhow::Result<()> {

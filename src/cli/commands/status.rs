@@ -60,6 +60,8 @@ pub(crate) struct ClusterView {
     pub(crate) survives_one_more_loss: bool,
     pub(crate) failure_tolerance: usize,
     pub(crate) target_voters: Option<u32>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) critical_zones: Vec<String>,
 }
 
 /// A node's self-reported state, or the most up-to-date node's view of it if it did not respond.
@@ -433,6 +435,7 @@ fn cluster(best: &v1::StatusResponse, nodes: &[NodeRow]) -> ClusterView {
         committed_index: best.committed_index,
         voters: voters.len(),
         target_voters: best.target_voters,
+        critical_zones: best.critical_zones.clone(),
         voters_reachable: reachable,
         quorum,
         has_quorum: reachable >= quorum && !is_stalled,
@@ -463,6 +466,12 @@ pub(super) fn text(view: &StatusView, paint: Paint) -> String {
         ));
         line(quorum(cluster, paint));
         membership_notes(cluster.target_voters, &view.members).into_iter().for_each(&mut line);
+        for zone in &cluster.critical_zones {
+            line(paint.warn(&format!(
+                "warning: losing zone {} would end the quorum; run voters in at least three zones",
+                cell(zone)
+            )));
+        }
         if let Some(upgrade) = view.upgrade.as_ref().filter(|upgrade| !upgrade.is_finalized()) {
             line(paint.warn(&one_line(&upgrade.summary())));
         }

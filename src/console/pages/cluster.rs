@@ -43,6 +43,9 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             (tolerance(status, health.cluster.progress.failure_tolerance))
             @if let Some(leader) = status.leader_id { " Leader: node " (leader) ", term " (status.term) "." }
         }
+        @for zone in call.service.critical_zones(status) {
+            p.notice { "Losing zone " (text(&zone)) " would end the quorum. Run voters in at least three zones." }
+        }
         p.notice[!upgrade.is_finalized()] { "The cluster uses " (upgrade.summary()) "." }
         (table("Members", ["Node", "Role", "Status", "Lag", "Disk", "Storage quota", "Version"], rows))
         @if health.cluster.includes_backups {

@@ -305,10 +305,16 @@ impl Node {
         }
     }
 
-    /// Keeps serving for at most `limit` while the cluster needs this node for its quorum.
+    /// Keeps serving while a standby takes this node's vote, for at most `limit` while the cluster
+    /// needs this node for its quorum, and while clients fetch the new member list.
     pub async fn wait_until_dispensable(&self, limit: Duration) {
+        let steps = async {
+            self.service.hand_over_vote().await;
+            self.replica.wait_until_dispensable(limit).await;
+            self.service.wait_for_discovery().await;
+        };
         tokio::select! {
-            () = self.replica.wait_until_dispensable(limit) => {}
+            () = Box::pin(steps) => {}
             // This includes the node's removal from the cluster.
             _ = self.replica.failure() => {}
         }

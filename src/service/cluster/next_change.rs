@@ -1,5 +1,9 @@
 //! Decides the next membership change. This module has no I/O and no clock.
 //!
+//! Moving a vote is cheap, so a standby takes it as soon as a voter stops or fails. Eviction costs a
+//! node its data, so it waits much longer. A swap either replaces a voter that is stopping or has
+//! failed, or strictly improves the spread across zones. Changes therefore stop when faults stop.
+//!
 //! The removal of a running member never starts here. Nodes can disagree about the retired addresses
 //! for a while, and an outdated list must not evict a node that has just joined.
 
@@ -10,6 +14,9 @@ use llm_config_replica::MemberChange;
 
 /// How long a retired member must be unreachable before it is removed.
 const RETIRED_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a standby must be steady before it takes a working voter's vote. Without this wait, a
+/// flapping zone would move a vote back and forth.
+const STEADY_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Liveness {
@@ -19,7 +26,7 @@ pub(super) enum Liveness {
 }
 
 /// What the leader knows about a member.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Observed {
     pub(super) id: u64,
     /// `None` for a voter.
@@ -28,47 +35,146 @@ pub(super) struct Observed {
     pub(super) is_retired: bool,
     /// Whether an interrupted change has marked the member as removed, which can't be undone.
     pub(super) is_removed: bool,
+    pub(super) is_leader: bool,
+    /// Whether the cluster has stored that this learner is a standby, which requires format 8.
+    pub(super) is_standby: bool,
+    /// How long a voter has been down, paused or stuck.
+    pub(super) failed_for: Option<Duration>,
+    /// How long a learner has been fit to vote and connected to every working voter.
+    pub(super) steady_for: Option<Duration>,
+    pub(super) zone: Option<String>,
 }
 
-pub(super) fn next_change(
-    members: &[Observed],
-    target: Option<u32>,
-    dead_voter_timeout: Duration,
-) -> Option<MemberChange> {
-    let voters = || members.iter().filter(|member| member.learner.is_none());
+impl Observed {
+    /// Returns whether a voter acknowledges writes. A stopping voter does until it exits.
+    fn is_working(&self) -> bool {
+        self.failed_for.is_none() && !matches!(self.liveness, Liveness::DownFor(_))
+    }
+
+    fn keeps_working(&self) -> bool {
+        self.is_working() && self.liveness == Liveness::Running && !self.is_retired
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Policy {
+    pub(super) target: Option<u32>,
+    pub(super) dead_voter_timeout: Duration,
+    pub(super) swap_delay: Duration,
+}
+
+/// Returns the most urgent change, if any is needed.
+pub(super) fn next_change(members: &[Observed], policy: Policy) -> Option<MemberChange> {
+    remove_retired(members)
+        .or_else(|| reach_target(members, policy))
+        .or_else(|| relieve_voter(members, policy))
+        .or_else(|| spread_votes(members))
+        .or_else(|| evict_standby(members, policy))
+}
+
+fn voters(members: &[Observed]) -> impl Iterator<Item = &Observed> {
+    members.iter().filter(|member| member.learner.is_none())
+}
+
+fn fit_learners(members: &[Observed]) -> impl Iterator<Item = &Observed> {
+    members.iter().filter(|member| member.learner == Some(LearnerState::Standby))
+}
+
+/// Returns the learners that are allowed to take a vote in a swap.
+fn successors(members: &[Observed]) -> impl Iterator<Item = &Observed> {
+    fit_learners(members).filter(|member| member.is_standby && !member.is_retired)
+}
+
+/// Counts the dependable votes in a member's zone. Returns `None` if the member has no zone.
+fn votes_in_zone(members: &[Observed], member: &Observed) -> Option<usize> {
+    let zone = member.zone.as_ref()?;
+    let is_neighbor = |voter: &&Observed| voter.zone.as_ref() == Some(zone);
+    Some(voters(members).filter(is_neighbor).filter(|voter| voter.keeps_working()).count())
+}
+
+/// Ranks a learner for a promotion, lowest first: a zone without votes, no zone, then fuller zones.
+fn crowding(members: &[Observed], learner: &Observed) -> (usize, bool) {
+    (votes_in_zone(members, learner).unwrap_or(0), learner.zone.is_none())
+}
+
+fn remove_retired(members: &[Observed]) -> Option<MemberChange> {
     let is_running = |member: &&Observed| member.liveness == Liveness::Running;
     let is_removable = |member: &&Observed| match member.liveness {
         Liveness::Running => false,
         Liveness::Stopping => {
-            let others = voters().filter(|voter| voter.id != member.id);
-            voters().filter(is_running).count() * 2 > others.count()
+            let others = voters(members).filter(|voter| voter.id != member.id);
+            voters(members).filter(is_running).count() * 2 > others.count()
         }
         // Removing a member that is down can't cost the cluster its quorum.
         Liveness::DownFor(time) => time >= RETIRED_TIMEOUT,
     };
-    if let Some(member) = members.iter().filter(|member| member.is_retired).rfind(is_removable) {
-        return Some(MemberChange::Remove { id: member.id });
-    }
-    let dead = voters().filter(|voter| {
+    let member = members.iter().filter(|member| member.is_retired).rfind(is_removable)?;
+    Some(MemberChange::Remove { id: member.id })
+}
+
+/// Promotes learners while there is room, and replaces or removes dead voters.
+fn reach_target(members: &[Observed], policy: Policy) -> Option<MemberChange> {
+    let Policy { target, dead_voter_timeout, .. } = policy;
+    let dead = voters(members).filter(|voter| {
         voter.is_removed || voter.liveness >= Liveness::DownFor(dead_voter_timeout)
     });
     let dead = dead.max_by_key(|voter| voter.liveness).map(|voter| voter.id);
-    let staying = voters().filter(|voter| !voter.is_retired).count();
+    let staying = voters(members).filter(|voter| !voter.is_retired).count();
     if target.is_some_and(|target| staying > target as usize) {
         return dead.map(|id| MemberChange::Remove { id });
     }
-    let standbys = members.iter().filter(|member| member.learner == Some(LearnerState::Standby));
-    let new = standbys.min_by_key(|member| member.is_retired)?.id;
+    let rank = |learner: &&Observed| (learner.is_retired, crowding(members, learner));
+    let new = fit_learners(members).min_by_key(rank)?.id;
     let has_room = match target {
-        Some(target) => voters().count() < target as usize,
+        Some(target) => voters(members).count() < target as usize,
         // Adding to an even number of voters doesn't enlarge the quorum.
-        None => dead.is_none() || voters().count().is_multiple_of(2),
+        None => dead.is_none() || voters(members).count().is_multiple_of(2),
     };
-    match has_room {
-        true => Some(MemberChange::Promote { id: new }),
-        false => dead.map(|old| MemberChange::Replace { old, new }),
+    if has_room {
+        return Some(MemberChange::Promote { id: new });
     }
+    dead.map(|old| MemberChange::Replace { old, new })
 }
+
+/// Moves the vote of a voter that is stopping or has failed.
+fn relieve_voter(members: &[Observed], policy: Policy) -> Option<MemberChange> {
+    // A fit standby can only add to the working voters, so this check covers both majorities.
+    let working = voters(members).filter(|voter| voter.is_working()).count();
+    if working * 2 <= voters(members).count() {
+        return None;
+    }
+    // A stopping voter comes first, because it only waits for a few seconds.
+    let stopping = voters(members).find(|voter| voter.liveness == Liveness::Stopping);
+    let failed = voters(members).filter(|voter| voter.failed_for >= Some(policy.swap_delay));
+    let old = stopping.or_else(|| failed.max_by_key(|voter| voter.failed_for))?;
+    let new = successors(members).min_by_key(|standby| crowding(members, standby))?;
+    Some(MemberChange::Swap { old: old.id, new: new.id })
+}
+
+/// Moves a vote from the fullest zone to the emptiest one.
+fn spread_votes(members: &[Observed]) -> Option<MemberChange> {
+    // A voter that is in trouble may need the standby soon.
+    if !voters(members).all(Observed::keeps_working) {
+        return None;
+    }
+    let with_votes = |member| Some((votes_in_zone(members, member)?, member));
+    let steady = successors(members).filter(|standby| standby.steady_for >= Some(STEADY_TIME));
+    let (fewest, new) = steady.filter_map(with_votes).min_by_key(|(votes, _)| *votes)?;
+    // A crowded zone always has a follower, so no election is needed.
+    let followers = voters(members).filter(|voter| !voter.is_leader);
+    let (most, old) = followers.filter_map(with_votes).max_by_key(|(votes, _)| *votes)?;
+    // With a difference of one, the two zones would only trade places.
+    (most >= fewest + 2).then_some(MemberChange::Swap { old: old.id, new: new.id })
+}
+
+fn evict_standby(members: &[Observed], policy: Policy) -> Option<MemberChange> {
+    let dead = Liveness::DownFor(policy.dead_voter_timeout);
+    let standby = members.iter().find(|member| member.is_standby && member.liveness >= dead)?;
+    Some(MemberChange::Remove { id: standby.id })
+}
+
+#[cfg(test)]
+mod swap_tests;
 
 #[cfg(test)]
 mod tests {
@@ -97,10 +203,11 @@ mod tests {
                 liveness,
                 is_retired: word.starts_with("retired-"),
                 is_removed: word == "removed",
+                ..swap_tests::voter(id)
             }
         };
         let members: Vec<_> = members.split(' ').zip(1..).map(member).collect();
-        next_change(&members, target, Duration::from_secs(300))
+        next_change(&members, Policy { target, ..swap_tests::POLICY })
     }
 
     #[test]

@@ -3,42 +3,45 @@
 //! In each round, the leader pings the members and makes at most one change. It publishes the state of
 //! each learner in its own ping responses. A new leader inherits nothing, so it restarts the timeouts.
 
-use std::collections::BTreeMap;
-use std::io::ErrorKind;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
-use llm_config_domain::UpdateMembership;
-use llm_config_proto::internal::identify_reply::StopState;
-use llm_config_proto::internal::{IdentifyReply, LearnerState};
+use llm_config_domain::{Feature, UpdateMembership};
+use llm_config_proto::internal::LearnerState;
 use llm_config_replica::{Enrollment, Member, MemberChange, Role};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 
-use super::next_change::{Liveness, Observed, next_change};
+use super::next_change::{Observed, Policy, next_change};
+use super::observation::Observations;
+use super::retired::read_addresses;
 use crate::Service;
 use crate::auth::authenticate::JOIN_ACTOR;
 use crate::error::{Result, ServiceError};
 use crate::settings::MembershipSettings;
-use crate::settings::address::advertised;
 use crate::util::ticks::next_round;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Every attempt is audited, so retries slow down to this interval.
 const LONGEST_BACKOFF: Duration = Duration::from_secs(10);
 
-type Replies = BTreeMap<u64, Option<IdentifyReply>>;
+/// A change that failed. Only that change backs off, because a handover can't wait.
+struct Retry {
+    change: MemberChange,
+    failed_at: Instant,
+    backoff: Duration,
+}
 
 struct Reconciler {
     service: Service,
     settings: MembershipSettings,
-    down_since: BTreeMap<u64, Instant>,
+    observations: Observations,
+    retry: Option<Retry>,
     /// The last problem with `--retired-members-file` that was logged.
     file_error: Option<String>,
 }
 
 impl Service {
-    /// Promotes, replaces and removes members whenever this node is the leader.
+    /// Promotes, swaps, replaces and removes members whenever this node is the leader.
     pub async fn run_reconciliation(
         self,
         settings: MembershipSettings,
@@ -47,8 +50,14 @@ impl Service {
         let initial_target =
             block_in_place(|| Enrollment::initial_target(self.replica().data_dir()));
         self.inner.shared.membership.lock().initial_target = initial_target.unwrap_or(0);
-        let mut reconciler =
-            Reconciler { service: self, settings, down_since: BTreeMap::new(), file_error: None };
+        self.inner.shared.membership.lock().zone.clone_from(&settings.zone);
+        let mut reconciler = Reconciler {
+            service: self,
+            settings,
+            observations: Observations::default(),
+            retry: None,
+            file_error: None,
+        };
         let mut delay = INTERVAL;
         while next_round(delay, &closing).await {
             delay = match closing.run_until_cancelled(reconciler.round()).await {
@@ -67,33 +76,6 @@ impl Service {
             MembershipSettings { retired_members_file: Some(file), ..Default::default() };
         self.run_reconciliation(settings, closing).await;
     }
-
-    /// Returns `Standby` if a round of pings shows that learner `id` is fit to vote.
-    pub(super) fn fitness(&self, id: u64, replies: &Replies) -> LearnerState {
-        let reply_of = |id| replies.get(&id)?.as_ref();
-        let Some((reply, report)) =
-            reply_of(id).and_then(|reply| Some((reply, reply.report.as_ref()?)))
-        else {
-            return LearnerState::Unavailable;
-        };
-        // This node may be the one with the wrong key.
-        let voters =
-            self.replica().status().members.into_iter().filter(|it| it.role != Role::Learner);
-        let mut voter_keys = self.inner.guards.keys.names_of_masters();
-        voter_keys
-            .extend(voters.filter_map(|it| reply_of(it.id)).flat_map(|it| it.master_keys.clone()));
-        if reply.disk_stalled || reply.stop_state() != StopState::Running {
-            LearnerState::Unavailable
-        } else if report.disk_full {
-            LearnerState::DiskFull
-        } else if !self.accepts_master_keys(&reply.master_keys, &voter_keys) {
-            LearnerState::WrongMasterKey
-        } else if reply.lagging {
-            LearnerState::CatchingUp
-        } else {
-            LearnerState::Standby
-        }
-    }
 }
 
 impl Reconciler {
@@ -108,13 +90,11 @@ impl Reconciler {
         service.metrics.target_voters.set(target.unwrap_or(0).into());
         self.store_initial_target().await?;
         if status.role != Role::Leader {
-            self.down_since.clear();
+            self.observations = Observations::default();
             service.inner.shared.membership.lock().learners.clear();
             return Ok(());
         }
-        let down = status.members.iter().filter(|member| !member.reachable);
-        let since = |id| (id, self.down_since.get(&id).copied().unwrap_or_else(Instant::now));
-        self.down_since = down.map(|member| since(member.id)).collect();
+        self.observations.tick(&status, &service.replica().working_voters());
         // The timeouts keep running, or an overloaded leader would never replace a voter.
         if !status.has_quorum {
             return Ok(());
@@ -130,9 +110,13 @@ impl Reconciler {
             service.inner.shared.membership.lock().learners.clear();
             return Ok(());
         }
-        let members = self.observe(&retired).await?;
-        let change =
-            next_change(&members, service.target_voters(), self.settings.dead_voter_timeout);
+        let members = self.observations.collect(&service, &retired).await?;
+        let policy = Policy {
+            target: service.target_voters(),
+            dead_voter_timeout: self.settings.dead_voter_timeout,
+            swap_delay: self.settings.vote_swap_delay,
+        };
+        let change = next_change(&members, policy);
         let is_promotion = matches!(change, Some(MemberChange::Promote { .. }));
         let states = members.iter().filter_map(|member| match member.learner? {
             LearnerState::Standby if is_promotion => {
@@ -142,23 +126,11 @@ impl Reconciler {
         });
         service.inner.shared.membership.lock().learners = states.collect();
 
-        let mut context = service.as_system();
-        if is_promotion {
-            // The audit log attributes every step of a join to the join token.
-            context.caller.name = JOIN_ACTOR.into();
-        }
         if let Some(change) = change {
-            let replaced = match change {
-                MemberChange::Replace { old, .. } => Some(old),
-                _ => None,
-            };
-            service.audited_change(&context, change, false).await?;
-            if replaced.is_some() && service.replica().upgrade_status().is_finalized() {
-                let update = UpdateMembership { replaced, ..Default::default() };
-                service.store_membership(&service.as_system(), update).await?;
-            }
+            self.attempt(change, &members).await;
             return Ok(());
         }
+        let context = service.as_system();
         let is_learner =
             |id| members.iter().any(|member| member.id == id && member.learner.is_some());
         match read_replicas.into_iter().find(|id| !is_learner(*id)) {
@@ -171,50 +143,55 @@ impl Reconciler {
         }
     }
 
-    async fn observe(&self, retired: &[String]) -> Result<Vec<Observed>> {
-        let (service, replica) = (&self.service, self.service.replica());
-        let replies = BTreeMap::from_iter(replica.ping_others().await);
-        // A new leader may not have applied the latest target and marks yet.
-        service.catch_up(service.deadline(None)).await?;
-        let (read_replicas, (_, removed)) =
-            (replica.intended_membership().read_replicas, replica.registrations());
-        let observe = |Member { id, role, addresses, .. }| {
-            let reply = replies.get(&id).and_then(Option::as_ref);
-            let liveness =
-                match reply.filter(|reply| !reply.disk_stalled).map(IdentifyReply::stop_state) {
-                    _ if id == replica.node_id() => Liveness::Running,
-                    Some(StopState::Running) => Liveness::Running,
-                    Some(_) => Liveness::Stopping,
-                    None => Liveness::DownFor(
-                        self.down_since.get(&id).map_or(Duration::ZERO, Instant::elapsed),
-                    ),
-                };
-            let report = reply.and_then(|reply| reply.report.as_ref());
-            let is_manual = report.is_some_and(|report| {
-                !report.membership.as_ref().is_some_and(|it| it.is_candidate)
-            });
-            let is_removed = removed.contains_key(&id);
-            let learner = (role == Role::Learner).then(|| match is_manual || is_removed {
-                _ if read_replicas.contains(&id) => LearnerState::ReadReplica,
-                true => LearnerState::Manual,
-                false => service.fitness(id, &replies),
-            });
-            Observed {
-                id,
-                learner,
-                liveness,
-                is_retired: retired.contains(&addresses.raft),
-                is_removed,
+    /// Executes a change, unless the same change has failed recently.
+    async fn attempt(&mut self, change: MemberChange, members: &[Observed]) {
+        let mut backoff = INTERVAL;
+        if let Some(retry) = self.retry.as_ref().filter(|retry| retry.change == change) {
+            if retry.failed_at.elapsed() < retry.backoff {
+                return;
             }
+            backoff = (retry.backoff * 2).min(LONGEST_BACKOFF);
+        }
+        self.retry = None;
+        if let Err(error) = self.execute(change.clone(), members).await {
+            tracing::warn!(reason = %error, ?change, "failed to reconcile the membership; retrying");
+            self.retry = Some(Retry { change, failed_at: Instant::now(), backoff });
+        }
+    }
+
+    async fn execute(&self, change: MemberChange, members: &[Observed]) -> Result<()> {
+        let service = &self.service;
+        let mut context = service.as_system();
+        if matches!(change, MemberChange::Promote { .. }) {
+            // The audit log attributes every step of a join to the join token.
+            context.caller.name = JOIN_ACTOR.into();
+        }
+        // Unlike a retired or surplus member, an evicted one joins again when it returns.
+        let is_wanted_standby = |id| {
+            members.iter().any(|member| member.id == id && member.is_standby && !member.is_retired)
         };
-        Ok(replica.status().members.into_iter().map(observe).collect())
+        let replaced = match change {
+            MemberChange::Replace { old, .. } => Some(old),
+            MemberChange::Remove { id } if is_wanted_standby(id) => Some(id),
+            _ => None,
+        };
+        service.audited_change(&context, change, false).await?;
+        if replaced.is_some() && self.can_store_membership() {
+            let update = UpdateMembership { replaced, ..Default::default() };
+            service.store_membership(&service.as_system(), update).await?;
+        }
+        Ok(())
+    }
+
+    fn can_store_membership(&self) -> bool {
+        Feature::TargetSize.is_in(self.service.replica().upgrade_status().active_format)
     }
 
     /// Replicates `bootstrap --voters` as soon as the cluster can store it.
     async fn store_initial_target(&self) -> Result<()> {
         let (service, replica) = (&self.service, self.service.replica());
         let voters = service.inner.shared.membership.lock().initial_target;
-        if voters == 0 || !replica.ready() || !replica.upgrade_status().is_finalized() {
+        if voters == 0 || !replica.ready() || !self.can_store_membership() {
             return Ok(());
         }
         if replica.intended_membership().target_voters == 0 {
@@ -239,35 +216,5 @@ impl Reconciler {
             tracing::warn!("ignoring --retired-members-file {}: {reason}", file.display());
         }
         result.unwrap_or_default()
-    }
-}
-
-async fn read_addresses(file: &Path) -> Result<Vec<String>, String> {
-    match tokio::fs::read_to_string(file).await {
-        Ok(text) => parse(&text),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(error.to_string()),
-    }
-}
-
-fn parse(text: &str) -> Result<Vec<String>, String> {
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1..);
-    lines
-        .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
-        // Don't quote the line, in case the option points to a file that contains a secret.
-        .map(|(line, number)| {
-            advertised(line).map_err(|_| format!("line {number}: expected HOST:RAFTPORT"))
-        })
-        .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_addresses() {
-        assert_eq!(parse("\u{feff}a:1\r\n\r\n# old\r\n b:2 ").unwrap(), ["a:1", "b:2"]);
-        assert_eq!(parse("a:1\nsecret").unwrap_err(), "line 2: expected HOST:RAFTPORT");
     }
 }

@@ -1,0 +1,194 @@
+//! Tests that votes move to standbys when voters stop or fail, and that they spread across zones.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::path::Path;
+
+use llm_config_tests::{Cluster, Node, assert_contains, finish, succeed, wait_until};
+use serde_json::json;
+
+use super::auto_join::{bootstrap, file, wait_for_voters, waiting_nodes};
+use super::data_dirs::{FIXTURES, copy_dir};
+
+/// Creates nodes that stop as they do by default, without waiting for the quorum.
+fn machines(count: u64, args: &[&str]) -> Cluster {
+    let mut cluster = waiting_nodes(count);
+    for node in &mut cluster.nodes {
+        node.extra_args.retain(|arg| !arg.starts_with("--shutdown-quorum-wait"));
+        node.extra_args.extend(args.iter().map(|arg| (*arg).to_owned()));
+    }
+    cluster
+}
+
+/// Bootstraps the first `voters` nodes, and starts the next one as a standby.
+fn start(cluster: &mut Cluster, voters: usize, args: &[&str]) {
+    cluster.nodes[..voters].iter_mut().for_each(Node::start);
+    succeed(bootstrap(&cluster.nodes[..voters]).arg(format!("--voters={voters}")).args(args));
+    cluster.nodes[..voters].iter_mut().for_each(Node::wait_ready);
+    cluster.nodes[voters].serve();
+}
+
+fn voters(node: &Node) -> Vec<u64> {
+    let status = node.cluster().unwrap_or_default();
+    let members = status["members"].as_array().into_iter().flatten();
+    members.filter(|it| it["role"] != "learner").filter_map(|it| it["id"].as_u64()).collect()
+}
+
+fn wait_for_votes(node: &Node, expected: &[u64]) {
+    wait_until(&format!("the voters are {expected:?}"), || voters(node) == expected);
+}
+
+fn wait_for_state(node: &Node, id: u64, state: &str) {
+    wait_until(&format!("node {id} has the state {state}"), || {
+        node.member(id).is_some_and(|member| member["learner_state"] == state)
+    });
+}
+
+fn output(cluster: &Cluster, line: &str) -> String {
+    finish(cluster.cli().args(line.split(' '))).1
+}
+
+#[test]
+fn quorum_survives_replacing_every_machine() {
+    // The timeout rules out a swap after the node has exited.
+    let mut cluster = machines(6, &["--dead-voter-timeout=1h"]);
+    start(&mut cluster, 3, &[]);
+    for old in 0..3 {
+        if old > 0 {
+            cluster.nodes[old + 3].serve();
+        }
+        cluster.nodes[old].put_with_retry(&format!("key-{old}"), "1");
+        cluster.nodes[old].stop();
+        fs::remove_dir_all(&cluster.nodes[old].data_dir).unwrap();
+    }
+    let newest = &cluster.nodes[5];
+    wait_for_votes(newest, &[4, 5, 6]);
+    newest.put_with_retry("key-3", "1");
+    (0..4).for_each(|number| newest.wait_for_value(&format!("key-{number}"), json!(1)));
+    let audit = output(&cluster, "audit list --output json");
+    assert_contains(&audit, "node 1 by node 4; node 1 becomes a standby");
+}
+
+#[test]
+fn sole_voter_hands_over_and_tells_its_watchers() {
+    let mut cluster = machines(2, &[]);
+    start(&mut cluster, 1, &[]);
+    let address = cluster.nodes[0].ports.http;
+    let mut watch = TcpStream::connect(address).unwrap();
+    write!(watch, "GET /api/v1/watch?namespace=test HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
+    let mut lines = BufReader::new(watch).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line == "event: bookmark"));
+
+    cluster.nodes[0].stop();
+    assert!(lines.any(|line| line.ends_with(r#","members_changed":true}"#)));
+    cluster.nodes[1].put_with_retry("after", "1");
+    cluster.nodes[0].serve();
+    wait_for_state(&cluster.nodes[1], 1, "standby");
+    cluster.nodes[1].stop();
+    cluster.nodes[0].put_with_retry("after", "2");
+}
+
+#[test]
+fn all_nodes_stop_together_and_start_again() {
+    let mut cluster = machines(4, &[]);
+    start(&mut cluster, 3, &[]);
+    for stops_during_handover in [true, false] {
+        cluster.nodes[0].signal("TERM");
+        if stops_during_handover {
+            cluster.nodes[0].wait_for_log("handing this node's vote to a standby");
+        }
+        cluster.nodes[1..].iter().for_each(|node| node.signal("TERM"));
+        cluster.nodes.iter_mut().for_each(|node| node.expect_exit(0));
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.nodes.iter_mut().for_each(Node::wait_ready);
+        cluster.nodes[0].put_with_retry("after", "1");
+        wait_until("there are three voters and a standby", || {
+            let status = output(&cluster, "status");
+            status.contains("current size 3") && status.contains("doesn't vote: standby")
+        });
+    }
+}
+
+#[test]
+fn paused_voter_loses_its_vote_and_demoted_voter_stays_manual() {
+    let mut cluster = machines(4, &["--vote-swap-delay=2s"]);
+    start(&mut cluster, 3, &[]);
+    cluster.nodes[2].kill();
+    cluster.nodes[2].extra_args.push("--disk-reserve=1000000GiB".into());
+    cluster.nodes[2].start();
+    wait_for_state(&cluster.nodes[0], 3, "disk_full");
+    wait_for_votes(&cluster.nodes[0], &[1, 2, 4]);
+
+    cluster.nodes[3].wait_for_log("joined the cluster as a voter");
+    cluster.nodes[0].request_with_retry("POST", "/api/v1/cluster/members/4/demote", "{}");
+    wait_for_state(&cluster.nodes[0], 4, "manual");
+}
+
+#[test]
+fn dead_standby_is_evicted_and_joins_again() {
+    let mut cluster = machines(2, &["--dead-voter-timeout=1s"]);
+    start(&mut cluster, 1, &[]);
+    // A restarted leader only knows about the standby from the replicated state.
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes[0].serve();
+    wait_for_voters(&cluster.nodes[0], &[1]);
+    wait_until("the eviction is recorded", || {
+        output(&cluster, "audit list --output json").contains("node 2 joins again")
+    });
+    cluster.nodes[1].start();
+    wait_for_state(&cluster.nodes[0], 102, "standby");
+}
+
+#[test]
+fn votes_move_only_after_finalization() {
+    let mut released = Cluster::new(1);
+    copy_dir(&Path::new(FIXTURES).join("format-7/data"), &released.nodes[0].data_dir);
+    released.serve();
+    let mut cluster = machines(2, &[]);
+    let backup = file(&cluster, "backup");
+    super::backup::create(&released, &backup);
+    start(&mut cluster, 1, &["--from", backup.to_str().unwrap()]);
+    wait_until("format 7 stores the target", || {
+        !cluster.nodes[0].data_dir.join("initial-target").exists()
+    });
+    cluster.nodes[0].stop();
+    assert_eq!(voters(&cluster.nodes[1]), [1]);
+
+    cluster.nodes[0].serve();
+    wait_until("the upgrade is finalized", || {
+        output(&cluster, "cluster finalize --yes").contains(", finalized")
+    });
+    // The standby is ready again once the leader has marked it.
+    cluster.nodes[1].stop();
+    wait_for_state(&cluster.nodes[0], 2, "unavailable");
+    cluster.nodes[1].serve();
+    cluster.nodes[0].stop();
+    wait_for_votes(&cluster.nodes[1], &[2]);
+}
+
+#[test]
+fn survives_loss_of_any_zone_after_one_has_failed_and_returned() {
+    let zones = ["a", "b", "c", "A"];
+    let mut cluster = machines(4, &[]);
+    for (node, zone) in cluster.nodes.iter_mut().zip(zones) {
+        node.extra_args.push(format!("--zone={zone}"));
+    }
+    start(&mut cluster, 3, &[]);
+    cluster.nodes[2].kill();
+    wait_for_votes(&cluster.nodes[0], &[1, 2, 4]);
+    cluster.nodes[2].serve();
+    assert_contains(&output(&cluster, "status"), "losing zone a would end the quorum");
+
+    let is_spread = |node: &Node| [vec![1, 2, 3], vec![2, 3, 4]].contains(&voters(node));
+    wait_until("each zone has one vote", || cluster.nodes.iter().all(is_spread));
+    wait_until("the warning is gone", || {
+        let status = output(&cluster, "status");
+        status.contains("node 3 in c") && !status.contains("losing zone")
+    });
+    for (lost, survivor) in [(&[0, 3][..], 1), (&[1], 2), (&[2], 0)] {
+        lost.iter().for_each(|index| cluster.nodes[*index].kill());
+        cluster.nodes[survivor].put_with_retry("during", "1");
+        lost.iter().for_each(|index| cluster.nodes[*index].serve());
+    }
+}
