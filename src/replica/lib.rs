@@ -45,6 +45,7 @@ mod timings;
 mod types;
 
 pub use backup::BackupError;
+pub use backup::receipt::RestoreReceipt;
 pub use backup::recover::{Recovery, recover};
 pub use backup::restore::{RestoreTarget, Restored, restore};
 pub use cluster::lineage::is_restored_from;

@@ -99,8 +99,9 @@ pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
     let started = async || Ok(nodes.client.cluster_id(first).await);
     let cluster_id = poll(command.timeout, started).await?;
     let restored = serde_json::from_slice(&response).map_or(String::new(), |backup| {
-        let RestoredBackup { revision, record_format } = backup;
-        format!("restored the backup of revision {revision}\n{}", restore_warnings(record_format))
+        let RestoredBackup { revision, record_format, dropped_target } = backup;
+        let warnings = restore_warnings(record_format, dropped_target);
+        format!("restored the backup of revision {revision}\n{warnings}")
     });
     Ok(format!("created cluster {cluster_id}; the other nodes join it automatically\n{restored}"))
 }

@@ -21,9 +21,16 @@ const UNDONE_ACCESS: &str = "note: the restore undid every access change after t
     unless `llm-config token suspension` is off.\n";
 
 /// Returns the warnings to print after restoring a backup.
-pub(crate) fn restore_warnings(record_format: u8) -> String {
+pub(crate) fn restore_warnings(record_format: u8, dropped_target: Option<u32>) -> String {
     let format = if Feature::RestoreJumps.is_in(record_format) { "" } else { OLDER_FORMAT };
-    format!("{UNDONE_ACCESS}{format}")
+    let target = dropped_target.map(|voters| {
+        format!(
+            "warning: the restore dropped the target size of {voters}, so every node that joins \
+             becomes a voter. Run `llm-config cluster resize {voters}` to set it again, and remove \
+             any surplus voters.\n"
+        )
+    });
+    format!("{UNDONE_ACCESS}{format}{}", target.unwrap_or_default())
 }
 
 /// The `backup` subcommands.
@@ -97,9 +104,9 @@ pub fn restore(command: &Restore) -> Result<String, StartError> {
         initial_cluster: command.initial_cluster.clone(),
         token: command.cluster_token.clone(),
     };
-    let Restored { cluster_id, node_id, revision, source, record_format } =
+    let Restored { cluster_id, node_id, revision, source, record_format, dropped_target } =
         llm_config_replica::restore(&command.file, &target)?;
-    let warning = restore_warnings(record_format);
+    let warning = restore_warnings(record_format, dropped_target);
     let hint = if Feature::RestoreJumps.is_in(record_format) { "" } else { REPEATED_RESTORE };
     Ok(format!(
         "restored {} into {}\n\

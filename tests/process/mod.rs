@@ -30,6 +30,7 @@ mod outbound;
 mod proposals;
 mod replay;
 mod restore;
+mod restore_audit;
 mod rolling_restart;
 mod rollout_clock;
 mod rollout_safety;

@@ -4,6 +4,7 @@
 //! file is buffered in memory. RocksDB retains all data visible to the view until the backup
 //! finishes, so a slow `out` delays reclaiming disk space.
 
+pub(crate) mod receipt;
 pub(crate) mod recover;
 pub(crate) mod restore;
 

@@ -18,13 +18,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use llm_config_archive::{ArchiveError, Reader, Summary, verify_restorable};
 use llm_config_domain::query;
-use llm_config_domain::restore::{adopt, jump_offline};
+use llm_config_domain::restore::{adopt, jump_offline, target_voters};
 use openraft::impls::BasicNode;
 use openraft::vote::RaftLeaderId as _;
+use prost::Message as _;
 use rocksdb::Cache;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
+use super::receipt::{RECEIPT, RestoreReceipt};
 use crate::cluster::{bootstrap, lineage};
 use crate::error::StartError;
 use crate::failpoint::crash_point;
@@ -72,6 +74,8 @@ pub struct Restored {
     pub source: Summary,
     /// The backup's record format.
     pub record_format: u8,
+    /// The old cluster's target size, which the new cluster doesn't inherit.
+    pub dropped_target: Option<u32>,
 }
 
 /// The initial term of a restored cluster.
@@ -112,7 +116,7 @@ pub fn restore(archive: &Path, target: &RestoreTarget) -> Result<Restored, Start
     remove_leftovers(directory.root()).map_err(|error| start_error(error.into()))?;
     let staging_path = directory.fresh(RESTORE_PREFIX.trim_end_matches('-'));
     let staging = Arc::new(Directory::lock(&staging_path)?);
-    build(&staging, &plan).map_err(start_error)?;
+    let dropped_target = build(&staging, &plan).map_err(start_error)?;
     drop(staging);
     for path in [&staging_path, &directory.root().join("LOCK")] {
         chown_to_owner_of(directory.root(), path).map_err(|error| start_error(error.into()))?;
@@ -124,6 +128,7 @@ pub fn restore(archive: &Path, target: &RestoreTarget) -> Result<Restored, Start
         revision: plan.source.manifest.revision,
         source: plan.source,
         record_format,
+        dropped_target,
     })
 }
 
@@ -231,7 +236,7 @@ fn names(root: &Path) -> io::Result<BTreeSet<String>> {
 
 fn is_restore_file(name: &str) -> bool {
     GENERATED_PREFIXES.iter().any(|prefix| is_generated_name(name, prefix))
-        || [LOG, WATERMARK, IDENTITY, STATE_POINTER, SNAPSHOT_POINTER].contains(&name)
+        || [LOG, WATERMARK, IDENTITY, STATE_POINTER, SNAPSHOT_POINTER, RECEIPT].contains(&name)
 }
 
 /// Removes the files left by an interrupted restore. The staging directory is removed last, because
@@ -306,14 +311,23 @@ fn cluster_id(source: &Summary, target: &RestoreTarget) -> String {
     lineage::restored_id(&hash.finalize().into(), &source.manifest.cluster_id)
 }
 
-/// Creates all files in the staging directory and syncs them to disk.
-fn build(staging: &Arc<Directory>, plan: &Plan<'_>) -> Result<(), RestoreError> {
+/// Creates all files in the staging directory and syncs them to disk. Returns the old cluster's
+/// target size.
+fn build(staging: &Arc<Directory>, plan: &Plan<'_>) -> Result<Option<u32>, RestoreError> {
     crash_point("restore.after-directory");
     let cache = Cache::new_lru_cache(CACHE_BYTES);
     let path = staging.fresh("state");
     fs::create_dir(&path)?;
     let state = StateDb::open(rocks::state_options(&cache), &path, staging)?;
-    populate_state(&state, plan)?;
+    let dropped_target = populate_state(&state, plan)?;
+    let meta = query::meta(state.as_ref()).map_err(io::Error::other)?;
+    let receipt = RestoreReceipt {
+        previous_cluster_id: plan.source.manifest.cluster_id.clone(),
+        revision: plan.source.manifest.revision,
+        last_audit_record: meta.audit.next.saturating_sub(1),
+        record_format: meta.record_format().into(),
+    };
+    staging.write_file(RECEIPT, &receipt.encode_to_vec())?;
     let snapshot = snapshot::checkpoint(staging, &state)?;
     staging.point(SNAPSHOT_POINTER, snapshot.dir.path())?;
     snapshot.dir.keep();
@@ -332,16 +346,18 @@ fn build(staging: &Arc<Directory>, plan: &Plan<'_>) -> Result<(), RestoreError> 
     })?;
     sync_tree(staging.root())?;
     crash_point("restore.after-directory-durable");
-    Ok(())
+    Ok(dropped_target)
 }
 
-/// Populates the state from the backup.
-fn populate_state(state: &StateDb, plan: &Plan<'_>) -> Result<(), RestoreError> {
+/// Populates the state from the backup. Returns the old cluster's target size.
+fn populate_state(state: &StateDb, plan: &Plan<'_>) -> Result<Option<u32>, RestoreError> {
     let file = BufReader::with_capacity(1 << 20, File::open(plan.archive)?);
     let (_, mut reader) = Reader::open(file)?;
     let mut batch = Batch { state, ops: Vec::new(), bytes: 0 };
     let mismatch = |what: String| ArchiveError::Corrupt { offset: 0, what };
+    let mut dropped_target = None;
     while let Some(pair) = reader.next_pair()? {
+        dropped_target = dropped_target.or(target_voters(pair.key, pair.value));
         let new_value = adopt(pair.key, pair.value, &plan.cluster_id)
             .map_err(|error| mismatch(error.to_string()))?;
         if let Some(value) = new_value {
@@ -366,7 +382,7 @@ fn populate_state(state: &StateDb, plan: &Plan<'_>) -> Result<(), RestoreError> 
     batch.put(Bytes::from_static(APPLIED_KEY), record)?;
     batch.write()?;
     state.db().flush().map_err(rocks::io_error)?;
-    Ok(())
+    Ok(dropped_target)
 }
 
 /// A writer that applies changes to the state in size-limited batches.

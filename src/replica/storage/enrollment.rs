@@ -15,6 +15,7 @@ use super::directory::{
     SNAPSHOT_POINTER, STATE_POINTER, identity_in, is_dir, is_generated_name, restore_is_unfinished,
     sync_dir,
 };
+use crate::backup::receipt::RECEIPT;
 use crate::cluster::bootstrap;
 use crate::error::StartError;
 use crate::format::DIRECTORY_FORMAT;
@@ -219,7 +220,8 @@ fn lock_unless_member(root: &Path) -> Result<Directory, StartError> {
 
 /// Deletes the log and the state.
 fn remove_data(root: &Path) -> io::Result<()> {
-    let files = [STATE_POINTER, SNAPSHOT_POINTER, CORRUPTION_MARKER, JOINING, INITIAL_TARGET];
+    let files =
+        [STATE_POINTER, SNAPSHOT_POINTER, CORRUPTION_MARKER, JOINING, INITIAL_TARGET, RECEIPT];
     for name in files.into_iter().chain(["log", "watermark", "confirmed"]) {
         remove(root, name)?;
     }

@@ -264,6 +264,7 @@ impl Node {
         if parts.schedules_rollouts {
             running.spawn(|closing| service.clone().run_rollouts(closing));
         }
+        running.spawn(|closing| service.clone().audit_restore(closing));
         running.spawn(|closing| service.clone().run_clients(closing));
         running.spawn(|closing| service.clone().run_auto_finalization(closing));
         if let Some(notifier) = notifier {

@@ -11,6 +11,7 @@ mod next_change;
 mod observation;
 mod reconcile;
 mod restart;
+mod restored;
 mod retired;
 pub(crate) mod size;
 pub(crate) mod upgrade;

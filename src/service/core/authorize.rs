@@ -97,7 +97,7 @@ impl Core {
         self.recorder.record(event).boxed().await;
     }
 
-    fn event(
+    pub(crate) fn event(
         &self,
         caller: &Caller,
         kind: AuditKind,

@@ -58,6 +58,8 @@ struct Plan {
 pub(crate) struct RestoredBackup {
     pub(crate) revision: u64,
     pub(crate) record_format: u8,
+    /// The old cluster's target size, unless the new cluster has its own.
+    pub(crate) dropped_target: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -173,8 +175,9 @@ impl Bootstrapper {
                 .map_err(|error| ServiceError::invalid("backup", error.to_string()))?;
             self.check_no_cluster(|id| id == source).await?;
             block_in_place(|| enrollment.restore(root, &upload.0)).map(
-                |Restored { revision, record_format, .. }| {
-                    Some(RestoredBackup { revision, record_format })
+                |Restored { revision, record_format, dropped_target, .. }| {
+                    let dropped_target = if plan.voters.is_some() { None } else { dropped_target };
+                    Some(RestoredBackup { revision, record_format, dropped_target })
                 },
             )
         } else {
