@@ -238,7 +238,7 @@ verify-script:
 
 # The stages run one at a time, because most of them are sensitive to load.
 SLOW_STAGES := verify-docs deny root-test compat-older-test console-test sim-short test-monitoring-short \
-	kubernetes-test debian-test docker-test-short kubernetes-e2e-short upgrade-test
+	kubernetes-test debian-test docker-test-short kubernetes-e2e-short jepsen-replace upgrade-test
 .PHONY: slow-test
 slow-test: test-build ## run all of the following stages (requires root and Docker)
 	@.ci/stages '$(SLOW_STAGES)'
@@ -291,6 +291,13 @@ docker-test-short: build ## run a subset of docker-test
 .PHONY: kubernetes-e2e-short
 kubernetes-e2e-short: build ## run two scenarios of kubernetes-e2e
 	@cluster/test/e2e/run install replace-volume
+
+.PHONY: jepsen-replace
+jepsen-replace: build lab ## replace every machine under Python, Node and Rust applications (requires root)
+	@.ci/node pack "$(CARGO_TARGET_DIR)/node" >/dev/null
+	@for fault in replace-all replace-all-killed; do \
+		LLM_CONFIG_PYTHON="$$(.ci/python-environment src/client-python/requirements-test.txt)/bin/python" \
+		"$(BIN)/jepsen-lite" run --time 1 --faults $$fault --out "$(CARGO_TARGET_DIR)/jepsen-runs" || exit; done
 
 .PHONY: upgrade-test
 upgrade-test: build ## upgrade, downgrade and finalize released clusters under load (builds the releases)

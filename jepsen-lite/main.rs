@@ -1,5 +1,6 @@
 //! `jepsen-lite` injects faults into a real cluster and checks the resulting history.
 
+mod applications;
 mod child;
 mod client;
 mod elections;
@@ -63,6 +64,9 @@ enum Command {
     Check(Check),
     /// Remove resources left behind by killed runs
     Clean,
+    /// Run the Rust application of the `replace-all` faults
+    #[command(hide = true)]
+    Application { endpoints: String, namespace: String },
 }
 
 #[derive(Debug, Args)]
@@ -147,6 +151,9 @@ fn main() -> ExitCode {
         Command::Sum { paths } => sum(&paths),
         Command::Check(args) => check(&args),
         Command::Clean => clean(),
+        Command::Application { endpoints, namespace } => {
+            applications::application::run(&endpoints, &namespace)
+        }
     };
     match result {
         Ok(code) => code.into(),

@@ -72,6 +72,8 @@ pub fn run(config: &Config) -> anyhow::Result<Report> {
         .with_context(|| format!("failed to create {}", config.out.display()))?;
     let version = command::run(&config.server.to_string_lossy(), ["--version"])?.trim().to_owned();
     let needs = |capability| config.faults.iter().any(|class| class.needs().contains(&capability));
+    let has_any = |classes: [Class; 2]| config.faults.iter().any(|class| classes.contains(class));
+    let quick_eviction = has_any([Class::Wipe, Class::Replace]);
     let lab = Lab::create(lab::Settings {
         run: config.run.clone(),
         initial_members: config.nodes,
@@ -85,10 +87,9 @@ pub fn run(config: &Config) -> anyhow::Result<Report> {
         groups: needs(lab::doctor::Capability::Groups),
         environment: config.environment.clone(),
         snapshots: config.nodes == 1 || config.faults.iter().any(|class| class.needs_snapshots()),
-        automatic_membership: config
-            .faults
-            .iter()
-            .any(|class| matches!(class, Class::Wipe | Class::Replace)),
+        automatic_membership: quick_eviction
+            || has_any([Class::ReplaceAll, Class::ReplaceAllKilled]),
+        quick_eviction,
         peer_tls: config.faults.contains(&Class::BadCertificate),
     })?;
     net::enter(&lab.namespace(Port::Control))?;

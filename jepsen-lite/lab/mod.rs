@@ -92,6 +92,8 @@ pub struct Settings {
     pub snapshots: bool,
     /// Whether members have the join token, so that wiped nodes can rejoin.
     pub automatic_membership: bool,
+    /// Whether the leader evicts a dead member after seconds instead of minutes.
+    pub quick_eviction: bool,
     pub peer_tls: bool,
 }
 
@@ -395,7 +397,9 @@ impl Lab {
         if self.settings.automatic_membership && node.member && node.binary == self.settings.server
         {
             command.arg("--join-token-file").arg(dir.join(JOIN_TOKEN_FILE));
-            command.args(["--dead-voter-timeout", "5s"]);
+            if self.settings.quick_eviction {
+                command.args(["--dead-voter-timeout", "5s"]);
+            }
         }
         // All clients share one IP address, and some use revoked tokens, so exempt them from
         // limits.
@@ -443,6 +447,13 @@ impl Lab {
         node.exit_status = None;
         node.expectation = if node.suspect { Expectation::MayExit } else { Expectation::Running };
         self.run_file.add(Resource::Process(identity))
+    }
+
+    /// Starts a process in the clients' network namespace.
+    pub fn start_client(&mut self, command: Command, log: &Path) -> anyhow::Result<Server> {
+        let process = Server::start(command, &self.namespace(Port::Clients), log)?;
+        self.run_file.add(Resource::Process(process.identity()))?;
+        Ok(process)
     }
 
     pub fn kill(&mut self, slot: u8) -> anyhow::Result<()> {

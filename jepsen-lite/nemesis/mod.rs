@@ -18,6 +18,7 @@ mod plan;
 mod process;
 mod read;
 mod relocate;
+mod replace_all;
 mod rollback;
 mod snapshot;
 mod stall;
@@ -41,6 +42,7 @@ use crate::lab::{Lab, Node};
 pub use cuts::cut_during_bootstrap;
 pub use member::replace_suspects;
 pub use plan::{Plan, Planned};
+use replace_all::Ending;
 
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for a fault to take effect. Another fault may have isolated or stopped the
@@ -105,6 +107,10 @@ pub enum Class {
     Wipe,
     /// Destroy a node and start an empty one at another address, which must replace it automatically.
     Replace,
+    /// Replace every machine, as fast as readiness allows, under Python, Node and Rust applications.
+    ReplaceAll,
+    /// Like `replace-all`, but with SIGKILL and 30 seconds between machines.
+    ReplaceAllKilled,
     /// Restart a node with a different IP address.
     Move,
     /// Delay DNS lookups by 450 ms to 5 s during a leader change.
@@ -136,7 +142,7 @@ pub enum Class {
 }
 
 impl Class {
-    /// The faults that the store must tolerate.
+    /// The faults that the store must tolerate, except those that need another release or the SDKs.
     pub const TOLERATED: [Self; 38] = [
         Self::Kill,
         Self::Power,
@@ -367,6 +373,8 @@ pub fn install(
         Class::Member => member::install(&mut nemesis),
         Class::Wipe => wipe::install(&mut nemesis),
         Class::Replace => wipe::replace(&mut nemesis),
+        Class::ReplaceAll => replace_all::install(&mut nemesis, Ending::Stop),
+        Class::ReplaceAllKilled => replace_all::install(&mut nemesis, Ending::Kill),
         Class::Move => relocate::install(&mut nemesis),
         Class::SlowDns => dns::slow(&mut nemesis),
         Class::FailingDns => dns::failing(&mut nemesis),

@@ -132,7 +132,7 @@ pub(super) fn replace(nemesis: &mut Nemesis<'_>) -> anyhow::Result<Outcome> {
     Outcome::installed(name, &[], evidence)
 }
 
-fn set_target_size(lab: &Lab, voters: usize) -> anyhow::Result<()> {
+pub(super) fn set_target_size(lab: &Lab, voters: usize) -> anyhow::Result<()> {
     let body = serde_json::json!({"target_voters": voters});
     let mut members = lab.nodes.iter().filter(|node| node.member);
     let is_set = members.any(|node| {
@@ -143,7 +143,7 @@ fn set_target_size(lab: &Lab, voters: usize) -> anyhow::Result<()> {
 }
 
 /// Returns a reason if losing a disk now could cost the cluster its majority permanently.
-fn reason_to_skip(lab: &Lab) -> Option<&'static str> {
+pub(super) fn reason_to_skip(lab: &Lab) -> Option<&'static str> {
     if lab.members().len() < 3 {
         return Some("a lost disk requires at least three nodes");
     }
