@@ -47,7 +47,7 @@ pub(crate) struct Discovery {
 }
 
 enum Outcome {
-    Members(StatusResponse),
+    Members(Box<StatusResponse>),
     Rejected,
     Unavailable,
 }
@@ -97,7 +97,7 @@ impl Discovery {
             // Add jitter so that clients started together don't stay in sync.
             let mut pause = interval.mul_f64(rand::random_range(0.75..=1.0));
             match outcome {
-                Outcome::Members(status) => learn(&nodes, bearer.as_ref(), status, timeout).await,
+                Outcome::Members(status) => learn(&nodes, bearer.as_ref(), *status, timeout).await,
                 Outcome::Rejected => {
                     pause = pause.max(REJECTED_BACKOFF);
                     lock(&shared_schedule).earliest = Instant::now() + pause;
@@ -139,7 +139,7 @@ async fn members(
         let Some(node) = node else { return Outcome::Unavailable };
         let address = Arc::clone(&node.address);
         match fetch_status(node, bearer, timeout).await {
-            Ok(status) => return Outcome::Members(status),
+            Ok(status) => return Outcome::Members(Box::new(status)),
             // The other nodes would reject the request too.
             Err(Some(Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented)) => {
                 return Outcome::Rejected;
