@@ -178,13 +178,15 @@ fn survives_loss_of_any_zone_after_one_has_failed_and_returned() {
     cluster.nodes[2].kill();
     wait_for_votes(&cluster.nodes[0], &[1, 2, 4]);
     cluster.nodes[2].serve();
-    assert_contains(&output(&cluster, "status"), "losing zone a would end the quorum");
+    wait_until("`status` warns", || {
+        output(&cluster, "status").contains("losing zone a would end the quorum")
+    });
 
     let is_spread = |node: &Node| [vec![1, 2, 3], vec![2, 3, 4]].contains(&voters(node));
     wait_until("each zone has one vote", || cluster.nodes.iter().all(is_spread));
     wait_until("the warning is gone", || {
         let status = output(&cluster, "status");
-        status.contains("node 3 in c") && !status.contains("losing zone")
+        status.contains("node 3 in c") && status.contains("survives the loss of any one zone")
     });
     for (lost, survivor) in [(&[0, 3][..], 1), (&[1], 2), (&[2], 0)] {
         lost.iter().for_each(|index| cluster.nodes[*index].kill());

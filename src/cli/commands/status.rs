@@ -466,12 +466,7 @@ pub(super) fn text(view: &StatusView, paint: Paint) -> String {
         ));
         line(quorum(cluster, paint));
         membership_notes(cluster.target_voters, &view.members).into_iter().for_each(&mut line);
-        for zone in &cluster.critical_zones {
-            line(paint.warn(&format!(
-                "warning: losing zone {} would end the quorum; run voters in at least three zones",
-                cell(zone)
-            )));
-        }
+        zone_tolerance(cluster, &view.members, paint).into_iter().for_each(&mut line);
         if let Some(upgrade) = view.upgrade.as_ref().filter(|upgrade| !upgrade.is_finalized()) {
             line(paint.warn(&one_line(&upgrade.summary())));
         }
@@ -499,6 +494,19 @@ pub(super) fn text(view: &StatusView, paint: Paint) -> String {
         line(paint.strong(LOST_VOLUMES_ADVICE));
     }
     text
+}
+
+/// Describes whether the quorum survives the loss of a zone. Says nothing if that is unknown.
+fn zone_tolerance(cluster: &ClusterView, members: &[MemberView], paint: Paint) -> Option<String> {
+    if !cluster.critical_zones.is_empty() {
+        let zones = one_line(&cluster.critical_zones.join(" or "));
+        return Some(paint.warn(&format!("warning: losing zone {zones} would end the quorum")));
+    }
+    let mut voters = members.iter().filter(|member| member.role != "learner");
+    let has_all_zones = voters.all(|voter| voter.zone.is_some());
+    // The CLI can notice a failed node before the cluster does.
+    let is_intact = cluster.survives_one_more_loss && cluster.voters_reachable == cluster.voters;
+    (has_all_zones && is_intact).then(|| paint.good("the quorum survives the loss of any one zone"))
 }
 
 fn quorum(cluster: &ClusterView, paint: Paint) -> String {

@@ -44,7 +44,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             @if let Some(leader) = status.leader_id { " Leader: node " (leader) ", term " (status.term) "." }
         }
         @for zone in call.service.critical_zones(status) {
-            p.notice { "Losing zone " (text(&zone)) " would end the quorum. Run voters in at least three zones." }
+            p.notice { "Losing zone " (text(&zone)) " would end the quorum." }
         }
         p.notice[!upgrade.is_finalized()] { "The cluster uses " (upgrade.summary()) "." }
         (table("Members", ["Node", "Role", "Status", "Lag", "Disk", "Storage quota", "Version"], rows))
