@@ -11,7 +11,7 @@ use llm_config_replica::{Enrollment, Member, MemberChange, Role};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 
-use super::next_change::{Observed, Policy, next_change};
+use super::next_change::{Liveness, Observed, Policy, next_change};
 use super::observation::Observations;
 use super::retired::read_addresses;
 use crate::Service;
@@ -166,6 +166,11 @@ impl Reconciler {
             // The audit log attributes every step of a join to the join token.
             context.caller.name = JOIN_ACTOR.into();
         }
+        if let MemberChange::Swap { old, new } = change
+            && let Some(voter) = members.iter().find(|member| member.id == old)
+        {
+            tracing::info!(old, new, reason = swap_reason(voter), "moving a vote to a standby");
+        }
         // Unlike a retired or surplus member, an evicted one joins again when it returns.
         let is_wanted_standby = |id| {
             members.iter().any(|member| member.id == id && member.is_standby && !member.is_retired)
@@ -216,5 +221,14 @@ impl Reconciler {
             tracing::warn!("ignoring --retired-members-file {}: {reason}", file.display());
         }
         result.unwrap_or_default()
+    }
+}
+
+fn swap_reason(voter: &Observed) -> &'static str {
+    match voter.liveness {
+        Liveness::Stopping => "the voter is stopping",
+        Liveness::DownFor(_) => "the voter is down",
+        Liveness::Running if voter.failed_for.is_some() => "the voter is paused or stuck",
+        Liveness::Running => "the standby's zone has fewer votes",
     }
 }
