@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use llm_config_tests::{Cluster, Node, assert_contains, finish, succeed, wait_until};
 use serde_json::json;
@@ -183,7 +184,12 @@ fn survives_loss_of_any_zone_after_one_has_failed_and_returned() {
     });
 
     let is_spread = |node: &Node| [vec![1, 2, 3], vec![2, 3, 4]].contains(&voters(node));
-    wait_until("each zone has one vote", || cluster.nodes.iter().all(is_spread));
+    // On a busy machine, one late ping restarts the 30 seconds for which node 3 must be steady.
+    let deadline = Instant::now() + Duration::from_secs(180);
+    while !cluster.nodes.iter().all(is_spread) {
+        assert!(Instant::now() < deadline, "zone c didn't get its vote back");
+        std::thread::sleep(Duration::from_millis(250));
+    }
     wait_until("the warning is gone", || {
         let status = output(&cluster, "status");
         status.contains("node 3 in c") && status.contains("survives the loss of any one zone")

@@ -17,6 +17,8 @@ const RETIRED_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a standby must be steady before it takes a working voter's vote. Without this wait, a
 /// flapping zone would move a vote back and forth.
 const STEADY_TIME: Duration = Duration::from_secs(30);
+/// Evicting a standby is never urgent, so even a very short timeout leaves time for a restart.
+const RESTART_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Liveness {
@@ -168,7 +170,7 @@ fn spread_votes(members: &[Observed]) -> Option<MemberChange> {
 }
 
 fn evict_standby(members: &[Observed], policy: Policy) -> Option<MemberChange> {
-    let dead = Liveness::DownFor(policy.dead_voter_timeout);
+    let dead = Liveness::DownFor(policy.dead_voter_timeout.max(RESTART_TIME));
     let standby = members.iter().find(|member| member.is_standby && member.liveness >= dead)?;
     Some(MemberChange::Remove { id: standby.id })
 }

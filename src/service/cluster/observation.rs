@@ -124,15 +124,21 @@ fn is_candidate(id: u64, replies: &Replies) -> Option<bool> {
     Some(report.membership.as_ref().is_some_and(|membership| membership.is_candidate))
 }
 
-/// Stores which learners joined automatically, because a dead node can no longer report that. A
+/// Stores which learners are standbys, because a dead node can no longer report that. A
 /// standby only becomes ready after this step, so it can then take a vote immediately.
 async fn mark_new_standbys(service: &Service, replies: &Replies) -> Result<()> {
     let replica = service.replica();
     if !Feature::Standbys.is_in(replica.upgrade_status().active_format) {
         return Ok(());
     }
+    let members = replica.status().members;
+    let voters = members.iter().filter(|member| member.role != Role::Learner).count();
+    // While the cluster has room, a learner is a future voter, not a standby.
+    if service.target_voters().is_none_or(|target| voters < target as usize) {
+        return Ok(());
+    }
     let marked = replica.intended_membership().standbys;
-    for Member { id, role, .. } in replica.status().members {
+    for Member { id, role, .. } in members {
         if role != Role::Learner || marked.contains(&id) || is_candidate(id, replies) != Some(true)
         {
             continue;

@@ -131,6 +131,8 @@ fn evicts_only_dead_standbys() {
     check("voter voter voter standby:down:300", Remove { id: 4 });
     check("voter voter voter standby:down:299 standby:stuck:900", None);
     check("voter voter voter manual:down:900 replica:down:900 unfinalized:down:900", None);
+    let impatient = Policy { dead_voter_timeout: Duration::from_secs(1), ..POLICY };
+    assert_eq!(decide(&parse("voter voter voter standby:down:9"), impatient), None);
 }
 
 #[test]
