@@ -127,6 +127,22 @@ fn paused_voter_loses_its_vote_and_demoted_voter_stays_manual() {
 }
 
 #[test]
+#[cfg_attr(not(debug_assertions), ignore = "only a debug server can block its state machine")]
+fn stuck_voter_loses_its_vote_and_recovers_as_a_standby() {
+    let mut cluster = machines(4, &["--vote-swap-delay=2s"]);
+    let gate = file(&cluster, "gate");
+    cluster.nodes[2].env.push(("LLM_CONFIG_TEST_APPLY_GATE", gate.display().to_string()));
+    start(&mut cluster, 3, &[]);
+    fs::write(&gate, "").unwrap();
+    cluster.nodes[0].put_with_retry("missed", "1");
+    wait_for_votes(&cluster.nodes[0], &[1, 2, 4]);
+
+    fs::remove_file(&gate).unwrap();
+    wait_for_state(&cluster.nodes[0], 3, "standby");
+    cluster.nodes[2].wait_for_value("missed", json!(1));
+}
+
+#[test]
 fn dead_standby_is_evicted_and_joins_again() {
     let mut cluster = machines(2, &["--dead-voter-timeout=1s"]);
     start(&mut cluster, 1, &[]);
