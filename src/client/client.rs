@@ -603,14 +603,15 @@ impl Client {
         let failure = match result {
             Some(Ok(mut response)) => {
                 nodes.mark_healthy(&node.address);
-                self.discover(&node.address);
                 if matches!(effect, Effect::Stream) {
-                    response.extensions_mut().insert(Upstream { address: node.address, link });
+                    let address = Arc::clone(&node.address);
+                    response.extensions_mut().insert(Upstream { address, link });
                 }
                 if let (Some(bearer), Some(credential)) = (&self.shared.bearer, credential) {
                     bearer.accepted(credential);
                 }
                 self.observe(response.metadata());
+                self.discover(&node.address);
                 if matches!(effect, Effect::Read) {
                     self.shared.failed_reads.store(0, Ordering::Relaxed);
                 }
