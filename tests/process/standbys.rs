@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::auto_join::{bootstrap, file, wait_for_voters, waiting_nodes};
 use super::data_dirs::{FIXTURES, copy_dir};
+use super::target_size::wait_for_state;
 
 /// Creates nodes that stop as they do by default, without waiting for the quorum.
 fn machines(count: u64, args: &[&str]) -> Cluster {
@@ -38,12 +39,6 @@ fn voters(node: &Node) -> Vec<u64> {
 
 fn wait_for_votes(node: &Node, expected: &[u64]) {
     wait_until(&format!("the voters are {expected:?}"), || voters(node) == expected);
-}
-
-fn wait_for_state(node: &Node, id: u64, state: &str) {
-    wait_until(&format!("node {id} has the state {state}"), || {
-        node.member(id).is_some_and(|member| member["learner_state"] == state)
-    });
 }
 
 fn output(cluster: &Cluster, line: &str) -> String {

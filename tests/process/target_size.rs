@@ -20,7 +20,7 @@ fn start(cluster: &mut Cluster, count: usize, args: &[&str]) -> String {
     output
 }
 
-fn wait_for_state(node: &Node, id: u64, state: &str) {
+pub(super) fn wait_for_state(node: &Node, id: u64, state: &str) {
     wait_until(&format!("node {id} has the state {state}"), || {
         node.member(id).is_some_and(|member| member["learner_state"] == state)
     });
