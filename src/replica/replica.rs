@@ -309,7 +309,7 @@ impl Replica {
         progress::working_voters(&self.inner.node)
     }
 
-    /// Tells the other nodes that this node will stop soon.
+    /// Reports in ping responses that this node will stop soon.
     pub fn announce_stop(&self) {
         self.inner.node.local.set_stop_state(StopState::Requested);
     }
