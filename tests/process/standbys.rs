@@ -6,7 +6,9 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use llm_config_tests::{Cluster, Node, assert_contains, finish, succeed, wait_until};
+use llm_config_tests::{
+    Cluster, Node, assert_contains, finish, succeed, wait_until, write_master_key,
+};
 use serde_json::json;
 
 use super::auto_join::{bootstrap, file, wait_for_voters, waiting_nodes};
@@ -64,6 +66,23 @@ fn quorum_survives_replacing_every_machine() {
     (0..4).for_each(|number| newest.wait_for_value(&format!("key-{number}"), json!(1)));
     let audit = output(&cluster, "audit list --output json");
     assert_contains(&audit, "node 1 by node 4; node 1 becomes a standby");
+}
+
+#[test]
+fn voter_with_wrong_master_key_hands_over() {
+    let mut cluster = machines(4, &["--dead-voter-timeout=1h"]);
+    let keys = [1, 2, 3, 4].map(|id| file(&cluster, &format!("key-{id}")));
+    for (node, key) in cluster.nodes.iter_mut().zip(&keys) {
+        write_master_key(key, 1);
+        node.extra_args.push(format!("--master-key-file={}", key.display()));
+    }
+    start(&mut cluster, 3, &[]);
+    cluster.nodes[0].kill();
+    fs::remove_file(&keys[0]).unwrap();
+    write_master_key(&keys[0], 2);
+    cluster.nodes[0].serve();
+    cluster.nodes[0].stop();
+    wait_for_votes(&cluster.nodes[1], &[2, 3, 4]);
 }
 
 #[test]

@@ -65,8 +65,12 @@ impl Service {
         let mut pings: FuturesUnordered<_> = standbys.into_iter().map(ping).collect();
         while let Some((reply, member)) = pings.next().await {
             let state = self.fitness(member.id, &[(member.id, reply)].into());
-            // Every node lags briefly during a leader change.
-            if matches!(state, LearnerState::Standby | LearnerState::CatchingUp) {
+            // Every node lags briefly during a leader change. If the master keys differ, this node's
+            // key may be the wrong one, which only the leader can find out.
+            if matches!(
+                state,
+                LearnerState::Standby | LearnerState::CatchingUp | LearnerState::WrongMasterKey
+            ) {
                 return true;
             }
         }
