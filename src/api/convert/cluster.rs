@@ -17,7 +17,7 @@ pub(crate) fn status(service: &Service, status: Status) -> v1::StatusResponse {
     };
     v1::StatusResponse {
         failure_tolerance: service.replica().progress().failure_tolerance.try_into().ok(),
-        critical_zones: service.critical_zones(&status),
+        critical_zones: service.critical_zones(&status, &zones),
         has_quorum: Some(status.has_quorum),
         cluster_id: status.cluster_id.unwrap_or_default(),
         node_id: status.node_id,

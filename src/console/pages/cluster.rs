@@ -43,7 +43,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             (tolerance(status, health.cluster.progress.failure_tolerance))
             @if let Some(leader) = status.leader_id { " Leader: node " (leader) ", term " (status.term) "." }
         }
-        @for zone in call.service.critical_zones(status) {
+        @for zone in call.service.critical_zones(status, &call.service.zones()) {
             p.notice { "Losing zone " (text(&zone)) " would end the quorum." }
         }
         p.notice[!upgrade.is_finalized()] { "The cluster uses " (upgrade.summary()) "." }

@@ -14,9 +14,9 @@ impl Service {
     }
 
     /// Returns the zones without which the working voters would no longer be a majority.
-    pub fn critical_zones(&self, status: &Status) -> Vec<String> {
+    pub fn critical_zones(&self, status: &Status, zones: &BTreeMap<u64, String>) -> Vec<String> {
         let voters = status.members.iter().filter(|member| member.role != Role::Learner).count();
-        critical(voters, &self.replica().working_voters(), &self.zones())
+        critical(voters, &self.replica().working_voters(), zones)
     }
 }
 
