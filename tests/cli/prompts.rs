@@ -1,5 +1,9 @@
 //! Tests text prompts, the warnings about prompts, and `preview`.
 
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
+
+use rustix::pty::{self, OpenptFlags};
 use serde_json::json;
 
 use super::harness::{Cli, column};
@@ -194,4 +198,21 @@ fn set_shows_how_a_text_prompt_was_understood() {
     cli.write("a.md", "Review $ARGUMENTS\n`run: ${{ github.sha }}`\n");
     cli.ok("set n prompt/a a.md").says("variables: github.sha").says("$ARGUMENTS is sent as is");
     cli.ok("set n prompt/b a.md --secret").omits("github.sha");
+}
+
+#[test]
+fn preview_replaces_control_characters_only_on_a_terminal() {
+    let cli = Cli::start();
+    cli.ok(r#"set n prompt/a "a\u001b[2Jb""#);
+    assert_eq!(cli.ok("preview n prompt/a").stdout, "a\u{1b}[2Jb\n");
+
+    let terminal = pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+    pty::unlockpt(&terminal).unwrap();
+    let device = pty::ptsname(&terminal, Vec::new()).unwrap().into_string().unwrap();
+    let mut command = cli.command("preview n prompt/a");
+    command.stdout(File::options().write(true).open(device).unwrap());
+    assert!(command.output().unwrap().status.success());
+    let mut line = String::new();
+    BufReader::new(File::from(terminal)).read_line(&mut line).unwrap();
+    assert!(line.contains("[2Jb") && !line.contains('\u{1b}'), "{line:?}");
 }

@@ -1,5 +1,7 @@
 //! The `preview` command, which renders a prompt with the SDK that applications use.
 
+use std::io::{self, IsTerminal as _};
+
 use anyhow::Context as _;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
@@ -7,6 +9,7 @@ use serde_json::{Map, Value};
 use crate::args::Preview;
 use crate::formats::document;
 use crate::formats::size::Layout;
+use crate::output::sanitize;
 use crate::session::Session;
 
 const VARIABLES_BYTES: u64 = 16 << 20;
@@ -43,8 +46,12 @@ pub(crate) async fn run(session: &Session, args: Preview) -> anyhow::Result<()> 
         );
     }
     say!("variant {}", rendered.variant.as_deref().unwrap_or("unknown"));
-    session.output.print_text(&result, |result| match result {
-        Value::String(text) => format!("{}\n", text.strip_suffix('\n').unwrap_or(text)),
-        request => format!("{request:#}\n"),
+    session.output.print_text(&result, |result| {
+        let text = match result {
+            Value::String(text) => format!("{}\n", text.strip_suffix('\n').unwrap_or(text)),
+            request => format!("{request:#}\n"),
+        };
+        // A prompt must not control the terminal, but a pipe needs the exact text.
+        if io::stdout().is_terminal() { sanitize(&text) } else { text }
     })
 }
