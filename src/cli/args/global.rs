@@ -46,7 +46,8 @@ pub(crate) struct Global {
     #[arg(help_heading = GLOBAL)]
     #[arg(long, global = true, value_enum, value_name = "WHEN", default_value_t = Color::Auto)]
     pub(crate) color: Color,
-    /// Timeout for each request, including retries, in seconds or such as 2m [default: 10, or 60 for import, txn, check,
+    /// Timeout for each request, including retries, in seconds or such as 2m. Raising it gives each attempt at a
+    /// large plan or history half of this time [default: 10, or 60 for import, txn, check,
     /// promote, revert, cluster, baseline and ops].
     #[arg(help_heading = CONNECTION)]
     #[arg(long, global = true, value_name = "TIME", value_parser = seconds)]

@@ -60,36 +60,7 @@ impl Session {
     }
 
     pub(crate) fn new(global: Global, command: &Command) -> anyhow::Result<Self> {
-        let default = match command {
-            Command::Cluster(Cluster::DebugLogs { .. }) => TIMEOUT,
-            Command::Import(_)
-            | Command::Txn(_)
-            | Command::Promote(_)
-            | Command::Revert(_)
-            | Command::Erase(_)
-            | Command::Check(_)
-            | Command::Cluster(_)
-            | Command::Baseline(_)
-            | Command::Ops(_) => LONG_TIMEOUT,
-            _ => TIMEOUT,
-        };
-        let mut options = Options::default().timeout(global.timeout.unwrap_or(default));
-        if matches!(
-            command,
-            Command::Check(_)
-                | Command::Cluster(_)
-                | Command::Import(_)
-                | Command::Txn(_)
-                | Command::Promote(_)
-                | Command::Revert(_)
-                | Command::Mcp { .. }
-        ) {
-            options = options.attempt_timeout(CHANGE_TIMEOUT);
-        }
-        if global.endpoints.len() > 1 {
-            // Leave enough time to try another endpoint.
-            options.attempt_timeout = options.attempt_timeout.min(options.timeout / 2);
-        }
+        let mut options = timeouts(&global, command);
         if let Some(tls) = tls::options(&global.tls)? {
             options = options.tls(tls);
         }
@@ -109,5 +80,93 @@ impl Session {
         }
         let output = Output::new(&global);
         Ok(Self { global, options, client, output })
+    }
+}
+
+/// Returns client options with the command's request and attempt timeouts.
+fn timeouts(global: &Global, command: &Command) -> Options {
+    let default = match command {
+        Command::Cluster(Cluster::DebugLogs { .. }) => TIMEOUT,
+        Command::Import(_)
+        | Command::Txn(_)
+        | Command::Promote(_)
+        | Command::Revert(_)
+        | Command::Erase(_)
+        | Command::Check(_)
+        | Command::Cluster(_)
+        | Command::Baseline(_)
+        | Command::Ops(_) => LONG_TIMEOUT,
+        _ => TIMEOUT,
+    };
+    let mut options = Options::default().timeout(global.timeout.unwrap_or(default));
+    if matches!(
+        command,
+        Command::Check(_)
+            | Command::Cluster(_)
+            | Command::Import(_)
+            | Command::Txn(_)
+            | Command::Promote(_)
+            | Command::Revert(_)
+            | Command::Mcp { .. }
+    ) {
+        options = options.attempt_timeout(CHANGE_TIMEOUT);
+    }
+    if let Some(timeout) = global.timeout
+        && reads_plan_or_history(command)
+    {
+        // A node stops working when an attempt ends, so short attempts never finish a large plan.
+        // The other half is for another node, which the client can discover from one endpoint.
+        options.attempt_timeout = options.attempt_timeout.max(timeout / 2);
+    }
+    if global.endpoints.len() > 1 {
+        // Leave enough time to try another endpoint.
+        options.attempt_timeout = options.attempt_timeout.min(options.timeout / 2);
+    }
+    options
+}
+
+/// Returns whether a command can request a large plan or history. Commands such as `set` and
+/// `rollout abort` plan only one key, and need to fail over quickly.
+fn reads_plan_or_history(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Change(_)
+            | Command::Check(_)
+            | Command::Diff(_)
+            | Command::Erase(_)
+            | Command::History(_)
+            | Command::Import(_)
+            | Command::Mcp { .. }
+            | Command::Promote(_)
+            | Command::Revert(_)
+            | Command::Rollback(_)
+            | Command::Txn(_)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::args::Cli;
+
+    #[test]
+    fn timeout_extends_attempts_at_plans_and_histories() {
+        for (line, seconds) in [
+            ("history n", 4),
+            ("history n --timeout 150", 75),
+            ("history n --timeout 150 --endpoints a:1,b:1", 75),
+            ("history n --timeout 2 --endpoints a:1,b:1", 1),
+            ("change list --timeout 150", 75),
+            ("rollback n k --timeout 150", 75),
+            ("revert --revision 1", 15),
+            ("revert --revision 1 --timeout 150", 75),
+            ("get n k --timeout 150", 4),
+        ] {
+            let cli = Cli::try_parse_from(format!("llm-config {line}").split(' ')).unwrap();
+            let options = timeouts(&cli.global, &cli.command);
+            assert_eq!(options.attempt_timeout, Duration::from_secs(seconds), "{line}");
+        }
     }
 }
