@@ -1,7 +1,8 @@
 //! Finds the protected entries that a proposal would override if its namespace is used as a layer.
 //!
 //! Applications choose their layers, so the store doesn't know them. The candidates are the layers
-//! that connected clients report, followed by the protected namespaces.
+//! that connected clients report. If the proposal's namespace is unprotected, it could be used to
+//! avoid a review, so the protected namespaces are candidates too.
 
 use llm_config_domain::approvals::ALL_NAMESPACES;
 use llm_config_domain::tenants::TenantPattern;
@@ -93,8 +94,13 @@ fn find(
             && !own.any(|name| name == policy.scope.name())
     };
     let limit = CANDIDATES_MAX.min(LOOKUPS_MAX / keys.len());
-    let protected = approvals::first(view, "", PROTECTED_MAX)?;
-    for policy in protected.into_iter().filter(is_foreign).take(limit) {
+    let own_policies = approvals::above(view, &scope.namespace)?;
+    let is_protected =
+        own_policies.iter().any(|policy| policy.scope.is_reached_from(scope.environment));
+    // Unrelated namespaces share keys such as `model`, so guess only if no policy requires a review.
+    let guesses =
+        if is_protected { Vec::new() } else { approvals::first(view, "", PROTECTED_MAX)? };
+    for policy in guesses.into_iter().filter(is_foreign).take(limit) {
         let Some(room @ 1..) = limit.checked_sub(candidates.len()) else { break };
         for item in query::namespaces(view, policy.scope.name(), None, room)?.items {
             if item.namespace.proposal_target().is_none() && !candidates.contains(&item.namespace) {

@@ -97,3 +97,23 @@ async fn reveal_requires_permission_on_source_layer() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn protected_namespace_is_a_layer_only_if_a_client_reports_it() {
+    let node = single_node().await;
+    node.wait_until_upgraded().await;
+    node.create("shop/model", "base", json!("small")).await;
+    node.put("/api/v1/policies/shop?env=production", json!({})).await.expect(204);
+    let warns = async || {
+        let policy = node.get("/api/v1/policies/acme?env=production&key=model").await.expect(200);
+        policy["overrides"].to_string().contains("shop")
+    };
+    assert!(warns().await);
+    node.put("/api/v1/policies/acme?env=production", json!({})).await.expect(204);
+    assert!(!warns().await);
+
+    let report = json!({"name": "pod-1", "sdk": "test", "cluster": "", "revision": 1});
+    let response = node.put("/api/v1/clients/acme,shop/1?env=production", report).await;
+    assert!(response.status.is_success(), "{}", response.text());
+    assert!(warns().await);
+}
