@@ -141,10 +141,12 @@ fn editor_link(change: &Change, entry: &Target) -> Markup {
 fn decisions(call: &ConsoleCall, change: &Change) -> Markup {
     let can_decide = change.can_decide(&call.caller);
     let is_own = change.proposal.by.is(&call.caller);
+    let is_author = change.proposal.by.is_account_of(&call.caller);
     let has_approved = change.is_approved_by(&call.caller) && !change.waits_for.is_empty();
     let can_approve = can_decide && !is_own && !has_approved && change.outdated.is_empty();
-    if !(can_decide || is_own && call.can(Action::Propose, &change.namespace, change.environment()))
-    {
+    let can_withdraw =
+        is_author && call.can(Action::Propose, &change.namespace, change.environment());
+    if !can_decide && !can_withdraw {
         return html! { p.hint { "You don't have permission to approve this proposal." } };
     }
     html! {

@@ -65,6 +65,9 @@ impl Person {
     /// Returns whether `caller` is this person or uses one of their personal tokens. A token without
     /// an owner is identified by its name, and `ada` is the same person as `ada@example.com`. Always
     /// returns false if authentication is disabled.
+    ///
+    /// This errs toward a match, to prevent self-approval. To allow an action, use
+    /// [`Self::is_account_of`].
     pub fn is(&self, caller: &Caller) -> bool {
         match (&self.user, &caller.user) {
             _ if caller.principal.is_empty() => false,
@@ -86,6 +89,28 @@ impl Person {
                         && (is_mailbox_of(&self.name, &caller.name)
                             || is_mailbox_of(&caller.name, &self.name))
             }
+        }
+    }
+
+    /// Returns whether `caller` uses this person's account, and can therefore withdraw their
+    /// proposals. Always returns false if authentication is disabled.
+    pub fn is_account_of(&self, caller: &Caller) -> bool {
+        !caller.principal.is_empty() && self.has_same_account(&Self::of(caller))
+    }
+
+    /// Returns whether this stored person has the same account as the `current` caller.
+    pub(crate) fn has_same_account(&self, current: &Self) -> bool {
+        match (&self.user, &current.user) {
+            (Some(account), Some(other)) => {
+                // Workloads can share a subject, and then differ in both their names and claims.
+                let is_same_workload = self.name == current.name || self.claims == current.claims;
+                account == other && is_same_workload
+            }
+            (None, Some((_, subject))) => self.legacy_subject() == Some(subject.as_str()),
+            (Some(_), None) => false,
+            (None, None) if self.legacy_subject().is_some() => self.principal == current.principal,
+            // A token without an owner has no account. Its name identifies it across rotations.
+            (None, None) => self.name.eq_ignore_ascii_case(&current.name),
         }
     }
 

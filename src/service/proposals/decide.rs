@@ -201,11 +201,9 @@ fn reviewer_need(context: &Context, change: &Change) -> Need {
 fn decline_step(context: &Context, change: Change, comment: &str) -> (Txn, TxnOp, Change) {
     let caller = &context.caller;
     let can_propose = caller.rights.allow(Action::Propose, &change.namespace, change.environment());
-    let (step, verb) = match change.proposal.by.is(caller) {
-        true if can_propose => (Step::Propose, "withdrawn"),
-        true => (Step::Approve, "withdrawn"),
-        false => (Step::Approve, "declined"),
-    };
+    let is_author = change.proposal.by.is_account_of(caller);
+    let step = if is_author && can_propose { Step::Propose } else { Step::Approve };
+    let verb = if is_author { "withdrawn" } else { "declined" };
     let reason = if comment.is_empty() { String::new() } else { format!(": {comment}") };
     let delete = Delete {
         address: change.entry.address.clone(),

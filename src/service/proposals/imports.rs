@@ -8,6 +8,7 @@ use llm_config_replica::View;
 
 use super::{DecideRequest, ProposalScope};
 use crate::access::Caller;
+use crate::approvals::people::Person;
 use crate::approvals::stored::{Change, Proposal, Purpose};
 use crate::error::{Result, ServiceError};
 use crate::request::Target;
@@ -64,12 +65,13 @@ pub(crate) fn superseded(
     let is_covered = |key: &String| {
         keys.contains(key) || import.replaced_prefixes.iter().any(|prefix| key.starts_with(prefix))
     };
+    let author = Person::of(caller);
     each_entry(view, &proposals, scope.environment, "", |entry| {
         let id = entry.address.key.as_str();
         if new.is_none_or(|new| (entry.created_at_ms, id) < (new.entry.created_at_ms, new.id()))
             && let Some(old) = entry.value.as_ref().and_then(Value::json).and_then(Proposal::read)
             && let Some(Purpose::Import(file)) = &old.purpose
-            && (old.by.is(caller) || caller.principal.is_empty() && old.by.name == *caller.name)
+            && old.by.has_same_account(&author)
             && old.operations.iter().map(|edit| &edit.key).chain(file).any(is_covered)
         {
             ids.push(id.to_owned());

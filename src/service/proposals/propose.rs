@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use futures::FutureExt as _;
 use llm_config_domain::{
     APPROVAL_POLICY_KEY, Action, Address, Command, Compare, Environment, Feature, Key, Operation,
-    Set, Step, Txn, TxnOp, limits, query,
+    Set, Step, Txn, TxnOp, Value, limits, query,
 };
 use llm_config_replica::{ProposeError, View};
 use sha2::{Digest, Sha256};
@@ -225,6 +225,9 @@ impl Service {
                 |entry| {
                     if entry.created_by == proposal.by.name
                         && entry.address.key.as_str() != APPROVAL_POLICY_KEY
+                        && let Some(stored) =
+                            entry.value.as_ref().and_then(Value::json).and_then(Proposal::read)
+                        && stored.by.has_same_account(&proposal.by)
                     {
                         pending += 1;
                         duplicate = duplicate

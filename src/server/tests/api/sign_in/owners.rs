@@ -189,3 +189,23 @@ async fn development_binding_and_its_tokens_cannot_reveal_the_overridden_key() {
         node.get_as(&token, "/api/v1/configs/app/shared?reveal=true").await.expect(200);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn accounts_with_one_name_have_separate_proposals() {
+    let (issuer, node) = start().await;
+    let role = json!({"grants": [{"actions": ["read", "propose"]}]});
+    assert!(node.put_as(ROOT, "/api/v1/auth/roles/drafter", &role).await.status.is_success());
+    bind(&node, "team", "drafter", json!({"group": "editor"})).await;
+    let ada = session(&node, &issuer, json!({})).await;
+    let proposal = propose(&node, &ada).await;
+
+    let account = session(&node, &issuer, json!({"sub": "u-2"})).await;
+    let token = create_token(&node, ROOT, json!({"name": "ada", "roles": ["drafter"]})).await;
+    let decline = json!({"decision": "decline"});
+    for namesake in [account, token] {
+        assert_ne!(propose(&node, &namesake).await, proposal);
+        node.post_as(&namesake, &proposal, &decline).await.problem(403, "PERMISSION_DENIED");
+    }
+    let renamed = session(&node, &issuer, json!({"email": "lovelace@example.com"})).await;
+    assert_contains(&node.post_as(&renamed, &proposal, &decline).await.text(), "withdrawn by");
+}
