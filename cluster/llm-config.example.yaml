@@ -164,7 +164,7 @@ initial-cluster: 1=127.0.0.1:50061
 #webhook-ca: null
 
 # The events to send, separated by commas: proposals (the default), bypasses, policies, secrets,
-# rollouts, production.
+# rollouts, production, protected.
 #webhook-events: null
 
 # Maximum requests per second for each principal and each client address, with bursts of up to twice

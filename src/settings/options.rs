@@ -225,7 +225,7 @@ options! {
         webhook_ca "webhook-ca" "LLM_CONFIG_WEBHOOK_CA" "FILE"
             "CA bundle (PEM) for verifying the webhook receiver [default: system CA certificates]" []
         webhook_events "webhook-events" "LLM_CONFIG_WEBHOOK_EVENTS" "GROUP[,…]"
-            "Events to send to the webhook: proposals, bypasses, policies, secrets, rollouts, production [default: proposals]" []
+            "Events to send to the webhook: proposals, bypasses, policies, secrets, rollouts, production, protected [default: proposals]" []
     }
     "Secrets" {
         master_key_file "master-key-file" "LLM_CONFIG_MASTER_KEY_FILE" "FILE"

@@ -19,16 +19,18 @@ pub enum WebhookEvents {
     Secrets,
     Rollouts,
     Production,
+    Protected,
 }
 
 impl WebhookEvents {
-    const NAMES: [(Self, &str); 6] = [
+    const NAMES: [(Self, &str); 7] = [
         (Self::Proposals, "proposals"),
         (Self::Bypasses, "bypasses"),
         (Self::Policies, "policies"),
         (Self::Secrets, "secrets"),
         (Self::Rollouts, "rollouts"),
         (Self::Production, "production"),
+        (Self::Protected, "protected"),
     ];
 
     pub(super) fn interpret(raw: &RawOptions) -> Result<Option<Vec<Self>>, SettingsError> {

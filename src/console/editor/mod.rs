@@ -179,7 +179,7 @@ async fn form(
                 (details::inputs(&draft.details))
                 @if access == Access::Bypass { (policy::reason_input()) }
                 // A confirmation page would have to contain the secret.
-                @if confirmation::reaches_production(at.environment) {
+                @if confirmation::is_needed(call, &at.namespace, at.environment) {
                     p.notice.warn { label { input type="checkbox" required; " " strong { "Apply immediately. " } @if !plan.effects.is_empty() { (plan::reach(&plan)) "." } } }
                 }
             }

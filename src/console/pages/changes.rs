@@ -157,16 +157,16 @@ fn decisions(call: &ConsoleCall, change: &Change) -> Markup {
                 @else if has_approved { "You approved this proposal." }
                 @else if change.waits_for.is_empty() { "The policy has changed, and this proposal now meets it. Approve to apply it." }
                 @else if can_approve { "This proposal will be applied to " (change.environment()) " as soon as it has all required approvals." }
-                @if !is_own { " Declining closes the proposal for all reviewers." }
+                @if !is_author { " Declining closes the proposal for all reviewers." }
             }
             // Disable implicit submission, so that pressing Enter doesn't approve or decline.
             button hidden disabled { "Select an action" }
             (idempotency_input())
-            (confirmation::request(change.environment()))
+            (confirmation::request(call, &change.namespace, change.environment()))
             (input("Comment", "comment", ""))
             div.actions {
                 @if can_approve { button.main name="do" value="approve" { "Approve" } }
-                button.danger name="do" value="decline" { (if is_own { "Withdraw" } else { "Decline" }) }
+                button.danger name="do" value="decline" { (if is_author { "Withdraw" } else { "Decline" }) }
             }
         }
     }

@@ -67,7 +67,7 @@ pub(crate) async fn form(call: &ConsoleCall, status: &RolloutStatus) -> Markup {
             @if can_propose && !is_paused { " Promote to serve the candidate value to all users." }
         }
         // Promoting a paused rollout has its own confirmation.
-        @if !is_paused { (confirmation::request(status.address.environment)) }
+        @if !is_paused { (confirmation::request(call, &status.address.namespace, status.address.environment)) }
         div.row {
             (comment_input(""))
             @if let Some(next) = status.next_percent.as_ref().filter(|_| !is_paused) {
@@ -76,7 +76,7 @@ pub(crate) async fn form(call: &ConsoleCall, status: &RolloutStatus) -> Markup {
             }
             @if is_paused && allows(RolloutAction::Resume) { button name="do" value="resume" { "Resume" } }
             @if !is_paused && allows(RolloutAction::Pause) { button name="do" value="pause" { "Pause" } }
-            @if promote == Access::Direct { button name="do" value="promote" { "Promote" @if is_paused || confirmation::reaches_production(status.address.environment) { "…" } } }
+            @if promote == Access::Direct { button name="do" value="promote" { "Promote" @if is_paused || confirmation::is_needed(call, &status.address.namespace, status.address.environment) { "…" } } }
             @else if can_propose { button name="do" value="propose-promotion" { "Propose promotion" @if is_paused { "…" } } }
             @if allows(RolloutAction::Abort) { button.danger name="do" value="abort" { "Abort" } }
             @else { button name="do" value="propose-abort" { "Propose abort" } }

@@ -1,7 +1,8 @@
-//! Confirmations for actions that reach all of production or remove a safeguard.
+//! Confirmations for actions that reach all users of production or a protected environment, or that
+//! remove a safeguard.
 
-use llm_config_domain::Environment;
 use llm_config_domain::rollouts::rollout;
+use llm_config_domain::{Environment, Namespace, approvals};
 use llm_config_service::Plan;
 use llm_config_values::rollout::percent;
 use maud::{Markup, html};
@@ -12,8 +13,18 @@ use crate::ui::widgets::hidden;
 
 const FIELD: &str = "needs_confirmation";
 
-pub(crate) fn reaches_production(environment: Environment) -> bool {
-    matches!(environment, Environment::Base | Environment::Production | Environment::Edge)
+/// Returns whether a write in `environment` can reach production or a protected environment.
+pub(crate) fn is_needed(
+    call: &ConsoleCall,
+    namespace: &Namespace,
+    environment: Environment,
+) -> bool {
+    let view = call.service.replica().view();
+    let Ok(guarded) = approvals::production_or_protected(&view, namespace) else {
+        // A storage error must not skip a confirmation.
+        return true;
+    };
+    guarded.iter().any(|other| other.reads(environment))
 }
 
 /// Returns false for a plan that only aborts rollouts or moves them to less than 100%.
@@ -27,8 +38,12 @@ pub(crate) fn affects_all_users(plan: &Plan) -> bool {
 
 /// Renders the field with which a form requests a confirmation. Forms from older releases and
 /// scripts don't have it, so they keep working in one step.
-pub(crate) fn request(environment: Environment) -> Markup {
-    hidden(reaches_production(environment).then_some((FIELD, "1")))
+pub(crate) fn request(
+    call: &ConsoleCall,
+    namespace: &Namespace,
+    environment: Environment,
+) -> Markup {
+    hidden(is_needed(call, namespace, environment).then_some((FIELD, "1")))
 }
 
 pub(crate) fn is_requested(call: &ConsoleCall) -> bool {

@@ -17,14 +17,30 @@ use prost::{Message, Oneof};
 
 use crate::access::{Action, Need};
 use crate::feature::Feature;
-use crate::limits;
 use crate::names::{Environment, InvalidArgument, Namespace, check_line};
+use crate::store::{Reader, StoreError};
+use crate::{environments, limits};
 
 pub use guard::{affected, bypass_needs, check_ahead};
 pub use table::{above, all, first, is_check, within};
 
 /// The name that selects all namespaces.
 pub const ALL_NAMESPACES: &str = "*";
+
+/// Returns the environments that get production's safeguards in a namespace: production, edge, which
+/// inherits from it, and every environment that an enforced policy covers.
+pub fn production_or_protected<R: Reader + ?Sized>(
+    reader: &R,
+    namespace: &Namespace,
+) -> Result<Vec<Environment>, StoreError> {
+    let policies = above(reader, namespace)?;
+    let mut found = environments::all(reader)?;
+    found.retain(|environment| {
+        let is_protected = policies.iter().any(|policy| policy.scope.covers(*environment));
+        environment.reads(Environment::Production) || is_protected
+    });
+    Ok(found)
+}
 
 /// The approvals that a policy requires, or that a proposal has received.
 #[derive(Clone, PartialEq, Eq, Message)]

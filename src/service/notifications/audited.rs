@@ -1,10 +1,12 @@
 //! Finds bypasses, policy changes and notable writes in the audit log.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::btree_map::Entry::{Occupied, Vacant};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use llm_config_domain::effects::{Point, version_at};
+use llm_config_domain::query::QueryError;
 use llm_config_domain::{
-    Address, AuditKind, AuditQuery, AuditRecord, Entry, Environment, approvals, audit, effects,
-    query,
+    Address, AuditKind, AuditQuery, AuditRecord, Entry, Environment, approvals, audit, query,
 };
 use llm_config_replica::View;
 use serde::Serialize;
@@ -17,6 +19,7 @@ const PAGE_RECORDS: usize = 256;
 /// Keeps a large import within the size that receivers accept.
 const KEYS_LISTED: usize = 100;
 
+/// Event IDs depend on this order, so add new kinds at the end.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Bypass,
@@ -25,6 +28,7 @@ pub(super) enum Kind {
     Pause,
     Abort,
     Production,
+    Protected,
 }
 
 impl Kind {
@@ -41,6 +45,9 @@ impl Kind {
             Self::Abort => (Group::Rollouts, "rollout.aborted", "aborted a rollout of"),
             Self::Production => {
                 (Group::Production, "production.changed", "changed production values of")
+            }
+            Self::Protected => {
+                (Group::Protected, "protected.changed", "changed protected values of")
             }
         }
     }
@@ -129,6 +136,7 @@ fn policy_event(AuditRecord { event, revision, .. }: &AuditRecord) -> Option<(Ki
 /// transaction's entries, so they are read from the change log.
 fn writes(view: &View, record: &AuditRecord) -> Result<Vec<(Kind, Summary)>> {
     let mut found = BTreeMap::<_, Summary>::new();
+    let mut guarded = BTreeMap::new();
     let page = query::changes(view, record.revision, 1)?;
     let revision = page.iter().filter(|changes| changes.revision == record.revision);
     for Entry { address, value, rollout, comment, .. } in
@@ -143,13 +151,30 @@ fn writes(view: &View, record: &AuditRecord) -> Result<Vec<(Kind, Summary)>> {
             rollout.as_ref().is_some_and(|lifecycle| lifecycle.promoted_version == 0);
         let kind = match value {
             Some(value) if value.is_secret() => {
-                (!approvals::bypass_needs(view, address)?.is_empty()).then_some(Kind::Secret)
+                reached_policy(view, address, record.revision)?.then_some(Kind::Secret)
             }
             Some(_) => paused.map(|_| Kind::Pause),
             None => is_unpromoted.then_some(Kind::Abort),
         };
-        let production = effects::reaches(view, address, Environment::Production)?;
-        for kind in kind.into_iter().chain(production.then_some(Kind::Production)) {
+        let mut kinds = BTreeSet::from_iter(kind);
+        let environments = match guarded.entry(&address.namespace) {
+            Occupied(known) => known.into_mut(),
+            Vacant(new) => {
+                new.insert(approvals::production_or_protected(view, &address.namespace)?)
+            }
+        };
+        for environment in environments.iter().copied() {
+            let kind = match environment {
+                Environment::Production => Kind::Production,
+                // The event for production already covers what edge inherits.
+                Environment::Edge if address.environment != Environment::Edge => continue,
+                _ => Kind::Protected,
+            };
+            if !kinds.contains(&kind) && reached(view, address, environment, record.revision)? {
+                kinds.insert(kind);
+            }
+        }
+        for kind in kinds {
             let (namespace, environment) =
                 (address.namespace.to_string(), address.environment.to_string());
             let summary = found
@@ -164,6 +189,39 @@ fn writes(view: &View, record: &AuditRecord) -> Result<Vec<(Kind, Summary)>> {
         }
     }
     Ok(found.into_iter().map(|((kind, ..), summary)| (kind, summary)).collect())
+}
+
+/// Returns whether `environment` served what `revision` wrote to `address`. The current state can't
+/// show that, because an override may have been added or deleted before the event is read.
+fn reached(
+    view: &View,
+    address: &Address,
+    environment: Environment,
+    revision: u64,
+) -> Result<bool> {
+    for nearer in environment.lookup_order() {
+        if nearer == address.environment {
+            return Ok(true);
+        }
+        match version_at(view, &address.in_environment(nearer), Point::Revision(revision)) {
+            Ok(Some(entry)) if !entry.deleted() => return Ok(false),
+            // If the history is gone, an extra event is better than a missing one.
+            Ok(_) | Err(QueryError::Rejected(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(false)
+}
+
+/// Like [`reached`], for any environment that a policy covers.
+fn reached_policy(view: &View, address: &Address, revision: u64) -> Result<bool> {
+    for policy in approvals::above(view, &address.namespace)? {
+        let is_covered = policy.scope.covers(address.environment);
+        if is_covered || reached(view, address, policy.scope.environment, revision)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 impl Summary {

@@ -2,7 +2,8 @@
 
 use llm_config_domain::effects::reaches;
 use llm_config_domain::rollouts::{rollout, subject};
-use llm_config_domain::{Action, Environment, Namespace, Need};
+use llm_config_domain::{Action, Address, Environment, Namespace, Need, Permissions, approvals};
+use llm_config_replica::View;
 use llm_config_values::rollout::{Labels, PREFIX};
 
 use super::{RolloutAction, UpdateRolloutRequest};
@@ -18,8 +19,8 @@ impl Service {
     /// Aborts the rollouts whose `abort_on` labels match any of the firing alerts, including the
     /// rollouts that the environment inherits, and returns their keys.
     ///
-    /// An inherited rollout that production serves also requires the `abort` permission in production,
-    /// or in the rollout's own environment.
+    /// An inherited rollout that production or a protected environment serves also requires the
+    /// `abort` permission there, or in the rollout's own environment.
     pub async fn abort_rollouts(
         &self,
         context: &Context,
@@ -43,13 +44,7 @@ impl Service {
                         && let Some(alert) = alerts.iter().find(|alert| rollout.aborts_on(alert))
                         && reaches(view, &stable, environment)?
                     {
-                        let scope = if permissions.satisfies(&Need::at(Action::Abort, &stable)) {
-                            source
-                        } else if reaches(view, &stable, Environment::Production)? {
-                            Environment::Production
-                        } else {
-                            environment
-                        };
+                        let scope = abort_scope(view, &permissions, &stable, environment)?;
                         let request = UpdateRolloutRequest {
                             target: Target::of(&stable),
                             id: entry.rollout_id(),
@@ -83,6 +78,36 @@ impl Service {
         keys.dedup();
         Ok(keys)
     }
+}
+
+/// Returns the environment in which the caller needs the `abort` permission, when an alert for
+/// `alerting` matches the rollout of `stable`.
+fn abort_scope(
+    view: &View,
+    permissions: &Permissions,
+    stable: &Address,
+    alerting: Environment,
+) -> Result<Environment> {
+    if permissions.satisfies(&Need::at(Action::Abort, stable)) {
+        return Ok(stable.environment);
+    }
+    let mut serving = Vec::new();
+    for environment in approvals::production_or_protected(view, &stable.namespace)? {
+        if reaches(view, stable, environment)? {
+            serving.push(environment);
+        }
+    }
+    // Protecting staging must not allow its alerts to abort what production serves.
+    if serving.contains(&Environment::Production) {
+        return Ok(Environment::Production);
+    }
+    // One permission is enough, so that each protected environment can stop a bad shared rollout.
+    for environment in &serving {
+        if permissions.allow(Action::Abort, &stable.namespace, *environment) {
+            return Ok(*environment);
+        }
+    }
+    Ok(serving.first().copied().unwrap_or(alerting))
 }
 
 fn name(alert: &Labels) -> String {

@@ -1,6 +1,6 @@
 //! Tests that the state machine enforces approval policies.
 
-use llm_config_domain::approvals::Approved;
+use llm_config_domain::approvals::{Approved, production_or_protected};
 use llm_config_domain::{
     Address, Applied, Approvals, Basis, BootstrapCluster, Clearance, Command, Delete, Environment,
     Feature, JsonValue, MemoryStore, Operation, Origin, PolicyScope, Rejection, Set, SetPolicy,
@@ -205,4 +205,11 @@ fn only_the_versions_that_bypass_a_policy_store_the_reason() {
             .map(|environment| query::get(&store.0, &address("k", environment)).unwrap().unwrap());
         assert_eq!((production.bypass(), staging.bypass()), (expected, None));
     }
+}
+
+#[test]
+fn policy_gives_an_environment_the_safeguards_of_production() {
+    let store = Store::with([policy("shop", "staging", 1), policy("bank", "development", 1)]);
+    let found = production_or_protected(&store.0, &address("k", "base").namespace).unwrap();
+    assert_eq!(found, [Environment::Staging, Environment::Production, Environment::Edge]);
 }

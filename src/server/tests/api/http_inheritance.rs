@@ -52,3 +52,35 @@ async fn policy_lists_everyone_who_can_change_an_environment() {
         assert_eq!(names.collect::<Vec<_>>().join(" "), expected, "{field} in {query}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alert_needs_a_permission_in_the_protected_environment_that_serves_a_rollout() {
+    let node = secured().await;
+    node.wait_until_upgraded().await;
+    node.put_as(ROOT, "/api/v1/environments/prod-eu", &json!({})).await.expect(200);
+    for (key, env) in [("shared", "base"), ("eu", "base"), ("eu", "production")] {
+        let path = format!("/api/v1/configs/shop/{key}");
+        node.put_as(ROOT, &path, &json!({"value": 1, "env": env})).await.expect(201);
+    }
+    let rollout = json!({"value": 2, "steps": [100], "abort_on": [{"alertname": "Errors"}]});
+    for key in ["shared", "eu"] {
+        let path = format!("/api/v1/rollouts/shop/{key}/start");
+        assert!(node.post_as(ROOT, &path, &rollout).await.status.is_success());
+    }
+    let policy = "/api/v1/policies/shop?env=prod-eu";
+    node.put_as(ROOT, policy, &json!({})).await.expect(204);
+
+    let alerts = json!({"alerts": [{"status": "firing", "labels": {"alertname": "Errors"}}]});
+    for (env, aborted) in
+        [("staging", json!([])), ("prod-eu", json!(["eu"])), ("production", json!(["shared"]))]
+    {
+        let fields = json!({"name": format!("in {env}"), "environments": [env]});
+        let token = node.make_token("editor", fields).await.1;
+        node.wait_until_token_accepted(&token).await;
+        let path = format!("/api/v1/rollouts/shop/alerts?env={env}");
+        assert_eq!(node.post_as(&token, &path, &alerts).await.expect(200)["aborted"], aborted);
+    }
+    let aborters = node.get_as(ROOT, policy).await.json()["can_abort"].to_string();
+    contains_all(&aborters, &["in prod-eu", "in production"]);
+    assert!(!aborters.contains("in staging"), "{aborters}");
+}

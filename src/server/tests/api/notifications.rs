@@ -227,3 +227,46 @@ async fn announces_the_writes_that_production_serves() {
     let page = messages[0]["url"].as_str().unwrap().strip_prefix(CONSOLE).unwrap();
     assert_eq!(node.get(page).await.status, 200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_overrides_do_not_change_which_writes_are_announced() {
+    let (node, receiver) = (single_node().await, Receiver::start().await);
+    node.wait_until_upgraded().await;
+    let mut notifier = Notifier::with_events(receiver.webhook(), &[WebhookEvents::Production]);
+    for (key, env) in [("a", "base"), ("a", "production"), ("b", "production"), ("b", "base")] {
+        node.create(&format!("shop/{key}"), env, json!(1)).await;
+    }
+    let delete = json!({"op": "delete", "namespace": "shop", "env": "production", "key": "b"});
+    node.post("/api/v1/txn", json!({"success": [delete]})).await.expect(200);
+    let messages = receiver.collect(&mut notifier, &node, 200).await;
+    assert_eq!(column(&column(&messages, "change").into(), "revision"), [1, 2, 3, 5]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn protected_environments_have_their_own_event_group() {
+    for (group, event, revisions) in [
+        (WebhookEvents::Production, "production.changed", [2, 4, 5]),
+        (WebhookEvents::Protected, "protected.changed", [1, 5, 7]),
+    ] {
+        let (node, receiver) = (single_node().await, Receiver::start().await);
+        node.wait_until_upgraded().await;
+        node.put("/api/v1/environments/prod-eu", "").await.expect(200);
+        let mut notifier = Notifier::with_events(receiver.webhook(), &[group]);
+        for (entry, env) in [
+            ("shop/a", "prod-eu"),
+            ("shop/a", "base"),
+            ("shop/a", "staging"),
+            ("shop/a", "production"),
+            ("shop/b", "base"),
+            ("bank/a", "prod-eu"),
+            ("shop/a", "edge"),
+        ] {
+            node.create(entry, env, json!(1)).await;
+        }
+        // Policies have no history, so the ones that exist when an event is read apply.
+        node.put("/api/v1/policies/shop?env=prod-eu", json!({})).await.expect(204);
+        let messages = receiver.collect(&mut notifier, &node, 200).await;
+        assert_eq!(column(&messages, "event"), [event; 3]);
+        assert_eq!(column(&column(&messages, "change").into(), "revision"), revisions);
+    }
+}

@@ -60,11 +60,19 @@ impl Holders<'_> {
     }
 
     pub(super) fn aborters(&self) -> Result<Vec<String>> {
-        // Any environment's alerts can abort a rollout in base, unless production serves it.
-        let order = self.address.environment.lookup_order();
-        let is_production = order.contains(&Environment::Production);
-        let can_abort =
-            |at: &Environment| order.contains(at) || !is_production && *at != Environment::Edge;
+        let environment = self.address.environment;
+        let guarded = approvals::production_or_protected(self.view, &self.address.namespace)?;
+        let can_abort = |at: &Environment| {
+            if environment.reads(*at) {
+                return true;
+            }
+            // Other environments' alerts can abort a rollout in base, unless production serves it.
+            if environment.reads(Environment::Production) || *at == Environment::Edge {
+                return false;
+            }
+            // An unprotected environment's alerts can't abort what a protected one serves.
+            guarded.contains(at) || !guarded.contains(&environment)
+        };
         let aborts = environments::all(self.view)?
             .into_iter()
             .filter(can_abort)

@@ -102,3 +102,18 @@ async fn removing_a_protected_entry_offers_bypass_or_explains_why_not() {
     admin.press(&admin.open(path).await, "Delete without approval", &[("bypass", "outage")]).await;
     node.get_as(ROOT, GREETING).await.problem(404, "NOT_FOUND");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn custom_environment_needs_confirmation_once_it_is_protected() {
+    let node = single_node().await;
+    node.wait_until_upgraded().await;
+    let user = User::anonymous(&node);
+    node.put("/api/v1/environments/prod-eu", "").await.expect(200);
+    node.create("app/greeting", "base", json!("hello")).await;
+    let rollout = json!({"value": "hi", "from": 0, "share": 5, "steps": [5, 100]});
+    node.create("app/rollout%2Fgreeting", "prod-eu", rollout).await;
+    let page = format!("{ROLLOUT_PAGE}?env=prod-eu");
+    assert!(!user.open(&page).await.contains("needs_confirmation"));
+    node.put("/api/v1/policies/app?env=prod-eu", json!({})).await.expect(204);
+    assert_contains(&user.open(&page).await, "needs_confirmation");
+}
