@@ -252,6 +252,7 @@ fn execute<R: Reader + ?Sized>(
 
     environments::check(&*overlay, &command.operation)?;
     basis::check(&*overlay, &meta, command)?;
+    identity::creators::track(overlay, &meta, command)?;
     let mut writer = Writer::new(overlay, meta, command);
     let outcome = execute_operation(&mut writer, &command.operation)?;
     append_audit(&mut writer, command, &outcome)?;

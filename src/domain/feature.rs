@@ -115,7 +115,13 @@ features! {
     /// The cluster stores which members are standbys, so that the leader can swap and evict them.
     Standbys,
     /// A restore has its own audit event type.
-    RestoreEvents;
+    RestoreEvents,
+    /// The cluster stores which account created a token or a role binding.
+    Creators,
+    /// A version records whether a promotion or an undo wrote it.
+    ValueOrigins,
+    /// Comparing a secret has its own audit event type.
+    SecretComparisons;
 }
 
 impl Feature {

@@ -32,6 +32,7 @@
 //! | audit index    | `2c` level block                                      | Summary        |
 //! | membership     | `2d`                                                  | IntendedMembership |
 //! | environments   | `2e`                                                  | Table          |
+//! | creators       | `2f` key of a binding or token                        | UserId         |
 //!
 //! An environment is its code. A custom environment's code is followed by its name and `00`.
 //!
@@ -73,6 +74,7 @@ pub(crate) const SUBJECT_TOKENS: u8 = 0x29;
 const AUDIT_INDEX: u8 = 0x2c;
 pub(crate) const MEMBERSHIP: u8 = 0x2d;
 pub(crate) const ENVIRONMENTS: u8 = 0x2e;
+const CREATORS: u8 = 0x2f;
 
 const END: u8 = 0;
 
@@ -88,6 +90,7 @@ pub(crate) fn table(key: &[u8]) -> Option<&'static str> {
         NODES => "nodes",
         MEMBERSHIP => "membership",
         ENVIRONMENTS => "environments",
+        CREATORS => "creators",
         META => "meta",
         TOKENS => "tokens",
         ROLES => "roles",
@@ -398,6 +401,10 @@ pub(crate) fn index_start(storage_key: &[u8]) -> &[u8] {
     storage_key.get(..1 + 16).unwrap_or(storage_key)
 }
 
+pub(crate) fn creator(record_key: &[u8]) -> Vec<u8> {
+    join(CREATORS, &[record_key])
+}
+
 pub(crate) fn ban_expiry(until_ms: u64, address: &str) -> Vec<u8> {
     join(BAN_EXPIRY, &[&until_ms.to_be_bytes(), address.as_bytes()])
 }
@@ -535,7 +542,7 @@ pub(crate) fn owner(key: &[u8]) -> Result<Owner, StoreError> {
         ) => Ok(Owner::Store),
         Some(&(BINDINGS | GRANT_INDEX | BLOCKS | USERS | USER_INDEX)) => Ok(Owner::Store),
         Some(&(BAN_EXPIRY | SUBJECT_TOKENS)) => Ok(Owner::Store),
-        Some(&(AUDIT_INDEX | ENVIRONMENTS)) => Ok(Owner::Store),
+        Some(&(AUDIT_INDEX | ENVIRONMENTS | CREATORS)) => Ok(Owner::Store),
         Some(&(NODES | MEMBERSHIP)) => Ok(Owner::Nodes),
         Some(&META) => Ok(Owner::Meta),
         table => Err(StoreError::Corrupt(format!(

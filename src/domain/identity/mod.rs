@@ -7,6 +7,7 @@
 //! when its command is applied, and when an earlier approval is counted. It uses an index from
 //! subjects and groups to bindings, so its cost doesn't depend on the number of bindings.
 
+pub mod creators;
 mod evaluate;
 mod operation;
 mod permissions;

@@ -1,6 +1,6 @@
-//! Blocks a user, and finds the tokens and proposals that the block doesn't affect.
+//! Blocks a user, and finds the tokens, bindings and proposals that the block doesn't affect.
 
-use llm_config_domain::identity::Profile;
+use llm_config_domain::identity::{self, Profile, UserId, creators};
 use llm_config_domain::{Action, Address, Credential, Need, Permissions, Value, policy, query};
 use llm_config_replica::{View, wall_clock_ms};
 
@@ -51,13 +51,26 @@ fn leftovers(
 ) -> Result<Vec<String>> {
     let (name, mut notes) = (profile.display_name(), Vec::new());
     for token in policy::tokens(view)? {
-        if owner_name(&token.created_by) == name
+        let creator = creators::of_token(view, &token.id)?;
+        if is_creator(profile, creator.as_ref(), &token.created_by)
             && token.personal_owner().is_none()
             && !matches!(token.credential, Credential::Subject(_))
             && !token.is_expired(wall_clock_ms())
         {
             let (token, id) = (token.name, token.id);
             notes.push(format!("the token {token} that {name} created still works; to end that, run `llm-config token revoke {id}`"));
+        }
+    }
+    // The block overrides the user's own bindings.
+    let overridden = identity::bindings_of(view, &profile.id)?;
+    for binding in identity::bindings(view)? {
+        let creator = creators::of_binding(view, &binding.name)?;
+        if is_creator(profile, creator.as_ref(), &binding.created_by)
+            && !overridden.contains(&binding)
+            && !binding.is_expired(wall_clock_ms())
+        {
+            let binding = binding.name;
+            notes.push(format!("the binding {binding} that {name} created still grants access; to end that, run `llm-config binding delete {binding}`"));
         }
     }
     for (address, _) in pending {
@@ -73,4 +86,17 @@ fn leftovers(
         }
     }
     Ok(notes)
+}
+
+/// Returns whether the blocked user created a token or a binding. Names are compared if the
+/// creator's account is unknown.
+fn is_creator(profile: &Profile, account: Option<&UserId>, created_by: &str) -> bool {
+    let name = profile.display_name();
+    let has_same_name = owner_name(created_by) == name;
+    match account {
+        Some(account) if *account == profile.id => true,
+        // A block also applies to other accounts with the same email address.
+        Some(_) => has_same_name && name.contains('@'),
+        None => has_same_name,
+    }
 }

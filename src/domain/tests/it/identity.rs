@@ -193,3 +193,29 @@ fn personal_token_waits_for_a_sign_in_after_a_restore_if_suspension_is_on() {
     submit(&mut restored, Operation::Identity(IdentityOperation::RecordSignIn(ada().id)));
     assert!(!is_suspended(&restored));
 }
+
+#[test]
+fn creators_are_stored_from_format_8_until_deletion() {
+    let creators = |store: &MemoryStore| {
+        let of_token = identity::creators::of_token(store, "job").unwrap();
+        [of_token, identity::creators::of_binding(store, "viewer").unwrap()]
+    };
+    for (format, expected) in [(7, None), (Feature::Creators.format(), Some(ada().id))] {
+        let mut store = store();
+        submit(&mut store, Operation::Upgrade(format));
+        let admin = Operation::Identity(binding("admin", Scope::default()));
+        submit(&mut store, admin.clone());
+        let viewer = Operation::Identity(binding("viewer", Scope::default()));
+        for operation in [Operation::CreateToken(token("job")), viewer, admin] {
+            let authority = Authorization { user: Some(ada().into()), ..Authorization::default() };
+            let origin = Origin { authority: Some(authority), ..Origin::default() };
+            run(&mut store, 1, &Command::new("ada", operation).from_origin(origin)).unwrap();
+        }
+        assert_eq!(creators(&store), [expected.clone(), expected]);
+        assert_eq!(identity::creators::of_binding(&store, "admin").unwrap(), None);
+
+        submit(&mut store, Operation::RevokeToken("job".into()));
+        submit(&mut store, Operation::Identity(IdentityOperation::DeleteBinding("viewer".into())));
+        assert_eq!(creators(&store), [None, None]);
+    }
+}

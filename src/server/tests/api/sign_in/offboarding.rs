@@ -91,3 +91,18 @@ async fn turning_role_groups_off_ends_the_access_that_they_granted() {
     bind(&node, "team", "editor", json!({"group": "editor"})).await;
     assert_eq!([role_of(&node, &login).await, role_of(&node, laptop).await], ["editor"; 2]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn block_lists_the_tokens_and_bindings_created_under_an_earlier_name() {
+    let (issuer, node) = start().await;
+    bind(&node, "team", "admin", json!({"group": "editor"})).await;
+    let ada = session(&node, &issuer, json!({})).await;
+    let token = json!({"name": "checkout", "roles": ["viewer"], "service": true});
+    node.post_as(&ada, TOKENS, &token).await.expect(201);
+    let binding = json!({"name": "partners", "roles": ["admin"], "group": "Partners"});
+    node.post_as(&ada, BINDINGS, &binding).await.expect(201);
+    session(&node, &issuer, json!({"email": "lovelace@example.com"})).await;
+    let blocked = node.post_as(ROOT, BLOCK, &json!({"user": "u-1"})).await.expect(200);
+    assert_eq!(blocked["notes"].as_array().unwrap().len(), 2, "{blocked}");
+    contains_all(&blocked["notes"].to_string(), &["token checkout", "binding delete partners"]);
+}
