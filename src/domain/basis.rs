@@ -1,14 +1,14 @@
 //! What the server relied on when it built a command. `apply` checks that it is still true.
 
-use std::collections::BTreeSet;
-
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 
 use crate::access::{Action, Need};
 use crate::command::Command;
+use crate::entry::ValueOrigin;
 use crate::environments;
+use crate::feature::Feature;
 use crate::meta::Meta;
 use crate::names::{Environment, InvalidArgument, Namespace};
 use crate::outcome::Rejection;
@@ -29,6 +29,9 @@ pub struct Basis {
     /// Whether a value is encrypted although its writer didn't say that it is a secret.
     #[prost(bool, tag = "3")]
     pub(crate) has_implicit_secret: bool,
+    /// The origin of the versions that the command writes.
+    #[prost(enumeration = "ValueOrigin", tag = "4")]
+    value_origin: i32,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
@@ -52,7 +55,7 @@ impl Basis {
             })
         };
         let permissions: BTreeSet<_> = needs.iter().filter_map(permission).collect();
-        Self { permissions: Vec::from_iter(permissions), revision, has_implicit_secret: false }
+        Self { permissions: Vec::from_iter(permissions), revision, ..Self::default() }
     }
 
     /// Records which values are encrypted, and what their writer requested.
@@ -60,6 +63,22 @@ impl Basis {
         let has_implicit_secret =
             is_secret.iter().zip(requested).any(|pair| pair == (&true, &None));
         Self { has_implicit_secret, ..self }
+    }
+
+    /// Records the origin of the command's versions, unless the cluster can't store origins yet.
+    pub fn with_origin(mut self, origin: ValueOrigin, meta: &Meta) -> Self {
+        if meta.supports(Feature::ValueOrigins) {
+            self.set_value_origin(origin);
+        }
+        self
+    }
+
+    /// Returns the oldest command format that can represent this basis.
+    pub(crate) fn format(&self) -> u8 {
+        match self.value_origin() {
+            ValueOrigin::Edit => Feature::Effects.format(),
+            ValueOrigin::Promotion | ValueOrigin::Undo => Feature::ValueOrigins.format(),
+        }
     }
 
     /// Returns whether the command restores earlier values.

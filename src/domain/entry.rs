@@ -37,6 +37,20 @@ pub struct Entry {
     pub review: Option<Box<Review>>,
     /// Whether the value was [erased](crate::erasure), and is now a placeholder.
     pub is_erased: bool,
+    /// The kind of operation that wrote this version.
+    pub origin: ValueOrigin,
+}
+
+/// The kind of operation that wrote a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum ValueOrigin {
+    /// An ordinary write, or any write before [`crate::Feature::ValueOrigins`] was active.
+    Edit = 0,
+    /// A promotion from another environment.
+    Promotion = 1,
+    /// A rollback or a revert.
+    Undo = 2,
 }
 
 impl Entry {
@@ -53,6 +67,14 @@ impl Entry {
     /// Returns the reason that the writer bypassed an approval policy, if the writer did.
     pub fn bypass(&self) -> Option<&str> {
         self.review.as_ref().map(|review| &*review.bypass).filter(|reason| !reason.is_empty())
+    }
+
+    /// Returns who requested this version. If a proposal wrote it, `updated_by` is the last approver.
+    pub fn author(&self) -> &str {
+        match &self.review {
+            Some(review) if !review.author.is_empty() => &review.author,
+            _ => &self.updated_by,
+        }
     }
 
     /// Returns whether this version is a tombstone.

@@ -98,11 +98,13 @@ pub enum AuditKind {
     EnvironmentRemove,
     /// The cluster was restored from a backup.
     ClusterRestore,
+    /// A secret was compared with another value, which can confirm a guess.
+    SecretCompare,
 }
 
 impl AuditKind {
     /// All kinds, ordered by code.
-    pub const ALL: [Self; 45] = [
+    pub const ALL: [Self; 46] = [
         Self::ConfigSet,
         Self::ConfigDelete,
         Self::ConfigRollback,
@@ -148,6 +150,7 @@ impl AuditKind {
         Self::EnvironmentAdd,
         Self::EnvironmentRemove,
         Self::ClusterRestore,
+        Self::SecretCompare,
     ];
 
     /// Returns the name used in the API.
@@ -198,6 +201,7 @@ impl AuditKind {
             Self::EnvironmentAdd => "environment.add",
             Self::EnvironmentRemove => "environment.remove",
             Self::ClusterRestore => "cluster.restore",
+            Self::SecretCompare => "secret.compare",
         }
     }
 
@@ -226,6 +230,7 @@ impl AuditKind {
             Self::ClusterFinalize => Feature::Finalization.format(),
             Self::ClusterMembershipUpdate => Feature::TargetSize.format(),
             Self::ClusterRestore => Feature::RestoreEvents.format(),
+            Self::SecretCompare => Feature::SecretComparisons.format(),
             Self::AuthSignIn => Feature::Users.format(),
             _ => 2,
         }
@@ -235,7 +240,7 @@ impl AuditKind {
     /// `None` for all other events.
     fn action(self) -> Option<Action> {
         match self {
-            Self::SecretReveal => Some(Action::Reveal),
+            Self::SecretReveal | Self::SecretCompare => Some(Action::Reveal),
             Self::ClusterMemberAdd
             | Self::ClusterMemberPromote
             | Self::ClusterMemberDemote

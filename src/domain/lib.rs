@@ -80,7 +80,7 @@ pub use command::{
 };
 pub use details::Details;
 pub use diff::diff;
-pub use entry::{Change, ChangeKind, Entry};
+pub use entry::{Change, ChangeKind, Entry, ValueOrigin};
 pub use environment::LookupOrder;
 pub use environments::PerEnvironment;
 pub use event::{AuditEvent, AuditKind, AuditRecord, AuditTarget};

@@ -110,12 +110,18 @@ pub(crate) struct Head {
     pub(crate) had_secrets: bool,
     #[prost(message, repeated, tag = "8")]
     pub(crate) gaps: Vec<Gap>,
+    /// The latest version that an undo wrote. Plans don't search the history of other entries.
+    #[prost(uint64, optional, tag = "9")]
+    pub(crate) last_undo: Option<u64>,
 }
 
 impl Record for Head {
     const TABLE: &'static str = "heads";
 
     fn format(&self) -> u8 {
+        if self.last_undo.is_some() {
+            return Feature::ValueOrigins.format();
+        }
         if self.gaps.is_empty() { Self::FORMAT } else { Feature::RestoreJumps.format() }
     }
 }

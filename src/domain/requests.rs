@@ -366,6 +366,7 @@ fn rebuild_tombstone(
         rollout: None,
         review: None,
         is_erased: false,
+        origin: crate::ValueOrigin::Edit,
     })
 }
 

@@ -126,7 +126,7 @@ impl command::Command {
             has_origin.then_some(2),
             has_user.then_some(Feature::Users.format()),
             self.clearance().map(Clearance::format),
-            self.basis().map(|_| Feature::Effects.format()),
+            self.basis().map(crate::Basis::format),
             self.operation
                 .custom_environments()
                 .1

@@ -7,11 +7,12 @@
 use std::sync::Arc;
 
 use crate::approvals::guard::Guard;
+use crate::basis::Basis;
 use crate::change_log;
 use crate::command::{CheckedSchema, Command, Delete, Rollback, Set, TxnOp};
 use crate::details::Details;
 use crate::effects;
-use crate::entry::{Change, Entry};
+use crate::entry::{Change, Entry, ValueOrigin};
 use crate::environments;
 use crate::feature::Feature;
 use crate::key_ring;
@@ -38,6 +39,7 @@ pub(crate) struct Writer<'o, 'b, R: Reader + ?Sized> {
     revision: u64,
     changes: Vec<Change>,
     lifecycles: Lifecycles<'o>,
+    origin: ValueOrigin,
 }
 
 /// The caller-supplied fields of a new version.
@@ -55,7 +57,18 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         let (actor, checked) = (command.actor.as_str(), command.schemas.as_slice());
         let lifecycles = Lifecycles::new(command, &meta);
         let guard = Guard::new(command);
-        Self { store, meta, guard, actor, checked, revision, changes: Vec::new(), lifecycles }
+        let origin = command.basis().map_or(ValueOrigin::Edit, Basis::value_origin);
+        Self {
+            store,
+            meta,
+            guard,
+            actor,
+            checked,
+            revision,
+            changes: Vec::new(),
+            lifecycles,
+            origin,
+        }
     }
 
     /// Returns the actor that issued the command.
@@ -246,6 +259,12 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             None => 0,
         };
         let had_secrets = head.as_ref().is_some_and(|head| head.had_secrets);
+        let last_undo = match self.origin {
+            ValueOrigin::Undo => Some(version),
+            ValueOrigin::Edit | ValueOrigin::Promotion => {
+                head.as_ref().and_then(|head| head.last_undo)
+            }
+        };
         let (after, mut gaps) =
             head.as_ref().map(|head| (head.latest_version, head.gaps.clone())).unwrap_or_default();
         if after < self.meta.version_floor() {
@@ -276,8 +295,9 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             rollout,
             review: review.map(Box::new),
             is_erased: false,
+            origin: self.origin,
         });
-        let head = self.store_entry(&entry, oldest_version, had_secrets, gaps)?;
+        let head = self.store_entry(&entry, oldest_version, had_secrets, gaps, last_undo)?;
         self.update_counts(address, was_live, !entry.deleted())?;
         change_log::trim_history(self.store, &self.meta, address, &head)?;
         self.changes.push(Change::of(Arc::clone(&entry)));
@@ -290,6 +310,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         oldest_version: u64,
         had_secrets: bool,
         gaps: Vec<Gap>,
+        last_undo: Option<u64>,
     ) -> Result<Head, StoreError> {
         let secret = entry.value.as_ref().and_then(Value::sealed);
         if let Some(sealed) = secret {
@@ -304,6 +325,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             secret: secret.is_some(),
             had_secrets: had_secrets || secret.is_some(),
             gaps,
+            last_undo,
         };
         let record = Version::of(entry).to_bytes();
         // The limit on operations per transaction is far below `u32::MAX`.

@@ -62,6 +62,27 @@ pub fn version_at<R: Reader + ?Sized>(
     }
 }
 
+/// Returns the version before `entry`, which may be a tombstone, if it is still stored.
+pub(super) fn previous_version<R: Reader + ?Sized>(
+    reader: &R,
+    entry: &Entry,
+) -> QueryResult<Option<Entry>> {
+    let version = query::numbering(reader, &entry.address)?.before(entry.version, 1);
+    Ok(query::stored_version(reader, &entry.address, version)?)
+}
+
+/// Returns `entry` and the versions before it, newest first, up to the history limit.
+pub fn recent_versions<'r, R: Reader + ?Sized>(
+    reader: &'r R,
+    entry: &'r Entry,
+) -> QueryResult<impl Iterator<Item = QueryResult<Entry>> + 'r> {
+    let limit = usize::try_from(query::meta(reader)?.history_limit).unwrap_or(usize::MAX);
+    let numbers = query::numbering(reader, &entry.address)?.down_from(entry.version).take(limit);
+    let versions = numbers
+        .map_while(move |number| query::stored_version(reader, &entry.address, number).transpose());
+    Ok(versions.map(|version| Ok(version?)))
+}
+
 /// Returns whether an entry that `environment` served at or after `point` may have been deleted and
 /// purged, which leaves no trace of its key.
 pub fn has_purged_since<R: Reader + ?Sized>(
@@ -142,9 +163,9 @@ impl<'r, R: Reader + ?Sized> RevisionWalk<'r, R> {
         while self.next.peek().map(|next| next.0) == revision
             && let Some((_, address, version)) = self.next.pop()
         {
-            versions.push(Arc::new(query::referenced_version(self.reader, &address, version)?));
-            let previous = query::numbering(self.reader, &address)?.before(version, 1);
-            self.push(query::stored_version(self.reader, &address, previous)?);
+            let entry = query::referenced_version(self.reader, &address, version)?;
+            self.push(previous_version(self.reader, &entry)?);
+            versions.push(Arc::new(entry));
         }
         versions.reverse();
         Ok(versions)

@@ -6,6 +6,7 @@
 //! reading values, through [`reaches`] and [`rollouts_over`].
 
 mod history;
+mod withdrawals;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,8 @@ use crate::query::{self, QueryError, QueryResult};
 use crate::rollouts::{Lifecycle, rollout, subject};
 use crate::store::Reader;
 
-pub use history::{Point, RevisionWalk, has_purged_since, keys, version_at};
+pub use history::{Point, RevisionWalk, has_purged_since, keys, recent_versions, version_at};
+pub use withdrawals::{Withdrawal, WithdrawalKind, find_withdrawal};
 
 /// A new version, and the stored entry that it replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -244,6 +246,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
                 rollout: None,
                 review: None,
                 is_erased: false,
+                origin: crate::ValueOrigin::Edit,
             };
             // The later steps of a rollout keep its users.
             let candidate = |entry| rollout(entry).map(|rollout| rollout.value.get());
@@ -276,11 +279,19 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
 
     /// Returns the effects of writing `versions` on top of this state, sorted by namespace and key.
     pub fn effects(&self, versions: &[Arc<Entry>]) -> QueryResult<Vec<Effect>> {
+        self.effects_in(&environments::all(self.reader)?, versions)
+    }
+
+    /// Like [`Self::effects`], but only for the `selected` environments.
+    pub fn effects_in(
+        &self,
+        selected: &[Environment],
+        versions: &[Arc<Entry>],
+    ) -> QueryResult<Vec<Effect>> {
         let written: Written<'_> = versions.iter().map(|entry| (&entry.address, entry)).collect();
-        let all = environments::all(self.reader)?;
         let (mut readers, mut used) = (BTreeSet::new(), BTreeMap::new());
         for address in written.keys().flat_map(|at| [Some((*at).clone()), subject(at)]).flatten() {
-            let heirs = all.iter().filter(|other| other.reads(address.environment));
+            let heirs = selected.iter().filter(|other| other.reads(address.environment));
             readers.extend(heirs.map(|other| address.in_environment(*other)));
             if !used.contains_key(&address.namespace) {
                 let stored = environments::used_by(self.reader, &address.namespace)?;
@@ -311,7 +322,7 @@ impl<'r, R: Reader + ?Sized> State<'r, R> {
             }
             let is_protected = policies.iter().any(|policy| policy.scope.covers(environment));
             let protected = Vec::from_iter(is_protected.then_some(environment));
-            let mut recent = effects.iter_mut().rev().take(all.len());
+            let mut recent = effects.iter_mut().rev().take(selected.len());
             match recent.find(|other| other.before == before && other.after == after) {
                 Some(same) => {
                     same.environments.push(environment);

@@ -9,7 +9,7 @@ use super::{Address, COMMAND_FORMAT_OLDEST, DecodeError, Versioned, address, req
 use crate::approvals::Review;
 use crate::command;
 use crate::details::Details;
-use crate::entry;
+use crate::entry::{self, ValueOrigin};
 use crate::erasure;
 use crate::feature::Feature;
 use crate::names;
@@ -144,6 +144,8 @@ pub(crate) struct Entry {
     review: Option<Box<Review>>,
     #[prost(bool, tag = "15")]
     is_erased: bool,
+    #[prost(enumeration = "ValueOrigin", tag = "16")]
+    origin: i32,
 }
 
 impl From<&entry::Entry> for Entry {
@@ -164,6 +166,7 @@ impl From<&entry::Entry> for Entry {
             comment: entry.comment.clone(),
             rollout: entry.rollout.clone(),
             review: entry.review.clone(),
+            origin: entry.origin.into(),
             is_erased: entry.is_erased,
         }
     }
@@ -174,6 +177,7 @@ impl TryFrom<Entry> for entry::Entry {
 
     fn try_from(entry: Entry) -> Result<Self, DecodeError> {
         Ok(Self {
+            origin: entry.origin(),
             address: address(entry.address)?,
             version: entry.version,
             revision: entry.revision,
@@ -230,6 +234,8 @@ pub(crate) struct Version {
     review: Option<Box<Review>>,
     #[prost(bool, tag = "13")]
     is_erased: bool,
+    #[prost(enumeration = "ValueOrigin", tag = "14")]
+    origin: i32,
 }
 
 impl Record for Version {
@@ -237,6 +243,7 @@ impl Record for Version {
 
     fn format(&self) -> u8 {
         match self {
+            _ if self.origin() != ValueOrigin::Edit => Feature::ValueOrigins.format(),
             Self { is_erased: true, .. } => Feature::Erasure.format(),
             Self { review: Some(_), .. } => Feature::Reviews.format(),
             Self { rollout: Some(lifecycle), .. } if !lifecycle.users.is_empty() => {
@@ -260,6 +267,7 @@ impl Version {
             comment: entry.comment.clone(),
             rollout: entry.rollout.clone(),
             review: entry.review.clone(),
+            origin: entry.origin.into(),
             is_erased: entry.is_erased,
             updated_at_ms: entry.updated_at_ms,
             updated_by: entry.updated_by.clone(),
@@ -283,6 +291,7 @@ impl Version {
         address: names::Address,
         version: u64,
     ) -> Result<entry::Entry, StoreError> {
+        let origin = self.origin();
         let json = self.value.map(JsonValue::from_stored).transpose().map_err(corrupt::<Self>)?;
         let secret = self.sealed.map(Sealed::validated).transpose().map_err(corrupt::<Self>)?;
         Ok(entry::Entry {
@@ -299,6 +308,7 @@ impl Version {
             rollout: self.rollout,
             review: self.review,
             is_erased: self.is_erased,
+            origin,
         })
     }
 }

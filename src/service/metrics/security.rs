@@ -22,7 +22,7 @@ const LIMIT_SCOPES: [&str; 2] = ["principal", "address"];
 const SECRET_ACCESS: [&str; 2] = ["reveal", "write"];
 
 /// Known audit record types. Any other type is counted as [`OTHER`] to limit cardinality.
-const AUDIT_TYPES: [&str; 44] = [
+const AUDIT_TYPES: [&str; 45] = [
     "access.denied",
     "admin.audit_retention",
     "admin.backup",
@@ -52,6 +52,7 @@ const AUDIT_TYPES: [&str; 44] = [
     "cluster.member_replace",
     "cluster.membership_update",
     "cluster.restore",
+    "secret.compare",
     "cluster.transfer_leader",
     "config.delete",
     "config.erase",

@@ -37,7 +37,7 @@ impl Reader for CountingReader<'_> {
     }
 }
 
-fn records_read(store: &MemoryStore, work: impl FnOnce(&dyn Reader)) -> usize {
+pub(crate) fn records_read(store: &MemoryStore, work: impl FnOnce(&dyn Reader)) -> usize {
     let reader = CountingReader(store, Cell::new(0));
     work(&reader);
     reader.1.get()

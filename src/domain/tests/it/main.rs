@@ -13,3 +13,4 @@ mod restore;
 mod rollouts;
 mod scripts;
 mod security;
+mod withdrawals;
