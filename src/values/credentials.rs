@@ -1,8 +1,10 @@
-//! Detects plaintext credentials by their names and formats.
+//! Detects plaintext credentials by their names and formats, and masks them.
+
+use std::collections::HashMap;
 
 use serde_json::value::RawValue;
 
-use crate::json::Tree;
+use crate::json::{MASK, Tree};
 use crate::rollout::PREFIX;
 
 /// Field name suffixes that indicate a credential, in lowercase and without separators.
@@ -17,6 +19,8 @@ const PROVIDERS: &str = "anthropic aws azure bedrock claude cohere deepseek disc
 const KEY_PREFIXES: &str = "sk- sk_live_ sk_test_ AIza AKIA ghp_ github_pat_ gsk_ hf_ lcm_ lsv2_ \
     nvapi- pcsk_ pplx- r8_ tvly- xai- xoxb- https://hooks.slack.com/";
 const KEY_LENGTH_MIN: usize = 20;
+/// A shorter salt is more likely a setting, such as `none` or `v2`.
+const SALT_LENGTH_MIN: usize = 6;
 /// The prefix that LiteLLM uses for environment variable references.
 pub const VARIABLE: &str = "os.environ/";
 
@@ -49,6 +53,39 @@ fn is_credential(path: &str, text: &str) -> bool {
         || has_password(text)
 }
 
+/// Returns true for a credential whose name could also belong to a setting, such as `NEO4J_AUTH`.
+fn is_ambiguously_named_credential(key: &str, text: &str) -> bool {
+    let is_setting = ["enabled", "disabled", "default", "random", "required", "optional"]
+        .iter()
+        .any(|word| text.eq_ignore_ascii_case(word));
+    if is_setting || text.contains(VARIABLE) {
+        return false;
+    }
+    let key = key.to_ascii_lowercase();
+    let words: Vec<&str> = key.split(['_', '-', '.', '/']).collect();
+    match words.as_slice() {
+        [.., "secret", "key", "base"] => !text.is_empty(),
+        [.., "salt"] => text.len() >= SALT_LENGTH_MIN && !text.contains(' '),
+        // Neo4j expects `user/password`, which is a path under any other name.
+        [.., "neo4j", "auth"] => text.contains('/'),
+        [.., "auth"] => is_login(text),
+        _ => false,
+    }
+}
+
+/// Returns true for `user:password` or a token, as opposed to a method's name or an address.
+fn is_login(text: &str) -> bool {
+    if let Some((user, password)) = text.split_once(':') {
+        let is_user = user.chars().all(|char| char.is_ascii_alphanumeric() || "-_".contains(char));
+        let is_address = password.contains('/') || password.parse::<u16>().is_ok();
+        return is_user && !is_address && !password.is_empty() && !password.contains(' ');
+    }
+    let token = text.trim_start_matches("Basic ").trim_start_matches("Bearer ");
+    token.len() >= KEY_LENGTH_MIN
+        && token.contains(|char: char| char.is_ascii_digit())
+        && token.chars().all(|char| char.is_ascii_alphanumeric() || "+=".contains(char))
+}
+
 /// Returns true for a URL with a password, such as `postgresql://user:password@host/database`.
 fn has_password(text: &str) -> bool {
     let host = text.split_once("://").and_then(|(_, rest)| rest.split(['/', ' ']).next());
@@ -66,24 +103,70 @@ pub fn credential_paths(key: &str, value: &RawValue) -> Vec<String> {
     paths
 }
 
+/// Returns true if an entry's value is a credential or contains one.
+#[must_use]
+pub fn has_credential(key: &str, json: &str) -> bool {
+    let value = serde_json::from_str::<&RawValue>(json);
+    value.is_ok_and(|value| !credential_paths(key, value).is_empty())
+}
+
+/// Returns an entry's JSON with its credentials masked, or `None` if there is nothing to mask.
+#[must_use]
+pub fn masked(key: &str, json: &str) -> Option<String> {
+    let value = serde_json::from_str::<&RawValue>(json).ok()?;
+    let [_, shown] = mask_credentials(key, [None, Some(value)]);
+    let shown = shown?;
+    (shown.get() != value.get()).then(|| shown.get().to_owned())
+}
+
+/// Masks the credentials in an entry's old and new value. A credential that differs between the two
+/// is marked, so that the diff still shows the change.
+#[must_use]
+pub fn mask_credentials(key: &str, values: [Option<&RawValue>; 2]) -> [Option<Box<RawValue>>; 2] {
+    let mut seen = HashMap::new();
+    values.map(|value| {
+        let value = value?;
+        let Some(mut tree) = Tree::of(value) else { return Some(value.to_owned()) };
+        let mut is_masked = false;
+        visit_credentials(&mut tree, key, &mut |path, credential| {
+            let text = credential.compact();
+            let is_changed =
+                seen.insert(path.to_owned(), text.clone()).is_some_and(|old| old != text);
+            let suffix = if is_changed { " (changed)" } else { "" };
+            *credential = Tree::String(MASK.trim_matches('"').to_owned() + suffix);
+            is_masked = true;
+        });
+        if is_masked { RawValue::from_string(tree.compact()).ok() } else { Some(value.to_owned()) }
+    })
+}
+
 /// Calls `visit` with the path and value of each credential. YAML reads a numeric password as a
 /// number, so the value isn't always a string.
 pub fn visit_credentials(tree: &mut Tree, path: &str, visit: &mut impl FnMut(&str, &mut Tree)) {
+    // Ambiguous names count only for a whole string value. An import rejects any other credential,
+    // because it can't become a secret, so a wrong guess would fail the import.
+    if tree.as_str().is_some_and(|text| is_ambiguously_named_credential(path, text)) {
+        visit(path, tree);
+    } else {
+        visit_nested(tree, path, visit);
+    }
+}
+
+fn visit_nested(tree: &mut Tree, path: &str, visit: &mut impl FnMut(&str, &mut Tree)) {
     match tree {
         Tree::Array(items) => {
             for (index, item) in items.iter_mut().enumerate() {
-                visit_credentials(item, &format!("{path}[{index}]"), visit);
+                visit_nested(item, &format!("{path}[{index}]"), visit);
             }
         }
         Tree::Object(fields) => {
             for (name, value) in fields {
-                let path = match path.strip_prefix(PREFIX) {
+                match path.strip_prefix(PREFIX) {
                     // A rollout's candidate is a value of the key that it targets.
-                    Some(key) if name == "value" => key.to_owned(),
-                    _ if path.is_empty() => name.clone(),
-                    _ => format!("{path}.{name}"),
-                };
-                visit_credentials(value, &path, visit);
+                    Some(key) if name == "value" => visit_credentials(value, key, visit),
+                    _ if path.is_empty() => visit_nested(value, name, visit),
+                    _ => visit_nested(value, &format!("{path}.{name}"), visit),
+                }
             }
         }
         Tree::Plain(text) | Tree::String(text) => {
@@ -119,6 +202,50 @@ mod tests {
             let (path, text) = line.split_once('=').unwrap();
             assert!(is_credential(path, text), "{line}");
         }
+    }
+
+    #[test]
+    fn recognizes_salts_and_logins() {
+        for (key, json) in [
+            ("SECRET_KEY_BASE", r#""abc""#),
+            ("LANGFUSE_SALT", r#""mysalt""#),
+            ("NEO4J_AUTH", r#""neo4j/password""#),
+            ("PROXY_BASIC_AUTH", r#""admin:hunter""#),
+            ("REDIS_AUTH", r#""0123456789abcdef0123""#),
+            ("rollout/SALT", r#"{"value": "mysalt", "from": 1, "share": 10}"#),
+        ] {
+            assert!(has_credential(key, json), "{key}={json}");
+        }
+    }
+
+    #[test]
+    fn ignores_settings_named_like_salts_and_logins() {
+        for (key, json) in [
+            ("AUTH", r#""none""#),
+            ("NEO4J_AUTH", r#""none""#),
+            ("NEO4J_AUTH", r#""os.environ/LOGIN""#),
+            ("ENABLE_AUTH", r#""yes""#),
+            ("AUTH", r#""oauth2_client_credentials""#),
+            ("URL_AUTH", r#""https://example.com/login""#),
+            ("HOST_AUTH", r#""localhost:8080""#),
+            ("ROUTE_AUTH", r#""api/auth""#),
+            ("USE_SALT", r#""disabled""#),
+            ("BASALT", r#""volcanic""#),
+            ("SECRET_KEY_BASE", r#""""#),
+            // An import would reject these, because it couldn't encrypt them.
+            ("salt", "12345678"),
+            ("experiment", r#"{"salt": "checkout-v2"}"#),
+        ] {
+            assert!(!has_credential(key, json), "{key}={json}");
+        }
+    }
+
+    #[test]
+    fn masks_only_credentials() {
+        assert_eq!(masked("DB_PASS", r#""hunter""#).as_deref(), Some(MASK));
+        let client = masked("client", r#"{"api_key": "x", "rpm": 1e3}"#);
+        assert_eq!(client.as_deref(), Some(r#"{"api_key":"********","rpm":1e3}"#));
+        assert_eq!(masked("client", r#"{"rpm": 1e3}"#), None);
     }
 
     #[test]

@@ -1,7 +1,11 @@
-//! Parses `.env` files. Values are strings and variables are not expanded, except on the lines that
-//! an export marks with a comment.
+//! Parses `.env` files. Values are strings, except on the lines that an export marks with a comment.
+//! Variables are only expanded on request.
+
+mod expand;
 
 use std::collections::BTreeSet;
+
+use expand::Definitions;
 
 pub const TOML_UNSUPPORTED: &str =
     "TOML is not supported; supported formats: json, yaml, dotenv, litellm, langfuse";
@@ -58,6 +62,18 @@ pub fn is_dotenv(text: &str) -> bool {
 /// # Errors
 /// Reports the line of a syntax error, without its contents.
 pub fn parse(text: &str) -> Result<Vec<Variable>, String> {
+    parse_with(text, None)
+}
+
+/// Like [`parse`], but replaces `$NAME`, `${NAME}` and `${NAME:-DEFAULT}` with the value from an earlier line.
+///
+/// # Errors
+/// Also reports the line of a reference that can't be expanded.
+pub fn parse_expanded(text: &str) -> Result<Vec<Variable>, String> {
+    parse_with(text, Some(Definitions::default()))
+}
+
+fn parse_with(text: &str, mut definitions: Option<Definitions>) -> Result<Vec<Variable>, String> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let (mut members, mut escapes) = (Vec::new(), BTreeSet::new());
     let (mut rest, mut line) = (text.as_str(), 1);
@@ -72,12 +88,13 @@ pub fn parse(text: &str) -> Result<Vec<Variable>, String> {
             // A quoted value can span multiple lines.
             let remainder =
                 rest.split_at(first.len() - plain.len()).1.trim_start_matches([' ', '\t']);
+            let mut dollars = Vec::new();
             let literal = match remainder.chars().next() {
                 Some('\'') => Some(remainder[1..].split_once('\'').map(|(v, b)| (v.to_owned(), b))),
-                Some('"') => Some(unescape(&remainder[1..], &escapes)),
+                Some('"') => Some(unescape(&remainder[1..], &escapes, &mut dollars)),
                 _ => None,
             };
-            let (value, comment) = match literal {
+            let (mut value, comment) = match literal {
                 Some(literal) => {
                     let (value, remainder) =
                         literal.ok_or_else(|| format!("line {line}: unterminated quote"))?;
@@ -93,11 +110,18 @@ pub fn parse(text: &str) -> Result<Vec<Variable>, String> {
                 None => {
                     let comment = plain.find(" #").or_else(|| plain.find("\t#"));
                     let (value, comment) = plain.split_at(comment.unwrap_or(plain.len()));
+                    dollars.extend(value.trim().match_indices('$').map(|(offset, _)| offset));
                     (value.trim().to_owned(), comment.trim())
                 }
             };
-            let has_reference =
+            let mut has_reference =
                 value.contains('$') && !remainder.starts_with('\'') && !escapes.contains(&DOLLAR);
+            if let Some(definitions) = &mut definitions {
+                value = definitions
+                    .add(name, &value, &dollars)
+                    .map_err(|problem| format!("line {line}: {problem}"))?;
+                has_reference = false;
+            }
             match ESCAPES.into_iter().find(|escape| escape.0 == name) {
                 Some(escape) if comment == ESCAPE_COMMENT => escapes.extend([escape]),
                 _ => {
@@ -116,8 +140,13 @@ pub fn parse(text: &str) -> Result<Vec<Variable>, String> {
     Ok(members)
 }
 
-/// Unescapes a double-quoted string and returns it with the input after the closing quote.
-fn unescape<'t>(text: &'t str, escapes: &BTreeSet<Escape>) -> Option<(String, &'t str)> {
+/// Unescapes a double-quoted string and returns it with the input after the closing quote. Adds the
+/// offset of each `$` that wasn't escaped to `dollars`.
+fn unescape<'t>(
+    text: &'t str,
+    escapes: &BTreeSet<Escape>,
+    dollars: &mut Vec<usize>,
+) -> Option<(String, &'t str)> {
     let mut value = String::new();
     let mut chars = text.chars();
     loop {
@@ -135,6 +164,9 @@ fn unescape<'t>(text: &'t str, escapes: &BTreeSet<Escape>) -> Option<(String, &'
                 let expansion = escapes.iter().find_map(|&(name, text)| {
                     Some((text, rest.strip_prefix('{')?.strip_prefix(name)?.strip_prefix('}')?))
                 });
+                if expansion.is_none() {
+                    dollars.push(value.len());
+                }
                 let (text, rest) = expansion.unwrap_or(("$", rest));
                 value.push_str(text);
                 chars = rest.chars();

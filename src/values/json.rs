@@ -211,10 +211,16 @@ pub fn pretty(value: &RawValue) -> String {
 /// Returns true if the values are equal. Numbers are compared as literals after normalizing them
 /// with [`yaml::number`].
 pub fn same(a: &RawValue, b: &RawValue) -> bool {
-    if a.get() == b.get() {
+    same_text(a.get(), b.get())
+}
+
+/// Like [`same`], for JSON text.
+#[must_use]
+pub fn same_text(a: &str, b: &str) -> bool {
+    if a == b {
         return true;
     }
-    match (Tree::of(a), Tree::of(b)) {
+    match (Tree::parse(a), Tree::parse(b)) {
         (Some(a), Some(b)) => a.same(&b),
         _ => false,
     }

@@ -4,7 +4,9 @@
 pub mod credentials;
 pub mod diff;
 pub mod dotenv;
+pub mod import;
 pub mod json;
+pub mod providers;
 pub mod rollout;
 pub mod schemas;
 pub mod signs;
@@ -23,4 +25,14 @@ pub fn duration_seconds(text: &str) -> Option<u64> {
         units.into_iter().find_map(|(name, unit)| Some((text.strip_suffix(name)?, unit)))?;
     let number: u64 = digits.parse().ok().filter(|_| !digits.starts_with('+'))?;
     number.checked_mul(unit).filter(|seconds| *seconds > 0)
+}
+
+/// Quotes a name for a command that the user can paste into a shell.
+#[must_use]
+pub fn shell_quoted(name: &str) -> String {
+    let plain = |char: char| char.is_ascii_alphanumeric() || "._-/:@%+=,[]".contains(char);
+    if !name.is_empty() && !name.starts_with('-') && name.chars().all(plain) {
+        return name.to_owned();
+    }
+    format!("'{}'", name.replace('\'', r"'\''"))
 }

@@ -1,0 +1,113 @@
+//! The rules for the empty, masked, unchanged and detected secrets in an imported file.
+//!
+//! The service applies them to imports from the console and the plan API. The CLI applies them
+//! itself, because it also imports into older servers, and in several transactions.
+
+use crate::credentials::visit_credentials;
+use crate::json::{MASK, Tree, same_text};
+
+/// Returns whether `json` is an empty or whitespace-only string, which usually comes from an unset
+/// variable.
+#[must_use]
+pub fn is_blank(json: &str) -> bool {
+    serde_json::from_str::<String>(json).is_ok_and(|text| text.trim().is_empty())
+}
+
+/// The credentials in a value.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Detected {
+    /// The value has no credential.
+    Nothing,
+    /// The value is a credential, and can be stored as a secret.
+    Secret,
+    /// The paths of credentials that can't be encrypted, because a secret is a string with its own key.
+    Unsupported(Vec<String>),
+}
+
+/// Finds the credentials in an entry's value.
+#[must_use]
+pub fn detect(key: &str, json: &str) -> Detected {
+    let Some(mut tree) = Tree::parse(json) else { return Detected::Nothing };
+    let mut paths = Vec::new();
+    visit_credentials(&mut tree, key, &mut |path, _| paths.push(path.to_owned()));
+    if paths.is_empty() {
+        Detected::Nothing
+    } else if tree.as_str().is_some() {
+        Detected::Secret
+    } else {
+        Detected::Unsupported(paths)
+    }
+}
+
+/// What the environment has for a key before the import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Current<'a> {
+    /// A secret, which can be inherited. Its replacement is a secret too.
+    Secret,
+    /// No secret is served, but the entry was one when it was deleted. Its next value is a secret too.
+    DeletedSecret,
+    /// The environment's own plaintext value, as JSON.
+    Plaintext(&'a str),
+    /// No value, or an inherited plaintext value.
+    Unset,
+}
+
+/// Why a value should be encrypted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Encryption {
+    /// The value is only encrypted if it replaces a secret.
+    Inherited,
+    /// The value was recognized as a credential.
+    Detected,
+    /// The user marked the value as a secret.
+    Requested,
+}
+
+/// What an import does with a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Decision {
+    /// The entry already has this plaintext value.
+    Unchanged,
+    /// The value is a mask, so the secret stays as it is.
+    KeepSecret,
+    /// The value is written in plaintext.
+    WritePlaintext,
+    /// The value is encrypted and written, unless the service finds that it is the stored secret.
+    WriteSecret {
+        /// Whether the write has the `secret` flag.
+        is_declared: bool,
+    },
+    /// The value is a mask, but there is no secret to keep.
+    RejectMask,
+    /// The value would be an empty secret.
+    RejectEmpty,
+}
+
+/// Decides what an import does with the value `json`, which must be compact.
+#[must_use]
+pub fn decide(
+    json: &str,
+    current: Current<'_>,
+    encryption: Encryption,
+    allow_empty: bool,
+) -> Decision {
+    if json == MASK {
+        return if current == Current::Secret {
+            Decision::KeepSecret
+        } else {
+            Decision::RejectMask
+        };
+    }
+    let replaces_secret = matches!(current, Current::Secret | Current::DeletedSecret);
+    if !replaces_secret && encryption == Encryption::Inherited {
+        return match current {
+            Current::Plaintext(stored) if same_text(stored, json) => Decision::Unchanged,
+            _ => Decision::WritePlaintext,
+        };
+    }
+    if is_blank(json) && !allow_empty {
+        return Decision::RejectEmpty;
+    }
+    // Declaring an existing secret rotates it without approval, which only the user can request.
+    Decision::WriteSecret { is_declared: encryption == Encryption::Requested || !replaces_secret }
+}
