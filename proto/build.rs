@@ -25,6 +25,10 @@ const FILES: [&str; 20] = [
     "llmconfig/internal/v1/raft.proto",
 ];
 
+/// The request messages that can gain fields. Rust programs construct the others as struct literals.
+const EXTENSIBLE: [&str; 4] =
+    ["ApplyPlanWithOptionsRequest", "GetPlanWithOptionsRequest", "ImportRules", "PlanOptions"];
+
 /// Generates default methods for public services, so that a new RPC doesn't break a user's test
 /// server. Streaming services are excluded, because default methods would remove their stream types.
 struct Services;
@@ -45,7 +49,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(FILES, ["."])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), prost::Message::encode_to_vec(&descriptors))?;
-    prost_build::Config::new()
+    let mut config = prost_build::Config::new();
+    for name in EXTENSIBLE {
+        config.message_attribute(format!(".llmconfig.v1.{name}"), "#[non_exhaustive]");
+    }
+    config
         .service_generator(Box::new(Services))
         .bytes(["."])
         // This message contains a bearer token, which must never be logged.

@@ -10,7 +10,7 @@ document! {
         /// The changes to what applications receive, sorted by namespace and key.
         effects: Vec<Effect> => all,
         notices: Vec<Notice> => all,
-        /// The number of keys that a promotion compared and found equal.
+        /// The number of keys that a promotion or an import compared and found equal.
         unchanged: u64,
         /// Whether an approval policy requires a proposal or a bypass.
         needs_approval: bool,
@@ -74,8 +74,8 @@ document! {
         message: String,
         /// For a warning that a prompt requires new variables, their names (at most 20).
         new_variables: Vec<String>,
-        /// For a warning about a likely mistake in the write itself: `alerts`, `credential`, `key`,
-        /// `metadata` or `prompt`. Otherwise omitted.
+        /// What the notice is about: `alerts`, `credential`, `empty`, `key`, `metadata`, `override`,
+        /// `prompt`, `provider`, `routine`, `type` or `withdrawn`. Otherwise omitted.
         #[serde(skip_serializing_if = "String::is_empty")]
         #[schema(required = false)]
         topic: String,

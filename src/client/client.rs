@@ -134,6 +134,16 @@ fields! {
     ProposeRequest DecideRequest StartRolloutRequest UpdateRolloutRequest SetPolicyRequest DeletePolicyRequest
     ApplyPlanRequest
 }
+impl Read for v1::GetPlanWithOptionsRequest {
+    fn options(&mut self) -> &mut Option<ReadOptions> {
+        &mut self.request.get_or_insert_default().read
+    }
+}
+impl Write for v1::ApplyPlanWithOptionsRequest {
+    fn key(&mut self) -> &mut String {
+        self.request.get_or_insert_default().key()
+    }
+}
 impl Write for v1::StartRolloutWithDetailsRequest {
     fn key(&mut self) -> &mut String {
         self.rollout.get_or_insert_default().key()

@@ -19,6 +19,14 @@ impl Client {
     }
 
     newer_calls! {
+        plans, "plan options";
+        /// Like [`Self::get_plan`], with [`v1::PlanOptions`].
+        read(Effect::Read) get_plan_with_options(GetPlanWithOptionsRequest) -> Plan;
+        /// Like [`Self::apply_plan`], with [`v1::PlanOptions`].
+        write() apply_plan_with_options(ApplyPlanWithOptionsRequest) -> ApplyPlanResponse;
+    }
+
+    newer_calls! {
         erasure, "erasure";
         /// Erases the values of an entry's old versions, ended rollouts and closed proposals. This
         /// cannot be undone.

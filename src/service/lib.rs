@@ -84,6 +84,7 @@ pub use entries::search::{SearchRequest, searched};
 pub use entries::tenants::{TenantEntries, TenantEntriesRequest};
 pub use llm_config_settings as settings;
 pub use notifications::{Notifier, Webhook};
+pub use plans::notices::{Notice, NoticeKind, Topic};
 pub use plans::requests::*;
 pub use proposals::{
     BlockedUser, DecideRequest, EffectivePolicy, EraseRequest, GetPolicyRequest, ImportScope,

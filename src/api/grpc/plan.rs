@@ -1,12 +1,15 @@
 //! `llmconfig.v1.PlanService`.
 
+use std::mem::take;
+
 use llm_config_domain::effects::Point;
 use llm_config_proto::v1;
 use llm_config_proto::v1::plan_request::{self, Intent as Message};
 use llm_config_proto::v1::plan_service_server::PlanService;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{
-    ApplyOptions, ImportScope, Intent, KeyFilter, Promotion, RevisionsRequest, RolloutAction,
+    ApplyOptions, ImportRules, ImportScope, Intent, KeyFilter, Promotion, RevisionsRequest,
+    RolloutAction, WriteOptions,
 };
 use tonic::{Request, Response};
 
@@ -19,9 +22,23 @@ use crate::convert::{compare, non_empty, target, txn_op};
 #[tonic::async_trait]
 impl PlanService for Handlers {
     async fn get_plan(&self, request: Request<v1::PlanRequest>) -> Reply<v1::Plan> {
-        let (context, message) = self.open(request)?;
+        let request = request.map(|message| {
+            let mut extended = v1::GetPlanWithOptionsRequest::default();
+            extended.request = Some(message);
+            extended
+        });
+        self.get_plan_with_options(request).await
+    }
+
+    async fn get_plan_with_options(
+        &self,
+        request: Request<v1::GetPlanWithOptionsRequest>,
+    ) -> Reply<v1::Plan> {
+        let (context, extended) = self.open(request)?;
+        let message = extended.request.unwrap_or_default();
         let read = self.ok(options::read_options(message.read))?;
-        let result = self.ok(self.0.plan(&context, self.ok(intent(message))?, &read).await)?;
+        let intent = self.ok(intent_with_options(message, extended.options.unwrap_or_default()))?;
+        let result = self.ok(self.0.plan(&context, intent, &read).await)?;
         let revision = result.revision;
         self.large_read(plan(result), revision)
     }
@@ -30,8 +47,23 @@ impl PlanService for Handlers {
         &self,
         request: Request<v1::ApplyPlanRequest>,
     ) -> Reply<v1::ApplyPlanResponse> {
-        let (context, message) = self.open(request)?;
-        let intent = self.ok(intent(message.plan.unwrap_or_default()))?;
+        let request = request.map(|message| {
+            let mut extended = v1::ApplyPlanWithOptionsRequest::default();
+            extended.request = Some(message);
+            extended
+        });
+        self.apply_plan_with_options(request).await
+    }
+
+    async fn apply_plan_with_options(
+        &self,
+        request: Request<v1::ApplyPlanWithOptionsRequest>,
+    ) -> Reply<v1::ApplyPlanResponse> {
+        let (context, extended) = self.open(request)?;
+        let message = extended.request.unwrap_or_default();
+        let plan_options = extended.options.unwrap_or_default();
+        let intent =
+            self.ok(intent_with_options(message.plan.unwrap_or_default(), plan_options))?;
         let options = ApplyOptions {
             fingerprint: non_empty(message.fingerprint),
             force: message.force,
@@ -59,11 +91,46 @@ impl PlanService for Handlers {
     }
 }
 
+/// Moves each option into the intent, and fails if one is left over.
+fn intent_with_options(request: v1::PlanRequest, mut unused: v1::PlanOptions) -> Result<Intent> {
+    let mut intent = intent(request)?;
+    match &mut intent {
+        Intent::Promote(promotion) => {
+            promotion.exclude = take(&mut unused.exclude);
+            promotion.accept_routine = take(&mut unused.accept_routine);
+        }
+        Intent::Write { options, .. } => {
+            options.compare_secrets = take(&mut unused.compare_secrets);
+            options.import = unused.import.take().map(|rules| ImportRules {
+                allow_empty: rules.allow_empty,
+                detect_secrets: rules.detect_secrets,
+            });
+        }
+        Intent::Rollback { version: version @ Some(0), .. } if unused.previous => {
+            *version = None;
+            unused.previous = false;
+        }
+        Intent::Revision(revision) if unused.compare_secrets => {
+            intent = Intent::RevisionWithSecrets(*revision);
+            unused.compare_secrets = false;
+        }
+        _ => {}
+    }
+    if unused != v1::PlanOptions::default() {
+        return Err(ServiceError::invalid(
+            "options",
+            "has a field that doesn't apply to this request",
+        ));
+    }
+    Ok(intent)
+}
+
 pub(super) fn intent(request: v1::PlanRequest) -> Result<Intent> {
     Ok(match request.intent.ok_or_else(|| ServiceError::invalid("intent", "is required"))? {
         Message::Write(write) => Intent::Write {
             operations: write.operations.into_iter().map(txn_op).collect::<Result<_>>()?,
             compare: write.compare.into_iter().map(compare).collect(),
+            options: WriteOptions::default(),
             import_scope: write.import_scope.map(|scope| ImportScope {
                 namespace: scope.namespace,
                 environment: scope.environment,
@@ -77,7 +144,15 @@ pub(super) fn intent(request: v1::PlanRequest) -> Result<Intent> {
             expected_version: rollback.expected_version,
         },
         Message::Promote(plan_request::Promote { namespace, from, to, keys, prefix, prune }) => {
-            Intent::Promote(Promotion { namespace, from, to, keys, prefix, prune })
+            Intent::Promote(Promotion {
+                namespace,
+                from,
+                to,
+                keys,
+                prefix,
+                prune,
+                ..Promotion::default()
+            })
         }
         Message::Revert(plan_request::Revert { revision, namespace, keys, exclude }) => {
             Intent::Revert { revision, namespace, filter: KeyFilter { keys, exclude } }

@@ -3,7 +3,9 @@
 use llm_config_api_types::{CompareBody, JsonObject, OpBody};
 use llm_config_domain::effects::Point;
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{ImportScope, Intent, KeyFilter, Promotion, RolloutAction};
+use llm_config_service::{
+    ImportRules, ImportScope, Intent, KeyFilter, Promotion, RolloutAction, WriteOptions,
+};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -54,6 +56,26 @@ struct WriteIntent<'a> {
     /// Set if the operations import a file. They can then be empty.
     #[schema(value_type = Option<ImportScopeBody>)]
     import_scope: Option<JsonObject<ImportScopeBody>>,
+    /// Warns about a secret that was rotated earlier. Only the secrets that the caller is allowed to
+    /// reveal are compared, and the comparison is audited.
+    #[serde(default)]
+    compare_secrets: bool,
+    /// Treats the values as the content of a file. Implies `compare_secrets`.
+    #[schema(value_type = Option<ImportRulesBody>)]
+    import: Option<JsonObject<ImportRulesBody>>,
+}
+
+/// An import skips unchanged values and masked secrets, keeps descriptions and tags, and rejects
+/// empty secrets. It requires the `read` permission.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ImportRulesBody {
+    /// Accepts empty secrets.
+    #[serde(default)]
+    allow_empty: bool,
+    /// Stores recognized credentials as secrets.
+    #[serde(default)]
+    detect_secrets: bool,
 }
 
 /// A proposed import withdraws its author's pending imports in the same namespace and environment
@@ -82,7 +104,11 @@ struct RollbackIntent {
     /// The environment. Defaults to `base`.
     #[serde(default)]
     env: String,
-    version: u64,
+    /// Required unless `previous` is set.
+    version: Option<u64>,
+    /// Serves what was served before the entry's latest version.
+    #[serde(default)]
+    previous: bool,
     expected_version: Option<u64>,
 }
 
@@ -102,6 +128,12 @@ struct PromoteIntent {
     /// Also deletes the entries that have no value in `from`.
     #[serde(default)]
     prune: bool,
+    /// Leaves these keys as they are.
+    #[serde(default)]
+    exclude: Vec<String>,
+    /// Replacing a value that came from an earlier promotion is not a conflict.
+    #[serde(default)]
+    accept_routine: bool,
 }
 
 /// Undoes one revision. Each entry that was changed again later is a conflict.
@@ -189,13 +221,38 @@ impl PlanBody<'_> {
         let intents = [
             self.write.map(|JsonObject(write)| write.intent(body)),
             self.rollback.map(|JsonObject(rollback)| {
-                let RollbackIntent { namespace, key, env, version, expected_version } = rollback;
+                let RollbackIntent { namespace, key, env, version, previous, expected_version } =
+                    rollback;
+                if version.is_some() == previous {
+                    return Err(ServiceError::invalid(
+                        "rollback",
+                        "must have either version or previous",
+                    ));
+                }
                 let target = target(namespace, key, env);
-                Ok(Intent::Rollback { target, version: Some(version), expected_version })
+                Ok(Intent::Rollback { target, version, expected_version })
             }),
             self.promote.map(|JsonObject(promote)| {
-                let PromoteIntent { namespace, from, to, keys, prefix, prune } = promote;
-                Ok(Intent::Promote(Promotion { namespace, from, to, keys, prefix, prune }))
+                let PromoteIntent {
+                    namespace,
+                    from,
+                    to,
+                    keys,
+                    prefix,
+                    prune,
+                    exclude,
+                    accept_routine,
+                } = promote;
+                Ok(Intent::Promote(Promotion {
+                    namespace,
+                    from,
+                    to,
+                    keys,
+                    prefix,
+                    prune,
+                    exclude,
+                    accept_routine,
+                }))
             }),
             self.revert.map(|JsonObject(RevertIntent { revision, namespace, keys, exclude })| {
                 Ok(Intent::Revert { revision, namespace, filter: KeyFilter { keys, exclude } })
@@ -236,7 +293,12 @@ impl PlanBody<'_> {
 
 impl WriteIntent<'_> {
     fn intent(self, body: &Body) -> Result<Intent> {
+        let import = self.import.map(|JsonObject(rules)| ImportRules {
+            allow_empty: rules.allow_empty,
+            detect_secrets: rules.detect_secrets,
+        });
         Ok(Intent::Write {
+            options: WriteOptions { compare_secrets: self.compare_secrets, import },
             operations: txn::ops("write.operations", self.operations, body)?,
             compare: self.compare.into_iter().map(txn::compare).collect(),
             import_scope: self.import_scope.map(|JsonObject(scope)| {

@@ -44,6 +44,9 @@ fn promotion(call: &ConsoleCall) -> Result<Promotion> {
         keys: [call.query.all("key"), call.form.all("key")].concat(),
         prefix: call.query.text("in").to_owned(),
         prune: call.query.has("prune") || call.form.has("prune"),
+        exclude: Vec::new(),
+        // The review page is the confirmation, so only the other conflicts need a checkbox.
+        accept_routine: true,
     })
 }
 

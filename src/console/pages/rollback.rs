@@ -13,15 +13,17 @@ use crate::request::ConsoleCall;
 use crate::ui::page::Page;
 use crate::ui::widgets::hidden;
 
-/// Previews a rollback to `version`, which defaults to the previous one. If the entry didn't exist
-/// at that version, the rollback deletes it.
+/// Previews a rollback to `version`. Without one, the plan undoes the latest version.
 pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
     let target = call.target()?;
     let versions = history::versions(&call, &target.parse()?).await?.0;
     let Some(latest) = versions.first() else { return redirect(&entry_link("e", &target, &[])) };
-    let version = call.query.number("version")?.unwrap_or(call.service.previous_version(latest)?);
+    let named = call.query.number("version")?;
+    let previous = call.service.previous_version(latest)?;
+    let version = named.unwrap_or(previous);
     if version == 0 || versions.iter().any(|old| old.version == version && old.deleted()) {
-        return deletion_page(&call, true).await;
+        // Returning to an older deletion is not an undo of the latest version.
+        return deletion_page(&call, version == previous).await;
     }
     let (title, verb, expected) = match latest.deleted() {
         true => ("Restore", "Restore", 0),
@@ -29,7 +31,7 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
     };
     let intent = Intent::Rollback {
         target: target.clone(),
-        version: Some(version),
+        version: named,
         expected_version: Some(expected),
     };
     let label = format!("{verb} version {version}");
@@ -41,6 +43,7 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
         content: html! {
             p { "The value from version " (version) " will be saved as a new version." }
             (hidden([("version", &*version.to_string()), ("expected", &expected.to_string())]))
+            @if named.is_none() { (hidden([("previous", "1")])) }
         },
     };
     let main = html! {
@@ -53,9 +56,12 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
 pub(crate) async fn apply(call: ConsoleCall) -> HandlerResult {
     let (target, expected_version) = (call.target()?, call.form.number("expected")?);
     let version = call.form.number("version")?;
-    let version = version.ok_or_else(|| ServiceError::invalid("version", "is required"))?;
-    plan::submit_entry(&call, Intent::Rollback { target, version: Some(version), expected_version })
-        .await
+    let version = if call.form.has("previous") {
+        None
+    } else {
+        Some(version.ok_or_else(|| ServiceError::invalid("version", "is required"))?)
+    };
+    plan::submit_entry(&call, Intent::Rollback { target, version, expected_version }).await
 }
 
 pub(crate) async fn confirm_delete(call: ConsoleCall) -> HandlerResult {
@@ -75,15 +81,17 @@ async fn deletion_page(call: &ConsoleCall, is_rollback: bool) -> HandlerResult {
     let version = call.entry(&target, None).await?.map(|entry| entry.version);
     let plan = plan::preview(call, deletion(target.clone(), version, is_rollback)).await?;
     let version = version.unwrap_or(0).to_string();
+    let is_deletion = plan.writes.iter().all(|write| write.after.deleted());
     let form = PlanForm {
         action_url: entry_link("delete", &target, &[]),
         cancel_url: entry_link("e", &target, &[]),
-        label: "Delete",
+        label: if is_deletion { "Delete" } else { "Roll back" },
         comment: if is_rollback { "Roll back the new entry" } else { "" },
         content: html! {
             p {
                 @if is_rollback { "This entry didn't exist before, so there is no earlier version. " }
-                "This will delete version " (version) " in " (target.environment) ". You can restore it from “Deleted entries”."
+                @if is_deletion { "This will delete version " (version) " in " (target.environment) ". You can restore it from “Deleted entries”." }
+                @else { "The inherited value has changed since, so the value that was served then will be saved as a new version." }
             }
             (hidden([("expected", &*version)]))
             @if is_rollback { (hidden([("rollback", "1")])) }

@@ -11,12 +11,11 @@ use llm_config_domain::limits::PLAN_BYTES_MAX;
 use llm_config_domain::rollouts::rollout;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{
-    Consistency, DeleteRequest, ExportRequest, ImportScope, Intent, Plan, ReadOptions, SetRequest,
-    Target, TxnOpRequest,
+    Consistency, DeleteRequest, ExportRequest, ImportRules, ImportScope, Intent, Plan, ReadOptions,
+    SetRequest, Target, TxnOpRequest, WriteOptions,
 };
-use llm_config_values::credentials::visit_credentials;
 use llm_config_values::dotenv::{self, Variable};
-use llm_config_values::json::{MASK, Tree};
+use llm_config_values::json::Tree;
 use llm_config_values::json_problem;
 use llm_config_values::rollout::{PREFIX, is_rollout};
 use maud::{Markup, html};
@@ -29,7 +28,7 @@ use crate::ui::page::Page;
 use crate::ui::value;
 use crate::ui::widgets::{checkbox, code_input, environment_options, hidden, select, text};
 
-const FIELDS: [&str; 3] = ["document", "replace", "plaintext"];
+const FIELDS: [&str; 4] = ["document", "expand", "replace", "plaintext"];
 
 /// Returns the namespace and environment, with an empty key.
 fn scope(call: &ConsoleCall) -> Result<Target> {
@@ -90,6 +89,7 @@ fn form(call: &ConsoleCall, problem: Option<String>) -> HandlerResult {
             (code_input("A .env file, or a JSON object of keys and values", "document", call.form.text("document")))
             p { (checkbox("Delete the entries that are not in the file, except for secrets", "replace", call.form.has("replace"))) }
             p { (checkbox("Store credentials in plaintext instead of encrypting them", "plaintext", call.form.has("plaintext"))) }
+            p { (checkbox("Expand the variables that a .env file defines", "expand", call.form.has("expand"))) }
             p.hint { "For YAML, LiteLLM or Langfuse files, use " code { "llm-config import" } "." }
             button.main name="do" value="review" { "Review import" }
         }
@@ -114,15 +114,10 @@ pub(crate) async fn import(call: ConsoleCall) -> HandlerResult {
     if call.form.text("do") != "review" {
         return plan::submit(&call, intent, &previous).await;
     }
-    let mut plan = match plan::preview(&call, intent).await {
+    let plan = match plan::preview(&call, intent).await {
         Ok(plan) => plan,
         Err(error) => return form(&call, Some(correctable(error)?)),
     };
-    // A proposal declares the secrets that it replaces, so it needs a separate plan.
-    if plan.cannot_propose.is_some() {
-        let proposal = plan::preview(&call, self::intent(&call, &scope, true).await?).await;
-        plan.cannot_propose = proposal.map_or_else(Some, |proposal| proposal.cannot_propose);
-    }
     let fields = FIELDS.map(|name| (name, call.form.text(name)));
     let form = PlanForm {
         action_url: link(&["import", &scope.namespace], &[("env", &scope.environment)]),
@@ -161,20 +156,26 @@ fn parse_json(document: &str) -> Result<Vec<(String, Tree)>, String> {
     }
 }
 
-fn parse_dotenv(document: &str) -> Result<Vec<(String, Tree)>, String> {
+fn parse_dotenv(document: &str, expand: bool) -> Result<Vec<(String, Tree)>, String> {
     let entry = |Variable { line, name, value, is_json, has_reference }| match is_json {
         _ if has_reference => Err(format!(
-            "line {line}: variables are not expanded; to keep a `$`, use single quotes"
+            "line {line}: variables are not expanded unless you select that option; to keep a `$`, use single quotes"
         )),
         true => Ok((name, Tree::parse(&value).ok_or(format!("line {line}: invalid JSON"))?)),
         false => Ok((name, Tree::String(value))),
     };
-    dotenv::parse(document)?.into_iter().map(entry).collect()
+    let variables =
+        if expand { dotenv::parse_expanded(document)? } else { dotenv::parse(document)? };
+    variables.into_iter().map(entry).collect()
 }
 
-fn parse(document: &str) -> Result<Vec<(String, Tree)>, String> {
+fn parse(document: &str, expand: bool) -> Result<Vec<(String, Tree)>, String> {
     let document = document.trim_start_matches('\u{feff}');
-    let entries = if dotenv::is_dotenv(document) { parse_dotenv } else { parse_json }(document)?;
+    let entries = if dotenv::is_dotenv(document) {
+        parse_dotenv(document, expand)?
+    } else {
+        parse_json(document)?
+    };
     let mut keys = BTreeSet::new();
     match entries.iter().find(|(key, _)| !keys.insert(key)) {
         Some((key, _)) => Err(format!("has the key {key:?} twice")),
@@ -182,60 +183,26 @@ fn parse(document: &str) -> Result<Vec<(String, Tree)>, String> {
     }
 }
 
-/// Returns the write that gives an entry its value from the file, or `None` if it has that value.
-async fn set(
-    call: &ConsoleCall,
-    target: Target,
-    current: Option<&Entry>,
-    mut new: Tree,
-    is_proposal: bool,
-) -> Result<Option<SetRequest>> {
-    let (key, json) = (&target.key, new.compact());
-    let mut has_credential = false;
-    visit_credentials(&mut new, key, &mut |_, _| has_credential = !call.form.has("plaintext"));
-    let must_encrypt = has_credential && new.as_str().is_some();
-    if current.is_some_and(Entry::is_secret) && json == MASK
-        || !must_encrypt && current.and_then(value::tree).is_some_and(|old| old.same(&new))
-    {
-        return Ok(None);
-    }
-    let is_secret = call.effective(&target).await?.is_some_and(|entry| entry.is_secret());
-    let reason = match () {
-        () if json == MASK => "is a masked secret; remove it from the file",
-        () if is_rollout(key, json.as_bytes()) => "is a rollout; remove it from the file",
-        () if is_secret && new.as_str().is_some_and(|text| text.trim().is_empty()) => {
-            "would replace a secret with an empty value; remove it from the file"
-        }
-        () if has_credential && !must_encrypt => {
-            "contains a credential, but only a string can be encrypted; move it to its own key"
-        }
-        () => "",
-    };
-    if !reason.is_empty() {
-        return Err(ServiceError::invalid("file", format!("{key:?} {reason}")));
-    }
-    // A secret stays a secret without the flag, which would make this a rotation that needs no approval.
-    let is_declared = if is_secret { is_proposal } else { must_encrypt };
-    Ok(Some(SetRequest {
-        value: json.into(),
-        secret: is_declared.then_some(true),
-        details: current.map(|entry| entry.details.clone()).unwrap_or_default(),
-        target,
-        ..SetRequest::default()
-    }))
-}
-
-/// Builds the writes that make the environment match the file.
+/// Builds the writes that make the environment match the file. The service skips unchanged values.
 async fn intent(call: &ConsoleCall, scope: &Target, is_proposal: bool) -> Result<Intent> {
     let invalid = |reason: String| ServiceError::invalid("file", reason);
-    let (entries, stored) =
-        (parse(call.form.text("document")).map_err(invalid)?, stored(call, scope).await?);
+    let entries = parse(call.form.text("document"), call.form.has("expand")).map_err(invalid)?;
+    let stored = stored(call, scope).await?;
     let target = |key: &str| Target { key: key.to_owned(), ..scope.clone() };
-    let (mut operations, keys) =
-        (Vec::new(), BTreeSet::from_iter(entries.iter().map(|(key, _)| key.clone())));
+    let keys = BTreeSet::from_iter(entries.iter().map(|(key, _)| key.clone()));
+    let mut operations = Vec::new();
     for (key, new) in entries {
-        let set = set(call, target(&key), stored.get(&key), new, is_proposal).await?;
-        operations.extend(set.map(TxnOpRequest::Set));
+        let json = new.compact();
+        if is_rollout(&key, json.as_bytes()) {
+            let is_running =
+                stored.get(&key).and_then(value::tree).is_some_and(|old| old.same(&new));
+            if is_running {
+                continue;
+            }
+            return Err(invalid(format!("{key:?} is a rollout; remove it from the file")));
+        }
+        let set = SetRequest { target: target(&key), value: json.into(), ..SetRequest::default() };
+        operations.push(TxnOpRequest::Set(set));
     }
     let is_replacing = call.form.has("replace");
     let is_dropped = |key: &str| {
@@ -255,7 +222,9 @@ async fn intent(call: &ConsoleCall, scope: &Target, is_proposal: bool) -> Result
     let replaced_prefixes = Vec::from_iter(is_replacing.then(String::new));
     let import_scope =
         ImportScope { namespace, environment, keys: Vec::from_iter(keys), replaced_prefixes };
+    let rules = ImportRules { allow_empty: false, detect_secrets: !call.form.has("plaintext") };
     Ok(Intent::Write {
+        options: WriteOptions { compare_secrets: true, import: Some(rules) },
         operations,
         compare: Vec::new(),
         import_scope: is_proposal.then_some(import_scope),

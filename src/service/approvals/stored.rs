@@ -10,13 +10,14 @@ use llm_config_domain::effects::rollouts_over;
 use llm_config_domain::rollouts::{lifecycle, rollout};
 use llm_config_domain::{
     Action, Address, Approvals, Compare, Delete, Details, Entry, Environment, JsonValue, Key,
-    Namespace, Overlay, Reader, Set, Step, Txn, TxnOp, Value, query,
+    Namespace, Overlay, Reader, Set, Step, Txn, TxnOp, Value, ValueOrigin, query,
 };
 use llm_config_values::json::MASK;
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::author_plan::AuthorPlan;
 use super::people::{Approval, Person};
 use super::requirements::Requirements;
 use super::secret::ProposedSecret;
@@ -40,6 +41,8 @@ pub struct Proposal {
     pub approvals: Vec<Approval>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) purpose: Option<Purpose>,
+    #[serde(default, skip_serializing_if = "AuthorPlan::is_empty")]
+    pub(crate) plan: AuthorPlan,
     /// Whether some of the values were erased.
     #[serde(skip)]
     pub(crate) is_erased: bool,
@@ -144,6 +147,11 @@ impl Edit {
         Ok(Self { inherited, secret: secret.transpose()?, ..edit })
     }
 
+    /// Returns the number of bytes that an operation needs in a proposal, at least.
+    pub(crate) fn minimum_size(op: &TxnOp) -> usize {
+        serde_json::to_vec(&Self::of(op, 0)).map_or(0, |json| json.len())
+    }
+
     pub fn is_secret(&self) -> bool {
         self.secret.is_some()
     }
@@ -217,6 +225,17 @@ impl Proposal {
     /// Parses a proposal. Returns `None` if the value is not a proposal.
     pub(crate) fn read(value: &JsonValue) -> Option<Self> {
         serde_json::from_str(value.as_str()).ok()
+    }
+
+    /// Returns the origin of the versions that the proposal writes.
+    pub(crate) fn origin(&self) -> ValueOrigin {
+        if self.purpose == Some(Purpose::Restore) {
+            ValueOrigin::Undo
+        } else if self.plan.is_promotion {
+            ValueOrigin::Promotion
+        } else {
+            ValueOrigin::Edit
+        }
     }
 
     /// Returns the names of the approvers whose approvals haven't lapsed.

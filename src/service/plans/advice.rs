@@ -1,25 +1,34 @@
 //! Warns about writes that are valid, but probably not what the user meant.
 
+use std::collections::BTreeSet;
+
+use llm_config_domain::Address;
 use llm_config_domain::effects::Write;
 use llm_config_domain::rollouts::{rollout, subject};
-use llm_config_domain::{Address, Entry, JsonValue, Key, Value};
-use llm_config_values::credentials::visit_credentials;
-use llm_config_values::json::Tree;
+use llm_config_values::credentials::has_credential;
 use llm_config_values::variables;
 
-use super::requests::{Notice, NoticeKind, Plan, Topic};
+use super::draft::plaintext;
+use super::notices::{Notice, NoticeKind, Topic};
+use super::requests::Plan;
 use crate::Service;
 use crate::error::Violation;
 use crate::schemas::BuiltInSchema;
 
-const NOTICES_SHOWN: usize = 100;
-const BYTES_CHECKED: usize = 4 << 20;
+/// Validating prompts is slow, so a plan stops after this many problems, and says so.
+const PROMPT_PROBLEMS_SHOWN: usize = 100;
 
 impl Service {
     pub(super) fn advise(&self, plan: &Plan) -> Vec<Notice> {
-        let is_secret =
-            |key: &Key| plan.effects.iter().any(|effect| effect.is_secret && effect.key == *key);
-        let (mut notices, mut bytes) = (Vec::new(), 0);
+        let secrets: BTreeSet<_> = plan
+            .effects
+            .iter()
+            .filter(|effect| effect.is_secret)
+            .map(|effect| &effect.key)
+            .collect();
+        let mut notices = Vec::new();
+        let mut prompt_problems = 0;
+        let mut checks_prompts = true;
         for write @ Write { before, after } in &plan.writes {
             let candidate = rollout(after).map(|rollout| rollout.value.get());
             let is_step = candidate.is_some() && before.as_deref().and_then(rollout).is_some();
@@ -28,24 +37,23 @@ impl Service {
             }
             let stable = subject(&after.address).filter(|_| candidate.is_some());
             let address = stable.as_ref().unwrap_or(&after.address);
-            let notice = |(topic, message): (Topic, String)| Notice {
-                topic: Some(topic),
-                ..NoticeKind::Warning.at(address, message)
+            let notice = |(topic, message): (Topic, String)| {
+                NoticeKind::Warning.at(address, message).about(topic)
             };
             let json = candidate.or(plaintext(after)).unwrap_or_default();
-            bytes += json.len();
-            if bytes > BYTES_CHECKED || notices.len() >= NOTICES_SHOWN {
-                let mut unchecked =
-                    plan.writes.iter().skip_while(|other| !std::ptr::eq(*other, write));
-                if unchecked.any(|other| is_prompt(&other.after.address)) {
-                    let message = "more prompts might have problems; to check them, add the prompt schema and run `llm-config check`";
-                    notices.push(notice((Topic::Prompt, message.into())));
-                }
-                break;
-            }
             let mut found = about_entry(write);
-            found.extend(self.about_prompt(address, json).filter(|_| !is_secret(&address.key)));
-            if has_credential(&address.key, json) {
+            if checks_prompts && is_prompt(address) && !secrets.contains(&address.key) {
+                if prompt_problems < PROMPT_PROBLEMS_SHOWN {
+                    let problems = Vec::from_iter(self.about_prompt(address, json));
+                    prompt_problems += problems.len();
+                    found.extend(problems);
+                } else {
+                    let message = "more prompts might have problems; to check them, add the prompt schema and run `llm-config check`";
+                    found.push((Topic::Prompt, message.into()));
+                    checks_prompts = false;
+                }
+            }
+            if has_credential(address.key.as_str(), json) {
                 let message = "looks like a credential, but is stored in plaintext; rotate it if it is real, and store the new one as a secret";
                 found.push((Topic::Credential, message.into()));
             }
@@ -56,7 +64,7 @@ impl Service {
 
     /// Lists the fields of a prompt that applications would ignore, or that look misspelled.
     fn about_prompt(&self, address: &Address, json: &str) -> impl Iterator<Item = (Topic, String)> {
-        let is_checked = is_prompt(address) && json.starts_with(['{', '"']);
+        let is_checked = json.starts_with(['{', '"']);
         let found = is_checked.then(|| self.advice(address, BuiltInSchema::Prompt, json));
         found.flatten().into_iter().flatten().map(|Violation { path, message }| {
             let location = if path.is_empty() { String::new() } else { format!("{path}: ") };
@@ -67,18 +75,6 @@ impl Service {
 
 fn is_prompt(address: &Address) -> bool {
     address.key.as_str().starts_with(variables::PREFIX)
-}
-
-fn plaintext(entry: &Entry) -> Option<&str> {
-    entry.value.as_ref().and_then(Value::json).map(JsonValue::as_str)
-}
-
-fn has_credential(key: &Key, json: &str) -> bool {
-    let mut found = false;
-    if let Some(mut tree) = Tree::parse(json) {
-        visit_credentials(&mut tree, key.as_str(), &mut |_, _| found = true);
-    }
-    found
 }
 
 fn about_entry(Write { before, after }: &Write) -> Vec<(Topic, String)> {

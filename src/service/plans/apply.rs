@@ -7,23 +7,28 @@ use futures::FutureExt as _;
 use llm_config_domain::effects::{Point, version_at};
 use llm_config_domain::{
     Action, AuditKind, Command, Delete, Feature, Need, Operation, Outcome, Rollback, Txn, TxnOp,
-    TxnResult, UNREACHABLE_VERSION, applied_at,
+    TxnResult, UNREACHABLE_VERSION, ValueOrigin, applied_at,
 };
 use serde_json::json;
 
-use super::Prepared;
 use super::draft::Draft;
-use super::requests::{AppliedPlan, ApplyOptions, Intent, KeyFilter, NoticeKind, Plan, Promotion};
+use super::notices::{self, NoticeKind};
+use super::requests::{AppliedPlan, ApplyOptions, Intent, KeyFilter, Plan, Promotion};
+use super::{Prepared, import};
 use crate::approvals::advisory;
+use crate::approvals::author_plan::AuthorPlan;
 use crate::approvals::stored::Purpose;
 use crate::core::Commit;
 use crate::error::{Result, ServiceError};
+use crate::proposals::PlanContext;
 use crate::request::{ReadOptions, Target, named};
 use crate::write::requests::{RollbackRequest, SetAnswer};
 use crate::write::with_idempotency_key;
 use crate::{Context, Service};
 
 impl Service {
+    /// Plans the intent from the latest state, and commits or proposes all of it or nothing. Fails if
+    /// the plan has an error, a conflict without `force`, or another fingerprint than the reviewed one.
     pub async fn apply_plan(
         &self,
         context: &Context,
@@ -52,9 +57,16 @@ impl Service {
             let plan = self.readable_part(context, applied.plan).unwrap_or_default();
             Ok(AppliedPlan { plan, ..applied })
         };
-        self.counted(context, "plan_apply", work).await
+        match &intent {
+            // Dashboards count a rollback as such, whether the client or the plan chose its version.
+            Intent::Rollback { target, version: None, .. } if options.propose.is_none() => {
+                self.counted_in(context, "rollback", named(&target.environment), work.boxed()).await
+            }
+            _ => self.counted(context, "plan_apply", work.boxed()).await,
+        }
     }
 
+    /// Writes a version again, and aborts the rollouts that would hide it. This never has a conflict.
     pub async fn rollback(&self, context: &Context, request: RollbackRequest) -> Result<SetAnswer> {
         let env_label = named(&request.target.environment);
         let work = async {
@@ -96,8 +108,8 @@ impl Service {
     ) -> Result<Command> {
         let mut draft = Draft::default();
         let fields = match intent.clone() {
-            Intent::Write { operations, compare, import_scope } => {
-                draft = Draft::parse(operations, compare)?;
+            Intent::Write { operations, compare, import_scope, options: write_options } => {
+                draft = Draft { options: write_options, ..Draft::parse(operations, compare)? };
                 let action = |need: &Need| {
                     options.propose.as_ref().map_or(need.action(), |_| Action::Propose)
                 };
@@ -106,16 +118,30 @@ impl Service {
                     .iter()
                     .filter_map(|need| Some(Need::at(action(need), &need.address()?)));
                 self.authorize(context, &Vec::from_iter(needs)).await?;
-                json!([
-                    draft.choices,
-                    import_scope.map(|scope| [scope.keys, scope.replaced_prefixes])
-                ])
+                let scope = import_scope.map(|scope| [scope.keys, scope.replaced_prefixes]);
+                match write_options.import {
+                    None => json!([draft.choices, scope]),
+                    Some(rules) => json!([draft.choices, scope, rules.detect_secrets]),
+                }
             }
             Intent::Rollback { target, version, expected_version } => {
                 json!([target.namespace, target.key, target.environment, version, expected_version])
             }
-            Intent::Promote(Promotion { namespace, from, to, keys, prefix, prune }) => {
-                json!([namespace, from, to, keys, prefix, prune])
+            Intent::Promote(Promotion {
+                namespace,
+                from,
+                to,
+                keys,
+                prefix,
+                prune,
+                exclude,
+                ..
+            }) => {
+                if exclude.is_empty() {
+                    json!([namespace, from, to, keys, prefix, prune])
+                } else {
+                    json!([namespace, from, to, keys, prefix, prune, exclude])
+                }
             }
             Intent::Revert { revision, namespace, filter: KeyFilter { keys, exclude } } => {
                 json!([revision, namespace, keys, exclude])
@@ -131,9 +157,12 @@ impl Service {
         };
         // A script that is run again computes a new fingerprint, but is still a retry.
         let fields = json!([fields, options.comment, options.propose]).to_string();
+        let detects_secret = import::detects_secret(&draft);
         let command = self.command(context, Operation::Txn(draft.txn), None)?;
         let key = options.idempotency_key.clone();
-        if !self.secrets_in(&command.operation, &draft.choices)?.contains(&true) {
+        // Anyone who can read the log could brute-force a plain digest of a secret.
+        let has_secrets = self.secrets_in(&command.operation, &draft.choices)?.contains(&true);
+        if !has_secrets && !detects_secret {
             return Ok(with_idempotency_key(command, key, &[&fields]));
         }
         let parts: [&[u8]; 2] = [&command.content(), fields.as_bytes()];
@@ -154,21 +183,26 @@ impl Service {
             // Check this last, because an earlier attempt can be applied while the plan is computed.
             if let Some(revision) = applied_at(&self.replica().view(), identity)? {
                 let proposal = options.propose.as_ref().map(|_| self.proposed_at(revision));
-                let (plan, proposal) = (Plan::default(), proposal.transpose()?);
-                return Ok(AppliedPlan { plan, proposal, revision, replayed: true });
+                let proposal = proposal.transpose()?;
+                return Ok(AppliedPlan {
+                    plan: Plan::default(),
+                    proposal,
+                    revision,
+                    replayed: true,
+                });
             }
             let mut prepared = prepared?;
             self.check_applicable(context, &prepared, options).await?;
-            let (mut proposal, mut revision) = (None, prepared.plan.revision);
-            let Draft { txn, import, .. } = &prepared.draft;
+            let mut proposal = None;
+            let mut revision = prepared.plan.revision;
+            let txn = &prepared.draft.txn;
             match (txn.success.first(), &options.propose) {
                 (None, _) => {}
                 (Some(first), Some(why)) => {
-                    let purpose = import.as_ref().map(|import| import.purpose());
-                    let purpose = purpose.or(intent.restores().then_some(Purpose::Restore));
+                    let plan = self.plan_context(&prepared.draft)?;
                     let txn = &self.encrypted(context, txn, &prepared.is_secret).await?;
                     let change =
-                        self.propose_txn(context, first.address(), why, txn, purpose, identity);
+                        self.propose_txn(context, first.address(), why, txn, plan, identity);
                     revision = proposal.insert(change.await?).entry.revision;
                 }
                 (Some(_), None) => {
@@ -181,6 +215,22 @@ impl Service {
             }
             return Ok(AppliedPlan { plan: prepared.plan, proposal, revision, replayed: false });
         }
+    }
+
+    fn plan_context(&self, draft: &Draft) -> Result<PlanContext> {
+        let purpose = match draft.origin {
+            ValueOrigin::Undo => Some(Purpose::Restore),
+            ValueOrigin::Edit | ValueOrigin::Promotion => {
+                draft.import.as_ref().map(|import| import.purpose())
+            }
+        };
+        let author_plan = AuthorPlan {
+            is_promotion: draft.origin == ValueOrigin::Promotion
+                && self.supports(Feature::ValueOrigins)?,
+            notices: notices::to_stored(&draft.notices),
+            omitted_notices: 0,
+        };
+        Ok(PlanContext { purpose, author_plan })
     }
 
     /// Validates and encrypts the secrets in a transaction that is about to be proposed.
@@ -208,7 +258,9 @@ impl Service {
             let needs =
                 [Action::Read, Action::Propose].map(|action| Need::at(action, first.address()));
             self.authorize(context, &needs).await?;
-            plan.cannot_propose.clone().map_or(Ok(()), Err)?;
+            if let Some(error) = &plan.cannot_propose {
+                return Err(error.clone());
+            }
         }
         if options.fingerprint.as_ref().is_some_and(|seen| *seen != plan.fingerprint) {
             let reason = "the plan has changed since you reviewed it; review it again".into();
@@ -217,7 +269,9 @@ impl Service {
         if let Some(error) = plan.notices.iter().find(|notice| notice.kind == NoticeKind::Error) {
             return Err(ServiceError::invalid("plan", error.to_string()));
         }
-        if let Some(first) = plan.conflicts().next().filter(|_| !options.force) {
+        if !options.force
+            && let Some(first) = plan.conflicts().next()
+        {
             let count = plan.conflicts().count();
             let reason = format!("conflict 1 of {count}: {first}; use `force` to proceed anyway");
             return Err(ServiceError::PlanConflict { reason });
@@ -236,62 +290,91 @@ impl Service {
         &self,
         context: &Context,
         intent: &Intent,
-        Prepared { plan, draft, is_secret, basis, .. }: &Prepared,
+        prepared: &Prepared,
         options: &ApplyOptions,
         identity: &Command,
     ) -> Result<Option<Commit>> {
-        let (context, mut txn) = (&context.based_on(basis.clone()), draft.txn.clone());
-        // Turn a failed comparison into a rejection, which isn't stored for the idempotency key.
-        txn.failure.extend(txn.compare.first().map(|compare| {
-            let (address, expected_version) = (compare.address.clone(), Some(UNREACHABLE_VERSION));
-            TxnOp::Delete(Delete { address, expected_version, comment: String::new() })
-        }));
-        let plain = &self.decrypted(&txn)?;
-        // Earlier formats exempt a rotation from approval only if it is an ordinary write.
-        let is_final = self.supports(Feature::Effects)?;
-        let is_exempt =
-            !plan.needs_approval && !self.bypass_needs(txn.success[0].address())?.is_empty();
-        let is_single = txn.success.len() == 1 && txn.compare.is_empty();
-        let kind = match (intent, &txn.success[0]) {
-            (Intent::Write { .. }, TxnOp::Set(_)) if is_single => AuditKind::ConfigSet,
-            (Intent::Write { .. } | Intent::Rollback { .. }, TxnOp::Delete(_)) if is_single => {
-                AuditKind::ConfigDelete
-            }
-            (Intent::Rollback { .. }, _) if is_single && !is_exempt => AuditKind::ConfigRollback,
-            _ if is_final && basis.is_rollback() => AuditKind::ConfigRollback,
-            _ => AuditKind::ConfigTxn,
-        };
+        let Prepared { draft, is_secret, basis, .. } = prepared;
+        let context = &context.based_on(basis.clone());
+        let plain = &self.decrypted(&rejecting_failed_comparison(draft.txn.clone()))?;
+        let kind = self.audit_kind(intent, prepared)?;
         let build = || async {
             let check = self.check_values(context, plain).await?;
             let mut operation = self.sealed(context, plain.clone(), is_secret).await?;
-            if is_single && kind != AuditKind::ConfigTxn {
-                operation = unwrap_single(operation, intent, &options.comment);
+            if is_single(&draft.txn) {
+                operation =
+                    unwrap_single(operation, kind, draft.restored_version, &options.comment);
             }
             Ok((self.valid_command(context, operation, identity.request.clone())?, check))
         };
         let commit = self.submit_conditional(context, build).await?;
         if let Some(commit) = &commit {
             self.changed(kind, commit);
-            if is_secret.contains(&true) && !intent.restores() {
+            if is_secret.contains(&true) && draft.origin != ValueOrigin::Undo {
                 self.metrics.secret_access("write");
             }
         }
         Ok(commit)
     }
+
+    /// Returns the type of the audit record for a plan that has writes.
+    fn audit_kind(&self, intent: &Intent, prepared: &Prepared) -> Result<AuditKind> {
+        let Prepared { plan, draft, basis, .. } = prepared;
+        let first = &draft.txn.success[0];
+        if is_single(&draft.txn) {
+            // Earlier formats exempt a rotation from approval only if it is an ordinary write.
+            let is_exempt = !plan.needs_approval && !self.bypass_needs(first.address())?.is_empty();
+            match (intent, first) {
+                (Intent::Write { .. }, TxnOp::Set(_)) => return Ok(AuditKind::ConfigSet),
+                (Intent::Write { .. } | Intent::Rollback { .. }, TxnOp::Delete(_)) => {
+                    return Ok(AuditKind::ConfigDelete);
+                }
+                _ if draft.restored_version.is_some() && !is_exempt => {
+                    return Ok(AuditKind::ConfigRollback);
+                }
+                _ => {}
+            }
+        }
+        // The state machine only sees the basis after the upgrade is finalized.
+        if basis.is_rollback() && self.supports(Feature::Effects)? {
+            return Ok(AuditKind::ConfigRollback);
+        }
+        Ok(AuditKind::ConfigTxn)
+    }
 }
 
-/// Replaces a transaction with its only write, so that it is audited as a set, delete or rollback.
-fn unwrap_single(operation: Operation, intent: &Intent, comment: &str) -> Operation {
+fn is_single(txn: &Txn) -> bool {
+    txn.success.len() == 1 && txn.compare.is_empty()
+}
+
+/// Adds a failure branch that can never succeed. A failed comparison would otherwise be stored as the
+/// result for the idempotency key, whereas a rejection lets the request try again.
+fn rejecting_failed_comparison(mut txn: Txn) -> Txn {
+    if let Some(compare) = txn.compare.first() {
+        txn.failure.push(TxnOp::Delete(Delete {
+            address: compare.address.clone(),
+            expected_version: Some(UNREACHABLE_VERSION),
+            comment: String::new(),
+        }));
+    }
+    txn
+}
+
+/// Replaces a transaction with its only write, so that it is audited as `kind`.
+fn unwrap_single(
+    operation: Operation,
+    kind: AuditKind,
+    restored_version: Option<u64>,
+    comment: &str,
+) -> Operation {
     let Operation::Txn(txn) = &operation else { return operation };
-    match (intent, txn.success[0].clone()) {
-        (Intent::Write { .. }, TxnOp::Set(set)) => Operation::Set(set),
-        (Intent::Write { .. } | Intent::Rollback { .. }, TxnOp::Delete(delete)) => {
-            Operation::Delete(delete)
-        }
-        (Intent::Rollback { version: Some(version), .. }, TxnOp::Set(set)) => {
+    match (kind, txn.success[0].clone(), restored_version) {
+        (AuditKind::ConfigSet, TxnOp::Set(set), _) => Operation::Set(set),
+        (AuditKind::ConfigDelete, TxnOp::Delete(delete), _) => Operation::Delete(delete),
+        (AuditKind::ConfigRollback, TxnOp::Set(set), Some(version)) => {
             Operation::Rollback(Rollback {
                 address: set.address,
-                version: *version,
+                version,
                 expected_version: set.expected_version,
                 comment: comment.to_owned(),
                 resealed: set.value.sealed().cloned(),

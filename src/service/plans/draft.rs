@@ -1,17 +1,19 @@
 //! Turns an intent into a transaction.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use llm_config_domain::effects::{Point, Write, version_at};
 use llm_config_domain::{
-    Action, Address, Compare, Delete, Entry, Namespace, Need, Operation, Set, Txn, TxnOp, Value,
-    limits, query,
+    Action, Address, Compare, Delete, Entry, Key, Namespace, Need, Operation, Set, Txn, TxnOp,
+    Value, ValueOrigin, limits, query,
 };
 use llm_config_replica::View;
-use llm_config_values::json::Tree;
+use llm_config_values::json::same_text;
 
-use super::requests::{Intent, Notice, NoticeKind};
-use super::{can_read, promote, revert};
+use super::notices::{self, Notice, NoticeKind, Topic};
+use super::requests::{Intent, WriteOptions};
+use super::{can_read, promote, revert, rollback};
 use crate::approvals::advisory;
 use crate::approvals::stored::{Change, ChangeState};
 use crate::error::{Result, ServiceError};
@@ -32,7 +34,16 @@ pub(super) struct Draft {
     pub(super) needs: Vec<Need>,
     /// The permissions for the inherited entries that the draft copies or mentions.
     pub(super) reads: Vec<Need>,
+    /// The notices that a reviewer couldn't derive from the operations, so a proposal stores them.
     pub(super) notices: Vec<Notice>,
+    pub(super) origin: ValueOrigin,
+    /// The keys whose values the plan chose, each with a command that writes the value on purpose.
+    pub(super) chosen: BTreeMap<Key, String>,
+    /// Whether the caller has a way to accept a conflict.
+    pub(super) allows_conflicts: bool,
+    /// The version that a rollback writes again.
+    pub(super) restored_version: Option<u64>,
+    pub(super) options: WriteOptions,
     pub(super) unchanged: u64,
     pub(super) import: Option<ImportScope>,
     /// The state that the change is compared with, if it is a past change.
@@ -52,12 +63,30 @@ impl Draft {
         Self { choices: choices.collect(), needs, txn, ..Self::default() }
     }
 
-    /// Returns the entries whose new values the caller has marked as secrets.
-    pub(super) fn new_secrets(&self) -> Vec<&Address> {
-        let sets = self.txn.success.iter().filter_map(TxnOp::write);
-        let sets = sets.filter_map(|(address, value)| Some((address, value?))).zip(&self.choices);
-        let new = sets.filter(|((_, value), choice)| !value.is_secret() && **choice == Some(true));
-        new.map(|((address, _), _)| address).collect()
+    /// Returns the entries whose new values a proposal can contain as secrets. `is_secret` has an
+    /// item for each set.
+    pub(super) fn new_secrets(&self, is_secret: &[bool]) -> Vec<&Address> {
+        let mut addresses = Vec::new();
+        for ((set, choice), is_secret) in self.sets().zip(&self.choices).zip(is_secret) {
+            // A file has no way to mark its secrets.
+            let is_marked = *choice == Some(true) || *is_secret && self.options.import.is_some();
+            let is_restored = set.value.is_secret();
+            if is_marked && !is_restored {
+                addresses.push(&set.address);
+            }
+        }
+        addresses
+    }
+
+    pub(super) fn sets(&self) -> impl Iterator<Item = &Set> {
+        self.txn.success.iter().filter_map(|op| match op {
+            TxnOp::Set(set) => Some(set),
+            TxnOp::Delete(_) | TxnOp::Get(_) => None,
+        })
+    }
+
+    pub(super) fn compares_secrets(&self) -> bool {
+        self.options.compare_secrets || self.options.import.is_some()
     }
 
     pub(super) fn parse(mut ops: Vec<TxnOpRequest>, compare: Vec<CompareRequest>) -> Result<Self> {
@@ -83,7 +112,8 @@ impl Draft {
         self.txn.success.push(match source {
             Some(Entry { value: Some(value), details, .. }) => {
                 self.choices.push(Some(value.is_secret()));
-                let (details, declassify) = (details.clone(), !value.is_secret());
+                let details = details.clone();
+                let declassify = !value.is_secret();
                 TxnOp::Set(Set { details, declassify, ..Set::new(address, value.clone()) })
             }
             _ => TxnOp::Delete(Delete { address, expected_version: None, comment: String::new() }),
@@ -92,6 +122,16 @@ impl Draft {
 
     pub(super) fn note(&mut self, kind: NoticeKind, address: &Address, message: impl Into<String>) {
         self.notices.push(kind.at(address, message));
+    }
+
+    /// Adds a notice, unless its key has one about the same topic. A proposal already has its author's.
+    pub(super) fn note_once(&mut self, notices: Vec<Notice>) {
+        let subject = |notice: &Notice| {
+            let key = notice.address.as_ref().map(|at| (at.namespace.clone(), at.key.clone()));
+            (key, notice.topic.map(Topic::as_str))
+        };
+        let mut known = BTreeSet::from_iter(self.notices.iter().map(subject));
+        self.notices.extend(notices.into_iter().filter(|notice| known.insert(subject(notice))));
     }
 
     pub(super) fn add_comment(&mut self, requested: &str) {
@@ -143,10 +183,16 @@ pub(super) fn is_same(one: Option<&Entry>, other: Option<&Entry>) -> bool {
     if one.is_erased || other.is_erased {
         return one == other;
     }
-    let tree = |entry: &Entry| Tree::parse(entry.value.as_ref().and_then(Value::json)?.as_str());
-    one.details == other.details
-        && (one.value == other.value
-            || tree(one).zip(tree(other)).is_some_and(|(one, other)| one.same(&other)))
+    let has_same_value = match plaintext(one).zip(plaintext(other)) {
+        Some((one, other)) => same_text(one, other),
+        None => one.value == other.value,
+    };
+    has_same_value && one.details == other.details
+}
+
+/// Returns an entry's value as JSON, unless it is a secret or a deletion.
+pub(super) fn plaintext(entry: &Entry) -> Option<&str> {
+    entry.value.as_ref().and_then(Value::json).map(|json| json.as_str())
 }
 
 impl Service {
@@ -158,11 +204,18 @@ impl Service {
             self.authorize(context, &[Need::at(Action::Read, &scope)]).await.map(|()| scope)
         };
         let draft = match intent.clone() {
-            Intent::Write { operations, compare, import_scope } => {
-                let draft = Draft { import: import_scope, ..Draft::parse(operations, compare)? };
+            Intent::Write { operations, compare, import_scope, options } => {
+                let draft =
+                    Draft { import: import_scope, options, ..Draft::parse(operations, compare)? };
                 if let Some(import) = &draft.import {
                     scope(&import.namespace, &import.environment).await?;
                     import.check(&draft.txn)?;
+                }
+                if options.import.is_some() {
+                    // Skipping an unchanged value discloses that value.
+                    let reads =
+                        draft.txn.success.iter().map(|op| Need::at(Action::Read, op.address()));
+                    self.authorize(context, &Vec::from_iter(reads)).await?;
                 }
                 self.authorize_preview(context, &draft.needs).await?;
                 draft
@@ -171,7 +224,7 @@ impl Service {
                 let address = target.parse()?;
                 self.authorize_preview(context, &[Need::at(Action::Rollback, &address)]).await?;
                 return Ok(Box::new(move |view| {
-                    revert::version(view, &permissions, &address, version, expected_version)
+                    rollback::draft(view, &permissions, &address, version, expected_version)
                 }));
             }
             Intent::Promote(promotion) => {
@@ -191,12 +244,15 @@ impl Service {
                     revert::to(view, &permissions, &scope, point, &filter)
                 }));
             }
-            Intent::Revision(revision) => {
+            Intent::Revision(revision) | Intent::RevisionWithSecrets(revision) => {
+                let compare_secrets = matches!(intent, Intent::RevisionWithSecrets(_));
                 return Ok(Box::new(move |view| {
                     let mut written = revert::written_at(view, revision)?;
                     written.retain(|entry| can_read(&permissions, &entry.address));
                     let earlier = Some(Point::Revision(revision - 1));
-                    Ok(Draft { written, earlier, ..Draft::default() })
+                    let origin = written.first().map(|entry| entry.origin).unwrap_or_default();
+                    let options = WriteOptions { compare_secrets, import: None };
+                    Ok(Draft { written, earlier, origin, options, ..Draft::default() })
                 }));
             }
             Intent::Proposal(target) | Intent::Approval(target) => {
@@ -222,13 +278,16 @@ impl Service {
 
     /// Accepts `read` in place of each permission.
     async fn authorize_preview(&self, context: &Context, needs: &[Need]) -> Result<()> {
-        let (permissions, mut needs) = (self.rights(context)?, needs.to_vec());
+        let permissions = self.rights(context)?;
+        let mut needs = needs.to_vec();
         needs.retain(|need| !need.address().is_some_and(|at| can_read(&permissions, &at)));
         self.authorize(context, &needs).await
     }
 
     async fn proposal_draft(&self, context: &Context, change: &Change) -> Result<Draft> {
         let mut draft = Draft::of(change.transaction(|edit| edit.comment.clone())?);
+        draft.origin = change.proposal.origin();
+        draft.notices = notices::from_stored(change)?;
         let Entry { address, revision, created_at_ms, .. } = &change.entry;
         draft.earlier = match change.state() {
             ChangeState::Waits if change.outdated.is_empty() => None,

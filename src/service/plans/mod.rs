@@ -1,34 +1,44 @@
 //! Plans, which show and apply a change in terms of what applications receive.
 //!
-//! An [`Intent`] becomes a transaction (`draft`, `promote`, `revert`). This module computes its
-//! effects, its warnings (`warnings`, `advice`) and whether the caller can apply it. Plans are not stored:
-//! `apply` computes the plan again, and compares its fingerprint with the one that the user saw.
+//! An [`Intent`] becomes a transaction (`draft`, `import`, `promote`, `revert`, `rollback`). This module
+//! computes its effects, its notices (`withdrawn`, `providers`, `warnings`, `advice`) and whether the
+//! caller can apply it. Plans are not stored: `apply` computes the plan again, and compares its
+//! fingerprint with the one that the user saw.
 
 mod advice;
 mod apply;
 mod draft;
+mod import;
+pub(crate) mod notices;
 mod promote;
+mod providers;
 pub(crate) mod requests;
 mod revert;
 mod revisions;
+mod rollback;
+mod shapes;
+mod undo;
 mod warnings;
+mod withdrawn;
 
 use std::sync::Arc;
 
 use llm_config_domain::effects::{Effect, Point, State};
 use llm_config_domain::{
     Action, Address, Basis, Command, Entry, Need, Operation, Permissions, QueryError, Sealed,
-    Transition, Txn, TxnOp, Value, approvals,
+    Transition, Txn, TxnOp, Value, approvals, query,
 };
 use llm_config_replica::View;
 use sha2::{Digest as _, Sha256};
 
 use self::draft::Draft;
-use self::requests::{ApplyOptions, Intent, Notice, NoticeKind, Plan};
+use self::notices::{Notice, NoticeKind, Topic};
+use self::requests::{ApplyOptions, Intent, Plan};
 use crate::core::simulate;
 use crate::error::{Result, ServiceError, Violation};
 use crate::proposals::{check_proposable, superseded};
 use crate::request::ReadOptions;
+use crate::secrets::compare::Comparisons;
 use crate::secrets::operations::{check_plaintexts, sets_mut};
 use crate::{Context, Service};
 
@@ -45,6 +55,8 @@ struct Prepared {
 }
 
 impl Service {
+    /// Shows what an intent would do, limited to what the caller can read. Changes no entry, but a
+    /// comparison of secrets is audited. Fails if the intent is invalid or can't be drafted.
     pub async fn plan(
         &self,
         context: &Context,
@@ -92,7 +104,10 @@ impl Service {
             };
             self.check_values(context, &operation).await?.reject_or_defer(false)?;
         }
-        failure.clone().map_or(Ok(()), Err)
+        if let Some(error) = failure {
+            return Err(error.clone());
+        }
+        Ok(())
     }
 
     /// `options` is `None` for a preview.
@@ -103,11 +118,25 @@ impl Service {
         options: Option<&ApplyOptions>,
     ) -> Result<Prepared> {
         let build = self.drafter(context, intent).await?;
-        let (service, owned, options) = (self.clone(), context.clone(), options.cloned());
-        let prepared = self.on_view(context, move |view, revision| {
-            service.evaluate(&owned, view, revision, build(view)?, options.as_ref())
+        let permissions = self.rights(context)?;
+        let service = self.clone();
+        let owned_context = context.clone();
+        let options = options.cloned();
+        let evaluation = self.on_view(context, move |view, _| {
+            let comparisons = Comparisons::new(&service, view, &permissions);
+            let result = service.evaluate(
+                &owned_context,
+                view,
+                &comparisons,
+                build(view)?,
+                options.as_ref(),
+            );
+            Ok((result, comparisons.into_targets()))
         });
-        let prepared = prepared.await?;
+        let (result, compared) = evaluation.await?;
+        // An error can also depend on a comparison.
+        self.audit_comparisons(context, &compared).await?;
+        let prepared = result?;
         self.authorize(context, &prepared.draft.reads).await?;
         Ok(prepared)
     }
@@ -116,10 +145,13 @@ impl Service {
         &self,
         context: &Context,
         view: &View,
-        revision: u64,
+        comparisons: &Comparisons<'_>,
         mut draft: Draft,
         options: Option<&ApplyOptions>,
     ) -> Result<Prepared> {
+        if let Some(rules) = draft.options.import {
+            self.apply_import_rules(view, comparisons, &mut draft, rules)?;
+        }
         draft.add_comment(options.map_or("", |options| &options.comment));
         let mut masked = Operation::Txn(draft.txn.clone());
         let is_secret = self.secrets_in(&masked, &draft.choices)?;
@@ -127,25 +159,13 @@ impl Service {
         for (set, _) in sets_mut(&mut masked).into_iter().zip(&is_secret).filter(|(_, is)| **is) {
             set.value = Value::Sealed(Sealed::default());
         }
-        let state = State::at(view, draft.earlier.unwrap_or(Point::NOW));
-        let mut versions = std::mem::take(&mut draft.written);
-        if let Operation::Txn(txn) = &masked {
-            versions.extend(state.versions(&txn.success)?);
-        }
-        let mut plan = Plan {
-            writes: state.writes(&versions)?,
-            effects: readable_effects(state.effects(&versions)?, &*self.rights(context)?),
-            notices: std::mem::take(&mut draft.notices),
-            unchanged: draft.unchanged,
-            revision,
-            ..Plan::default()
-        };
-        plan.fingerprint = fingerprint(&plan);
-        let current = draft.earlier.is_none().then_some(view);
-        plan.notices.extend(warnings::of(current, &plan, &state.missing())?);
-        plan.notices.extend(self.advise(&plan));
-        let basis = Basis::new(&draft.needs, Some(revision));
-        let (basis, mut failure) = (basis.with_secrets(&is_secret, &draft.choices), None);
+        import::note_empty_secrets(&mut draft, &is_secret);
+        let mut plan = self.describe_draft(context, view, comparisons, &mut draft, &masked)?;
+        let basis = Basis::new(&draft.needs, Some(plan.revision))
+            .with_secrets(&is_secret, &draft.choices)
+            .with_origin(draft.origin, &query::meta(view)?);
+        let mut failure = None;
+        // A past change is only shown, so nothing can prevent it.
         if draft.earlier.is_none() {
             draft.expect_versions(&plan.writes);
             failure = simulate(view, &draft.txn).err().map(|error| draft.explain(view, error));
@@ -153,13 +173,53 @@ impl Service {
                 plan.supersedes = superseded(view, &context.caller, draft.import.as_ref(), None)?;
             }
             if options.is_none_or(|options| options.propose.is_some()) {
-                let checked =
-                    check_proposable(view, &context.caller, &masked, &draft.new_secrets());
-                plan.cannot_propose = checked.err();
+                let secrets = draft.new_secrets(&is_secret);
+                plan.cannot_propose =
+                    check_proposable(view, &context.caller, &masked, &secrets).err();
             }
             self.check_access(context, view, &draft.needs, masked, &basis, &mut plan)?;
         }
         Ok(Prepared { plan, draft, is_secret, basis, failure })
+    }
+
+    /// Computes the writes, effects and notices. `masked` is the draft's transaction without its secrets.
+    fn describe_draft(
+        &self,
+        context: &Context,
+        view: &View,
+        comparisons: &Comparisons<'_>,
+        draft: &mut Draft,
+        masked: &Operation,
+    ) -> Result<Plan> {
+        let permissions = self.rights(context)?;
+        let state = State::at(view, draft.earlier.unwrap_or(Point::NOW));
+        let mut versions = draft.written.clone();
+        if let Operation::Txn(txn) = masked {
+            versions.extend(state.versions(&txn.success)?);
+        }
+        let effects = state.effects(&versions)?;
+        draft.note_once(withdrawn::notices(view, &permissions, comparisons, draft, &effects)?);
+        let is_import = draft.options.import.is_some() || draft.import.is_some();
+        if is_import && draft.compares_secrets() {
+            import::note_uncompared_secrets(view, comparisons, draft, &context.caller.name)?;
+        }
+        let effects = readable_effects(effects, &permissions);
+        let kind = if draft.allows_conflicts { NoticeKind::Conflict } else { NoticeKind::Warning };
+        draft.note_once(providers::notices(view, &state, &permissions, &effects, kind)?);
+
+        let mut plan = Plan {
+            writes: state.writes(&versions)?,
+            effects,
+            notices: draft.notices.clone(),
+            unchanged: draft.unchanged,
+            revision: view.revision()?,
+            ..Plan::default()
+        };
+        plan.fingerprint = fingerprint(&plan);
+        let current = draft.earlier.is_none().then_some(view);
+        plan.notices.extend(warnings::of(current, &plan, draft.origin, &state.missing())?);
+        plan.notices.extend(self.advise(&plan));
+        Ok(plan)
     }
 
     /// Finds out what prevents the caller from applying the plan directly.
@@ -175,7 +235,8 @@ impl Service {
         let caller = &context.caller;
         let denial = |clearance| {
             let mut origin = caller.origin(self.replica().node_id());
-            (origin.clearance, origin.basis) = (clearance, Some(basis.clone().into()));
+            origin.clearance = clearance;
+            origin.basis = Some(basis.clone().into());
             let command = Command::new(&*caller.name, operation.clone()).from_origin(origin);
             match approvals::check_ahead(view, &command, &operation.writes()) {
                 Err(QueryError::Store(error)) => Err(error),
@@ -193,9 +254,9 @@ impl Service {
     fn readable_part(&self, context: &Context, mut plan: Plan) -> Result<Plan> {
         let permissions = self.rights(context)?;
         plan.writes.retain(|write| can_read(&permissions, &write.after.address));
-        // Errors are about the caller's own operations.
-        plan.notices.retain(|Notice { kind, address, .. }| {
-            *kind == NoticeKind::Error || address.iter().all(|at| can_read(&permissions, at))
+        plan.notices.retain(|Notice { kind, address, topic, .. }| {
+            let is_about_request = *kind == NoticeKind::Error || *topic == Some(Topic::Empty);
+            is_about_request || address.iter().all(|at| can_read(&permissions, at))
         });
         Ok(plan)
     }

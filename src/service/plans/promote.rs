@@ -1,15 +1,24 @@
 //! Drafts the writes that make one environment serve the values of another.
+//!
+//! Like a three-way merge, a promotion asks whether the target has changed since the last one.
+//! Replacing a promoted value is routine. Anything else is someone's decision for that environment.
 
 use std::collections::BTreeSet;
 
-use llm_config_domain::effects::{self, Point, State};
+use llm_config_domain::effects::{self, Point, Served, State, recent_versions, version_at};
 use llm_config_domain::rollouts::subject;
-use llm_config_domain::{Action, Address, Details, Entry, Environment, Key, Need, limits, query};
+use llm_config_domain::{
+    Action, Address, Details, Entry, Environment, Key, Need, ValueOrigin, limits, query,
+};
 use llm_config_replica::View;
+use llm_config_values::json::same_text;
+use llm_config_values::shell_quoted;
 
-use super::draft::{Draft, is_same};
-use super::requests::NoticeKind::{Conflict, Error, Skipped};
-use super::requests::Promotion;
+use super::draft::{Draft, is_same, plaintext};
+use super::notices::NoticeKind::{Conflict, Error, Skipped, Warning};
+use super::notices::{Topic, attribution};
+use super::providers::{references, secret_address};
+use super::requests::{KeyFilter, Promotion};
 use super::warnings::describe;
 use crate::error::{Result, ServiceError};
 use crate::request::paging::check_prefix;
@@ -35,75 +44,263 @@ pub(super) fn draft(
 ) -> Result<Draft> {
     let named = promotion.keys.iter().map(|key| Key::parse(key));
     let mut keys = named.collect::<Result<BTreeSet<_>, _>>()?;
-    for environment in [from, to.environment].into_iter().filter(|_| promotion.keys.is_empty()) {
-        keys.append(&mut effects::keys(view, &to.namespace, environment, &promotion.prefix)?);
-    }
-    let state = State::at(view, Point::NOW);
-    let mut draft = Draft { comment: format!("promoted from {from}"), ..Draft::default() };
-    for key in keys {
-        let address = Address { key, ..to.clone() };
-        let exists = compare(view, &state, &mut draft, &address, from, promotion)?;
-        if !exists && !promotion.keys.is_empty() {
-            let hint = subject(&address).map_or("", |_| "; rollouts are not promoted");
-            let what = format!("entry {} not found{hint}", address.in_environment(from));
-            return Err(ServiceError::NotFound { what, revision: None });
+    if promotion.keys.is_empty() {
+        for environment in [from, to.environment] {
+            keys.append(&mut effects::keys(view, &to.namespace, environment, &promotion.prefix)?);
         }
     }
-    Ok(draft)
+    let mut addresses = Vec::from_iter(keys.into_iter().map(|key| Address { key, ..to.clone() }));
+    let filter = KeyFilter { keys: Vec::new(), exclude: promotion.exclude.clone() };
+    filter.apply(&mut addresses, |address| address, "this promotion")?;
+    let draft = Draft {
+        comment: format!("promoted from {from}"),
+        origin: ValueOrigin::Promotion,
+        allows_conflicts: true,
+        ..Draft::default()
+    };
+    let mut merge = Merge { view, state: State::at(view, Point::NOW), promotion, from, draft };
+    for address in &addresses {
+        merge.add(address)?;
+    }
+    Ok(merge.draft)
 }
 
-/// Adds the write or the notices for one key. Returns whether either environment has a value.
-fn compare(
-    view: &View,
-    state: &State<'_, View>,
-    draft: &mut Draft,
-    address: &Address,
+struct Merge<'a> {
+    view: &'a View,
+    state: State<'a, View>,
+    promotion: &'a Promotion,
     from: Environment,
-    promotion: &Promotion,
-) -> Result<bool> {
-    let (source, target) = (state.served(&address.in_environment(from))?, state.served(address)?);
-    let (to, current) = (address.environment, target.entry.as_deref());
-    if source != target {
-        let entries = [&source.entry, &source.rollout, &target.entry, &target.rollout];
-        let reads = entries.into_iter().flatten().map(|at| Need::at(Action::Read, &at.address));
-        draft.reads.extend(reads);
-    }
-    if source.rollout != target.rollout && source.entry.is_some() {
-        for rollout in source.rollout.iter().chain(&target.rollout) {
-            let message = format!("has {}; only stable values are promoted", describe(rollout));
-            draft.note(Skipped, address, message);
+    draft: Draft,
+}
+
+impl Merge<'_> {
+    /// Adds the write or the notices for one key in the target environment.
+    fn add(&mut self, address: &Address) -> Result<()> {
+        let source = self.state.served(&address.in_environment(self.from))?;
+        let target = self.state.served(address)?;
+        let current = target.entry.as_deref();
+        let is_named = !self.promotion.keys.is_empty();
+        if is_named && source.entry.is_none() && current.is_none() {
+            let hint = subject(address).map_or("", |_| "; rollouts are not promoted");
+            let what = format!("entry {} not found{hint}", address.in_environment(self.from));
+            return Err(ServiceError::NotFound { what, revision: None });
+        }
+        if source != target {
+            let entries = [&source.entry, &source.rollout, &target.entry, &target.rollout];
+            let reads = entries.into_iter().flatten().map(|at| Need::at(Action::Read, &at.address));
+            self.draft.reads.extend(reads);
+        }
+        if source.rollout != target.rollout && source.entry.is_some() {
+            for rollout in source.rollout.iter().chain(&target.rollout) {
+                let message = format!("has {}; only stable values are promoted", describe(rollout));
+                self.draft.note(Skipped, address, message);
+            }
+        }
+        let new = source.entry.as_deref().map(|source| match current {
+            Some(current) if source.details == Details::default() => {
+                Entry { details: current.details.clone(), ..source.clone() }
+            }
+            _ => source.clone(),
+        });
+        if is_same(new.as_ref(), current) {
+            self.draft.unchanged += u64::from(current.is_some());
+            return Ok(());
+        }
+        if new.iter().chain(current).any(Entry::is_secret) || query::is_secret(self.view, address)?
+        {
+            let to = address.environment;
+            let unset =
+                if current.is_none() { format!(", and is not set in {to}") } else { String::new() };
+            let kind = if is_named { Error } else { Skipped };
+            self.draft.note(
+                kind,
+                address,
+                format!("is a secret{unset}; secrets are never promoted"),
+            );
+            return Ok(());
+        }
+        match new {
+            Some(new) => self.copy(address, &new, &target),
+            None => self.prune(address, &target),
         }
     }
-    let new = source.entry.as_deref().map(|source| match current {
-        Some(current) if source.details == Details::default() => {
-            Entry { details: current.details.clone(), ..source.clone() }
+
+    fn copy(&mut self, address: &Address, new: &Entry, target: &Served) -> Result<()> {
+        let current = target.entry.as_deref();
+        self.draft.copy(Action::Write, address, Some(new));
+        self.choose(address, "--yes");
+        match current {
+            Some(own) if own.address == *address => self.note_replaced(own, Some(new))?,
+            inherited => self.note_newer_decision(address, new, inherited)?,
         }
-        _ => source.clone(),
-    });
-    if is_same(new.as_ref(), current) {
-        draft.unchanged += u64::from(current.is_some());
-        return Ok(current.is_some());
+        self.note_interrupted_rollout(address, target);
+        self.note_missing_secrets(address, new, current)
     }
-    if new.iter().chain(current).any(Entry::is_secret) || query::is_secret(view, address)? {
-        let unset = if current.is_none() { format!(", and is not set in {to}") } else { "".into() };
-        let kind = if promotion.keys.is_empty() { Skipped } else { Error };
-        draft.note(kind, address, format!("is a secret{unset}; secrets are never promoted"));
-    } else if new.is_some() {
-        draft.copy(Action::Write, address, new.as_ref());
-        if current.is_some_and(|current| current.address == *address) {
-            draft.note(Conflict, address, format!("overwrites the value that is set in {to}"));
+
+    /// Handles a key that only the target has.
+    fn prune(&mut self, address: &Address, target: &Served) -> Result<()> {
+        let from = self.from;
+        let to = address.environment;
+        if let Some(inherited) = self.state.inherited(address)?.entry {
+            let source = inherited.address.environment;
+            self.draft.note(
+                Skipped,
+                address,
+                format!("is not in {from}, but {to} inherits from {source}"),
+            );
+        } else if !self.promotion.prune {
+            self.draft.note(
+                Skipped,
+                address,
+                format!("is not in {from}; use `prune` to delete it"),
+            );
+        } else if let Some(own) = &target.entry {
+            self.draft.copy(Action::Delete, address, None);
+            self.choose(address, "--prune --yes");
+            self.note_replaced(own, None)?;
+            self.note_interrupted_rollout(address, target);
+            for rollout in target.rollout.iter().filter(|entry| entry.address.environment == to) {
+                self.draft.copy(Action::Delete, &rollout.address, None);
+            }
         }
-    } else if let Some(inherited) = state.inherited(address)?.entry {
-        let source = inherited.address.environment;
-        draft.note(Skipped, address, format!("is not in {from}, but {to} inherits from {source}"));
-    } else if promotion.prune {
-        draft.copy(Action::Delete, address, None);
-        draft.note(Conflict, address, format!("deletes the value that is set in {to}"));
-        for rollout in target.rollout.iter().filter(|entry| entry.address.environment == to) {
-            draft.copy(Action::Delete, &rollout.address, None);
-        }
-    } else {
-        draft.note(Skipped, address, format!("is not in {from}; use `prune` to delete it"));
+        Ok(())
     }
-    Ok(true)
+
+    fn choose(&mut self, address: &Address, options: &str) {
+        let Address { namespace, key, environment } = address;
+        let command = format!(
+            "llm-config promote {namespace} {} --from {} --to {environment} {options}",
+            shell_quoted(key.as_str()),
+            self.from
+        );
+        self.draft.chosen.insert(key.clone(), command);
+    }
+
+    /// Adds the conflict for an entry of the target that the promotion overwrites or deletes.
+    fn note_replaced(&mut self, own: &Entry, new: Option<&Entry>) -> Result<()> {
+        let verb = if new.is_some() { "overwrites" } else { "deletes" };
+        let message = format!("{verb} the value that is set in {}", own.address.environment);
+        if let Some(first) = own_decision(self.view, own)?
+            && !was_backported(self.view, &first, new)?
+        {
+            let message = format!("{message}, which was {}", decision(&first));
+            self.draft.notices.push(Conflict.at(&own.address, message).about(Topic::Override));
+        } else if !self.promotion.accept_routine {
+            self.draft.notices.push(Conflict.at(&own.address, message).about(Topic::Routine));
+        }
+        Ok(())
+    }
+
+    /// A new stable value pauses or hides the target's rollout, which is never routine.
+    fn note_interrupted_rollout(&mut self, address: &Address, target: &Served) {
+        if self.promotion.accept_routine
+            && let Some(rollout) = &target.rollout
+        {
+            let message =
+                format!("interrupts {}; promote or abort that rollout first", describe(rollout));
+            self.draft.notices.push(Conflict.at(address, message).about(Topic::Override));
+        }
+    }
+
+    /// Notices a hotfix that left no entry in the target: a deletion, or a write to an environment
+    /// that the target inherits from. A value that the source got later presumably includes the fix.
+    fn note_newer_decision(
+        &mut self,
+        address: &Address,
+        new: &Entry,
+        inherited: Option<&Entry>,
+    ) -> Result<()> {
+        let deletion = version_at(self.view, address, Point::NOW)?;
+        let fix =
+            inherited.filter(|entry| entry.bypass().is_some() || entry.rollout_id().is_some());
+        let is_newer =
+            |entry: &&Entry| entry.origin == ValueOrigin::Edit && entry.revision > new.revision;
+        let Some(entry) = deletion.iter().chain(fix).find(is_newer) else { return Ok(()) };
+        // Without the option, only the target's own entries need a confirmation.
+        let kind = if self.promotion.accept_routine { Conflict } else { Warning };
+        let message = format!(
+            "overrides a newer change in {}, where it was {}",
+            entry.address.environment,
+            decision(entry)
+        );
+        self.draft.notices.push(kind.at(address, message).about(Topic::Override));
+        Ok(())
+    }
+
+    /// Adds a conflict if a model starts to reference a secret that only the source has.
+    fn note_missing_secrets(
+        &mut self,
+        address: &Address,
+        new: &Entry,
+        current: Option<&Entry>,
+    ) -> Result<()> {
+        let mut known =
+            BTreeSet::from_iter(references(current).into_iter().map(|old| old.variable));
+        for reference in references(Some(new)) {
+            let Some(secret) = secret_address(address, &reference) else { continue };
+            let in_source = self.state.served(&secret.in_environment(self.from))?.entry;
+            let is_missing = in_source.is_some_and(|entry| entry.is_secret())
+                && self.state.served(&secret)?.entry.is_none();
+            if is_missing && known.insert(reference.variable) {
+                let Address { key, environment, .. } = secret;
+                let message = format!(
+                    "needs the secret {key}, which is not set in {environment}; set it first"
+                );
+                self.draft.notices.push(Conflict.at(address, message).about(Topic::Provider));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the version with which someone chose the entry's value, or `None` if a promotion did. An
+/// undo only writes an earlier value again, so it passes on that value's origin.
+fn own_decision(view: &View, current: &Entry) -> Result<Option<Entry>> {
+    let mut follows_match = false;
+    let mut undid_promotion = false;
+    for version in recent_versions(view, current)? {
+        let version = version?;
+        if follows_match {
+            undid_promotion = version.origin == ValueOrigin::Promotion;
+        }
+        follows_match = is_same(Some(&version), Some(current));
+        match version.origin {
+            ValueOrigin::Promotion if follows_match => return Ok(None),
+            ValueOrigin::Edit if follows_match => return Ok(Some(version)),
+            _ => {}
+        }
+    }
+    // Only undos wrote the value, so it was inherited. If a promotion replaced it once, the next one can.
+    let is_oldest_version = follows_match;
+    if undid_promotion && !is_oldest_version {
+        return Ok(None);
+    }
+    Ok(Some(current.clone()))
+}
+
+/// Returns whether the source got the same value after the target's `fix`. Its later values then
+/// build on that fix.
+fn was_backported(view: &View, fix: &Entry, source: Option<&Entry>) -> Result<bool> {
+    let Some((source, fixed)) = source.zip(plaintext(fix)) else { return Ok(false) };
+    for version in recent_versions(view, source)? {
+        let version = version?;
+        if version.revision <= fix.revision {
+            break;
+        }
+        if plaintext(&version).is_some_and(|value| same_text(value, fixed)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Says how a version was written, and by whom, when and why.
+fn decision(entry: &Entry) -> String {
+    let action = match entry.rollout_id() {
+        _ if entry.deleted() => "deleted".to_owned(),
+        _ if entry.origin == ValueOrigin::Undo => "restored".to_owned(),
+        Some(id) => format!("promoted from rollout {id}"),
+        None => "written".to_owned(),
+    };
+    format!("{action} {}", attribution(entry))
 }

@@ -1,8 +1,9 @@
 //! Request and response types for plans. Their fields are documented in `plan.proto`.
 
+use llm_config_domain::Review;
 use llm_config_domain::effects::{Effect, Point, Write};
-use llm_config_domain::{Address, Review};
 
+use super::notices::{Notice, NoticeKind};
 use crate::approvals::stored::Change;
 use crate::error::ServiceError;
 use crate::proposals::ImportScope;
@@ -17,10 +18,11 @@ pub enum Intent {
         operations: Vec<TxnOpRequest>,
         compare: Vec<CompareRequest>,
         import_scope: Option<ImportScope>,
+        options: WriteOptions,
     },
     Rollback {
         target: Target,
-        /// `None` returns to before the entry was created.
+        /// `None` serves what was served before the entry's latest version.
         version: Option<u64>,
         expected_version: Option<u64>,
     },
@@ -41,14 +43,22 @@ pub enum Intent {
     /// Like `Proposal`, but fails if the caller's approval would be rejected.
     Approval(Target),
     Revision(u64),
+    /// Like `Revision`, but also compares the secrets that the revision wrote with earlier ones.
+    RevisionWithSecrets(u64),
     StartRollout(StartRolloutRequest),
     UpdateRollout(RolloutAction, UpdateRolloutRequest),
 }
 
-impl Intent {
-    pub(super) fn restores(&self) -> bool {
-        matches!(self, Self::Rollback { .. } | Self::Revert { .. } | Self::RevertTo { .. })
-    }
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct WriteOptions {
+    pub compare_secrets: bool,
+    pub import: Option<ImportRules>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ImportRules {
+    pub allow_empty: bool,
+    pub detect_secrets: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -59,6 +69,8 @@ pub struct Promotion {
     pub keys: Vec<String>,
     pub prefix: String,
     pub prune: bool,
+    pub exclude: Vec<String>,
+    pub accept_routine: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -88,80 +100,6 @@ impl Plan {
 
     pub fn variable_warnings(&self) -> impl Iterator<Item = &Notice> {
         self.notices.iter().filter(|notice| !notice.new_variables.is_empty())
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Notice {
-    pub kind: NoticeKind,
-    /// `None` if the notice is about the whole plan.
-    pub address: Option<Address>,
-    pub path: String,
-    pub message: String,
-    pub new_variables: Vec<String>,
-    /// Set for a warning about a likely mistake in the write itself.
-    pub topic: Option<Topic>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Topic {
-    Alerts,
-    Credential,
-    Key,
-    Metadata,
-    Prompt,
-}
-
-impl Topic {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Alerts => "alerts",
-            Self::Credential => "credential",
-            Self::Key => "key",
-            Self::Metadata => "metadata",
-            Self::Prompt => "prompt",
-        }
-    }
-}
-
-impl std::fmt::Display for Notice {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.address.iter().try_for_each(|address| write!(f, "{}: ", address.key))?;
-        f.write_str(&self.message)
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NoticeKind {
-    Warning,
-    Skipped,
-    Conflict,
-    Error,
-}
-
-impl NoticeKind {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Warning => "warning",
-            Self::Skipped => "skipped",
-            Self::Conflict => "conflict",
-            Self::Error => "error",
-        }
-    }
-
-    pub(super) fn at(self, address: &Address, message: impl Into<String>) -> Notice {
-        Notice { address: Some(address.clone()), ..self.overall(message) }
-    }
-
-    pub(super) fn overall(self, message: impl Into<String>) -> Notice {
-        Notice {
-            kind: self,
-            address: None,
-            path: String::new(),
-            message: message.into(),
-            new_variables: Vec::new(),
-            topic: None,
-        }
     }
 }
 

@@ -57,11 +57,10 @@ fn list(
             break;
         }
         let state = State::at(view, Point::Revision(first.revision - 1));
-        let mut effects = state.effects(&versions)?;
+        let effects = state.effects_in(&[*environment], &versions)?;
         bytes += state.bytes_read() + versions.iter().map(|entry| entry.size()).sum::<usize>();
         let order = environment.lookup_order();
         incomplete |= state.missing().iter().any(|address| order.contains(&address.environment));
-        effects.iter_mut().for_each(|effect| effect.environments.retain(|at| at == environment));
         let effects = readable_effects(effects, permissions);
         versions.retain(|entry| can_read(permissions, &entry.address));
         let review = versions.iter().find_map(|entry| entry.review.as_deref()).cloned();

@@ -6,7 +6,7 @@ use llm_config_domain::approvals::Approved;
 use llm_config_domain::limits::APPROVALS_MAX;
 use llm_config_domain::{
     Action, Basis, Clearance, Delete, Feature, Need, Operation, Set, Step, Txn, TxnOp,
-    UNREACHABLE_VERSION, limits,
+    UNREACHABLE_VERSION, limits, query,
 };
 use llm_config_replica::wall_clock_ms;
 
@@ -77,7 +77,12 @@ impl Service {
                     approved.approvers = proposal.approvers().map(str::to_owned).collect();
                 }
                 let needs = if txn.step == Some(Step::Approve) { &needs[..] } else { &[] };
-                let context = context.based_on(Basis::new(needs, Some(revision)));
+                let mut basis = Basis::new(needs, Some(revision));
+                if !txn.success.is_empty() {
+                    basis =
+                        basis.with_origin(proposal.origin(), &query::meta(&self.replica().view())?);
+                }
+                let context = context.based_on(basis);
                 let context = &context.cleared(Clearance::Approved(approved));
                 if let Some(entry) = self.commit_step(context, &request_command, txn, last).await? {
                     return Change::evaluate(

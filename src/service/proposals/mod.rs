@@ -33,8 +33,8 @@ pub(crate) use imports::superseded;
 pub use offboarding::BlockedUser;
 pub use overrides::Override;
 pub use policies::{EffectivePolicy, GetPolicyRequest, Policies, SetPolicyRequest};
-pub(crate) use propose::check_proposable;
 pub use propose::{OPERATIONS_MAX, ProposeRequest};
+pub(crate) use propose::{PlanContext, check_proposable};
 
 pub const COMMENT_BYTES_MAX: usize = 1_024;
 

@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 
 use super::{ProposalScope, check_comment, rewrite_violation_paths};
 use crate::access::Caller;
+use crate::approvals::author_plan::AuthorPlan;
 use crate::approvals::people::Person;
 use crate::approvals::stored::{Change, Condition, Edit, Proposal, Purpose};
 use crate::core::ATTEMPTS_MAX;
@@ -39,6 +40,13 @@ pub struct ProposeRequest {
     pub operations: Vec<TxnOpRequest>,
     pub compare: Vec<CompareRequest>,
     pub idempotency_key: Option<String>,
+}
+
+/// What a proposal keeps from the plan that it came from.
+#[derive(Debug, Default)]
+pub(crate) struct PlanContext {
+    pub(crate) purpose: Option<Purpose>,
+    pub(crate) author_plan: AuthorPlan,
 }
 
 impl ProposalScope {
@@ -121,7 +129,15 @@ impl Service {
             request_command.validate()?;
             let request_command =
                 with_idempotency_key(request_command, idempotency_key, &[&comment]);
-            self.propose_in(context, &scope, &comment, &txn, None, &request_command).await
+            self.propose_in(
+                context,
+                &scope,
+                &comment,
+                &txn,
+                PlanContext::default(),
+                &request_command,
+            )
+            .await
         };
         self.counted_in(context, "propose", env_label, work.boxed())
             .await
@@ -136,19 +152,12 @@ impl Service {
         address: &Address,
         comment: &str,
         txn: &Txn,
-        purpose: Option<Purpose>,
+        plan: PlanContext,
         request_command: &Command,
     ) -> Result<Change> {
         self.command(context, Operation::Txn(txn.clone()), None)?.validate()?;
-        self.propose_in(
-            context,
-            &ProposalScope::of(address),
-            comment,
-            txn,
-            purpose,
-            request_command,
-        )
-        .await
+        self.propose_in(context, &ProposalScope::of(address), comment, txn, plan, request_command)
+            .await
     }
 
     /// Returns the proposal that an earlier attempt of a request created at `revision`.
@@ -166,7 +175,7 @@ impl Service {
         scope: &ProposalScope,
         comment: &str,
         txn: &Txn,
-        purpose: Option<Purpose>,
+        plan: PlanContext,
         request_command: &Command,
     ) -> Result<Change> {
         if comment.trim().is_empty() {
@@ -179,14 +188,16 @@ impl Service {
             if let Some(change) = self.find_replayed(context, request_command, scope, &id).await? {
                 return Ok(change);
             }
-            let proposal = Proposal {
-                purpose: purpose.clone(),
+            let mut proposal = Proposal {
+                purpose: plan.purpose.clone(),
                 ..self.proposal(context, comment, txn).await?
             };
             if let Some(change) = self.find_duplicate(context, scope, &proposal).await? {
                 return Ok(change);
             }
-            let set = Set::new(scope.change(&id)?, proposal.to_value(PROPOSAL_BYTES_MAX)?);
+            let bytes = proposal.to_value(PROPOSAL_BYTES_MAX)?.as_bytes().len();
+            proposal.plan = plan.author_plan.clone().within(PROPOSAL_BYTES_MAX - bytes);
+            let set = Set::new(scope.change(&id)?, proposal.to_value(limits::VALUE_BYTES_MAX)?);
             let set = Set { comment: comment.to_owned(), expected_version: Some(0), ..set };
             let step = Txn { step: Some(Step::Propose), ..Txn::default() };
             if let Some(entry) =
@@ -277,6 +288,7 @@ impl Service {
                 by: Person::of(&caller),
                 approvals: vec![],
                 purpose: None,
+                plan: AuthorPlan::default(),
                 is_erased: false,
             })
         });
@@ -330,6 +342,9 @@ pub(crate) fn check_proposable(
         {
             return Err(no_secrets(&address.key));
         }
+    }
+    if txn.success.iter().map(Edit::minimum_size).sum::<usize>() > PROPOSAL_BYTES_MAX {
+        return Err(ServiceError::too_large("operations", PROPOSAL_BYTES_MAX));
     }
     Ok(())
 }

@@ -395,7 +395,9 @@ impl Service {
             let txn = build(current.clone()).await?;
             if let Some(why) = &propose {
                 let txn = Txn { transition: None, ..txn };
-                let change = self.propose_txn(context, &stable, why, &txn, None, &identity).await;
+                let change = self
+                    .propose_txn(context, &stable, why, &txn, Default::default(), &identity)
+                    .await;
                 return Ok(RolloutAnswer::Proposed(Box::new(change.map_err(relative_paths)?)));
             }
             if let Some(found) = self.commit(context, txn, Some(&identity), current).await? {

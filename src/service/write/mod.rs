@@ -119,9 +119,10 @@ impl Service {
             let command = self.command(context, operation, None)?;
             let command = Command { request: request.clone(), ..command };
             self.authorize(context, &command.needs()).await?;
-            let check = match is_pause {
-                true => SchemaCheck::default(),
-                false => self.check_values(context, plain).await?,
+            let check = if is_pause {
+                SchemaCheck::default()
+            } else {
+                self.check_values(context, plain).await?
             };
             Ok((CheckedCommand::new(command)?, check))
         };

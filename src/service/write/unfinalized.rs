@@ -20,7 +20,7 @@ impl Service {
             return Ok(());
         }
         self.authorize(context, &command.needs()).await?;
-        let is_unauthorized = context.caller.lacks(&command.operation.needs()).is_some();
+        let relies_on_basis = context.caller.lacks(&command.operation.needs()).is_some();
         if applied_at(&self.replica().view(), command)?.is_none() {
             let checked = guard_secrets(&self.replica().view(), command);
             match (checked, command.clearance()) {
@@ -39,8 +39,11 @@ impl Service {
         }
         if let Some(origin) = &mut command.origin {
             origin.basis = None;
-            // Without the basis, the state machine would check the wrong permissions.
-            origin.authority.take_if(|_| is_unauthorized);
+            // Without the basis, the state machine would check the wrong permissions. The caller was
+            // authorized above.
+            if relies_on_basis {
+                origin.authority = None;
+            }
         }
         Ok(())
     }

@@ -139,6 +139,17 @@ async fn rpc(client: &Client, name: &str, namespace: &str, key: String) -> Resul
             .apply_plan(v1::ApplyPlanRequest { plan: Some(plan), ..Default::default() })
             .await
             .map(drop),
+        "GetPlanWithOptions" => {
+            let mut request = v1::GetPlanWithOptionsRequest::default();
+            request.request = Some(plan);
+            client.get_plan_with_options(request).await.map(drop)
+        }
+        "ApplyPlanWithOptions" => {
+            let mut request = v1::ApplyPlanWithOptionsRequest::default();
+            request.request.get_or_insert_default().plan = Some(plan);
+            request.options.get_or_insert_default().import.get_or_insert_default();
+            client.apply_plan_with_options(request).await.map(drop)
+        }
         "Propose" => client.propose(proposal(txn, "why".into())?).await.map(drop),
         "Decide" => {
             client.decide(request!(DecideRequest, id: key, decision: "approve")).await.map(drop)

@@ -21,7 +21,12 @@ pub(crate) use form::{Access, PlanForm, buttons, policy_notice, reach};
 pub(crate) use view::{PlanView, notice};
 
 pub(crate) fn write(operations: Vec<TxnOpRequest>) -> Intent {
-    Intent::Write { operations, compare: Vec::new(), import_scope: None }
+    Intent::Write {
+        operations,
+        compare: Vec::new(),
+        import_scope: None,
+        options: Default::default(),
+    }
 }
 
 pub(crate) async fn preview(call: &ConsoleCall, intent: Intent) -> Result<Plan> {

@@ -49,6 +49,7 @@ impl<'a> PlanView<'a> {
             @for overall in &self.plan.notices { @if overall.address.is_none() { (notice(overall)) } }
             @if end - start < cards.len() { p.notice { "Showing keys " (start + 1) " to " (end) " of the " (cards.len()) " in this change." } }
             @for card in &cards[start..end] { (self.card(call, card).await) }
+            @if start == 0 { (later_notices(&cards[end..])) }
             @match (end < cards.len()).then(|| call.url_with("start", &end.to_string())) {
                 // The plan comes from the submitted form.
                 Some(url) if !call.form.0.is_empty() => form method="post" action=(url) { (hidden(call.form.pairs())) button { "Next page" } },
@@ -69,6 +70,20 @@ impl<'a> PlanView<'a> {
                 @for found in &card.notices { (notice(found)) }
                 @if let Some(first) = card.effects.first().filter(|_| !self.is_past) { (effect::advice(call, &target, first).await) }
                 @for change in &card.effects { (effect::render(change)) }
+            }
+        }
+    }
+}
+
+/// Lists the notices of the keys on later pages, because the first page can already apply the plan.
+fn later_notices(cards: &[Card<'_>]) -> Markup {
+    let notices = cards.iter().flat_map(|card| &card.notices);
+    let notices = Vec::from_iter(notices.filter(|notice| notice.kind != NoticeKind::Skipped));
+    html! {
+        @if !notices.is_empty() {
+            div.card {
+                h2 { "Notices on later pages" }
+                ul { @for notice in notices { li { strong { (notice.kind.as_str()) ": " } (text(notice)) } } }
             }
         }
     }

@@ -167,16 +167,17 @@ fn grpc_probe(name: &str, encode: fn(&str, &str) -> Vec<u8>) -> Probe {
 
 /// Builds a probe from each name and request. `$ns` and `$env` are bound to the scope under test.
 macro_rules! probes {
-    (|$ns:ident, $env:ident| $($name:literal: $request:ident($($fields:tt)*);)*) => {
-        vec![$(grpc_probe($name, |$ns, $env| message!($request, $($fields)*).encode_to_vec()),)*]
+    (|$ns:ident, $env:ident| $($name:literal: $request:ident($($field:ident: $value:expr),* $(,)?);)*) => {
+        vec![$(grpc_probe($name, |$ns, $env| {
+            // Newer request types are non-exhaustive, so they have no struct literal.
+            let mut request = v1::$request::default();
+            $(request.$field = $value.into();)*
+            request.encode_to_vec()
+        }),)*]
     };
 }
 
-#[expect(
-    clippy::needless_update,
-    unused_variables,
-    reason = "all requests are built by the same macro"
-)]
+#[expect(unused_mut, unused_variables, reason = "all requests are built by the same macro")]
 fn grpc_probes() -> Vec<Probe> {
     const MISSING_VERSION: u64 = 9_999;
     const UNKNOWN: u64 = 77;
@@ -216,6 +217,10 @@ fn grpc_probes() -> Vec<Probe> {
         "SearchService/Search": SearchRequest(query: KEY);
         "PlanService/GetPlan": PlanRequest(intent: write(ns, env));
         "PlanService/ApplyPlan": ApplyPlanRequest(plan: message!(PlanRequest, intent: write(ns, env)));
+        "PlanService/GetPlanWithOptions":
+            GetPlanWithOptionsRequest(request: message!(PlanRequest, intent: write(ns, env)));
+        "PlanService/ApplyPlanWithOptions": ApplyPlanWithOptionsRequest(request:
+            message!(ApplyPlanRequest, plan: message!(PlanRequest, intent: write(ns, env))));
         "PlanService/ListRevisions": ListRevisionsRequest(namespace: ns, environment: env, limit: 1_u32);
         "RolloutService/ListRollouts": ListRolloutsRequest(namespace: ns, environment: env);
         "RolloutService/ListRolloutsWithInherited": ListRolloutsRequest(namespace: ns, environment: env);

@@ -177,3 +177,30 @@ async fn imports_an_export_through_a_plan() {
     let prompts = user.open("/console/prompts").await;
     assert!(prompts.contains("prompt/a") && !prompts.contains(">limit<"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_rollback_needs_a_confirmation() {
+    let node = single_node().await;
+    node.wait_until_upgraded().await;
+    let user = User::anonymous(&node);
+    for greeting in ["good", "bad"] {
+        node.put(GREETING, json!({"value": greeting})).await;
+    }
+    for status in [303, 409] {
+        let page = user.open("/console/rollback/app/greeting").await;
+        assert_eq!(page.contains("withdrawn from base"), status == 409);
+        assert_eq!(user.press(&page, "do=save", &[]).await.status, status);
+        assert_eq!(value(&node, GREETING).await, "good");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_page_of_a_plan_has_every_warning() {
+    let node = single_node().await;
+    for limit in [json!(1), json!("1")] {
+        let sets: Vec<_> = (0..60).map(|n| set_op(&format!("k{n:02}"), limit.clone())).collect();
+        node.post("/api/v1/txn", json!({"success": sets})).await.expect(200);
+    }
+    let page = User::anonymous(&node).open(REVERT).await;
+    assert_eq!(page.matches("from a string to a number").count(), 60);
+}

@@ -1,6 +1,7 @@
 //! Tests plans and the guards that follow their effects, in the namespace `team`.
 
 mod guards;
+mod notices;
 mod revert;
 
 use crate::support::*;

@@ -1,0 +1,144 @@
+//! Tests which notices a plan has, and that reviewers get them too.
+
+use super::*;
+
+fn promotion() -> Value {
+    json!({"promote": {"namespace": "team", "from": "staging", "to": "production", "accept_routine": true}})
+}
+
+fn undo(key: &str) -> Value {
+    json!({"rollback": {"namespace": "team", "env": "production", "key": key, "previous": true}})
+}
+
+/// Returns the kind, topic and key of each notice that has a topic.
+fn topics(plan: &Value) -> Vec<String> {
+    let notices =
+        plan["notices"].as_array().unwrap().iter().filter(|notice| notice["topic"].is_string());
+    notices
+        .map(|notice| {
+            ["kind", "topic", "key"].map(|field| notice[field].as_str().unwrap()).join(" ")
+        })
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reviewer_sees_the_notices_of_a_promotion() {
+    let node = finalized().await;
+    let root = admin(&node);
+    root.write("staging", json!({"aborted": "a", "canary": "a", "deleted": "a", "routine": "a"}))
+        .await;
+    root.apply(&promotion(), json!({})).await.expect(200);
+    for (key, action) in [("aborted", "abort"), ("canary", "promote")] {
+        root.start(key, "production").await;
+        root.post(&format!("rollouts/team/{key}/{action}?env=production"), json!({}))
+            .await
+            .expect(200);
+    }
+    root.write("production", json!({"deleted": null, "own": "x"})).await;
+    root.write("staging", json!({"aborted": "bad", "own": "b", "routine": "b"})).await;
+    root.put("key", "staging", secret("test")).await.expect(201);
+
+    let expected = [
+        "conflict override canary",
+        "conflict override deleted",
+        "conflict override own",
+        "conflict withdrawn aborted",
+    ];
+    let plan = root.plan(&promotion()).await;
+    assert_eq!(topics(&plan), expected);
+    assert_contains(&plan["notices"][0].to_string(), "promoted from rollout 1 by");
+    let applied =
+        root.apply(&promotion(), json!({"propose": "why", "force": true})).await.expect(200);
+    let review =
+        root.plan(&json!({"proposal": {"namespace": "*", "id": applied["proposal"]["id"]}})).await;
+    assert_eq!(topics(&review), expected);
+    assert_eq!(super::notices(&review, "skipped"), json!(["key"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn approved_undo_withdraws_a_value_only_for_those_who_can_read_it() {
+    let node = finalized().await;
+    let root = admin(&node);
+    root.write("base", json!({"k": 1})).await;
+    root.write("production", json!({"k": 2})).await;
+    let author = User::new(&node, "author", "read propose", "production").await;
+    root.decide(&author.propose(&undo("k")).await, "approve").await.expect(200);
+
+    let through_base = write("base", json!({"k": 2}));
+    assert_eq!(topics(&root.plan(&through_base).await), ["warning withdrawn k"]);
+    let tester = User::new(&node, "tester", "read write", "base").await;
+    assert_eq!(tester.plan(&through_base).await["notices"], json!([]));
+    let blind = User::new(&node, "blind", "rollback", "production").await;
+    let problem = blind.apply(&undo("k"), json!({})).await.problem(409, "VERSION_CONFLICT");
+    assert!(!detail(&problem).contains("author"), "{problem}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revert_of_a_default_and_its_override_adds_no_override() {
+    let node = finalized().await;
+    let root = admin(&node);
+    root.write("base", json!({"k": 1})).await;
+    let sets = ["production", "base"].map(|env| operations(env, &json!({"k": 2}))[0].take());
+    let written = root.post("txn", json!({"success": sets})).await.expect(200);
+    root.apply(&json!({"revert": {"revision": written["revision"]}}), json!({})).await.expect(200);
+    assert_eq!(root.served("production").await, json!({"k": 1}));
+    assert_eq!(root.get("configs/team?env=production").await["items"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plan_warns_about_a_new_type_and_what_a_prompt_loses() {
+    let node = finalized().await;
+    let root = admin(&node);
+    let chat = |text: &str| json!({"messages": [{"role": "user", "content": text}]});
+    let with_model = merged(chat("Hi"), &json!({"model": "m"}));
+    for (old, new, expected) in [
+        (json!("Hi {{a}}"), chat("Hi {{a}}"), Some("from a string to an object")),
+        (with_model.clone(), chat("Hi"), Some("loses its model")),
+        (json!("{{a}} {{b}}"), json!("{{a}}"), Some("no longer uses the variable b")),
+        (chat("Hello"), with_model, None),
+        (json!(1), json!(-0.5), None),
+    ] {
+        root.write("base", json!({"prompt/p": old})).await;
+        let plan = root.plan(&write("base", json!({"prompt/p": new}))).await;
+        assert_eq!(topics(&plan), Vec::from_iter(expected.map(|_| "warning type prompt/p")));
+        assert_contains(&plan["notices"].to_string(), expected.unwrap_or("[]"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plan_predicts_whether_a_proposal_fits() {
+    let node = finalized().await;
+    let root = admin(&node);
+    let values = |length| Value::from_iter((0..300).map(|n| (format!("k{n}"), "x".repeat(length))));
+    root.write("production", values(1)).await;
+    root.write("staging", values(4_000)).await;
+    assert_contains(
+        root.plan(&promotion()).await["cannot_propose"].as_str().unwrap(),
+        "operations",
+    );
+
+    // The operations fit, but not all of their notices.
+    root.write("staging", values(3_100)).await;
+    let applied =
+        root.apply(&promotion(), json!({"propose": "why", "force": true})).await.expect(200);
+    let review =
+        root.plan(&json!({"proposal": {"namespace": "*", "id": applied["proposal"]["id"]}})).await;
+    let omitted = 300 - topics(&review).len();
+    assert_contains(&review["notices"].to_string(), &format!("too large to store {omitted} more"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn secret_rules_apply_before_finalization() {
+    let node = unfinalized().await;
+    let root = admin(&node);
+    root.put("key", "production", secret("leaked")).await.expect(201);
+    root.put("key", "production", secret("new")).await.expect(200);
+    root.apply(&undo("key"), json!({})).await.problem(409, "VERSION_CONFLICT");
+    let mut import = write("production", json!({"key": "new"}));
+    import["write"]["import"] = json!({});
+    assert_eq!(root.apply(&import, json!({})).await.expect(200)["plan"]["unchanged"], 1);
+    assert_contains(&root.get("audit?type=secret.reveal").await.to_string(), "1 secrets compared");
+
+    let applied = root.apply(&write("production", json!({"key": ""})), json!({})).await.expect(200);
+    assert_eq!(topics(&applied["plan"]), ["warning empty key"]);
+}

@@ -1,0 +1,170 @@
+//! What a plan reports besides its writes, and how a proposal passes that on to its reviewers.
+
+use llm_config_domain::{Address, Entry};
+
+use crate::approvals::author_plan::StoredNotice;
+use crate::approvals::stored::Change;
+use crate::error::{Result, format_timestamp};
+
+/// The number of bytes of a comment that a notice quotes.
+const QUOTED_BYTES: usize = 200;
+/// The kinds of notice that a proposal stores, most important first.
+const STORED_KINDS: [NoticeKind; 3] =
+    [NoticeKind::Conflict, NoticeKind::Warning, NoticeKind::Skipped];
+/// The other topics follow from a proposal's operations.
+const STORED_TOPICS: [Topic; 4] =
+    [Topic::Empty, Topic::Override, Topic::Provider, Topic::Withdrawn];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notice {
+    pub kind: NoticeKind,
+    /// `None` if the notice is about the whole plan.
+    pub address: Option<Address>,
+    pub path: String,
+    pub message: String,
+    pub new_variables: Vec<String>,
+    /// Lets a program recognize the notice without reading its message.
+    pub topic: Option<Topic>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Topic {
+    Alerts,
+    Credential,
+    Key,
+    Metadata,
+    Prompt,
+    /// A secret would be empty.
+    Empty,
+    /// A promotion replaces a value that the environment got in another way, such as a hotfix.
+    Override,
+    /// A model would use another provider's key, or a missing one.
+    Provider,
+    /// A promotion replaces the value of an earlier promotion.
+    Routine,
+    /// A value changes its JSON type, or a prompt loses its model or a variable.
+    Type,
+    /// A value returns after an undo, an abort or a rotation removed it.
+    Withdrawn,
+}
+
+impl Topic {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Alerts => "alerts",
+            Self::Credential => "credential",
+            Self::Key => "key",
+            Self::Metadata => "metadata",
+            Self::Prompt => "prompt",
+            Self::Empty => "empty",
+            Self::Override => "override",
+            Self::Provider => "provider",
+            Self::Routine => "routine",
+            Self::Type => "type",
+            Self::Withdrawn => "withdrawn",
+        }
+    }
+}
+
+impl std::fmt::Display for Notice {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.address.iter().try_for_each(|address| write!(f, "{}: ", address.key))?;
+        f.write_str(&self.message)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NoticeKind {
+    Warning,
+    Skipped,
+    Conflict,
+    Error,
+}
+
+impl NoticeKind {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Warning => "warning",
+            Self::Skipped => "skipped",
+            Self::Conflict => "conflict",
+            Self::Error => "error",
+        }
+    }
+
+    pub(super) fn at(self, address: &Address, message: impl Into<String>) -> Notice {
+        Notice { address: Some(address.clone()), ..self.overall(message) }
+    }
+
+    pub(super) fn overall(self, message: impl Into<String>) -> Notice {
+        Notice {
+            kind: self,
+            address: None,
+            path: String::new(),
+            message: message.into(),
+            new_variables: Vec::new(),
+            topic: None,
+        }
+    }
+}
+
+impl Notice {
+    pub(super) fn about(self, topic: Topic) -> Self {
+        Self { topic: Some(topic), ..self }
+    }
+}
+
+/// Says who wrote a version, when and why.
+pub(super) fn attribution(entry: &Entry) -> String {
+    let mut facts = format!("revision {}", entry.revision);
+    for (label, text) in
+        [("bypass", entry.bypass().unwrap_or_default()), ("comment", &entry.comment)]
+    {
+        if !text.is_empty() {
+            let quoted = &text[..text.floor_char_boundary(QUOTED_BYTES)];
+            facts.push_str(&format!(", {label} {quoted:?}"));
+        }
+    }
+    format!("by {} at {} ({facts})", entry.author(), format_timestamp(entry.updated_at_ms))
+}
+
+/// Converts an author's notices for a proposal. Routine conflicts are left out, because the review
+/// is their confirmation, and they would bury the others.
+pub(super) fn to_stored(notices: &[Notice]) -> Vec<StoredNotice> {
+    let mut stored = Vec::new();
+    for kind in STORED_KINDS {
+        for notice in notices {
+            if notice.kind == kind && notice.topic != Some(Topic::Routine) {
+                stored.push(StoredNotice {
+                    kind: kind.as_str().to_owned(),
+                    key: notice.address.as_ref().map(|address| address.key.to_string()),
+                    message: notice.message.clone(),
+                    topic: notice.topic.map(|topic| topic.as_str().to_owned()),
+                });
+            }
+        }
+    }
+    stored
+}
+
+/// Returns the notices that a proposal's author saw.
+pub(super) fn from_stored(change: &Change) -> Result<Vec<Notice>> {
+    let plan = &change.proposal.plan;
+    let mut notices = Vec::new();
+    for stored in &plan.notices {
+        let kind = STORED_KINDS.into_iter().find(|kind| kind.as_str() == stored.kind);
+        notices.push(Notice {
+            address: stored.key.as_ref().map(|key| change.address(key)).transpose()?,
+            topic: STORED_TOPICS
+                .into_iter()
+                .find(|topic| stored.topic.as_deref() == Some(topic.as_str())),
+            ..kind.unwrap_or(NoticeKind::Warning).overall(&stored.message)
+        });
+    }
+    if plan.omitted_notices > 0 {
+        notices.push(NoticeKind::Warning.overall(format!(
+            "the proposal is too large to store {} more of its author's notices; ask for smaller proposals",
+            plan.omitted_notices
+        )));
+    }
+    Ok(notices)
+}

@@ -1,0 +1,86 @@
+//! Notices a LiteLLM model that would send a key to another provider. A model only references its
+//! keys, and promotions and rollbacks move the references without the secrets.
+
+use std::collections::BTreeSet;
+
+use llm_config_domain::effects::{Effect, Point, State};
+use llm_config_domain::{Address, Entry, Key, Permissions};
+use llm_config_replica::View;
+use llm_config_values::providers::{self, Reference};
+
+use super::can_read;
+use super::draft::plaintext;
+use super::notices::{Notice, NoticeKind, Topic};
+use crate::error::Result;
+
+pub(super) fn references(model: Option<&Entry>) -> Vec<Reference> {
+    model.and_then(plaintext).map(providers::references).unwrap_or_default()
+}
+
+/// Returns the address of a referenced secret, unless the variable's name can't be a key.
+pub(super) fn secret_address(model: &Address, reference: &Reference) -> Option<Address> {
+    Some(Address { key: Key::parse(&reference.variable).ok()?, ..model.clone() })
+}
+
+/// Returns a notice of this `kind` for each reference that moves. `state` precedes the `effects`.
+pub(super) fn notices(
+    view: &View,
+    state: &State<'_, View>,
+    permissions: &Permissions,
+    effects: &[Effect],
+    kind: NoticeKind,
+) -> Result<Vec<Notice>> {
+    let replaced_secrets: BTreeSet<_> =
+        effects.iter().filter(|effect| effect.is_secret).flat_map(addresses).collect();
+    let mut notices = Vec::new();
+    for effect in effects {
+        let current = references(effect.before.entry.as_deref());
+        for new in references(effect.after.entry.as_deref()) {
+            let is_same =
+                |old: &Reference| old.variable == new.variable && old.provider == new.provider;
+            if current.iter().any(is_same) {
+                continue;
+            }
+            for model in addresses(effect) {
+                let Some(address) = secret_address(&model, &new) else { continue };
+                let Some(secret) = state.served(&address)?.entry else { continue };
+                if !secret.is_secret() || replaced_secrets.contains(&address) {
+                    continue;
+                }
+                // The key also belongs to the provider that it was stored for, which may be gone by now.
+                let original =
+                    State::at(view, Point::Revision(secret.revision)).served(&model)?.entry;
+                let original = original.filter(|entry| can_read(permissions, &entry.address));
+                let known = [references(original.as_deref()), current.clone()].concat();
+                if let Some(owner) = known.iter().find(|old| old.variable == new.variable)
+                    && !known.iter().any(is_same)
+                {
+                    notices.push(
+                        kind.at(&model, describe(&model, owner, &new)).about(Topic::Provider),
+                    );
+                }
+            }
+        }
+    }
+    Ok(notices)
+}
+
+fn addresses(effect: &Effect) -> impl Iterator<Item = Address> {
+    effect.environments.iter().map(|&environment| Address {
+        namespace: effect.namespace.clone(),
+        key: effect.key.clone(),
+        environment,
+    })
+}
+
+fn describe(model: &Address, owner: &Reference, new: &Reference) -> String {
+    let recipient = if owner.provider.name == new.provider.name {
+        "another `api_base`"
+    } else {
+        &new.provider.name
+    };
+    format!(
+        "sends {} to {recipient}, but in {} that secret is the key for {}; store the new key under another name",
+        new.variable, model.environment, owner.provider.name
+    )
+}

@@ -1,0 +1,89 @@
+//! Drafts the writes that restore a version of one entry, or undo its latest version.
+
+use llm_config_domain::effects::{Point, version_at};
+use llm_config_domain::{Address, Entry, Permissions, query};
+use llm_config_replica::View;
+use llm_config_values::shell_quoted;
+
+use super::draft::Draft;
+use super::undo::{Undo, exposes_secret};
+use crate::error::{Result, ServiceError};
+use crate::request::query_error;
+
+pub(super) fn draft(
+    view: &View,
+    permissions: &Permissions,
+    address: &Address,
+    version: Option<u64>,
+    expected_version: Option<u64>,
+) -> Result<Draft> {
+    let named = version.map(|version| retained_version(view, address, version)).transpose()?;
+    let current = query::current_version(view, address)?;
+    if expected_version.is_some_and(|expected| expected != current) {
+        return Err(ServiceError::conflict(current).expecting(expected_version));
+    }
+    match named {
+        // The `Rollback` call has no `force` field.
+        Some(old) => Ok(Draft { allows_conflicts: false, ..restore(view, permissions, old)? }),
+        None => undo_latest(view, permissions, address),
+    }
+}
+
+fn retained_version(view: &View, address: &Address, version: u64) -> Result<Entry> {
+    let revision = query::revision(view)?;
+    let missing = || format!("cannot roll back: version {version} of {address} not found");
+    query::get_version(view, address, version)
+        .map_err(|error| query_error(error, revision, missing))
+}
+
+/// Writes a version again, even if the entry already has the same value.
+fn restore(view: &View, permissions: &Permissions, old: Entry) -> Result<Draft> {
+    let address = old.address.clone();
+    let version = old.version;
+    if old.deleted() {
+        let reason = format!("cannot roll back to version {version} because it is a deletion");
+        return Err(ServiceError::invalid("version", reason));
+    }
+    if exposes_secret(view, &address, &old)? {
+        let reason = format!(
+            "the entry is a secret, but version {version} is plaintext; set the value again instead of rolling back, \
+             and pass secret=false if the entry should no longer be a secret"
+        );
+        return Err(ServiceError::invalid("version", reason));
+    }
+    let mut undo =
+        Undo::new(view, permissions, Point::NOW, format!("rollback to version {version}"));
+    undo.write(&address, Some(old.into()))?;
+    Ok(Draft { restored_version: Some(version), ..undo.finish()? })
+}
+
+fn undo_latest(view: &View, permissions: &Permissions, address: &Address) -> Result<Draft> {
+    let not_found = |what| ServiceError::NotFound { what, revision: None };
+    let Some(latest) = version_at(view, address, Point::NOW)? else {
+        return Err(not_found(format!("entry {address} not found")));
+    };
+    let before = Point::Revision(latest.revision - 1);
+    let mut undo = Undo::new(view, permissions, before, "rollback of the new entry".into());
+    let previous = undo.then.stored(address)?;
+    let is_retained = match &previous {
+        // The change log can keep a version that is no longer part of the history.
+        Some(_) => query::meta(view)?.history_limit > 1,
+        None => undo.then.missing().is_empty(),
+    };
+    if !is_retained {
+        let what =
+            "the entry's previous version is no longer retained; use `set` to change its value";
+        return Err(not_found(what.into()));
+    }
+    let Some(version) = previous.map(|entry| entry.version) else {
+        undo.serve_again(address)?;
+        undo.choose(address);
+        return undo.finish();
+    };
+    let mut draft = restore(view, permissions, retained_version(view, address, version)?)?;
+    let Address { namespace, key, environment } = address;
+    let name = shell_quoted(key.as_str());
+    let command = format!("llm-config rollback {namespace} {name} {version} --env {environment}");
+    draft.chosen.insert(key.clone(), command);
+    Ok(draft)
+}
