@@ -37,13 +37,24 @@ function restore(draft) {
     document.body.appendChild(form).submit();
 }
 
+// The server marks the form when it recognizes a credential. The mark stays until the next page load,
+// because the server can't recognize the same credential in half-typed JSON.
+/** @param {HTMLFormElement} form @param {Document} page */
+function discardSensitiveDraft(form, page) {
+    if (!page.querySelector("#draft[data-sensitive]")) return;
+    form.toggleAttribute("data-sensitive", true);
+    localStorage.removeItem(DRAFT_PREFIX + fieldsOf(form).get("draft"));
+}
+
 // Each tab stores its draft under a separate key.
 /** @param {HTMLFormElement} form */
 function enableDrafts(form) {
+    discardSensitiveDraft(form, document);
     const storageKey = DRAFT_PREFIX + fieldsOf(form).get("draft");
     const author = form.dataset.author ?? "";
     const failed = notice("Unable to save your draft in this browser. Keep this tab open to avoid losing your changes.");
     const saveDraft = () => {
+        if (form.hasAttribute("data-sensitive")) return;
         /** @type {Draft} */
         const draft = { author, address: form.action, at: Date.now(), fields: String(fieldsOf(form)) };
         try {
@@ -141,7 +152,11 @@ function enableLivePreview(form) {
         const response = await fetch(form.action, { method: "POST", body }).catch(() => null);
         const text = response?.ok ? await response.text().catch(() => "") : "";
         if (requestTimer !== timer) return;
-        if (text) return showPreview(new DOMParser().parseFromString(text, "text/html"));
+        if (text) {
+            const page = new DOMParser().parseFromString(text, "text/html");
+            showPreview(page);
+            return discardSensitiveDraft(form, page);
+        }
         const reason = response?.status === 401 ? "your session has expired" : "the server did not respond";
         document.querySelector("#verdict")?.replaceChildren(notice(`Failed to update the preview: ${reason}. Your changes have not been lost.`));
     };

@@ -9,6 +9,7 @@ use llm_config_service::error::{Result, ServiceError, Violation};
 use llm_config_service::{
     CompareRequest, Intent, ReadOptions, SetRequest, Target, TxnOpRequest, TxnRequest,
 };
+use llm_config_values::credentials::has_credential;
 use llm_config_values::json::Tree;
 use llm_config_values::rollout::Rollout;
 use llm_config_values::schemas::{MODEL, PROMPT};
@@ -73,8 +74,8 @@ impl Draft {
                 (Some(source), comment)
             }
         };
-        let secret =
-            entry.as_deref().map_or(kind == "secret" || call.query.has("secret"), Entry::is_secret);
+        let is_secret_requested = kind == "secret" || call.query.has("secret");
+        let secret = is_secret_requested || entry.as_deref().is_some_and(Entry::is_secret);
         let value = source
             .as_deref()
             .map_or_else(|| initial_value(&target.key, kind, schema.as_ref()), value::tree);
@@ -140,7 +141,7 @@ impl Draft {
         let flags =
             [("secret", self.secret), ("as_json", self.as_json), ("any_kind", self.any_kind)];
         html! {
-            form #draft method="post" action=(entry_link("edit", &self.target, &[])) data-author=(call.caller.name) {
+            form #draft method="post" action=(entry_link("edit", &self.target, &[])) data-author=(call.caller.name) data-sensitive[self.is_sensitive()] {
                 (hidden([("draft", &*self.id), ("version", &self.version.to_string())]))
                 (hidden(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, "1"))))
                 (hidden(call.form.pairs().filter(|(name, _)| name.starts_with(forwarded_prefix))))
@@ -148,6 +149,17 @@ impl Draft {
                 (content)
             }
         }
+    }
+
+    pub(crate) fn has_credential(&self) -> bool {
+        has_credential(&self.target.key, &self.value.compact())
+    }
+
+    /// Returns true if the browser must not store the draft.
+    pub(crate) fn is_sensitive(&self) -> bool {
+        // A key such as `OPENAI_API_KEY` is sensitive before the user has typed anything.
+        let expects_credential = has_credential(&self.target.key, r#""example""#);
+        self.secret || expects_credential || self.has_credential()
     }
 
     /// Returns the schema used to lay out the form. Prompts and models fall back to the built-in

@@ -9,11 +9,12 @@ mod models;
 pub(crate) mod preview;
 mod prompt;
 pub(crate) mod review;
+mod secrets;
 
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::Action;
 use llm_config_service::error::{Result, ServiceError, Violation};
-use llm_config_service::{NoticeKind, Plan, Target};
+use llm_config_service::{NoticeKind, Plan, Target, Topic};
 use llm_config_values::json::Tree;
 use maud::{Markup, html};
 
@@ -90,7 +91,11 @@ pub(crate) async fn open(call: ConsoleCall) -> HandlerResult {
 pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
     let (mut draft, mut errors) = Draft::from_form(&call).await?;
     let mut notice = html! {};
-    errors.extend(validate_secret(&call, &draft));
+    if !draft.secret && matches!(call.form.text("do"), "review" | "save") {
+        // The secret form rejects a blank value, and has the option to allow it.
+        draft.secret = secrets::stores_blank_secret(&call, &draft).await;
+    }
+    errors.extend(secrets::validate(&call, &draft));
     match call.form.text("do") {
         action @ ("review" | "save" | "roll-out" | "propose" | "propose-rollout")
             if errors.is_empty() =>
@@ -103,6 +108,11 @@ pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
                 }
                 Err(error) => errors = into_violations(error)?,
             }
+        }
+        // The secret form asks for any confirmation or bypass reason that the write needs.
+        "as-secret" if errors.is_empty() && draft.value.as_str().is_some() => {
+            draft.secret = true;
+            notice = html! { p.notice role="status" { "This secret has not been saved yet." } };
         }
         "as-json" => draft.as_json = true,
         "as-fields" if errors.is_empty() => (draft.as_json, draft.any_kind) = (false, false),
@@ -120,15 +130,6 @@ pub(crate) async fn act(call: ConsoleCall) -> HandlerResult {
         }
     }
     form(&call, &draft, &errors, notice).await
-}
-
-/// Rejects empty secrets and surrounding whitespace. A pasted newline would later produce an
-/// invalid HTTP header.
-fn validate_secret(call: &ConsoleCall, draft: &Draft) -> Option<Violation> {
-    let text = draft.value.as_str().filter(|_| draft.secret && !call.form.has("as_typed"))?;
-    let message = "secret is empty or has leading or trailing whitespace; correct the value or select “Save exactly as typed”";
-    (text.is_empty() || text.trim() != text)
-        .then(|| Violation { path: String::new(), message: message.into() })
 }
 
 /// Renders a conflicting write next to the draft, and rebases the draft onto the latest version.
@@ -162,8 +163,12 @@ async fn form(
     let action = if draft.secret { Action::Write } else { Action::Propose };
     let can_write = call.can(action, &at.namespace, at.environment);
     // The editor must also open for a draft that can't be planned. Saving it reports the error.
-    let plan = plan::preview(call, draft.intent()).await.unwrap_or_default();
+    let mut plan = plan::preview(call, draft.intent()).await.unwrap_or_default();
+    // The secret form always opens empty. Submitting it that way is reported as an error.
+    plan.notices.retain(|found| found.topic != Some(Topic::Empty));
     let access = if draft.secret { Access::of(&plan) } else { Access::Direct };
+    let can_save = can_write && access != Access::Denied;
+    let offers_proposal = access != Access::Direct && plan.cannot_propose.is_none();
     // Other warnings wait for the review step, which a secret doesn't have.
     let warns = draft.secret || plan.effects.iter().any(|effect| effect.before.rollout.is_some());
     let (submit_action, submit_label) =
@@ -179,16 +184,23 @@ async fn form(
                 (details::inputs(&draft.details))
                 @if access == Access::Bypass { (policy::reason_input()) }
                 // A confirmation page would have to contain the secret.
-                @if confirmation::is_needed(call, &at.namespace, at.environment) {
+                @if can_save && confirmation::is_needed(call, &at.namespace, at.environment) {
                     p.notice.warn { label { input type="checkbox" required; " " strong { "Apply immediately. " } @if !plan.effects.is_empty() { (plan::reach(&plan)) "." } } }
                 }
             }
         } @else { (workspace(call, draft, &plan, errors, can_write).await) }
-        @if can_write && access != Access::Denied { div.row.bar.narrow[draft.secret] { (comment_input(&draft.comment)) button.main name="do" value=(submit_action) { (submit_label) } } }
+        @if can_save || offers_proposal {
+            div.row.bar.narrow[draft.secret] {
+                (comment_input(&draft.comment))
+                @if can_save { button.main name="do" value=(submit_action) { (submit_label) } }
+                // A proposal needs neither the confirmation nor a bypass reason.
+                @if offers_proposal { button.main[!can_save] name="do" value="propose" formnovalidate { "Propose" } }
+            }
+        }
     };
     let main = html! {
         @if !errors.is_empty() { div.notice.bad #errors role="alert" { strong { "Fix the following errors" } (preview::list(errors)) } }
-        @if draft.secret && plan.needs_approval { p.notice.warn { "Saving this secret in a protected environment requires the bypass permission. To request approval instead, run " code { "llm-config set --secret --propose" } "." } }
+        @if draft.secret && plan.needs_approval { p.notice.warn { "Saving this secret in a protected environment requires the bypass permission." @if offers_proposal { " To request approval instead, add a comment and select Propose." } } }
         @for found in &plan.notices { @if can_write && warns && found.kind == NoticeKind::Warning && found.new_variables.is_empty() { (plan::notice(found)) } }
         @if draft.is_behind {
             p.notice.warn { "This entry has been updated since the proposal was created. Saving this draft will overwrite the newer changes." }
@@ -202,7 +214,7 @@ async fn form(
     };
     let source = html! {
         span.hint {
-            @if !can_write { "You have read-only access. You can preview changes but not save them." }
+            @if !can_write && !offers_proposal { "You have read-only access. You can preview changes but not save them." }
             @else if draft.version > 0 { "Based on version " (draft.version) "." }
             @else {
                 @if let Some(entry) = draft.before(call).await? { "This value is currently inherited from " (entry.address.environment) ". " }
@@ -214,7 +226,7 @@ async fn form(
     let page =
         Page::new(if can_write { "Edit" } else { "Preview" }).for_entry(target).actions(source);
     let script = if draft.secret { Script::None } else { Script::Editor };
-    Ok(page.script(script).preserve_input(!draft.secret).render(call, &main))
+    Ok(page.script(script).preserve_input(!draft.is_sensitive()).render(call, &main))
 }
 
 /// Renders the value and its preview side by side. A prompt has a third pane for its settings.

@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use serde_json::json;
 
 use super::draft::{Draft, into_violations};
-use super::inputs;
+use super::{inputs, secrets};
 use crate::parts::plan;
 use crate::request::ConsoleCall;
 use crate::ui::advice::{label, schema_warnings};
@@ -39,6 +39,7 @@ pub(crate) async fn panel(
                 div.actions { button #update name="do" value="try" formaction="#preview" { "Update preview" } }
             }
             div #verdict role="status" {
+                (secrets::offer(call, draft))
                 @if !errors.is_empty() { div.notice.bad { (list(errors)) } }
                 // Only validate on request, so that the editor still opens when there is no leader.
                 @else if call.form.text("do") == "try" {

@@ -11,7 +11,7 @@ use maud::{Markup, html};
 use serde_json::Number;
 
 use super::draft::Draft;
-use super::preview;
+use super::{preview, secrets};
 use crate::assets::Script;
 use crate::parts::plan::{self, Access, PlanView};
 use crate::parts::{history, policy, proposals, rollouts};
@@ -32,6 +32,9 @@ const BAKE: [&str; 3] = ["rollout-bake", "Minutes at 100% (defaults to the step 
 const ALERT: [&str; 3] = ["rollout-alert", "Abort on alerts matching", ""];
 
 pub(crate) async fn act(call: &ConsoleCall, draft: &Draft, action: &str) -> HandlerResult {
+    if draft.secret && action == "propose" {
+        return plan::submit_entry(call, draft.intent()).await;
+    }
     if draft.secret {
         let set = SetRequest {
             expected_version: Some(draft.version),
@@ -145,6 +148,7 @@ async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> Handler
         button hidden disabled { "Select an action" }
         (hidden([("whole-json", &*draft.value.compact())]))
         (hidden(details::fields(&draft.details).iter().map(|(_, name, text)| (*name, text.as_str()))))
+        (secrets::offer(call, draft))
         (comment_input(&draft.comment))
         div.card {
             h2 { "Change the value" }
@@ -168,7 +172,7 @@ async fn show(call: &ConsoleCall, draft: &Draft, error: Option<&str>) -> Handler
     Ok(Page::new("Review changes")
         .for_entry(target)
         .script(Script::Editor)
-        .preserve_input(true)
+        .preserve_input(!draft.is_sensitive())
         .render(call, &main))
 }
 

@@ -1,13 +1,16 @@
-//! Validates the stored values in a namespace against the current schemas.
+//! Validates the stored values in a namespace against the current schemas, and warns about
+//! plaintext credentials.
 
 use llm_config_domain::Value;
 use llm_config_domain::rollouts::rollout;
 use llm_config_service::error::{Result, ServiceError, Violation};
 use llm_config_service::{ListRequest, SetRequest, Target, TxnOpRequest, TxnRequest};
+use llm_config_values::credentials::has_credential;
 use maud::{Markup, html};
 
 use crate::links::entry_link;
 use crate::request::{ConsoleCall, from_cursor};
+use crate::ui::value;
 use crate::ui::widgets::{count, table, text};
 
 /// Maximum bytes of values per batch. Each batch is validated as a transaction and must fit within
@@ -21,6 +24,7 @@ pub(crate) async fn report(
     environment: &str,
 ) -> Result<Markup> {
     let mut errors = Vec::new();
+    let mut credentials = Vec::new();
     let (mut cursor, mut checked) = (None, 0);
     loop {
         let request = ListRequest {
@@ -30,6 +34,12 @@ pub(crate) async fn report(
             ..ListRequest::default()
         };
         let page = call.service.list(&call.context(), request).await?;
+        for entry in &page.items {
+            let key = entry.address.key.as_str();
+            if value::json(entry).is_some_and(|json| has_credential(key, json)) {
+                credentials.push(Target::of(&entry.address));
+            }
+        }
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for entry in page.items.iter().filter(|entry| rollout(entry).is_none()) {
             let Some(json) = entry.value.as_ref().and_then(Value::json) else { continue };
@@ -53,6 +63,12 @@ pub(crate) async fn report(
         [key, html! { code { (text(&violation.path)) } }, text(&violation.message)]
     });
     Ok(html! {
+        @if !credentials.is_empty() {
+            div.notice.warn {
+                "These entries in " (environment) " appear to contain plaintext credentials. Rotate the credentials, and save the new ones as secrets."
+                ul { @for target in &credentials { li { a href=(entry_link("e", target, &[])) { (text(&target.key)) } } } }
+            }
+        }
         @if errors.is_empty() {
             p.notice.good role="status" { "Validated " (count(checked, "value")) " in " (environment) " with no errors. Secrets and inherited values were skipped." }
         } @else {

@@ -72,7 +72,7 @@ async fn resolved(call: &ConsoleCall, names: &[&str], environment: Environment) 
                 html! { a href=(entry_link("rollout", &source(key), &[])) { "Rollout of " (text(key)) } },
                 html! { (rollout.share) "% of users get the candidate value" },
             ),
-            None => (html! { a href=(entry_link("e", &source(item.key.as_str()), &[])) { (text(&item.key)) } }, value::excerpt(&item.value)),
+            None => (html! { a href=(entry_link("e", &source(item.key.as_str()), &[])) { (text(&item.key)) } }, value::excerpt(item.key.as_str(), &item.value)),
         };
         [name, value, html! { (text(&item.namespace)) " " (badge(item.environment.as_str(), item.environment)) }, text(item.version)]
     });

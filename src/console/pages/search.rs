@@ -1,10 +1,13 @@
 //! Searches current and deleted entries across namespaces and environments.
 
+use std::borrow::Cow;
+
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::search::Search;
 use llm_config_domain::{Entry, Environment};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{Target, searched};
+use llm_config_values::credentials::masked;
 use llm_config_values::json::quoted;
 use maud::{Markup, html};
 
@@ -109,7 +112,15 @@ pub(crate) async fn referrers(call: &ConsoleCall, target: &Target) -> Result<Mar
 /// Renders the first match with its surrounding context.
 fn excerpt(entry: &Entry, term: &str) -> Markup {
     let term = term.to_lowercase();
-    let first = searched(entry)
+    let mut parts: Vec<_> = searched(entry).collect();
+    // The context of any match in the value could include a credential.
+    if let Some(json) = value::json(entry).and_then(|json| masked(entry.address.key.as_str(), json))
+    {
+        parts.retain(|(name, _)| *name != "value");
+        parts.insert(0, ("value", Cow::Owned(json)));
+    }
+    let first = parts
+        .into_iter()
         .find_map(|(name, part)| Some((name, part.to_lowercase().find(&term)?, part)));
     let Some((name, start, part)) = first.filter(|(name, ..)| *name != "key") else {
         return value::summary(entry);

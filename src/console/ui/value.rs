@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use llm_config_domain::{Entry, Value};
+use llm_config_values::credentials::masked;
 use llm_config_values::json::Tree;
 pub(crate) use llm_config_values::variables::{messages, placeholder};
 use llm_config_values::yaml;
@@ -62,18 +63,21 @@ pub(crate) fn kind(value: &Tree) -> &'static str {
     }
 }
 
-/// Renders a value's type and a short excerpt for list views.
+/// Renders a value's type and a short excerpt for list views, with its credentials masked.
 pub(crate) fn summary(entry: &Entry) -> Markup {
-    entry.value.as_ref().map_or_else(|| badge("bad", "deleted"), excerpt)
+    match &entry.value {
+        Some(value) => excerpt(entry.address.key.as_str(), value),
+        None => badge("bad", "deleted"),
+    }
 }
 
-pub(crate) fn excerpt(value: &Value) -> Markup {
+pub(crate) fn excerpt(key: &str, value: &Value) -> Markup {
     let value = match value.json() {
         None => return badge("", "secret"),
         Some(_) if value.size() > SUMMARY_BYTES_MAX => {
             return badge("", format!("{} KiB", value.size() >> 10));
         }
-        Some(json) => Tree::parse(json.as_str()),
+        Some(json) => Tree::parse(masked(key, json.as_str()).as_deref().unwrap_or(json.as_str())),
     };
     let Some(value) = value else { return html! {} };
     let model = |item: &'_ Tree| {

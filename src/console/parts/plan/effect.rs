@@ -4,6 +4,7 @@ use llm_config_domain::Entry;
 use llm_config_domain::effects::{Effect, Served};
 use llm_config_domain::rollouts::rollout;
 use llm_config_service::Target;
+use llm_config_values::credentials::masked;
 use llm_config_values::json::Tree;
 use maud::{Markup, html};
 
@@ -31,13 +32,21 @@ pub(super) fn size(effect: &Effect) -> usize {
     entries(effect).into_iter().chain(rollouts).flatten().map(Entry::size).sum()
 }
 
-/// Renders the change of the stable value as `100 → 0`, unless it needs a diff.
+/// Renders a change for a list view, with its credentials masked, unless it needs a diff.
 pub(crate) fn short_change(effect: &Effect) -> Option<Markup> {
+    inline_change(effect, |json| match masked(effect.key.as_str(), json) {
+        Some(json) => text(json),
+        None => text(json),
+    })
+}
+
+/// Renders the change of the stable value as `100 → 0`, unless it needs a diff.
+fn inline_change(effect: &Effect, show: impl Fn(&str) -> Markup) -> Option<Markup> {
     let [before, after] = entries(effect).map(|entry| match entry.map(value::json) {
         None => Some(html! { "no value" }),
         Some(None) => Some(badge("", "secret")),
         Some(_) if effect.is_secret => Some(badge("", "hidden plaintext")),
-        Some(Some(json)) => (json.len() <= SHORT_BYTES).then(|| html! { code { (text(json)) } }),
+        Some(Some(json)) => (json.len() <= SHORT_BYTES).then(|| html! { code { (show(json)) } }),
     });
     Some(html! { (before?) " → " (after?) })
 }
@@ -68,7 +77,7 @@ fn stable_change(effect: &Effect) -> Markup {
     let is_scalar = values.iter().flatten().all(|value| matches!(value, Tree::Plain(_)))
         && before.map(value::json) != after.map(value::json);
     html! {
-        @match short_change(effect).filter(|_| is_scalar || effect.is_secret) {
+        @match inline_change(effect, |json| text(json)).filter(|_| is_scalar || effect.is_secret) {
             Some(change) => p.change { (change) small { (names.join(". ")) "." } },
             None => (diff_view.values(values.each_ref().map(Option::as_ref))),
         }

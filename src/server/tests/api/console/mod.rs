@@ -3,6 +3,7 @@
 mod administration;
 mod browsing;
 mod confirmations;
+mod credentials;
 mod everyday;
 mod manual;
 mod on_call;

@@ -1,0 +1,56 @@
+//! Validates secrets, and offers to save a plaintext credential as a secret.
+
+use llm_config_domain::Action;
+use llm_config_service::error::Violation;
+use llm_config_values::import::is_blank;
+use maud::{Markup, html};
+
+use super::draft::Draft;
+use crate::parts::plan;
+use crate::request::ConsoleCall;
+
+/// Renders the offer to encrypt a draft's credential. It must be placed inside the draft's form.
+pub(super) fn offer(call: &ConsoleCall, draft: &Draft) -> Markup {
+    if !draft.has_credential() {
+        return html! {};
+    }
+    let can_write = draft
+        .target
+        .parse()
+        .is_ok_and(|at| call.can(Action::Propose, &at.namespace, at.environment));
+    html! {
+        div.notice.warn {
+            @if draft.value.as_str().is_none() {
+                "This value appears to contain a credential. To encrypt the credential, save it as a secret with its own key."
+            } @else if can_write {
+                div { "This value looks like a credential. Anyone with read access can see it unless it is a secret." }
+                div.actions { button name="do" value="as-secret" formnovalidate { "Save as secret" } }
+            } @else {
+                "This value looks like a credential. Saving it as a secret requires the write or propose permission."
+            }
+        }
+    }
+}
+
+/// Returns true if saving the draft would store a blank secret. Even a plaintext draft is encrypted
+/// if it overrides a secret, such as one that was added after the editor was opened.
+pub(super) async fn stores_blank_secret(call: &ConsoleCall, draft: &Draft) -> bool {
+    if draft.value.as_str().is_none() || !is_blank(&draft.value.compact()) {
+        return false;
+    }
+    // If the draft can't be planned, saving it reports the error.
+    let plan = plan::preview(call, draft.intent()).await.unwrap_or_default();
+    plan.writes.iter().any(|write| write.after.is_secret())
+}
+
+/// Rejects blank secrets and surrounding whitespace. A pasted newline would later produce an
+/// invalid HTTP header.
+pub(super) fn validate(call: &ConsoleCall, draft: &Draft) -> Option<Violation> {
+    if !draft.secret || call.form.has("as_typed") {
+        return None;
+    }
+    let text = draft.value.as_str()?;
+    let message = "secret is empty or has leading or trailing whitespace; correct the value or select “Save exactly as typed”";
+    let is_invalid = is_blank(&draft.value.compact()) || text.trim() != text;
+    is_invalid.then(|| Violation { path: String::new(), message: message.into() })
+}
