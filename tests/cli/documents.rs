@@ -199,6 +199,22 @@ fn schema_lifecycle() {
 }
 
 #[test]
+fn check_warns_about_plaintext_credentials() {
+    let cli = Cli::start();
+    cli.ok("set n DB_PASSWORD --string planted");
+    cli.ok("set n OPENAI_API_KEY --string --secret planted");
+    cli.ok("set tenants/a limit 1");
+    for scope in ["n", "n --env production", "tenants/a,n", "tenants/*,n"] {
+        let result = cli
+            .ok(&format!("check {scope} --output json"))
+            .says("\"DB_PASSWORD\" in n appears to contain a plaintext credential")
+            .omits("planted")
+            .omits("OPENAI_API_KEY");
+        assert_eq!(result.json(), json!([]));
+    }
+}
+
+#[test]
 fn check_and_dry_run_report_schema_violations() {
     let cli = Cli::start();
     cli.ok("check n");

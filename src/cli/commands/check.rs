@@ -1,5 +1,5 @@
 //! The `check` command, which validates stored values against the current schemas using a
-//! server-side dry run.
+//! server-side dry run, and warns about plaintext credentials.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use llm_config_client::{Client, Environment, v1};
+use llm_config_values::credentials::has_credential;
 use llm_config_values::rollout::{PREFIX, Rollout};
 use serde::Serialize;
 
@@ -38,6 +39,8 @@ pub(crate) struct Verdict {
     pub(crate) problems: Vec<Problem>,
     pub(crate) checked: usize,
     pub(crate) secrets: usize,
+    /// The namespace and key of each entry that has a plaintext credential.
+    credentials: BTreeSet<(String, String)>,
 }
 
 pub(crate) async fn run(session: &Session, args: Check) -> anyhow::Result<()> {
@@ -52,7 +55,7 @@ pub(crate) async fn run(session: &Session, args: Check) -> anyhow::Result<()> {
         (false, None) => served(client, &args.namespace, environment).await,
         (_, change) => resolved(client, &args.namespace, environment, change).await,
     };
-    let Verdict { problems, checked, secrets } =
+    let Verdict { problems, checked, secrets, credentials } =
         verdict.map_err(|error| explain_permission_error(error, &args.namespace))?;
     session.output.print(&problems, |problems| match is_layered {
         false => table(["KEY", "PATH", "PROBLEM"], problems, |problem| {
@@ -68,6 +71,12 @@ pub(crate) async fn run(session: &Session, args: Check) -> anyhow::Result<()> {
     }
     if secrets > 0 {
         say!("skipped {} (secrets are not checked)", output::entries(secrets));
+    }
+    for (namespace, key) in &credentials {
+        say!("warning: {key:?} in {} appears to contain a plaintext credential", name(namespace));
+    }
+    if !credentials.is_empty() {
+        say!("hint: rotate each credential, and store the new one with `llm-config set --secret`");
     }
     ensure!(
         problems.is_empty(),
@@ -120,30 +129,40 @@ async fn tenants(
         let mut own = served(client, &name, environment).await.context(name.clone())?;
         own.problems.iter_mut().for_each(|problem| problem.namespace = Some(name.clone()));
         if !shared.is_empty() {
-            own.problems.extend(
-                resolved(client, &format!("{name}{shared}"), environment, None).await?.problems,
-            );
+            let layered = resolved(client, &format!("{name}{shared}"), environment, None).await?;
+            own.problems.extend(layered.problems);
+            own.credentials.extend(layered.credentials);
         }
         anyhow::Ok(own)
     });
     let verdicts: Vec<Verdict> = verdicts.buffer_unordered(TENANTS_IN_FLIGHT).try_collect().await?;
     let checked = verdicts.iter().map(|verdict| verdict.checked).sum();
     let secrets = verdicts.iter().map(|verdict| verdict.secrets).sum();
+    let credentials = verdicts.iter().flat_map(|verdict| verdict.credentials.clone()).collect();
     let problems = BTreeSet::from_iter(verdicts.into_iter().flat_map(|verdict| verdict.problems));
-    Ok(Verdict { problems: Vec::from_iter(problems), checked, secrets })
+    Ok(Verdict { problems: Vec::from_iter(problems), checked, secrets, credentials })
 }
 
 /// Checks the entries that one environment stores or inherits.
 async fn served(client: &Client, namespace: &str, environment: &str) -> anyhow::Result<Verdict> {
-    let stored = export::snapshot(client, namespace, environment).await?.entries.into_iter();
+    let stored = export::snapshot(client, namespace, environment).await?.entries;
+    let inherited = inherited(client, namespace, environment).await?;
+    let credentials: BTreeSet<_> = stored
+        .iter()
+        .map(|(key, entry)| (key, &entry.value, entry.secret))
+        .chain(inherited.iter().map(|value| (&value.key, &value.value, value.secret)))
+        .filter(|(key, json, is_secret)| !is_secret && contains_credential(key, json))
+        .map(|(key, ..)| (namespace.to_owned(), key.clone()))
+        .collect();
     let step = |key: &str, (target, value): (&str, Bytes)| Step {
         key: key.to_owned(),
         compare: v1::Compare::default(),
         op: set((namespace, target, environment), value, false),
     };
-    let stored =
-        stored.map(|(key, entry)| (!entry.secret).then(|| step(&key, (&key, entry.value))));
-    let inherited = inherited(client, namespace, environment).await?.into_iter().map(|value| {
+    let stored = stored
+        .into_iter()
+        .map(|(key, entry)| (!entry.secret).then(|| step(&key, (&key, entry.value))));
+    let inherited = inherited.into_iter().map(|value| {
         // A rollout's starting version is meaningless in another environment.
         let written = candidate(&value).unwrap_or((&value.key, value.value.clone()));
         (!value.secret).then(|| step(&value.key, written))
@@ -161,7 +180,7 @@ async fn served(client: &Client, namespace: &str, environment: &str) -> anyhow::
             problems.push(Problem { key, path, message, namespace: None });
         }
     }
-    Ok(Verdict { problems, checked, secrets })
+    Ok(Verdict { problems, checked, secrets, credentials })
 }
 
 /// Returns the values that an environment inherits, and the inherited rollouts that apply to it.
@@ -298,7 +317,17 @@ pub(crate) async fn resolved(
         }
     }
     let secrets = values.iter().filter(|value| value.secret).count();
-    Ok(Verdict { problems: Vec::from_iter(problems), checked: values.len() - secrets, secrets })
+    let checked = values.len() - secrets;
+    let credentials = values
+        .iter()
+        .filter(|value| !value.secret && contains_credential(&value.key, &value.value))
+        .map(|value| (value.namespace.clone(), value.key.clone()))
+        .collect();
+    Ok(Verdict { problems: Vec::from_iter(problems), checked, secrets, credentials })
+}
+
+fn contains_credential(key: &str, json: &[u8]) -> bool {
+    str::from_utf8(json).is_ok_and(|json| has_credential(key, json))
 }
 
 /// Returns a rollout's target key and candidate value.

@@ -335,7 +335,7 @@ async fn render(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> {
 
 async fn check_resolved(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> {
     let verdict = check::resolved(scope.client, &scope.namespace, &scope.environment, args.change);
-    let check::Verdict { problems, checked, secrets } =
+    let check::Verdict { problems, checked, secrets, .. } =
         verdict.await.map_err(|error| check::explain_permission_error(error, &scope.namespace))?;
     let (checked, label) = (output::entries(checked), scope.label());
     let head = format!("Checked {checked} in {label}; secrets skipped: {secrets}.");
