@@ -103,6 +103,14 @@ def cycle_errors(crate: Path) -> Iterator[str]:
         yield f"{crate} has a dependency cycle: {' <- '.join(error.args[1])}"
 
 
+def command_order_errors(commands: Path, order: list[str]) -> Iterator[str]:
+    """Checks that each of these CLI command modules only uses those that follow it."""
+    for index, module in enumerate(order):
+        for path, code in read_sources(commands / module).items():
+            used = imported_names(module / path, code.replace("crate::commands::", "crate::"))
+            yield from (f"{commands / module / path} must not use {name}" for name in used if name in order[:index])
+
+
 def layer_errors(crate: Path, architecture: str) -> Iterator[str]:
     """Checks that each module only uses the modules that follow it in the "Service layers" table."""
     section = architecture.split("\n## Service layers\n")[1].split("\n## ")[0]

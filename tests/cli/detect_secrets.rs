@@ -93,3 +93,24 @@ fn asks_a_terminal_user_before_writing() {
         assert_eq!(entry["secret"] == true, is_secret, "{namespace}");
     }
 }
+
+#[test]
+fn offers_to_encrypt_a_typed_credential() {
+    let cli = Cli::start();
+    assert!(!answer(&cli, "set a HF_TOKEN SECRET --string", "\n\n"));
+    assert_eq!(cli.revision(), 0);
+    for (namespace, line, answers, is_secret) in [
+        ("a", "set a HF_TOKEN SECRET --string", "y\n", true),
+        ("a", "set a HF_TOKEN ROTATED --string", "\n\n", true),
+        ("b", "txn --set b HF_TOKEN \"SECRET\"", "y\n", true),
+        ("c", "set c HF_TOKEN SECRET --string", "n\ny\n", false),
+        ("d", "set d HF_TOKEN SECRET --string --secret=false", "\n\n", false),
+    ] {
+        assert!(answer(&cli, line, answers), "{line}");
+        assert_eq!(
+            cli.json(&format!("get {namespace} HF_TOKEN"))["secret"] == true,
+            is_secret,
+            "{line}"
+        );
+    }
+}

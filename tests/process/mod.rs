@@ -26,6 +26,7 @@ mod live;
 mod master_keys;
 mod members;
 mod members_crash;
+mod origins;
 mod outbound;
 mod proposals;
 mod replay;

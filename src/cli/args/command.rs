@@ -105,7 +105,8 @@ pub(crate) enum Command {
     History(History),
     /// Restore an earlier value of an entry as a new version.
     ///
-    /// Also aborts the rollouts that would hide the restored value.
+    /// Also aborts the rollouts that would hide the restored value. Without VERSION, fails if that
+    /// value was withdrawn by an undo, an abort or a secret rotation.
     #[command(after_help = entries::ROLLBACK_EXAMPLES)]
     Rollback(Rollback),
     /// Undo a revision, or return a namespace's environment to an earlier point.
@@ -156,7 +157,8 @@ pub(crate) enum Command {
     /// Supports JSON or YAML maps of keys to values, .env files, LiteLLM config.yaml files and
     /// Langfuse prompts. Only entries that differ are written, and their descriptions are
     /// preserved. If another client modifies one of the entries concurrently, the import is
-    /// retried. Secrets remain secret and are always rewritten, unless they are masked in the file.
+    /// retried. Secrets remain secret and are rewritten, unless they are masked in the file, or are
+    /// unchanged and you have the `reveal` permission.
     /// Rollouts and proposals in the file are skipped with a warning. A transaction is limited to
     /// 10,000 entries and 4 MiB.
     #[command(after_help = documents::IMPORT_EXAMPLES)]

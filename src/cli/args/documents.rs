@@ -71,6 +71,9 @@ pub(crate) struct Import {
     /// With --format langfuse, import the versions that have this label instead of `production`.
     #[arg(long)]
     pub(crate) label: Option<String>,
+    /// In a .env file, replace `$NAME`, `${NAME}` and `${NAME:-DEFAULT}` with values from earlier lines.
+    #[arg(long)]
+    pub(crate) expand: bool,
     #[command(flatten)]
     pub(crate) comment: Comment,
     /// Preview the changes without writing them.

@@ -1,5 +1,7 @@
 //! Parsing and quoting of entry names.
 
+pub(crate) use llm_config_values::shell_quoted as quoted;
+
 use crate::error::Usage;
 
 /// Parses `NS KEY`, or `NS/KEY` if it contains exactly one slash.
@@ -28,15 +30,6 @@ pub(crate) fn check_layers(namespace: &str, resolve: bool) -> Result<(), Usage> 
         )));
     }
     Ok(())
-}
-
-/// Quotes a name for a shell.
-pub(crate) fn quoted(name: &str) -> String {
-    let plain = |char: char| char.is_ascii_alphanumeric() || "._-/:@%+=,[]".contains(char);
-    if !name.is_empty() && !name.starts_with('-') && name.chars().all(plain) {
-        return name.to_owned();
-    }
-    format!("'{}'", name.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

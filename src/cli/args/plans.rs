@@ -26,6 +26,7 @@ pub(super) const PROMOTE_EXAMPLES: &str = "\
 Examples:
   llm-config promote shop/assistant --from staging --to production --dry-run
   llm-config promote shop/assistant --from staging --to production model temperature
+  llm-config promote shop/assistant --from staging --to production --accept-routine --exclude api_url
   llm-config promote shop/assistant --from staging --to production --prefix prompt/ --propose 'new prompts'";
 
 pub(super) const REVERT_EXAMPLES: &str = "\
@@ -120,7 +121,14 @@ pub(crate) struct Promote {
     /// Also delete the entries that have no value in the source environment.
     #[arg(long)]
     pub(crate) prune: bool,
-    /// Overwrite or delete the target environment's own entries without prompting.
+    /// Leave this key as it is. Can be repeated.
+    #[arg(long, value_name = "KEY")]
+    pub(crate) exclude: Vec<String>,
+    /// Replace values that came from an earlier promotion without prompting, but stop at any other
+    /// conflict, even with --propose.
+    #[arg(long)]
+    pub(crate) accept_routine: bool,
+    /// Accept all conflicts without prompting, including hotfixes and withdrawn values.
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]

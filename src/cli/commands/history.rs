@@ -75,9 +75,7 @@ async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
     if items.is_empty() {
         say!("no changes to {} in {}", request.namespace, request.environment);
     }
-    if matches!(request.environment.as_str(), "" | "base") {
-        say!("this history covers only base; use --env to select another environment");
-    }
+    hints::mention_base(session, "history");
     hints::mention_children(session, &args.namespace).await;
     if has_more {
         say!("use --since to list older revisions");

@@ -1,13 +1,16 @@
 //! The `revert` command, which undoes a revision or returns an environment to an earlier point.
 
+use llm_config_client::v1;
 use llm_config_client::v1::plan_request::{self, Intent};
 
 use crate::args::Revert;
 use crate::commands::plans::{self, Conflicts};
-use crate::session::Session;
+use crate::error::rejection;
+use crate::session::{Session, hints};
 
 pub(crate) async fn run(session: &Session, args: Revert) -> anyhow::Result<()> {
-    let (namespace, exclude) = (args.namespace.unwrap_or_default(), args.exclude);
+    let namespace = args.namespace.clone().unwrap_or_default();
+    let exclude = args.exclude;
     let keys = args.keys.into_iter().map(String::from).collect();
     let intent = match args.revision {
         Some(revision) => {
@@ -21,6 +24,17 @@ pub(crate) async fn run(session: &Session, args: Revert) -> anyhow::Result<()> {
             exclude,
         }),
     };
+    let result = plans::get(&session.client, intent.clone()).await;
+    let matches_nothing = match &result {
+        Ok(plan) => plan.writes.is_empty(),
+        Err(error) => rejection(error).is_some_and(|rejection| rejection.code == "NOT_FOUND"),
+    };
+    if matches_nothing && let Some(namespace) = &args.namespace {
+        if args.to.is_some() {
+            hints::mention_base(session, "revert");
+        }
+        hints::explain_no_match(session, namespace).await;
+    }
     let conflicts = if args.force { Conflicts::Accept } else { Conflicts::Reject };
-    plans::run(session, intent, conflicts, args.apply).await
+    plans::run(session, result?, intent, &v1::PlanOptions::default(), conflicts, args.apply).await
 }

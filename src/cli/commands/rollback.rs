@@ -1,9 +1,9 @@
 //! The `rollback` command, which restores a version of one entry.
 
-use anyhow::{bail, ensure};
-use llm_config_client::v1;
+use anyhow::{Context as _, bail, ensure};
 use llm_config_client::v1::plan_request::{self, Intent};
 use llm_config_client::v1::txn_op::Op;
+use llm_config_client::{Client, v1};
 
 use crate::args::{Consistency, Rollback, Target};
 use crate::commands::clients::{self, Written};
@@ -11,27 +11,39 @@ use crate::commands::plans::{self, fallback, report};
 use crate::commands::{changes, entries};
 use crate::error::{Usage, is_unimplemented};
 use crate::output::view::EntryView;
+use crate::output::{effects, name, one_line};
 use crate::session::hints::{self, Lookup};
-use crate::session::{Session, dry_run};
+use crate::session::{Session, dry_run, stored};
+
+const NO_EARLIER_VALUE: &str =
+    "the entry had no value before its latest version; to undo that version, use `delete`";
 
 pub(crate) async fn run(session: &Session, args: Rollback) -> anyhow::Result<()> {
-    let (version, current) = match args.version {
-        Some(version) => (version, None),
-        None if !args.write.idempotency_key.is_empty() => bail!(Usage(
-            "--idempotency-key requires VERSION, because a retry would choose another version"
-                .to_owned()
-        )),
-        None => previous(session, &args.target).await?,
-    };
-    let request = v1::RollbackRequest {
-        namespace: args.target.namespace,
-        key: args.target.key,
+    let mut request = v1::RollbackRequest {
+        namespace: args.target.namespace.clone(),
+        key: args.target.key.clone(),
         environment: session.global.environment(),
-        version,
-        comment: args.write.comment.text,
-        expected_version: args.write.expected_version.or(current),
-        idempotency_key: args.write.idempotency_key,
+        version: args.version.unwrap_or_default(),
+        comment: args.write.comment.text.clone(),
+        expected_version: args.write.expected_version,
+        idempotency_key: args.write.idempotency_key.clone(),
     };
+    if args.version.is_none() {
+        ensure!(
+            request.idempotency_key.is_empty(),
+            Usage(
+                "--idempotency-key requires VERSION, because a retry would choose another version"
+                    .to_owned()
+            )
+        );
+        if let Some(plan) = plan_undo(session, &request).await? {
+            return undo(session, request, plan, args).await;
+        }
+        say!("warning: this server version can't check whether the previous value was withdrawn");
+        let (version, current) = previous(session, &args.target).await?;
+        request.version = version;
+        request.expected_version = request.expected_version.or(current);
+    }
     if args.dry_run {
         return preview(session, request).await;
     }
@@ -48,7 +60,91 @@ pub(crate) async fn run(session: &Session, args: Rollback) -> anyhow::Result<()>
     clients::wait(session, written, args.wait).await
 }
 
-/// Returns the version before the latest one, and the version that the entry must still have.
+fn undo_options() -> v1::PlanOptions {
+    let mut options = v1::PlanOptions::default();
+    options.previous = true;
+    options
+}
+
+/// Plans the undo of the entry's latest version. Returns `None` if the server is too old.
+async fn plan_undo(
+    session: &Session,
+    request: &v1::RollbackRequest,
+) -> anyhow::Result<Option<v1::Plan>> {
+    let result = plans::get_with(&session.client, intent(request.clone()), &undo_options()).await;
+    if result.as_ref().is_err_and(is_unimplemented) {
+        return Ok(None);
+    }
+    let plan =
+        hints::explain_missing(session, result, (&request.namespace, &request.key), Lookup::Write)
+            .await?;
+    Ok(Some(plan))
+}
+
+/// Previews, proposes or applies the result of [`plan_undo`].
+async fn undo(
+    session: &Session,
+    request: v1::RollbackRequest,
+    plan: v1::Plan,
+    args: Rollback,
+) -> anyhow::Result<()> {
+    let Some(planned) = first_write(&plan) else {
+        // A plan omits the entries that the caller can't read. Reading the entry reports the denial.
+        stored::get(&session.client, &(request.namespace, request.key, request.environment), None)
+            .await?;
+        bail!("the entry's latest version didn't change the served value; nothing was written");
+    };
+    let inherits_value = plan
+        .effects
+        .iter()
+        .any(|effect| effect.key == request.key && effects::stable(effect)[1].is_some());
+    // This command has no confirmation, so it never leaves applications without a value.
+    ensure!(!planned.deleted || inherits_value, NO_EARLIER_VALUE);
+    if args.dry_run {
+        plans::dry_run(session, &plan)?;
+    }
+    if let Some(conflict) = plans::notices(&plan, "conflict").first() {
+        bail!(
+            "nothing was written, because {} {}",
+            name(&conflict.key),
+            one_line(&conflict.message)
+        );
+    }
+    if args.dry_run {
+        if !plan.missing_permission.is_empty() {
+            check_permission(&session.client, plan).await?;
+        }
+        return Ok(());
+    }
+    let apply = v1::ApplyPlanRequest {
+        fingerprint: plan.fingerprint.clone(),
+        comment: request.comment.clone(),
+        propose: args.propose.why,
+        ..plans::apply_request(intent(request))
+    };
+    let applied = plans::apply_with(&session.client, apply, &undo_options()).await?;
+    report::risks(&plan);
+    if applied.proposal.is_some() {
+        return plans::print_proposed(session, applied);
+    }
+    let entry = applied.plan.as_ref().and_then(first_write);
+    let entry = entry.context("the entry was rolled back, but you can no longer read it")?;
+    entries::print_entry(EntryView::new(entry.clone())?, session.output)?;
+    report::print(&plan, applied.revision);
+    if entry.deleted {
+        report::inherited_value(&plan);
+    }
+    report::aborted_rollouts(&plan);
+    clients::wait(session, entry.into(), args.wait).await
+}
+
+/// Returns the new version of the entry. The other writes abort its rollouts.
+fn first_write(plan: &v1::Plan) -> Option<&v1::Entry> {
+    plan.writes.first()?.after.as_ref()
+}
+
+/// Returns the version before the latest one, and the version that the entry must still have. Servers
+/// up to version 0.4 can't choose it.
 async fn previous(session: &Session, target: &Target) -> anyhow::Result<(u64, Option<u64>)> {
     let (namespace, key) = (target.namespace.clone(), target.key.clone());
     let (environment, read) =
@@ -69,9 +165,7 @@ async fn previous(session: &Session, target: &Target) -> anyhow::Result<(u64, Op
                 "the entry's previous version is no longer retained; use `set` to change its value"
             )
         }
-        _ => bail!(
-            "the entry had no value before its latest version; to undo that version, use `delete`"
-        ),
+        _ => bail!(NO_EARLIER_VALUE),
     }
 }
 
@@ -100,7 +194,11 @@ async fn preview(session: &Session, request: v1::RollbackRequest) -> anyhow::Res
     if is_checked && plan.missing_permission.is_empty() {
         return Ok(());
     }
-    // Other callers must be allowed to write or propose the value.
+    check_permission(client, plan).await
+}
+
+/// Fails unless the caller is allowed to write or propose the restored value.
+async fn check_permission(client: &Client, plan: v1::Plan) -> anyhow::Result<()> {
     let mut versions = plan.writes.into_iter().filter_map(|write| write.after);
     let Some(old) = versions.find(|entry| !entry.secret && !entry.deleted) else { return Ok(()) };
     let success =
@@ -126,6 +224,10 @@ async fn propose(
             changes::propose(session, changes::single(Op::Set(set), request.idempotency_key), why)
                 .await
         }
-        applied => plans::print_proposed(session, applied?),
+        result => {
+            let applied = result?;
+            applied.plan.iter().for_each(report::risks);
+            plans::print_proposed(session, applied)
+        }
     }
 }

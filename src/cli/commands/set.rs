@@ -11,7 +11,7 @@ use llm_config_client::v1;
 use llm_config_values::json;
 
 use crate::args::{Consistency, Details, Set};
-use crate::commands::plans::{self, report};
+use crate::commands::plans::{self, report, secrets};
 use crate::commands::{changes, entries, value};
 use crate::error::rejection;
 use crate::output::view::{EntryView, raw};
@@ -49,10 +49,17 @@ pub(crate) async fn run(session: &Session, args: Set) -> anyhow::Result<()> {
     let json = value::read(&args)?;
     let address = (args.target.namespace, args.target.key, session.global.environment());
     if !args.allow_empty {
-        value::check_secret(&session.client, &address, json.as_bytes(), args.secret).await?;
+        secrets::reject_empty(&session.client, &address, &json, args.secret).await?;
         if args.string && args.value == "-" {
             value::warn_if_blank(&json);
         }
+    }
+    let mut secret = args.secret;
+    if secret.is_none()
+        && !args.dry_run
+        && secrets::offer_encryption(session, &address, &json).await?
+    {
+        secret = Some(true);
     }
     let (namespace, key, environment) = address;
     let request = v1::SetRequest {
@@ -63,7 +70,7 @@ pub(crate) async fn run(session: &Session, args: Set) -> anyhow::Result<()> {
         comment: args.write.comment.text,
         expected_version: args.write.expected_version,
         idempotency_key: args.write.idempotency_key,
-        secret: args.secret,
+        secret,
         ..Default::default()
     };
     let Set { details, dry_run, .. } = args;
@@ -141,7 +148,7 @@ impl Write<'_> {
                 "warning: replaced the description and tags, because keeping them requires the `read` permission"
             );
         }
-        let plan = report::revision(session, &(&entry).into()).await;
+        let plan = report::revision_with_secrets(session, &(&entry).into(), entry.secret).await;
         if self.request.secret.is_none() && response.created && entry.secret {
             report::implicit_secret(&plan, &entry.key);
         }

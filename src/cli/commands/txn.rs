@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::args::Txn;
 use crate::commands::clients::Written;
-use crate::commands::plans::{self, report};
+use crate::commands::plans::{self, report, secrets};
 use crate::commands::{changes, value};
 use crate::error::Usage;
 use crate::formats::document;
@@ -55,15 +55,9 @@ pub(crate) async fn run(session: &Session, args: Txn) -> anyhow::Result<()> {
     };
     request.idempotency_key.clone_from(&args.idempotency_key);
     check_size(&request)?;
+    check_secrets(session, &mut request, &args).await?;
     if let Some(why) = args.propose.why {
         return changes::propose(session, request, why).await;
-    }
-    if !args.allow_empty {
-        for op in request.success.iter().chain(&request.failure) {
-            if let (Some(Op::Set(set)), Some(address)) = (&op.op, address(op)) {
-                value::check_secret(&session.client, &address, &set.value, set.secret).await?;
-            }
-        }
     }
     if args.dry_run {
         return dry_run(session, request).await;
@@ -74,7 +68,10 @@ pub(crate) async fn run(session: &Session, args: Txn) -> anyhow::Result<()> {
     if let Some((namespace, _, environment)) = writes.find_map(address) {
         let written =
             Written { namespace, environment, revision: response.revision, keys: Vec::new() };
-        report::advice(&report::revision(session, &written).await, &["credential", "metadata"]);
+        let has_secrets =
+            response.results.iter().flat_map(|result| &result.entry).any(|entry| entry.secret);
+        let plan = report::revision_with_secrets(session, &written, has_secrets).await;
+        report::advice(&plan, &["credential", "metadata"]);
     }
     let results = response.results.into_iter().map(|result| {
         Ok(ResultView { op: result.op, entry: result.entry.map(EntryView::new).transpose()? })
@@ -87,6 +84,28 @@ pub(crate) async fn run(session: &Session, args: Txn) -> anyhow::Result<()> {
     session.output.print(&view, results_table)?;
     if !view.succeeded {
         bail!("a comparison failed, so the `success` operations were not run");
+    }
+    Ok(())
+}
+
+/// Rejects empty secrets, and offers to encrypt the credentials that were typed as options.
+async fn check_secrets(
+    session: &Session,
+    request: &mut v1::TxnRequest,
+    args: &Txn,
+) -> anyhow::Result<()> {
+    for op in request.success.iter_mut().chain(&mut request.failure) {
+        let Some(address) = address(op) else { continue };
+        let Some(Op::Set(set)) = &mut op.op else { continue };
+        let json = String::from_utf8_lossy(&set.value);
+        if !args.allow_empty {
+            secrets::reject_empty(&session.client, &address, &json, set.secret).await?;
+        }
+        // A file can mark its secrets itself.
+        let is_undecided = set.secret.is_none() && args.file.is_none() && !args.dry_run;
+        if is_undecided && secrets::offer_encryption(session, &address, &json).await? {
+            set.secret = Some(true);
+        }
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{bail, ensure};
-use llm_config_client::Client;
+use llm_config_values::import::is_blank;
 use llm_config_values::template::{has_front_matter, names, text_problem};
 use llm_config_values::variables::PREFIX;
 use serde_json::value::RawValue;
@@ -15,8 +15,6 @@ use crate::formats::size::{self, Layout};
 use crate::formats::warnings::Warnings;
 use crate::formats::{document, input};
 use crate::output;
-use crate::session::dry_run::EntryAddress;
-use crate::session::stored;
 
 /// Larger than the server's limit, to leave room for whitespace.
 const BYTES_MAX: u64 = 16 << 20;
@@ -149,7 +147,7 @@ pub(crate) fn read_document(path: &Path, format: Option<FileFormat>) -> anyhow::
 /// Warns about a blank string from stdin, which usually comes from an empty file or a failed
 /// command.
 pub(crate) fn warn_if_blank(json: &str) {
-    if is_blank(json.as_bytes()) {
+    if is_blank(json) {
         say!("warning: stdin is empty, so the new value is a blank string; check your input file");
     }
 }
@@ -172,37 +170,6 @@ pub(crate) fn json<'t>(text: &'t str, string_hint: &str) -> Result<&'t RawValue,
 /// Returns the path if `text` is a curl-style reference to an existing file, such as `@prompt.txt`.
 fn file(text: &str) -> Option<&str> {
     text.strip_prefix('@').filter(|file| Path::new(file).is_file())
-}
-
-/// Returns true if `json` is an empty or whitespace-only string, which usually comes from an unset
-/// shell variable.
-pub(crate) fn is_blank(json: &[u8]) -> bool {
-    serde_json::from_slice::<String>(json).is_ok_and(|text| text.trim().is_empty())
-}
-
-/// Rejects an empty secret. If `secret` is `None`, the stored entry determines whether the value is
-/// a secret.
-pub(crate) async fn check_secret(
-    client: &Client,
-    address: &EntryAddress,
-    json: &[u8],
-    secret: Option<bool>,
-) -> Result<(), Usage> {
-    let is_secret = match secret {
-        _ if !is_blank(json) => false,
-        Some(secret) => secret,
-        // Ignore read errors, since the token may be write-only.
-        None => stored::get(client, address, None)
-            .await
-            .is_ok_and(|current| current.is_some_and(|current| current.secret)),
-    };
-    if is_secret { Err(blank(&format!("{:?}", address.1))) } else { Ok(()) }
-}
-
-pub(crate) fn blank(keys: &str) -> Usage {
-    Usage(format!(
-        "the secret {keys} would be empty, so nothing was written; check for an unset variable, or use --allow-empty"
-    ))
 }
 
 #[cfg(test)]

@@ -22,6 +22,15 @@ use crate::formats::{TOML_UNSUPPORTED, dotenv, input, langfuse, litellm};
 
 pub(crate) type Entries = Vec<(String, Box<RawValue>)>;
 
+/// The options of `import` that only apply to one format.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct FormatOptions<'a> {
+    /// Selects Langfuse versions.
+    pub(crate) label: Option<&'a str>,
+    /// Expands the variables in a `.env` file.
+    pub(crate) expand: bool,
+}
+
 /// Reads a document from a file, or from stdin if the path is `-`. Warnings about ambiguous values
 /// are printed to stderr.
 pub(crate) fn read<T>(
@@ -31,16 +40,17 @@ pub(crate) fn read<T>(
     limit: u64,
     parse: impl FnOnce(&str) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let (value, warnings) = read_with_warnings(file, format, None, layout, limit, parse)?;
+    let (value, warnings) =
+        read_with_warnings(file, format, FormatOptions::default(), layout, limit, parse)?;
     warnings.print(file);
     Ok(value)
 }
 
-/// Like [`read`], but leaves the warnings to the caller. `label` selects Langfuse versions.
+/// Like [`read`], but leaves the warnings to the caller.
 pub(crate) fn read_with_warnings<T>(
     file: &Path,
     format: Option<FileFormat>,
-    label: Option<&str>,
+    options: FormatOptions<'_>,
     layout: Layout,
     limit: u64,
     parse: impl FnOnce(&str) -> anyhow::Result<T>,
@@ -49,7 +59,7 @@ pub(crate) fn read_with_warnings<T>(
     let path = file.display();
     let mut warnings = Warnings::default();
     let result =
-        convert(&text, format, label, layout, file, &mut warnings).and_then(|json| parse(&json));
+        convert(&text, format, options, layout, file, &mut warnings).and_then(|json| parse(&json));
     let value = result.map_err(|error| match error.downcast_ref() {
         // Use the same exit code as when the server rejects the value.
         Some(TooLarge::Value(_)) => error.context(path.to_string()),
@@ -66,13 +76,13 @@ pub(crate) fn json<'a>(
     file: &Path,
     warnings: &mut Warnings,
 ) -> anyhow::Result<Cow<'a, str>> {
-    convert(text, format, None, layout, file, warnings)
+    convert(text, format, FormatOptions::default(), layout, file, warnings)
 }
 
 fn convert<'a>(
     text: &'a str,
     format: Option<FileFormat>,
-    label: Option<&str>,
+    options: FormatOptions<'_>,
     layout: Layout,
     file: &Path,
     warnings: &mut Warnings,
@@ -80,6 +90,9 @@ fn convert<'a>(
     let is_toml = format.is_none()
         && file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
     let format = format.unwrap_or_else(|| detect_format(text, file));
+    if options.expand && format != FileFormat::Dotenv {
+        bail!("--expand requires a .env file");
+    }
     let compact = |tree: Tree| tree.compact().into();
     let json = match format {
         FileFormat::Text if layout != Layout::Value => {
@@ -95,11 +108,12 @@ fn convert<'a>(
         }
         FileFormat::Json => input::json(text).map(|_| text.into()),
         FileFormat::Yaml => yaml::read(text, Reader::Any, layout, warnings).map(compact),
+        FileFormat::Dotenv if options.expand => dotenv::read_expanded(text, warnings).map(compact),
         FileFormat::Dotenv => dotenv::read(text, warnings).map(compact),
         FileFormat::Litellm => yaml::read(text, Reader::Python, Layout::Litellm, warnings)
             .and_then(|file| litellm::read(file, warnings))
             .map(compact),
-        FileFormat::Langfuse => langfuse::read(text, label, warnings).map(compact),
+        FileFormat::Langfuse => langfuse::read(text, options.label, warnings).map(compact),
     };
     let is_json = matches!(format, FileFormat::Json | FileFormat::Langfuse);
     let json: Cow<'a, str> = json.map_err(|error| {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, anyhow, ensure};
 pub(crate) use llm_config_values::dotenv::is_dotenv;
 use llm_config_values::dotenv::{
-    BACKTICK, DOLLAR, EMPTY, ESCAPE_COMMENT, Escape, JSON_COMMENT, Variable, parse,
+    BACKTICK, DOLLAR, EMPTY, ESCAPE_COMMENT, Escape, JSON_COMMENT, Variable, parse, parse_expanded,
 };
 use llm_config_values::json::{self, Tree};
 use serde_json::value::RawValue;
@@ -14,9 +14,21 @@ use crate::formats::input;
 use crate::formats::size::{self, Layout};
 use crate::formats::warnings::Warnings;
 
-const NOT_SUBSTITUTED: &str = "`$` is imported literally; variables are not expanded";
+const NOT_SUBSTITUTED: &str =
+    "`$` is imported literally; variables are not expanded without `import --expand`";
 
 pub(crate) fn read(text: &str, warnings: &mut Warnings) -> anyhow::Result<Tree> {
+    to_object(parse(text), warnings)
+}
+
+pub(crate) fn read_expanded(text: &str, warnings: &mut Warnings) -> anyhow::Result<Tree> {
+    to_object(parse_expanded(text), warnings)
+}
+
+fn to_object(
+    parsed: Result<Vec<Variable>, String>,
+    warnings: &mut Warnings,
+) -> anyhow::Result<Tree> {
     let member = |Variable { line, name, value, is_json, has_reference }| {
         if has_reference {
             warnings.add(line, NOT_SUBSTITUTED);
@@ -26,7 +38,7 @@ pub(crate) fn read(text: &str, warnings: &mut Warnings) -> anyhow::Result<Tree> 
             false => Ok((name, Tree::String(value))),
         }
     };
-    let variables = parse(text).map_err(|problem| anyhow!(problem))?;
+    let variables = parsed.map_err(|problem| anyhow!(problem))?;
     variables.into_iter().map(member).collect::<anyhow::Result<_>>().map(Tree::Object)
 }
 

@@ -398,7 +398,7 @@ fn next_steps(change: &Change, warnings: &str) -> String {
     format!(
         "{}. Nothing has changed yet.\nA user can review it in the console or with `llm-config change show {cli_args}`.\n\
          {warnings}Call `changes` with this ID to see all warnings and the proposal's status.",
-        changes::state(change)
+        crate::output::proposal::state(change)
     )
 }
 
@@ -541,7 +541,7 @@ async fn proposed(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> 
         namespace: &change.namespace,
         env: &change.environment,
         id: &change.id,
-        state: changes::state(change),
+        state: crate::output::proposal::state(change),
         keys: output::list(change.operations.iter().map(|op| op.key.clone())),
         proposed_by: &change.proposed_by,
         comment: &change.comment,

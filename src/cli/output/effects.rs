@@ -2,10 +2,10 @@
 
 use llm_config_api_types::Effect;
 use llm_config_client::v1;
+use llm_config_values::credentials::mask_credentials;
 use llm_config_values::json::MASK;
 use llm_config_values::rollout::Rollout;
 
-use crate::output::redact::mask_credentials;
 use crate::output::view::raw;
 
 /// Returns the stable entries before and after the change.

@@ -9,7 +9,7 @@ macro_rules! say {
 pub(crate) mod diff;
 pub(crate) mod effects;
 pub(crate) mod plan;
-pub(crate) mod redact;
+pub(crate) mod proposal;
 pub(crate) mod view;
 
 use std::borrow::Cow;

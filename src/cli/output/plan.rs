@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use llm_config_api_types::{Effect, Notice};
 use llm_config_client::v1;
+use llm_config_values::credentials::mask_credentials;
 use llm_config_values::json;
 use llm_config_values::rollout::{PREFIX, Rollout, is_rollout};
 use serde::Serialize;
@@ -11,7 +12,6 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::args::Format;
 use crate::error::at_path;
-use crate::output::redact::mask_credentials;
 use crate::output::view::raw;
 use crate::output::{Output, Paint, cell, diff, effects, name, one_line, with_option_names};
 
@@ -54,7 +54,7 @@ pub(crate) struct Change {
     #[serde(skip)]
     effects: Vec<v1::Effect>,
     #[serde(skip)]
-    notes: Vec<String>,
+    warnings: Vec<String>,
 }
 
 fn address(entry: &v1::Entry) -> [&str; 3] {
@@ -129,9 +129,7 @@ impl Preview {
             let v1::Notice { kind, namespace, key, path, message, .. } = notice;
             let message = with_option_names(message);
             match by_key.get_mut(&subject(namespace, key)).map(Vec::as_mut_slice) {
-                Some([change, ..]) if kind == "warning" => {
-                    change.notes.push(format!("({message})"))
-                }
+                Some([change, ..]) if kind == "warning" => change.warnings.push(message),
                 _ if key.is_empty() => self.notes.push(format!("{kind}: {message}")),
                 _ => self.notes.push(format!("{kind}: {}{}: {message}", name(key), at_path(path))),
             }
@@ -151,13 +149,19 @@ impl Preview {
         self.excerpt(paint, usize::MAX)
     }
 
-    /// Renders the first `limit` changes, and all conflicts, errors and skipped keys.
+    /// Renders the first `limit` changes, and all notices.
     pub(crate) fn excerpt(&self, paint: Paint, limit: usize) -> String {
         let more = self.changes.len().saturating_sub(limit);
         let more = (more > 0).then(|| format!("… and {more} more; --dry-run lists all changes\n"));
         let changes = self.changes.iter().take(limit);
         let changes = changes.map(|change| change.text(paint, self.is_review)).chain(more);
-        let notes = self.notes.iter().map(|note| paint.warn(&one_line(note)) + "\n");
+        let mut notes = Vec::new();
+        for change in self.changes.iter().skip(limit) {
+            let key = name(&change.key);
+            notes
+                .extend(change.warnings.iter().map(|message| format!("warning: {key}: {message}")));
+        }
+        let notes = notes.iter().chain(&self.notes).map(|note| paint.warn(&one_line(note)) + "\n");
         changes.chain(notes).chain((!self.is_review).then(|| self.counts() + "\n")).collect()
     }
 
@@ -193,7 +197,7 @@ impl Change {
             true => "(secret)\n".to_owned(),
             false => self.values([old, new], stable, paint, is_review),
         };
-        let mut notes = self.notes.clone();
+        let mut notes = Vec::from_iter(self.warnings.iter().map(|message| format!("({message})")));
         // The promotion writes a rollout's description and tags to the stable entry.
         let has_details = !self.new.description.is_empty() || !self.new.tags.is_empty();
         let replaced = stable.filter(|_| has_details).or(old);

@@ -76,6 +76,23 @@ pub(crate) async fn explain_empty(
     say!("hint: {hint}");
 }
 
+/// Prints the hints for a command that selected no key in a namespace.
+pub(crate) async fn explain_no_match(session: &Session, namespace: &str) {
+    if let Ok(Ok(Some(hint))) =
+        timeout(TIMEOUT, unknown_namespace(&session.client, namespace)).await
+    {
+        say!("hint: {hint}");
+    }
+    mention_children(session, namespace).await;
+}
+
+/// Reminds a user who may have forgotten `--env`.
+pub(crate) fn mention_base(session: &Session, command: &str) {
+    if session.global.environment_name() == Environment::Base.as_str() {
+        say!("this {command} covers only base; use --env to select another environment");
+    }
+}
+
 /// Names a child namespace, for commands that don't cover those.
 pub(crate) async fn mention_children(session: &Session, namespace: &str) {
     let children = namespaces(&session.client, &format!("{namespace}/"), 2).await;

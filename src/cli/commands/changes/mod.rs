@@ -13,13 +13,14 @@ use crate::args::{ChangeTarget, Changes, Consistency, Decide, Format, Inherited,
 use crate::commands::clients::{self, Written};
 use crate::commands::plans::{self, report};
 use crate::error::{Usage, WaitFailed, is_unimplemented, rejection};
+use crate::output::proposal::{missing_approvals, print_pending, state};
 use crate::output::view::views;
 use crate::output::{self, cell, name, table};
 use crate::session::Session;
 use crate::session::pagination::{self, PAGE_LIMIT};
-use review::{format_header, missing_approvals};
+use review::format_header;
 
-pub(crate) use review::{plan, review, rollout, state};
+pub(crate) use review::{plan, review, rollout};
 
 pub(crate) async fn run(session: &Session, command: Changes) -> anyhow::Result<()> {
     match command {
@@ -47,7 +48,7 @@ pub(crate) async fn propose(
             idempotency_key: txn.idempotency_key,
             ..plans::apply_request(Intent::Write(write))
         };
-        return plans::print_proposed(session, session.client.apply_plan(request).await?);
+        return plans::propose_write(session, request).await;
     }
     print_proposed(session, session.client.propose(request).await?).await
 }
@@ -55,25 +56,8 @@ pub(crate) async fn propose(
 /// Prints a new proposal and its warnings.
 pub(crate) async fn print_proposed(session: &Session, proposal: v1::Change) -> anyhow::Result<()> {
     let change = Change::from(proposal);
-    print_pending(session, &change, true)?;
+    print_pending(session.output, &change, true)?;
     report::proposal(session, &change).await;
-    Ok(())
-}
-
-/// Table output is just the ID, so that scripts can capture it.
-pub(crate) fn print_pending(
-    session: &Session,
-    change: &Change,
-    is_new: bool,
-) -> anyhow::Result<()> {
-    session.output.print_text(change, |change| format!("{}\n", cell(&change.id)))?;
-    let Change { namespace, environment, id, .. } = change;
-    if is_new {
-        say!("proposed a change to {namespace} in {environment}");
-    } else {
-        say!("an identical proposal for {namespace} in {environment} already exists");
-    }
-    say!("{}; see `llm-config change show {id}`", state(change));
     Ok(())
 }
 
@@ -259,7 +243,11 @@ pub(crate) fn written(change: &Change) -> Written {
 }
 
 async fn decide(session: &Session, args: Decide, decision: &str) -> anyhow::Result<Change> {
-    let Change { namespace, environment, id, .. } = find_target(session, args.target).await?;
+    let pending = find_target(session, args.target).await?;
+    if decision == "approve" && pending.decision.is_none() {
+        report::conflicts(session, &pending).await;
+    }
+    let Change { namespace, environment, id, .. } = pending;
     let request = v1::DecideRequest {
         namespace,
         environment,

@@ -7,7 +7,8 @@ use llm_config_values::rollout::{PREFIX, Rollout};
 
 use crate::commands::plans::{self, fallback};
 use crate::output::plan::Preview;
-use crate::output::{self, Paint, one_line};
+use crate::output::proposal::state;
+use crate::output::{Paint, one_line};
 use crate::session::plaintext_history;
 use crate::session::stored::READS_IN_FLIGHT;
 
@@ -61,30 +62,6 @@ pub(super) fn format_header(change: &Change) -> String {
         version => format!("requires {} to be at version {version}", condition.key),
     }));
     lines.iter().map(|line| one_line(line) + "\n").collect()
-}
-
-/// Returns a one-line summary of a proposal's status.
-pub(crate) fn state(change: &Change) -> String {
-    let id = &change.id;
-    one_line(&match (&change.decision, change.outdated.is_empty()) {
-        (Some(decision), _) if change.state == "done" => {
-            format!("{id} was applied at revision {}: {decision}", change.revision)
-        }
-        (Some(decision), _) => format!("{id} was {decision}"),
-        (None, true) => format!("{id} is waiting for {}", missing_approvals(change)),
-        (None, false) => {
-            let keys = output::list(change.outdated.iter().cloned());
-            format!("{id} is outdated because {keys} changed; decline it and create a new proposal")
-        }
-    })
-}
-
-pub(super) fn missing_approvals(change: &Change) -> String {
-    // This happens if the approval policy was relaxed after the last approval.
-    if change.waits_for.is_empty() {
-        return "an approver to apply it".to_owned();
-    }
-    change.waits_for.join(", ")
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 
 use crate::args::{Consistency, Edit, names};
 use crate::commands::changes;
-use crate::commands::plans::{self, report};
+use crate::commands::plans::{self, report, secrets};
 use crate::error::Usage;
 use crate::output::view::{EntryView, entries_table, raw};
 use crate::output::{self, Paint, diff};
@@ -45,11 +45,15 @@ pub(crate) async fn run(session: &Session, args: Edit) -> anyhow::Result<()> {
         say!("no changes; nothing was written");
         return Ok(());
     };
-    let request = write(&entry, &after, args.comment.text);
+    let mut request = write(&entry, &after, args.comment.text);
     if args.dry_run {
         return plans::dry_run_txn(session, changes::txn_from_set(request)).await;
     }
-    if !entry.secret {
+    let address = (entry.namespace.clone(), entry.key.clone(), entry.environment.clone());
+    if !entry.secret && secrets::offer_encryption(session, &address, after.get()).await? {
+        request.secret = Some(true);
+    }
+    if !request.secret() {
         let paint = Paint::stderr(session.global.color);
         output::say_colored(diff::values(Some(&before), Some(&after), paint).trim_end());
     }
@@ -143,7 +147,8 @@ async fn send(
     }
     let response = session.client.set(request).await?;
     let entry = response.entry.context("the response is missing the entry")?;
-    report::advice(&report::revision(session, &(&entry).into()).await, &["credential"]);
+    let plan = report::revision_with_secrets(session, &(&entry).into(), entry.secret).await;
+    report::advice(&plan, &["credential"]);
     let entry = EntryView::new(entry)?;
     session.output.print(&entry, |entry| entries_table(std::slice::from_ref(entry)))
 }

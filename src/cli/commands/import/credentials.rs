@@ -4,10 +4,12 @@ use std::collections::{BTreeSet, HashSet};
 
 use anyhow::ensure;
 use llm_config_values::credentials::{VARIABLE, credential_paths, visit_credentials};
+use llm_config_values::import::{Detected, detect};
 use llm_config_values::json::Tree;
 use serde_json::value::RawValue;
 
 use super::list;
+use super::variables::Names;
 use crate::args::{FileFormat, Import};
 use crate::commands::export::Snapshot;
 use crate::formats::document::Entries;
@@ -22,7 +24,7 @@ pub(super) fn encrypt(
     let is_litellm = import.format == Some(FileFormat::Litellm);
     let is_secret = |key: &str| stored.entries.get(key).is_some_and(|entry| entry.secret);
     let all_secrets = |entries: &mut Entries| {
-        let mut secrets = extract(entries, is_litellm)?;
+        let mut secrets = extract(entries, is_litellm, stored)?;
         secrets.extend(entries.iter().map(|(key, _)| key.clone()).filter(|key| is_secret(key)));
         Ok(secrets)
     };
@@ -52,29 +54,21 @@ pub(super) fn encrypt(
 
 /// Returns the keys of the entries that are credentials. In a LiteLLM file, first moves each nested
 /// credential to a new entry and leaves a reference to it.
-fn extract(entries: &mut Entries, is_litellm: bool) -> anyhow::Result<BTreeSet<String>> {
-    let (mut moved, mut secrets, mut unsupported) = (Vec::new(), BTreeSet::new(), Vec::new());
-    // A reference that is already in the file must keep its value.
-    let references = entries.iter().flat_map(|(_, value)| value.get().split(VARIABLE).skip(1));
-    let names = references.filter_map(|rest| rest.split('"').next());
-    let mut taken: HashSet<String> =
-        names.chain(entries.iter().map(|(key, _)| key.as_str())).map(str::to_owned).collect();
-    for (key, value) in entries.iter_mut() {
-        let Some(mut tree) = Tree::of(value) else { continue };
-        let count = moved.len();
-        visit_credentials(&mut tree, key, &mut |path, credential| match credential {
-            // LiteLLM resolves references only in the fields of an object.
-            Tree::Plain(text) | Tree::String(text) if is_litellm && !path.ends_with(']') => {
-                let name = variable_name(path, &mut taken);
-                let reference = Tree::String(format!("{VARIABLE}{name}"));
-                moved.push((name, Tree::String(std::mem::take(text))));
-                *credential = reference;
+fn extract(
+    entries: &mut Entries,
+    is_litellm: bool,
+    served: &Snapshot,
+) -> anyhow::Result<BTreeSet<String>> {
+    let moved = if is_litellm { move_to_variables(entries, served)? } else { Entries::new() };
+    let mut secrets = BTreeSet::from_iter(moved.iter().map(|(name, _)| name.clone()));
+    let mut unsupported = Vec::new();
+    for (key, value) in entries.iter() {
+        match detect(key, value.get()) {
+            Detected::Nothing => {}
+            Detected::Secret => {
+                secrets.insert(key.clone());
             }
-            Tree::String(_) if path == key => drop(secrets.insert(key.clone())),
-            _ => unsupported.push(path.to_owned()),
-        });
-        if moved.len() > count {
-            *value = RawValue::from_string(tree.compact())?;
+            Detected::Unsupported(paths) => unsupported.extend(paths),
         }
     }
     ensure!(
@@ -82,27 +76,36 @@ fn extract(entries: &mut Entries, is_litellm: bool) -> anyhow::Result<BTreeSet<S
         "cannot encrypt {}, because a secret is a string with its own key; quote each value and move it to the top level of the file, or pass --format litellm for a LiteLLM file. Nothing was written",
         list(unsupported.iter().map(String::as_str))
     );
-    for (name, credential) in moved {
-        entries.push((name.clone(), RawValue::from_string(credential.compact())?));
-        secrets.insert(name);
-    }
+    entries.extend(moved);
     Ok(secrets)
 }
 
-/// Names a variable after the credential's path, as in `MODEL_CHAT_API_KEY`. A provider's usual name
-/// would also change the key of every deployment that relies on LiteLLM's defaults.
-fn variable_name(path: &str, taken: &mut HashSet<String>) -> String {
-    let path = path.replace(".litellm_params.", ".").to_ascii_uppercase();
-    let without_indexes = path.split(['[', ']']).step_by(2);
-    let words =
-        without_indexes.flat_map(|part| part.split(|char: char| !char.is_ascii_alphanumeric()));
-    let base = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("_");
-    let (mut name, mut number) = (base.clone(), 1);
-    while !taken.insert(name.clone()) {
-        number += 1;
-        name = format!("{base}_{number}");
+/// Replaces the credentials with references, and returns an entry for each.
+fn move_to_variables(entries: &mut Entries, served: &Snapshot) -> anyhow::Result<Entries> {
+    let mut names = Names::new(entries, served);
+    let mut moved = Vec::new();
+    for (key, value) in entries.iter_mut() {
+        let Some(original) = Tree::of(value) else { continue };
+        let mut tree = original.clone();
+        visit_credentials(&mut tree, key, &mut |path, credential| {
+            // LiteLLM resolves references only in the fields of an object.
+            if let Tree::Plain(text) | Tree::String(text) = credential
+                && !path.ends_with(']')
+            {
+                let name = names.choose(key, &original, path);
+                let reference = Tree::String(format!("{VARIABLE}{name}"));
+                moved.push((name, Tree::String(std::mem::take(text))));
+                *credential = reference;
+            }
+        });
+        if tree != original {
+            *value = RawValue::from_string(tree.compact())?;
+        }
     }
-    name
+    moved
+        .into_iter()
+        .map(|(name, secret)| Ok((name, RawValue::from_string(secret.compact())?)))
+        .collect()
 }
 
 /// Lists the new secrets, and warns about the plaintext credentials that an import leaves behind.
@@ -155,6 +158,10 @@ fn plaintext_warning(keys: &[&str]) -> String {
 mod tests {
     use super::*;
     use crate::formats::document;
+
+    fn extract(entries: &mut Entries, is_litellm: bool) -> anyhow::Result<BTreeSet<String>> {
+        super::extract(entries, is_litellm, &Snapshot::default())
+    }
 
     #[test]
     fn plaintext_warning_says_how_to_recover() {

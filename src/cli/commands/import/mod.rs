@@ -3,7 +3,9 @@
 
 mod credentials;
 mod plan;
+mod secrets;
 mod submit;
+mod variables;
 mod workflows;
 
 use std::collections::{BTreeSet, HashSet};
@@ -18,14 +20,14 @@ use crate::args::{DeleteEntries, FileFormat, Import};
 use crate::commands::clients::Written;
 use crate::commands::export::{self, Snapshot};
 use crate::commands::plans::report;
+use crate::commands::plans::secrets::{Implied, empty_error};
 use crate::commands::txn::OPERATIONS_MAX;
-use crate::commands::value;
 use crate::error::{Usage, rejected_operation};
-use crate::formats::document::{self, Entries};
+use crate::formats::document::{self, Entries, FormatOptions};
 use crate::formats::litellm;
 use crate::formats::size::Layout;
 use crate::output;
-use crate::session::{Session, hints};
+use crate::session::{Session, hints, permissions};
 use plan::{Destination, Plan, Scope, plan};
 pub(crate) use plan::{Step, parts, parts_beside};
 
@@ -52,7 +54,6 @@ struct ApplyOptions<'a> {
     /// The rollouts in the document, which can only lower the percentage of a running rollout.
     rollouts: Entries,
     skip_confirmation: bool,
-    empty_secrets: bool,
     several_transactions: bool,
     dry_run: bool,
     /// If set, a proposal is created with this reason instead of writing.
@@ -72,40 +73,40 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
     let (entries, mut warnings) = document::read_with_warnings(
         import.file(),
         import.format,
-        import.label.as_deref(),
+        FormatOptions { label: import.label.as_deref(), expand: import.expand },
         Layout::Entries,
         FILE_BYTES_MAX,
         document::entries,
     )?;
     let (mut entries, rollouts) = workflows::separate(entries, import);
-    // Check the raw text first to avoid parsing most values.
-    let is_corrupt = |value: &RawValue| {
-        let text = value.get();
-        (text.contains('\u{fffd}') || text.contains("\\u"))
-            && Tree::of(value).is_some_and(|tree| tree.has_char('\u{fffd}'))
-    };
-    let corrupt_keys: Vec<&str> =
-        entries.iter().filter(|entry| is_corrupt(&entry.1)).map(|entry| entry.0.as_str()).collect();
-    if !corrupt_keys.is_empty() {
-        say!(
-            "warning: these values contain U+FFFD and were probably corrupted before the import: {}; store binary data as base64",
-            list(corrupt_keys.into_iter())
-        );
-    }
-    let (namespace, environment) = (&import.namespace(), &session.global.environment_name());
+    warn_about_corruption(&entries);
+    let namespace = &import.namespace();
+    let environment = &session.global.environment_name();
     let before = snapshot(&session.client, namespace, environment).await?;
-    let detected = &credentials::encrypt(&mut entries, &before, import)?;
+    let mut detected = if import.format == Some(FileFormat::Litellm) {
+        // The names of a model's secrets must also match those that the environment inherits.
+        let served = with_inherited(&session.client, namespace, environment, &before).await?;
+        credentials::encrypt(&mut entries, &served, import)?
+    } else {
+        credentials::encrypt(&mut entries, &before, import)?
+    };
+    let implied = &secrets::implied(session, &entries, &before, import).await?;
+    if import.detect_secrets == Some(true) {
+        detected.extend(implied.keys().cloned());
+    }
     if !detected.is_empty() {
         warnings.remove(litellm::PLAINTEXT_CREDENTIAL);
     }
     warnings.print(import.file());
-    credentials::report_secrets(&entries, detected, &before);
+    credentials::report_secrets(&entries, &detected, &before);
     let destination = Destination {
         namespace,
         environment,
         comment: &import.comment.text,
         secret: import.secret,
-        detected,
+        detected: &detected,
+        implied,
+        allow_empty: import.allow_empty,
         is_proposed: import.propose.why.is_some(),
     };
     let scope = Scope {
@@ -128,18 +129,36 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
         deletes: import.replace.then_some(scope),
         rollouts,
         skip_confirmation: import.yes,
-        empty_secrets: import.allow_empty,
         several_transactions: import.in_parts,
         dry_run: import.dry_run,
         propose: import.propose.why.as_deref(),
     };
-    let mut progress =
-        Progress { secrets: detected.iter().cloned().collect(), ..Progress::default() };
+    let mut progress = Progress {
+        secrets: detected.iter().chain(implied.keys()).cloned().collect(),
+        ..Progress::default()
+    };
     let result = apply(session, &entries, before, destination, options, &mut progress).await;
     if !import.secret && (result.is_ok() || !progress.keys.is_empty()) {
         credentials::warn_about_plaintext(import, &entries, &progress.secrets);
     }
     result
+}
+
+fn warn_about_corruption(entries: &Entries) {
+    // Check the raw text first to avoid parsing most values.
+    let is_corrupt = |value: &RawValue| {
+        let text = value.get();
+        (text.contains('\u{fffd}') || text.contains("\\u"))
+            && Tree::of(value).is_some_and(|tree| tree.has_char('\u{fffd}'))
+    };
+    let corrupt_keys: Vec<&str> =
+        entries.iter().filter(|entry| is_corrupt(&entry.1)).map(|entry| entry.0.as_str()).collect();
+    if !corrupt_keys.is_empty() {
+        say!(
+            "warning: these values contain U+FFFD and were probably corrupted before the import: {}; store binary data as base64",
+            list(corrupt_keys.into_iter())
+        );
+    }
 }
 
 /// Deletes all entries with a key prefix.
@@ -155,6 +174,8 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
         comment: &args.write.comment.text,
         secret: false,
         detected: &BTreeSet::new(),
+        implied: &Implied::new(),
+        allow_empty: false,
         is_proposed: args.propose.why.is_some(),
     };
     let before = snapshot(&session.client, destination.namespace, destination.environment).await?;
@@ -170,7 +191,6 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
         }),
         rollouts: Entries::new(),
         skip_confirmation: args.yes,
-        empty_secrets: false,
         several_transactions: args.in_parts,
         dry_run: args.dry_run,
         propose: args.propose.why.as_deref(),
@@ -200,18 +220,11 @@ async fn apply(
     loop {
         let mut plan = plan(entries, &before, destination, options.deletes, &progress.keys);
         workflows::lower_percentages(&mut plan, &options.rollouts, &before, destination)?;
-        if !plan.unknown.is_empty() {
-            bail!(
-                "the file contains a masked secret instead of a value for {}; these keys were not written",
-                list(plan.unknown.iter().map(String::as_str))
-            );
-        }
-        if !plan.blank.is_empty() && !options.empty_secrets {
-            return Err(value::blank(&list(plan.blank.iter().map(String::as_str))).into());
-        }
-        // With --in-parts, the server would reject the value only after the earlier parts are written.
-        if let Some(step) = plan.steps.iter().find(|step| step.is_oversized()) {
-            bail!("{}; nothing was written", Layout::Entries.too_large(&step.key));
+        check_values(&plan)?;
+        let compared = secrets::skip_unchanged(&session.client, &mut plan).await?;
+        // A proposal reports its own warnings.
+        if options.propose.is_none() {
+            compared.iter().for_each(report::risks);
         }
         let mask_count = plan.masked;
         let report_secrets = || {
@@ -279,8 +292,44 @@ async fn apply(
     }
 }
 
+/// Fails if the file has a value that can't be imported.
+fn check_values(plan: &Plan) -> anyhow::Result<()> {
+    if !plan.unknown.is_empty() {
+        bail!(
+            "the file contains a masked secret instead of a value for {}; these keys were not written",
+            list(plan.unknown.iter().map(String::as_str))
+        );
+    }
+    if !plan.blank.is_empty() {
+        return Err(empty_error(&list(plan.blank.iter().map(String::as_str))).into());
+    }
+    // With --in-parts, the server would reject the value only after the earlier parts are written.
+    if let Some(step) = plan.steps.iter().find(|step| step.is_oversized()) {
+        bail!("{}; nothing was written", Layout::Entries.too_large(&step.key));
+    }
+    Ok(())
+}
+
 async fn snapshot(client: &Client, namespace: &str, environment: &str) -> anyhow::Result<Snapshot> {
     export::snapshot(client, namespace, environment).await.context("cannot read the stored entries")
+}
+
+/// Adds the inherited entries that the caller can read to an environment's own.
+async fn with_inherited(
+    client: &Client,
+    namespace: &str,
+    environment: &str,
+    own: &Snapshot,
+) -> anyhow::Result<Snapshot> {
+    let mut entries = own.entries.clone();
+    for parent in
+        permissions::readable_sources(client, namespace, environment).await?.into_iter().skip(1)
+    {
+        for (key, entry) in snapshot(client, namespace, parent).await?.entries {
+            entries.entry(key).or_insert(entry);
+        }
+    }
+    Ok(Snapshot { revision: own.revision, entries })
 }
 
 /// Writes each part in order. Returns false as soon as a version comparison fails.
@@ -319,7 +368,10 @@ async fn write(
             revision: response.revision,
             keys: entries.clone().map(|entry| (entry.key.clone(), !entry.deleted)).collect(),
         };
-        let plan = report::revision(session, &written).await;
+        // The other secrets were compared before the write.
+        let has_unexpected_secrets = !destination.secret
+            && entries.clone().any(|entry| entry.secret && !progress.secrets.contains(&entry.key));
+        let plan = report::revision_with_secrets(session, &written, has_unexpected_secrets).await;
         for entry in entries.filter(|entry| entry.secret && !destination.secret) {
             if progress.secrets.insert(entry.key.clone()) {
                 report::implicit_secret(&plan, &entry.key);

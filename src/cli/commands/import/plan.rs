@@ -1,19 +1,21 @@
-//! Computes the operations for an import. Secrets cannot be compared, so they are always rewritten
-//! unless they are masked in the file.
+//! Computes the operations for an import. Only the server can compare secrets, so `secrets` removes
+//! the unchanged ones afterward.
 
 use std::collections::{BTreeSet, HashSet};
 
 use llm_config_api_types::replace_value;
 use llm_config_client::v1;
 use llm_config_client::v1::txn_op::Op;
-use llm_config_values::json::{self, MASK};
+use llm_config_values::import::{self, Current, Decision, Encryption};
+use llm_config_values::json;
 use llm_config_values::rollout::PREFIX;
 use prost::Message as _;
+use serde_json::value::RawValue;
 
 use crate::args::FileFormat;
 use crate::commands::export::Snapshot;
+use crate::commands::plans::secrets::Implied;
 use crate::commands::txn::{BYTES_MAX, OPERATIONS_MAX};
-use crate::commands::value;
 use crate::commands::workflow::Workflow;
 use crate::formats::document::Entries;
 use crate::formats::size::VALUE_BYTES_MAX;
@@ -29,6 +31,9 @@ pub(super) struct Destination<'a> {
     pub(super) secret: bool,
     /// The keys of the credentials to store as secrets.
     pub(super) detected: &'a BTreeSet<String>,
+    /// The keys that have no entry, but whose value would be a secret, such as inherited secrets.
+    pub(super) implied: &'a Implied,
+    pub(super) allow_empty: bool,
     pub(super) is_proposed: bool,
 }
 
@@ -111,7 +116,7 @@ pub(super) struct Plan {
     pub(super) preview: Preview,
     /// The number of secrets that are masked in the file.
     pub(super) masked: usize,
-    /// Keys that are masked in the file but are not stored secrets, so their values are unknown.
+    /// Keys that are masked in the file but are not secrets, so their values are unknown.
     pub(super) unknown: Vec<String>,
     /// Keys of secrets that are missing from the file, but are not deleted.
     pub(super) kept: Vec<String>,
@@ -123,6 +128,87 @@ impl Plan {
     pub(super) fn deletes(&self) -> impl Iterator<Item = &str> {
         let changes = self.preview.changes.iter().filter(|change| change.action == "delete");
         changes.map(|change| change.key.as_str())
+    }
+
+    fn add_value(
+        &mut self,
+        key: &str,
+        value: &RawValue,
+        stored: Option<&v1::Entry>,
+        destination: Destination<'_>,
+    ) {
+        let decision = decide(key, &json::compact(value), stored, destination);
+        match decision {
+            Decision::Unchanged => self.preview.unchanged += 1,
+            Decision::KeepSecret => self.masked += 1,
+            Decision::RejectMask => self.unknown.push(key.to_owned()),
+            Decision::RejectEmpty => self.blank.push(key.to_owned()),
+            Decision::WritePlaintext | Decision::WriteSecret { .. } => {
+                let new = v1::Entry {
+                    namespace: destination.namespace.to_owned(),
+                    key: key.to_owned(),
+                    environment: destination.environment.to_owned(),
+                    value: value.get().to_owned().into(),
+                    secret: decision != Decision::WritePlaintext,
+                    ..stored.cloned().unwrap_or_default()
+                };
+                let is_declared = decision == Decision::WriteSecret { is_declared: true };
+                let set = v1::txn_op::Set {
+                    comment: destination.comment.to_owned(),
+                    secret: is_declared.then_some(true),
+                    ..replace_value(new.clone(), json::compact(value))
+                };
+                self.preview.add(stored, new);
+                self.steps.push(step(destination, key, stored, Op::Set(set)));
+            }
+        }
+    }
+
+    /// Deletes the entries in `scope` that are not among the file's `keys`.
+    fn add_deletes(
+        &mut self,
+        keys: &HashSet<&str>,
+        stored: &Snapshot,
+        destination: Destination<'_>,
+        scope: Scope<'_>,
+        done: &HashSet<String>,
+    ) {
+        let is_dropped = |key: &str| {
+            let is_in_scope =
+                stored.entries.get(key).is_some_and(|current| scope.contains(key, current));
+            // An earlier part may have deleted the entry, but not its rollout.
+            !keys.contains(key) && (is_in_scope || done.contains(key))
+        };
+        let targets_rollouts =
+            scope.all_rollouts || scope.rollouts && scope.prefix.starts_with(PREFIX);
+        let with_secrets = Scope { secrets: true, ..scope };
+        for (key, current) in &stored.entries {
+            if keys.contains(key.as_str()) || done.contains(key) {
+                continue;
+            }
+            let should_delete = match Workflow::of(destination.namespace, key, &current.value) {
+                Some(Workflow::Rollout) if !targets_rollouts => {
+                    key.strip_prefix(PREFIX).is_some_and(is_dropped)
+                }
+                Some(Workflow::Proposal) if !scope.proposals => false,
+                _ => is_dropped(key),
+            };
+            if !should_delete {
+                if current.secret && with_secrets.contains(key, current) {
+                    self.kept.push(key.clone());
+                }
+                continue;
+            }
+            self.preview.add(Some(current), v1::Entry { deleted: true, ..current.clone() });
+            let delete = v1::txn_op::Delete {
+                namespace: destination.namespace.to_owned(),
+                key: key.clone(),
+                environment: destination.environment.to_owned(),
+                comment: destination.comment.to_owned(),
+                ..Default::default()
+            };
+            self.steps.push(step(destination, key, Some(current), Op::Delete(delete)));
+        }
     }
 }
 
@@ -137,85 +223,36 @@ pub(super) fn plan(
 ) -> Plan {
     let mut plan = Plan::default();
     for (key, value) in entries.iter().filter(|(key, _)| !done.contains(key)) {
-        let current = stored.entries.get(key);
-        let secret = current.is_some_and(|current| current.secret);
-        if json::compact(value) == MASK {
-            if secret {
-                plan.masked += 1;
-            } else {
-                plan.unknown.push(key.clone());
-            }
-            continue;
-        }
-        // Declaring an existing secret would rotate it without approval, which only `--secret` means.
-        let is_detected =
-            destination.detected.contains(key) && (!secret || destination.is_proposed);
-        let is_declared = destination.secret || is_detected;
-        if (secret || is_declared) && value::is_blank(value.get().as_bytes()) {
-            plan.blank.push(key.clone());
-        }
-        let entry = current.cloned().unwrap_or_default();
-        let new = v1::Entry {
-            namespace: destination.namespace.to_owned(),
-            key: key.clone(),
-            environment: destination.environment.to_owned(),
-            value: value.get().to_owned().into(),
-            secret: secret || is_declared,
-            ..entry.clone()
-        };
-        if plan.preview.add(current, new) {
-            let set = v1::txn_op::Set {
-                namespace: destination.namespace.to_owned(),
-                key: key.clone(),
-                environment: destination.environment.to_owned(),
-                comment: destination.comment.to_owned(),
-                secret: is_declared.then_some(true),
-                ..replace_value(entry, json::compact(value))
-            };
-            plan.steps.push(step(destination, key, current, Op::Set(set)));
-        }
+        plan.add_value(key, value, stored.entries.get(key), destination);
     }
     if let Some(scope) = deletes {
-        let keys: HashSet<&str> = entries.iter().map(|(key, _)| key.as_str()).collect();
-        let should_delete = |key: &str| {
-            let current = stored.entries.get(key).filter(|current| scope.contains(key, current));
-            !keys.contains(key) && (current.is_some() || done.contains(key))
-        };
-        let targets_rollouts =
-            scope.all_rollouts || scope.rollouts && scope.prefix.starts_with(PREFIX);
-        for (key, current) in &stored.entries {
-            let workflow = Workflow::of(destination.namespace, key, &current.value);
-            let should_delete = match workflow {
-                Some(Workflow::Rollout) if !targets_rollouts => {
-                    !keys.contains(key.as_str())
-                        && key.strip_prefix(PREFIX).is_some_and(should_delete)
-                }
-                Some(Workflow::Proposal) if !scope.proposals => false,
-                _ => should_delete(key),
-            };
-            let with_secrets = Scope { secrets: true, ..scope };
-            if !should_delete
-                && current.secret
-                && !keys.contains(key.as_str())
-                && with_secrets.contains(key, current)
-            {
-                plan.kept.push(key.clone());
-            }
-            if !should_delete || done.contains(key) {
-                continue;
-            }
-            plan.preview.add(Some(current), v1::Entry { deleted: true, ..current.clone() });
-            let delete = v1::txn_op::Delete {
-                namespace: destination.namespace.to_owned(),
-                key: key.clone(),
-                environment: destination.environment.to_owned(),
-                comment: destination.comment.to_owned(),
-                ..Default::default()
-            };
-            plan.steps.push(step(destination, key, Some(current), Op::Delete(delete)));
-        }
+        let keys = entries.iter().map(|(key, _)| key.as_str()).collect();
+        plan.add_deletes(&keys, stored, destination, scope, done);
     }
     plan
+}
+
+fn decide(
+    key: &str,
+    json: &str,
+    stored: Option<&v1::Entry>,
+    destination: Destination<'_>,
+) -> Decision {
+    let current = match stored {
+        Some(entry) if entry.secret => Current::Secret,
+        Some(entry) => str::from_utf8(&entry.value).map_or(Current::Unset, Current::Plaintext),
+        None => destination.implied.get(key).copied().unwrap_or(Current::Unset),
+    };
+    let is_detected = destination.detected.contains(key);
+    // A proposal can only contain declared secrets, and never skips approval.
+    let encryption = if destination.secret || is_detected && destination.is_proposed {
+        Encryption::Requested
+    } else if is_detected {
+        Encryption::Detected
+    } else {
+        Encryption::Inherited
+    };
+    import::decide(json, current, encryption, destination.allow_empty)
 }
 
 fn step(destination: Destination<'_>, key: &str, current: Option<&v1::Entry>, op: Op) -> Step {
@@ -265,8 +302,6 @@ fn parts_within(steps: Vec<Step>, operations_max: usize, bytes_max: usize) -> Ve
 
 #[cfg(test)]
 mod tests {
-    use serde_json::value::RawValue;
-
     use super::*;
 
     const DESTINATION: Destination<'_> = Destination {
@@ -275,6 +310,8 @@ mod tests {
         comment: "why",
         secret: false,
         detected: &BTreeSet::new(),
+        implied: &Implied::new(),
+        allow_empty: false,
         is_proposed: false,
     };
 

@@ -14,7 +14,8 @@ pub(super) async fn dry_run(
     steps: Vec<Step>,
     preview: &mut Preview,
 ) -> anyhow::Result<()> {
-    let (parts, mut protected) = (parts(steps), v1::Plan::default());
+    let parts = parts(steps);
+    let mut protected = v1::Plan::default();
     for (index, part) in parts.iter().enumerate() {
         let intent = plans::write(part.iter().map(|step| step.op.clone()).collect());
         let mut plan = plans::try_get(&session.client, intent).await?.unwrap_or_default();
@@ -51,11 +52,11 @@ pub(super) async fn propose(
         let write = Write { operations: success.clone(), compare: Vec::new(), import_scope: scope };
         let request = plans::apply_request(Intent::Write(write));
         let request = v1::ApplyPlanRequest { propose: Some(why.to_owned()), ..request };
-        match session.client.apply_plan(request).await.map_err(anyhow::Error::new) {
+        match plans::propose_write(session, request).await {
             Err(error) if is_unimplemented(&error) => {
                 say!("warning: this server version doesn't withdraw earlier proposed imports");
             }
-            applied => return plans::print_proposed(session, applied?),
+            result => return result,
         }
     }
     if success.is_empty() {

@@ -9,12 +9,11 @@ use llm_config_client::v1::txn_op::{Op, Set};
 use llm_config_client::{Client, Environment, v1};
 
 use super::report;
-use crate::args::Inherited;
 use crate::commands::clients::Written;
-use crate::commands::rollouts;
 use crate::error::rejection;
 use crate::output::name;
 use crate::session::dry_run::address;
+use crate::session::pagination::{self, PAGE_LIMIT};
 use crate::session::stored::{self, READS_IN_FLIGHT};
 
 const INCOMPLETE: &str =
@@ -107,8 +106,13 @@ pub(crate) async fn rollback(client: &Client, request: v1::RollbackRequest) -> a
 
 pub(super) async fn warn_about_rollouts(client: &Client, written: &Written) -> anyhow::Result<()> {
     let source = Environment::fallback_of(&written.environment)[0];
-    let active =
-        rollouts::list::fetch(client, &written.namespace, "", Inherited::Excluded, false, None);
+    let active = pagination::all(async |cursor| {
+        let namespace = written.namespace.clone();
+        let request =
+            v1::ListRolloutsRequest { namespace, limit: PAGE_LIMIT, cursor, ..Default::default() };
+        let page = client.list_rollouts(request).await?;
+        Ok((page.items, page.next_cursor))
+    });
     for rollout in active.await? {
         let v1::Rollout { id, key, environment, percent, state, .. } = &rollout;
         if state == "paused"

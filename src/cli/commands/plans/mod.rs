@@ -2,6 +2,7 @@
 
 pub(crate) mod fallback;
 pub(crate) mod report;
+pub(crate) mod secrets;
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,10 @@ use llm_config_client::v1::txn_op::Op;
 use llm_config_client::{Client, v1};
 
 use crate::args::{Apply, Consistency};
-use crate::commands::changes;
 use crate::commands::clients::{self, Written};
 use crate::error::{at_path, is_too_large, is_unimplemented};
 use crate::output::plan::Preview;
+use crate::output::proposal::print_pending;
 use crate::output::{self, Paint};
 use crate::session::{Session, dry_run};
 
@@ -42,6 +43,48 @@ pub(crate) fn proposal(change: &Change, check_approver: bool) -> Intent {
 
 pub(crate) async fn get(client: &Client, intent: Intent) -> anyhow::Result<v1::Plan> {
     Ok(client.get_plan(request(intent)).await?)
+}
+
+/// Without any options, this also works with servers that don't have them.
+pub(crate) async fn get_with(
+    client: &Client,
+    intent: Intent,
+    options: &v1::PlanOptions,
+) -> anyhow::Result<v1::Plan> {
+    if *options == v1::PlanOptions::default() {
+        return get(client, intent).await;
+    }
+    let mut extended = v1::GetPlanWithOptionsRequest::default();
+    extended.request = Some(request(intent));
+    extended.options = Some(options.clone());
+    Ok(client.get_plan_with_options(extended).await?)
+}
+
+pub(crate) async fn apply_with(
+    client: &Client,
+    request: v1::ApplyPlanRequest,
+    options: &v1::PlanOptions,
+) -> anyhow::Result<v1::ApplyPlanResponse> {
+    if *options == v1::PlanOptions::default() {
+        return Ok(client.apply_plan(request).await?);
+    }
+    let mut extended = v1::ApplyPlanWithOptionsRequest::default();
+    extended.request = Some(request);
+    extended.options = Some(options.clone());
+    Ok(client.apply_plan_with_options(extended).await?)
+}
+
+/// Proposes a write, and prints the proposal. Its reviewers are warned about a stale secret.
+pub(crate) async fn propose_write(
+    session: &Session,
+    request: v1::ApplyPlanRequest,
+) -> anyhow::Result<()> {
+    let applied = match apply_with(&session.client, request.clone(), &secrets::comparing()).await {
+        Err(error) if is_unimplemented(&error) => session.client.apply_plan(request).await?,
+        result => result?,
+    };
+    applied.plan.iter().for_each(report::risks);
+    print_proposed(session, applied)
 }
 
 /// Returns `None` if the server is too old, or if the change is too large to plan.
@@ -113,17 +156,22 @@ pub(crate) enum Conflicts {
     Reject,
 }
 
-/// Shows a plan, and then applies or proposes exactly that plan.
+/// Shows a plan, and then applies or proposes exactly that plan. `plan` must be the result of
+/// [`get_with`] for the same intent and options.
 pub(crate) async fn run(
     session: &Session,
+    plan: v1::Plan,
     intent: Intent,
+    options: &v1::PlanOptions,
     conflicts: Conflicts,
     args: Apply,
 ) -> anyhow::Result<()> {
-    let plan = get(&session.client, intent.clone()).await?;
     if args.dry_run {
         dry_run(session, &plan)?;
-        return if conflicts == Conflicts::Reject { accept(&plan, conflicts) } else { Ok(()) };
+        if conflicts == Conflicts::Reject {
+            accept(&plan, conflicts, plan.needs_approval)?;
+        }
+        return Ok(());
     }
     let mut preview = Preview::of(&plan);
     let has_conflicts = !notices(&plan, "conflict").is_empty();
@@ -131,8 +179,9 @@ pub(crate) async fn run(
         if has_conflicts && conflicts == Conflicts::Prompt { usize::MAX } else { CHANGES_SHOWN };
     output::say_colored(preview.excerpt(Paint::stderr(session.global.color), limit).trim_end());
     ensure!(notices(&plan, "error").is_empty(), "the plan has errors; nothing was written");
-    accept(&plan, conflicts)?;
     let is_proposal = args.delivery.propose.why.is_some();
+    let is_cleared = is_proposal || args.delivery.propose.bypass.reason.is_some();
+    accept(&plan, conflicts, plan.needs_approval && !is_cleared)?;
     let request = v1::ApplyPlanRequest {
         // The fingerprint limits this to the conflicts that were shown.
         force: has_conflicts,
@@ -141,7 +190,7 @@ pub(crate) async fn run(
         propose: args.delivery.propose.why,
         ..apply_request(intent)
     };
-    let applied = session.client.apply_plan(request).await?;
+    let applied = apply_with(&session.client, request, options).await?;
     if is_proposal {
         return print_proposed(session, applied);
     }
@@ -157,7 +206,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-fn accept(plan: &v1::Plan, conflicts: Conflicts) -> anyhow::Result<()> {
+fn accept(plan: &v1::Plan, conflicts: Conflicts, needs_approval: bool) -> anyhow::Result<()> {
     let count = notices(plan, "conflict").len();
     let found = output::count(count, "conflict");
     let option = match conflicts {
@@ -167,7 +216,12 @@ fn accept(plan: &v1::Plan, conflicts: Conflicts) -> anyhow::Result<()> {
         Conflicts::Prompt => "--yes",
         Conflicts::Reject => "--force",
     };
-    let hint = if plan.needs_approval { ". It also needs --propose or --bypass" } else { "" };
+    if notices(plan, "conflict").iter().any(|notice| notice.topic == "routine") {
+        say!("hint: --accept-routine replaces only the values that came from an earlier promotion");
+    } else if notices(plan, "conflict").iter().all(|notice| !notice.key.is_empty()) {
+        say!("hint: to leave a key as it is and apply the rest, pass --exclude KEY");
+    }
+    let hint = if needs_approval { ". It also needs --propose or --bypass" } else { "" };
     bail!("the plan has {found}; nothing was written. Use {option} to apply it anyway{hint}")
 }
 
@@ -201,5 +255,5 @@ pub(crate) fn print_proposed(
     };
     report::warnings(&plan);
     let is_new = proposal.revision > plan.revision;
-    changes::print_pending(session, &proposal.into(), is_new)
+    print_pending(session.output, &proposal.into(), is_new)
 }

@@ -1,39 +1,81 @@
 //! Reports on stderr what a committed write changed. The write has succeeded, so errors are ignored.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use llm_config_api_types::Change;
-use llm_config_client::v1;
 use llm_config_client::v1::plan_request::Intent;
+use llm_config_client::{Client, v1};
 use llm_config_values::rollout::PREFIX;
 use tokio::time::timeout;
 
 use super::fallback;
 use crate::commands::clients::Written;
+use crate::error::is_unimplemented;
 use crate::output::{cell, effects, name, one_line};
 use crate::session::hints::NOTE_TIMEOUT;
 use crate::session::{Session, permissions};
 
+/// The time that each written key adds to [`NOTE_TIMEOUT`].
+const TIMEOUT_PER_KEY: Duration = Duration::from_millis(1);
+
 /// Reports the write, and returns the plan of its revision. The plan is empty if it is unavailable.
 pub(crate) async fn revision(session: &Session, written: &Written) -> v1::Plan {
-    let (client, Written { namespace, environment, revision, .. }) = (&session.client, written);
-    let fetch = async {
-        permissions::can_read(client, namespace, environment).await.ok()?.then_some(())?;
-        let plan = super::try_get(client, Intent::Revision(*revision)).await.ok()?;
-        if plan.is_none() {
-            fallback::warn_about_rollouts(client, written).await.ok()?;
+    report(session, written, &v1::PlanOptions::default()).await
+}
+
+/// Like [`revision`], for a write whose secrets the user has just supplied.
+pub(crate) async fn revision_with_secrets(
+    session: &Session,
+    written: &Written,
+    has_secrets: bool,
+) -> v1::Plan {
+    let mut options = v1::PlanOptions::default();
+    options.compare_secrets = has_secrets;
+    report(session, written, &options).await
+}
+
+async fn report(session: &Session, written: &Written, options: &v1::PlanOptions) -> v1::Plan {
+    let Written { namespace, environment, revision, keys } = written;
+    let limit = NOTE_TIMEOUT + TIMEOUT_PER_KEY * u32::try_from(keys.len()).unwrap_or(u32::MAX);
+    let plan = match timeout(limit, Box::pin(fetch(&session.client, written, options))).await {
+        Ok(Ok(plan)) => plan,
+        Ok(Err(_)) | Err(_) => {
+            say!("note: the write succeeded, but its effects could not be checked");
+            v1::Plan::default()
         }
-        plan
     };
-    let plan = timeout(NOTE_TIMEOUT, Box::pin(fetch)).await.ok().flatten().unwrap_or_default();
     if plan.effects.is_empty() {
         say!("revision {revision} wrote to {namespace} in {environment}");
     }
     print(&plan, *revision);
+    risks(&plan);
     plan
 }
 
-pub(super) fn print(plan: &v1::Plan, revision: u64) {
+async fn fetch(
+    client: &Client,
+    written: &Written,
+    options: &v1::PlanOptions,
+) -> anyhow::Result<v1::Plan> {
+    if !permissions::can_read(client, &written.namespace, &written.environment).await? {
+        return Ok(v1::Plan::default());
+    }
+    let intent = Intent::Revision(written.revision);
+    if options.compare_secrets {
+        match super::get_with(client, intent.clone(), options).await {
+            Err(error) if is_unimplemented(&error) => {}
+            result => return result,
+        }
+    }
+    let plan = super::try_get(client, intent).await?;
+    if plan.is_none() {
+        fallback::warn_about_rollouts(client, written).await?;
+    }
+    Ok(plan.unwrap_or_default())
+}
+
+pub(crate) fn print(plan: &v1::Plan, revision: u64) {
     for group in plan.effects.chunk_by(|a, b| a.namespace == b.namespace) {
         let environments = effects::environments(group);
         say!("revision {revision} changed {} in {environments}", group[0].namespace);
@@ -47,8 +89,22 @@ pub(crate) async fn proposal(session: &Session, change: &Change) {
     let fetch = super::get(&session.client, super::proposal(change, false));
     if let Ok(Ok(plan)) = timeout(NOTE_TIMEOUT, Box::pin(fetch)).await {
         warnings(&plan);
+        risks(&plan);
         advice(&plan, &["credential"]);
     }
+}
+
+/// Prints the conflicts that a proposal's author accepted, for an approver who skips `change show`.
+pub(crate) async fn conflicts(session: &Session, change: &Change) {
+    let fetch = super::get(&session.client, super::proposal(change, false));
+    if let Ok(Ok(plan)) = timeout(NOTE_TIMEOUT, Box::pin(fetch)).await {
+        super::notices(&plan, "conflict").into_iter().for_each(warn);
+    }
+}
+
+/// Prints the warnings about values that can break applications, for commands that show no plan.
+pub(crate) fn risks(plan: &v1::Plan) {
+    advice(plan, &["provider", "type", "withdrawn"]);
 }
 
 /// Prints the warnings that apply to every kind of write.
@@ -97,6 +153,7 @@ pub(crate) fn aborted_rollouts(plan: &v1::Plan) {
     for v1::PlannedWrite { before, after } in &plan.writes {
         if let Some((rollout, v1::Entry { deleted: true, .. })) =
             before.as_ref().zip(after.as_ref())
+            && rollout.key.starts_with(PREFIX)
         {
             say!("aborted {}, which would have hidden this value", label(rollout));
         }
