@@ -1,6 +1,6 @@
 """What users ask for. `model.py` says what each action means, and `interfaces.py` how to perform it."""
 
-from dataclasses import dataclass, fields
+from dataclasses import KW_ONLY, dataclass, fields
 from typing import Any
 
 from world import Place
@@ -64,7 +64,8 @@ class Delete(EntryWrite):
 
 @dataclass
 class Rollback(EntryWrite):
-    version: int
+    # `None` undoes the entry's latest version.
+    version: int | None
 
 
 @dataclass
@@ -78,6 +79,11 @@ class Import(BulkWrite):
     # The file's content, or the environment whose export is imported.
     source: dict[str, Any] | str
     replace: bool = False
+    _: KW_ONLY
+    # Whether the content is written as a `.env` file instead of JSON.
+    dotenv: bool = False
+    detect_secrets: bool = False
+    allow_empty: bool = False
 
 
 @dataclass
@@ -87,6 +93,9 @@ class PromoteFrom(BulkWrite):
     source: str
     keys: tuple[str, ...] = ()
     prune: bool = False
+    _: KW_ONLY
+    exclude: tuple[str, ...] = ()
+    accept_routine: bool = False
 
 
 @dataclass
@@ -102,6 +111,10 @@ class RevertTo(BulkWrite):
 
     place: Place
     version: int | None
+    keys: tuple[str, ...] = ()
+
+
+UNDOING = (Rollback, Revert, RevertTo)
 
 
 @dataclass
@@ -165,11 +178,12 @@ class Decline(Action):
 
 @dataclass
 class Protect(Action):
-    """Sets the approval policy for production. Zero approvals delete the policy."""
+    """Sets an approval policy. Zero approvals delete the policy."""
 
     namespace: str
     approvals: int
     bypass: bool = False
+    environment: str = "production"
 
 
 @dataclass

@@ -13,12 +13,15 @@ from urllib.error import HTTPError
 import actions as a
 import observe
 import previews
+from changes import file_of
 from deployment import Deployment
-from interfaces import commands, has_plans, numbered, plan, review
+from interfaces import can_plan, commands, numbered, plan, review
+from properties import Attempt, Properties, check_false_conflicts, may_conflict
 from state import State
 from world import API_KEY, ENVIRONMENTS, PRODUCTION
 
-from model import Expectation
+from features import has_plans
+from model import Expectation, declares_secrets
 
 # Counts each kind of action by interface and by whether it succeeded.
 COUNTS: Counter[tuple[str, str, bool]] = Counter()
@@ -47,6 +50,7 @@ class Checker(ExitStack):
             self.deployment = Deployment(stack)
             self.push(stack.pop_all())
         self.state = State()
+        self.properties = Properties(self.deployment)
         self.actions: list[a.Action] = []
         self.transcript: list[str] = []
         self.output = self.errors = ""
@@ -85,13 +89,25 @@ class Checker(ExitStack):
         if self.has_diverged or not self.is_possible(action):
             return []
         offered = commands(action, self.state, self.proposal_scopes)
+        if not offered:
+            return []
         if action.via not in offered:
             action = replace(action, via=next(iter(offered)))
+        if isinstance(action, a.Import) and action.propose and API_KEY in file_of(self.state, action):
+            offered = {
+                via: command
+                for via, command in offered.items()
+                if declares_secrets(replace(action, via=via)) == declares_secrets(action)
+            }
         self.actions.append(action)
         self.expected, self.output, self.errors = Expectation(self.state, action), "", ""
+        write = action.write if isinstance(action, a.Plan) else action
         for place, value in self.expected.changes.edits.items():
-            if value and place.key == API_KEY:
+            if value and value.data and place.key == API_KEY:
                 self.secrecy.setdefault(value.data, value.is_secret)
+                # A user who enters an earlier secret as plaintext publishes it.
+                if isinstance(write, a.Set | a.Txn | a.Import) and not value.is_secret:
+                    self.secrecy[value.data] = False
         violations = list(self.perform(action, offered))
         return violations if self.has_diverged else [*violations, *self.check_secrets(action)]
 
@@ -100,6 +116,14 @@ class Checker(ExitStack):
         self.transcript.append(command + "  # fails" * bool(result.returncode))
         self.output += result.stdout + result.stderr
         self.errors += (result.stderr + result.stdout) * bool(result.returncode)
+        return result
+
+    def run_action(self, command: str) -> CompletedProcess[str]:
+        """Retries once if the cluster may have paused an unusable rollout between a command's plan and its write."""
+        result = self.run(command)
+        aborted = (rollout for place, rollout in self.state.rollouts.items() if place in self.expected.changes.aborts)
+        if "VERSION_CONFLICT" in result.stdout + result.stderr and any(not rollout.is_usable for rollout in aborted):
+            return self.run(command)
         return result
 
     def violation(self, guarantee: int, symptom: str, details: str = "") -> Violation:
@@ -118,13 +142,29 @@ class Checker(ExitStack):
         """Runs the previews of an action, and returns each output with the function that checks it."""
         wanted: dict[previews.Check, str] = {}
         if isinstance(action, a.EntryWrite | a.BulkWrite) and action.preview:
-            plain = commands(replace(action, propose="", bypass=False), self.state, {})["cli"]
-            wanted[previews.check_dry_run] = f"{plain} --dry-run --output json"
-            if has_plans() and not isinstance(action, a.Import):
+            if plain := commands(replace(action, propose="", bypass=False), self.state, {}).get("cli"):
+                wanted[previews.check_dry_run] = f"{plain} --dry-run --output json"
+            if can_plan(action) and not (
+                isinstance(action, a.Import) and action.propose and not declares_secrets(action)
+            ):
                 wanted[previews.check_plan] = plan(numbered(action, self.state))
         if isinstance(action, a.Approve) and has_plans():
             wanted[previews.check_saved_plan] = review(action, self.proposal_scopes[action.title])
         return {check: self.run(command) for check, command in wanted.items()}
+
+    def prepare(self, action: a.Action, shown: dict[previews.Check, CompletedProcess[str]]) -> Attempt:
+        """Collects what the properties need to know before an action."""
+        action = numbered(action, self.state)
+        planned = shown.get(previews.check_plan) or shown.get(previews.check_saved_plan)
+        if not planned and isinstance(action, a.EntryWrite | a.BulkWrite) and can_plan(action):
+            planned = self.deployment.run(plan(action))
+            self.output += planned.stdout
+        document = json.loads(planned.stdout) if planned and not planned.returncode else None
+        attempt = self.properties.prepare(action, document)
+        # The model doesn't know which values are withdrawn. The properties check that such a write is rejected.
+        if self.expected.preview and may_conflict(attempt, observe.expected_snapshot(self.expected.preview)):
+            self.expected.may_fail = True
+        return attempt
 
     def perform(self, action: a.Action, offered: dict[str, str]) -> Iterator[Violation]:
         expected, shown = self.expected, self.preview(action)
@@ -133,8 +173,12 @@ class Checker(ExitStack):
         reviewed = self.resolved(action.title, is_preview=True) if isinstance(action, a.Approve) else None
         bypasses = self.bypass_records() if expected.needs_bypass else None
         last_revision = self.deployment.latest_revision() if isinstance(action, a.Restore) else None
+        attempt = self.prepare(action, shown)
+        yield from (self.violation(*fault) for fault in check_false_conflicts(attempt))
 
-        response = self.run(offered.pop(action.via))
+        response = self.run_action(offered.pop(action.via))
+        if action.via == "cli" and not response.returncode:
+            attempt.stderr = response.stderr
         if last_revision is not None:
             yield from self.check_jump(last_revision)
         succeeded = response.returncode == 0
@@ -149,6 +193,8 @@ class Checker(ExitStack):
             if not succeeded and (succeeded := self.run(command).returncode == 0):
                 yield self.violation(7, f"failed in {action.via}, but succeeded in {interface}")
 
+        if succeeded:
+            yield from (self.violation(*fault) for fault in self.properties.check_success(attempt))
         if re.search(r"\bINTERNAL\b|panicked|returned error: 500|^Usage:", self.output, re.MULTILINE):
             yield self.violation(4, "crashed or was not understood")
         if succeeded and expected.objections:
@@ -237,6 +283,10 @@ class Checker(ExitStack):
         if isinstance(action, a.Set):
             # After an error, a console form keeps what the user has just typed into it.
             texts["the output"] = self.output.replace(f'whole-text" value="{action.value}"', "")
+        if isinstance(action, a.Import):
+            texts["the output"] = re.sub(
+                r'<textarea[^>]* name="document"[^<]*|name="(kept:)?document" value="[^"]*"', "", self.output
+            )
         for name, text in texts.items():
             if leaked := {key for key, is_secret in self.secrecy.items() if is_secret and key in text}:
                 self.secrecy |= dict.fromkeys(leaked, False)

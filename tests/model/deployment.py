@@ -147,6 +147,8 @@ class Deployment:
     def revision(self, namespace: str, environment: str, key: str, version: str) -> str:
         entry = f"rollout%2F{key}" if version == "start" else key
         items = self.items(f"configs/{namespace}/{entry}/history?env={environment}&limit=100")
+        if version == "latest":
+            return str(items[0]["revision"])
         field, wanted = ("rollout_id", items[0]["rollout_id"]) if version == "start" else ("version", int(version))
         return str(min(item["revision"] for item in items if item.get(field) == wanted))
 
@@ -224,7 +226,7 @@ class Deployment:
         """Returns what people without `reveal` can read, apart from a command's output."""
         return {
             "the log": self.node.log.read_text(),
-            "the audit log": json.dumps(self.items("audit?limit=10")),
+            "the audit log": json.dumps(self.items("audit?limit=25")),
             "a proposal": json.dumps(self.pending_proposals()),
             "a notification": "".join(self.notifications),
         }

@@ -3,30 +3,18 @@
 import json
 import re
 import shlex
-import subprocess
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 import actions as a
-import launcher
 from state import State
 from world import LIMIT, Place
 
+from features import has_origins, has_plans
+
 STEP_MINUTES = 10
 REASON = "incident"
-
-
-@cache
-def has_plans() -> bool:
-    """Returns false for the binaries of 0.3."""
-    return subprocess.run([launcher.cli(), "promote", "--help"], capture_output=True).returncode == 0
-
-
-@cache
-def lists_inherited_on_request() -> bool:
-    """Returns false for the binaries up to 0.4."""
-    return b"--include-inherited" in subprocess.check_output([launcher.cli(), "rollout", "list", "--help"])
 
 
 def numbered(action: Any, state: State) -> Any:
@@ -90,11 +78,36 @@ def steps(start: a.Start) -> list[int]:
     return sorted({start.percent, 100})
 
 
+def document(write: a.Import) -> str:
+    """Returns the content of the imported file."""
+    assert isinstance(write.source, dict)
+    if not write.dotenv:
+        return json.dumps(write.source)
+    lines = ["# Settings", ""]
+    for key, data in write.source.items():
+        lines.append(f"{key}={data}" if isinstance(data, str) else f"{key}={json.dumps(data)} # llm-config: json")
+    return "\n".join(lines)
+
+
+def can_plan(write: a.Write) -> bool:
+    """Returns whether the plan API can express a write."""
+    match write:
+        # The client reads exports, and works out what `--replace` deletes.
+        case a.Import(_, source, replaces):
+            return has_origins() and isinstance(source, dict) and not replaces
+        case a.Rollback(_, None):
+            return has_origins()
+    return has_plans()
+
+
 def cli(action: a.Action, state: State) -> str | None:
     run = f"cli {action.by}"
     match action:
+        # The CLI refers the user to `delete` instead of removing a key.
+        case a.Rollback(place, None) if not state.before_latest(place).stable(place):
+            return None
         # In the CLI, `--propose` confirms a promotion, so an unconfirmed proposal can't be expressed.
-        case a.PromoteFrom(force=False) if action.propose:
+        case a.PromoteFrom(force=False, accept_routine=False) if action.propose:
             return None
         case a.EntryWrite() | a.BulkWrite():
             options = f" --propose {action.propose}" * bool(action.propose) + f" --bypass {REASON}" * action.bypass
@@ -103,9 +116,9 @@ def cli(action: a.Action, state: State) -> str | None:
             return cli_write(action, run) + f" --env {action.scope[1]}" * has_environment + options
         case a.History((namespace, environment)):
             return f"{run} history {namespace} --env {environment} --since 1d --output json"
-        case a.Protect(namespace, approvals, bypass):
+        case a.Protect(namespace, approvals, bypass, environment):
             arguments = f"set {namespace} --approvals {approvals}" if approvals else f"delete {namespace}"
-            return f"{run} policy {arguments} --env production" + f" --bypass {REASON}" * bypass
+            return f"{run} policy {arguments} --env {environment}" + f" --bypass {REASON}" * bypass
         case a.Schema(namespace, None):
             return f"{run} schema delete {namespace} {LIMIT}"
         case a.Schema(namespace, maximum):
@@ -135,21 +148,26 @@ def cli_write(write: a.EntryWrite | a.BulkWrite, run: str) -> str:
         case a.Delete():
             return f"{run} delete {entry}"
         case a.Rollback(_, version):
-            return f"{run} rollback {entry} {version}"
+            return f"{run} rollback {entry}" + f" {version}" * bool(version)
         case a.Txn(_, values):
             return f"{run} txn" + "".join(
                 f" --delete {namespace} {key}" if value is None else f" --set {namespace} {key} {quote(value)}"
                 for key, value in values.items()
             )
         case a.Import(_, source, replace):
-            file = f"{run} export {namespace} --env {source}" if isinstance(source, str) else f"echo {quote(source)}"
-            return f"{file} | {run} import {namespace} -" + " --replace --yes" * replace
+            options = " --replace --yes" * replace + " --format dotenv" * write.dotenv
+            options += " --detect-secrets" * write.detect_secrets + " --allow-empty" * write.allow_empty
+            if isinstance(source, str):
+                return f"{run} export {namespace} --env {source} | {run} import {namespace} -{options}"
+            return f"echo {shlex.quote(document(write))} | {run} import {namespace} -{options}"
         case a.PromoteFrom((_, target), source, keys, prune):
-            return " ".join([f"{run} promote {namespace} --from {source} --to {target}", *keys]) + " --prune" * prune
+            options = " --prune" * prune + " --accept-routine" * write.accept_routine
+            options += "".join(f" --exclude {key}" for key in write.exclude)
+            return " ".join([f"{run} promote {namespace} --from {source} --to {target}", *keys]) + options
         case a.Revert():
             return f'{run} revert --revision "{revision(write)}"'
         case a.RevertTo():
-            return f'{run} revert {namespace} --to "{revision(write)}"'
+            return " ".join([f'{run} revert {namespace} --to "{revision(write)}"', *write.keys])
         case a.Start(_, value, _, timed):
             schedule = f"--steps {','.join(map(str, steps(write)))}" + f" --every {STEP_MINUTES}m" * timed
             schedule += "".join(f" --user {user}" for user in write.users)
@@ -184,18 +202,27 @@ def intent(write: a.EntryWrite | a.BulkWrite) -> dict[str, Any]:
     scope = {"namespace": write.scope[0], "env": write.scope[1]}
     match write:
         case a.Set() | a.Delete() | a.Txn():
-            return {"write": {"operations": operations(write, **scope)}}
+            return {"write": present(operations=operations(write, **scope), compare_secrets=has_origins() or None)}
+        case a.Import(_, dict(file)):
+            sets = [{"op": "set", **scope, "key": key, "value": value} for key, value in file.items()]
+            rules = {"allow_empty": write.allow_empty, "detect_secrets": write.detect_secrets}
+            import_scope = {**scope, "keys": list(file)} if write.propose else None
+            return {"write": present(operations=sets, import_scope=import_scope) | {"import": rules}}
+        case a.Rollback(place, None):
+            return {"rollback": {**scope, "key": place.key, "previous": True}}
         case a.Rollback(place, version):
             return {"rollback": {**scope, "key": place.key, "version": version}}
         case a.PromoteFrom((namespace, target), source, keys, prune):
-            return {"promote": {"namespace": namespace, "from": source, "to": target, "keys": keys, "prune": prune}}
+            body = {"namespace": namespace, "from": source, "to": target, "keys": keys, "prune": prune}
+            options = present(exclude=write.exclude or None, accept_routine=write.accept_routine or None)
+            return {"promote": body | options}
         case a.Revert():
             return {"revert": {"revision": revision(write)}}
         case a.RevertTo():
-            return {"revert_to": {**scope, "revision": revision(write)}}
+            return {"revert_to": present(**scope, revision=revision(write), keys=write.keys or None)}
         case a.Start(place):
             return {"start_rollout": {**scope, "key": place.key, "request": rollout_body(write)}}
-    assert isinstance(write, a.EntryWrite), "only the CLI imports files"
+    assert isinstance(write, a.EntryWrite), "only the CLI imports exports"
     return {"update_rollout": {**scope, "key": write.place.key, "action": verb(write), "request": rollout_body(write)}}
 
 
@@ -226,12 +253,12 @@ def http(action: a.Action, state: State) -> str | None:
             )
         case a.Delete(place):
             return call("DELETE", url("configs", place))
-        case a.Rollback(place, version, propose=""):
+        case a.Rollback(place, int(version), propose=""):
             return call("POST", url("configs", place, f"/rollback/{version}"))
         case a.Txn((namespace, environment)):
             return call("POST", "txn", success=operations(action, namespace=namespace, env=environment))
-        case a.Set() | a.Rollback() | a.PromoteFrom() | a.Revert() | a.RevertTo():
-            return apply_plan(action) if has_plans() else None
+        case a.Set() | a.Import() | a.Rollback() | a.PromoteFrom() | a.Revert() | a.RevertTo():
+            return apply_plan(action) if can_plan(action) else None
         case a.EntryWrite(place):
             path = url("rollouts", place, f"/{verb(action)}")
             return call("POST", path, **rollout_body(action), propose=action.propose or None)
@@ -240,8 +267,8 @@ def http(action: a.Action, state: State) -> str | None:
         case a.Alert((namespace, environment), name):
             alert = {"status": "firing", "labels": {"alertname": name}}
             return call("POST", f"rollouts/{namespace}/alerts?env={environment}", alerts=[alert])
-        case a.Protect(namespace, approvals):
-            path = f"policies/{namespace}?env=production"
+        case a.Protect(namespace, approvals, _, environment):
+            path = f"policies/{namespace}?env={environment}"
             return call("PUT", path, approvals=approvals) if approvals else call("DELETE", path)
         case a.Schema(namespace, maximum):
             path = f"schemas/{namespace}/{LIMIT}"
@@ -280,9 +307,19 @@ def console(action: a.Action, state: State) -> str | None:
             return submit(url("edit", place), "save", version=version(place), whole_json=json.dumps(value))
         case a.Delete(place):
             return submit(url("delete", place), expected=version(place))
-        case a.Rollback(place, old):
+        case a.Import((namespace, environment), dict(), replaces, allow_empty=False):
+            options = {"replace": 1 if replaces else None, "plaintext": None if action.detect_secrets else 1}
+            return submit(
+                f"import/{namespace}?env={environment}", "save", "propose", document=document(action), **options
+            )
+        case a.Rollback(place, None) if has_origins():
+            return submit(url("difference", place), previous=1, expected=version(place))
+        case a.Rollback(place, int(old)):
             return submit(url("difference", place), version=old, expected=version(place))
-        case a.PromoteFrom((namespace, target), source, keys, prune):
+        # The console always accepts routine replacements.
+        case a.PromoteFrom(accept_routine=False, force=False) if has_origins():
+            return None
+        case a.PromoteFrom((namespace, target), source, keys, prune, exclude=()):
             selection = "".join(f" key={key}" for key in keys) or " all=1"
             return submit(f"promote/{namespace}?from={source}&to={target}", prune=1 if prune else None) + selection
         case a.Revert():
@@ -305,9 +342,9 @@ def console(action: a.Action, state: State) -> str | None:
             return submit(url("rollout", place), "promote", "propose-promotion")
         case a.Pause(place) | a.Resume(place) | a.Abort(place):
             return submit(url("rollout", place), verb(action), "propose-abort")
-        case a.Protect(namespace, approvals):
+        case a.Protect(namespace, approvals, _, environment):
             button = "save" if approvals else "remove"
-            return submit(f"policy/{namespace}?env=production", button, approvals=approvals, sure="yes")
+            return submit(f"policy/{namespace}?env={environment}", button, approvals=approvals, sure="yes")
         case a.Schema(namespace, int(maximum)) if namespace not in state.maximums:
             return submit(f"schemas/{namespace}", "save", key=LIMIT, schema=json.dumps({"maximum": maximum}))
         case a.Block(user):

@@ -8,7 +8,7 @@ import actions as a
 from checker import Checker, Violation
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
-from interfaces import has_plans
+from interfaces import can_plan
 from state import State
 from world import (
     API_KEY,
@@ -17,20 +17,26 @@ from world import (
     GRANTS,
     KEYS,
     LIMIT,
+    MASK,
+    MONITORS,
     PEOPLE,
+    PLACES,
     PROMPT,
+    PROTECTS,
     UNUSABLE,
     USERS,
     Place,
     prompt,
 )
 
+from features import has_origins, has_plans
 from model import Expectation
 
 T = TypeVar("T")
-# Alertmanager only sends alerts.
-CALLERS = [caller for caller in GRANTS if caller != "alertmanager"]
+STEPS = 40
+CALLERS = [caller for caller in GRANTS if caller not in MONITORS]
 NAMED_USERS = [user for user in USERS if user]
+INTERFACES = ("cli", "http", "console")
 PLANNABLE = (a.Set, a.Delete, a.Txn, a.Rollback, a.PromoteFrom, a.Revert, a.RevertTo)
 
 
@@ -38,7 +44,7 @@ class Machine(RuleBasedStateMachine):
     def __init__(self, report: Callable[[Checker, Violation], None]) -> None:
         super().__init__()
         self.report, self.is_started = report, False
-        self.values = self.proposals = 0
+        self.values = self.proposals = self.steps = 0
 
     def teardown(self) -> None:
         if self.is_started:
@@ -56,7 +62,7 @@ class Machine(RuleBasedStateMachine):
         return self.pick(range(count)) == count - 1
 
     def scope(self) -> tuple[str, str]:
-        return self.pick(["shop"] * 4 + ["acme"]), self.pick(["base", "production"] * 2 + list(ENVIRONMENTS))
+        return self.pick(["shop"] * 4 + ["acme"]), self.pick(["base", "production", "base", *PROTECTS, *ENVIRONMENTS])
 
     def place(self, keys: Sequence[str] = KEYS, likely: Sequence[Place] = ()) -> Place:
         likely = [place for place in likely if place.key in keys]
@@ -69,6 +75,17 @@ class Machine(RuleBasedStateMachine):
             return self.values + 1000 * self.one_in(5)
         return prompt(f"{self.values}: {{{{question}}}}") if key == PROMPT else f"value.{self.values:03}"
 
+    def new_or_earlier_value(self, key: str) -> Any:
+        """Sometimes returns a value that was used before, as a stale file or a shell history would."""
+        state = self.state
+        stored = [value for place in state.history if place.key == key for value in state.versions(place)]
+        earlier = [value.data for value in stored if value]
+        earlier += [
+            start.value for start in self.checker.actions if isinstance(start, a.Start) and start.place.key == key
+        ]
+        earlier = [data for data in earlier if data not in ("", MASK, *UNUSABLE.values())]
+        return self.pick(earlier) if earlier and self.one_in(4) else self.value(key)
+
     def run(self, action: a.Action) -> None:
         for violation in self.checker.step(action):
             self.report(self.checker, violation)
@@ -80,11 +97,13 @@ class Machine(RuleBasedStateMachine):
             options = [action for action in options if not Expectation(self.state, action).objections]
         if not options:
             return
-        action = replace(self.pick(options), via=self.pick(["cli", "http", "console"]))
-        if isinstance(action, PLANNABLE) and has_plans() and self.one_in(8):
+        action = replace(self.pick(options), via=self.pick(INTERFACES))
+        if isinstance(action, PLANNABLE) and can_plan(action) and self.one_in(8):
             self.plan_and_apply(replace(action, preview=False))
         else:
             self.run(action)
+        if isinstance(action, (a.Import, *a.UNDOING)) and not action.propose and self.one_in(4):
+            self.run(replace(action, via=self.pick(INTERFACES), preview=False))
 
     def plan_and_apply(self, write: a.EntryWrite | a.BulkWrite) -> None:
         """Lets someone else act between a plan and its application, often on the same key."""
@@ -105,7 +124,7 @@ class Machine(RuleBasedStateMachine):
         if has_plans() or isinstance(write, a.Txn | a.Import | a.Rollback):
             write.preview = self.one_in(3)
         can_propose = not isinstance(write, a.Resume)
-        if can_propose and self.one_in(2 if write.scope[0] in self.state.policies else 5):
+        if can_propose and self.one_in(2 if self.state.policies_of(write.scope[0]) else 5):
             self.perform(replace(write, propose=self.title()))
         else:
             self.perform(write, write, replace(write, bypass=True))
@@ -124,8 +143,9 @@ class Machine(RuleBasedStateMachine):
         overrides = [Place("shop", env, key) for env in ENVIRONMENTS[1:] for key in KEYS if self.one_in(4)]
         for place in [*(Place("shop", "base", key) for key in KEYS), *overrides, self.place()]:
             self.run(a.Set(place, self.value(place.key), place.key == API_KEY or None))
-        if approvals := self.pick([0, 1, 1, 2]):
-            self.run(a.Protect("shop", approvals))
+        for environment in PROTECTS:
+            if approvals := self.pick([0, 1, 1, 2] if environment == "production" else [0, 0, 1, 2]):
+                self.run(a.Protect("shop", approvals, environment=environment))
 
     @rule()
     def act(self) -> None:
@@ -136,30 +156,53 @@ class Machine(RuleBasedStateMachine):
         options = [self.edit, self.use_secret, self.start_rollout, self.administer] * 3
         options += [self.import_file, self.import_file, self.roll_back]
         options += [self.promote, self.promote, *[self.revert] * 4, self.read_history, self.erase] * has_plans()
+        options += [self.import_dotenv, self.import_dotenv, *[self.incident] * 3] * has_plans()
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
         self.pick(options)()
+        self.steps += 1
+        # Hypothesis counts `set_up` as a step.
+        if self.steps == STEPS - 1:
+            self.continue_rollout()
+
+    def continue_rollout(self) -> None:
+        """Ends a sequence with a rollout's later steps, which are rare because undos abort most rollouts early."""
+        if places := [place for place, rollout in self.state.rollouts.items() if rollout.is_usable]:
+            place = self.pick(places)
+            for step in (
+                a.Pause(place),
+                a.Resume(place, force=has_plans(), bypass=True),
+                a.Advance(place, bypass=True),
+            ):
+                self.run(replace(step, via=self.pick(INTERFACES)))
 
     def edit(self) -> None:
         kind = self.pick([a.Set, a.Set, a.Delete, a.Txn])
         if kind is a.Set:
             place = self.place([LIMIT, PROMPT])
-            self.write(a.Set(place, self.value(place.key)))
+            self.write(a.Set(place, self.new_or_earlier_value(place.key)))
         elif kind is a.Delete:
             self.write(a.Delete(self.place(likely=list(self.state.history))))
         else:
             keys = dict.fromkeys([self.pick([LIMIT, PROMPT]), self.pick(KEYS)])
-            self.write(a.Txn(self.scope(), {key: None if self.one_in(5) else self.value(key) for key in keys}))
+            self.write(
+                a.Txn(self.scope(), {key: None if self.one_in(5) else self.new_or_earlier_value(key) for key in keys})
+            )
 
     def roll_back(self) -> None:
         place = self.place(likely=[*self.state.history, *self.state.rollouts])
-        self.write(a.Rollback(place, self.pick(range(1, len(self.state.versions(place)) + 1) or [1])))
+        version = self.pick(range(1, len(self.state.versions(place)) + 1) or [1])
+        self.write(a.Rollback(place, None if has_plans() and self.one_in(2) else version))
 
     def promote(self) -> None:
         scope = self.scope()
         source = self.pick([environment for environment in ("staging", *ENVIRONMENTS) if environment != scope[1]])
         keys = tuple(key for key in KEYS if self.one_in(4))
-        self.write(a.PromoteFrom(scope, source, keys, self.one_in(2), force=not self.one_in(3)))
+        write = a.PromoteFrom(scope, source, keys, self.one_in(2), force=self.one_in(2))
+        if has_origins():
+            write.accept_routine = self.one_in(2)
+            write.exclude = (self.pick(KEYS),) * self.one_in(4)
+        self.write(write)
 
     def revert(self) -> None:
         state = self.state
@@ -167,8 +210,62 @@ class Machine(RuleBasedStateMachine):
         points += [(place, index + 1) for place, versions in state.history.items() for index in range(len(versions))]
         points.sort(key=lambda point: -state.revision_of(*point))
         place, version = self.pick(points if self.one_in(3) else points[:5])
-        reverts: list[a.EntryWrite | a.BulkWrite] = [a.Revert(place, version), a.RevertTo(self.scope(), place, version)]
+        revert_to = a.RevertTo(self.scope(), place, version, (self.pick(KEYS),) * self.one_in(4))
+        reverts: list[a.EntryWrite | a.BulkWrite] = [a.Revert(place, version), revert_to]
         self.write(replace(self.pick(reverts), force=self.one_in(2)))
+
+    def incident(self) -> None:
+        """Keeps changing and undoing one entry. Independent choices rarely return to the same entry often enough."""
+        place = self.place()
+        for step in range(self.pick([3, 4, 5])):
+            if step and self.state.versions(place) and self.one_in(2):
+                self.push_through(self.undo_of(place))
+            else:
+                self.change(self.pick(place.lookup_order()[:2]) if step else place)
+
+    def change(self, place: Place) -> None:
+        """Changes an entry by a release, a hotfix, a rotation or a canary."""
+        value = self.new_or_earlier_value(place.key)
+        kind = self.pick(
+            [a.Set, a.Set, a.Set, a.Delete]
+            + [a.PromoteFrom, a.PromoteFrom, a.PromoteFrom, a.Start] * (place.key != API_KEY)
+        )
+        if kind is a.PromoteFrom:
+            source = place._replace(environment="development" if place.environment == "staging" else "staging")
+            if self.state.stable(source) == self.state.stable(place):
+                self.run(a.Set(source, value))
+            write = a.PromoteFrom(place[:2], source.environment, (place.key,), accept_routine=has_origins())
+            self.push_through(replace(write, force=self.one_in(4)))
+        elif kind is a.Start:
+            self.push_through(a.Start(place, value))
+            if place in self.state.rollouts and self.state.rollouts[place].is_usable:
+                self.push_through(self.pick([a.Abort(place), a.Promote(place)]))
+        elif kind is a.Delete and self.state.stored(place):
+            self.push_through(a.Delete(place))
+        else:
+            self.push_through(a.Set(place, value, place.key == API_KEY or None))
+
+    def undo_of(self, place: Place) -> a.EntryWrite | a.BulkWrite:
+        """Returns one of the ways to undo the entry's latest version."""
+        state, latest = self.state, len(self.state.versions(place))
+        options: list[a.EntryWrite | a.BulkWrite] = [a.Revert(place, latest), a.Rollback(place, None)]
+        earlier = state.before_latest(place).history
+        if points := [(other, len(versions)) for other, versions in earlier.items() if versions]:
+            options.append(a.RevertTo(place[:2], *max(points, key=lambda point: state.revision_of(*point))))
+        return self.pick(options)
+
+    def push_through(self, write: a.EntryWrite | a.BulkWrite) -> None:
+        """Gets a write past the approval policies, and sometimes repeats an undo."""
+        write = replace(write, via=self.pick(INTERFACES))
+        if self.one_in(6):
+            title = self.title()
+            self.run(replace(write, by="ci", propose=title))
+            for reviewer in ("admin", "ada"):
+                if title in self.state.proposals:
+                    self.run(a.Approve(title, by=reviewer))
+            return
+        for _ in range(2 if isinstance(write, a.UNDOING) and self.one_in(3) else 1):
+            self.run(replace(write, bypass=True))
 
     def read_history(self) -> None:
         self.perform(a.History(self.scope()))
@@ -183,7 +280,7 @@ class Machine(RuleBasedStateMachine):
         kind = self.pick([a.Set, a.Set, a.Set, a.Reveal, a.Reveal, a.Browse])
         place = self.place([API_KEY], [] if kind is a.Set else list(self.state.history))
         if kind is a.Set:
-            self.write(a.Set(place, self.value(API_KEY), self.pick([True, True, True, None, False])))
+            self.write(a.Set(place, self.new_or_earlier_value(API_KEY), self.pick([True, True, True, None, False])))
         elif kind is a.Reveal:
             self.perform(a.Reveal(place), callers=[self.pick(["admin", "ben", "contractor", "contractor", "ada"])])
         else:
@@ -202,9 +299,22 @@ class Machine(RuleBasedStateMachine):
         else:
             self.write(write)
 
+    def import_dotenv(self) -> None:
+        """The file's credential is new, stale, unchanged, masked, or blank as in a template."""
+        # A team often sets up an environment from a file, while that environment still inherits the credential.
+        inheriting = [place for place in PLACES if self.state.stable(place) and not self.state.stored(place)]
+        scope = self.place([API_KEY], [] if self.one_in(3) else inheriting)[:2]
+        served = self.state.stable(Place(*scope, API_KEY))
+        credential = self.new_or_earlier_value(API_KEY)
+        file = {API_KEY: self.pick(["", "", credential, credential, served.data if served else credential, MASK])}
+        file |= {key: self.new_or_earlier_value(key) for key in (LIMIT, PROMPT) if self.one_in(2)}
+        write = a.Import(scope, file, self.one_in(5), dotenv=True, detect_secrets=self.one_in(2))
+        write.allow_empty = file[API_KEY] == "" and self.one_in(4)
+        self.pick([self.write, self.push_through])(write)
+
     def start_rollout(self) -> None:
         place = self.place([LIMIT, PROMPT])
-        start = a.Start(place, self.value(place.key), self.pick([50, 50, 100]), self.one_in(2))
+        start = a.Start(place, self.new_or_earlier_value(place.key), self.pick([50, 50, 100]), self.one_in(2))
         if has_plans() and self.one_in(2):
             start = replace(start, percent=self.pick([0, 0, 50]), users=(self.pick(NAMED_USERS),))
         if place[:2] in APPLICATIONS and self.one_in(4):
@@ -233,7 +343,7 @@ class Machine(RuleBasedStateMachine):
             self.run(a.Wait())
         else:
             alert = a.Alert(self.scope(), self.pick(["Errors", "Errors", "Other"]))
-            self.perform(alert, callers=["oncall", "alertmanager"])
+            self.perform(alert, callers=["oncall", *MONITORS])
 
     def decide(self) -> None:
         title = self.pick(list(self.checker.proposal_scopes if self.one_in(10) else self.state.proposals))
@@ -244,8 +354,8 @@ class Machine(RuleBasedStateMachine):
     def administer(self) -> None:
         namespace, kind = self.scope()[0], self.pick([a.Protect, a.Schema, a.Block, a.Backup])
         if kind is a.Protect:
-            approvals = self.pick([1, 2, 0])
-            self.perform(a.Protect(namespace, approvals), a.Protect(namespace, approvals, True))
+            policy = a.Protect(namespace, self.pick([1, 2, 0]), environment=self.pick(list(PROTECTS)))
+            self.perform(policy, replace(policy, bypass=True))
         elif kind is a.Schema:
             self.perform(a.Schema(namespace, None if namespace in self.state.maximums else 1000))
         elif kind is a.Block:

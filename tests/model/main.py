@@ -4,6 +4,7 @@ import argparse
 import itertools
 import os
 import random
+import re
 import subprocess
 import sys
 import time
@@ -20,11 +21,11 @@ from deployment import SHELL
 from hypothesis.errors import Flaky
 from hypothesis.internal.conjecture import engine
 from hypothesis.stateful import run_state_machine_as_test
-from interfaces import has_plans
 from known import KNOWN, KnownFailure
-from machine import Machine
+from machine import STEPS, Machine
 
-STEPS = 50
+from features import has_plans
+
 # Each attempt starts a node, so the default of five minutes is mostly waiting.
 engine.MAX_SHRINKING_SECONDS = 60  # type: ignore[misc, unused-ignore]
 # The SDK uses `random` for its delays, on other threads.
@@ -47,8 +48,9 @@ class Failure:
 
 
 class Search:
-    def __init__(self, known: list[KnownFailure], keeps_going: bool) -> None:
+    def __init__(self, known: list[KnownFailure], keeps_going: bool, pattern: str) -> None:
         self.known, self.keeps_going = known, keeps_going
+        self.pattern = pattern
         self.known_counts: Counter[str] = Counter()
         self.counts_before_shrinking: Counts = Counter()
         self.ended_early: set[int] = set()
@@ -64,6 +66,8 @@ class Search:
                 self.ended_early.add(seed)
             if summary := self.known_as(violation):
                 self.known_counts[summary] += 1
+                return
+            if not re.search(self.pattern, violation.title):
                 return
             shortest = self.failures.get(violation.title)
             if shortest is None:
@@ -155,6 +159,8 @@ def main() -> int:
         "--minutes", type=float, default=0, help="keep trying seeds, and require every action to succeed"
     )
     parser.add_argument("--keep-going", action="store_true", help="report every kind of violation, not just the first")
+    parser.add_argument("--only", metavar="REGEX", default="", help="report only the violations whose title matches")
+    parser.add_argument("--no-shrink", action="store_true", help="with --keep-going, print the sequences as they ran")
     parser.add_argument("--no-known", action="store_true", help="report the known failures too")
     parser.add_argument("--shell", action="store_true", help="start a node, and a shell for a sequence's commands")
     parser.add_argument("--replay", metavar="LIST", help="check one sequence, written as in known.py")
@@ -171,7 +177,7 @@ def main() -> int:
 
     errors = [] if options.no_known else check_known_failures()
     COUNTS.clear()
-    search = Search([] if options.no_known else KNOWN, options.keep_going)
+    search = Search([] if options.no_known else KNOWN, options.keep_going, options.only)
     deadline = time.monotonic() + options.minutes * 60
     print(f"starting with seed {options.seed}", flush=True)
     for count in itertools.count(1):
@@ -186,7 +192,7 @@ def main() -> int:
     for summary, count in search.known_counts.most_common():
         print(f"known failure, seen {count} times: {summary}")
     for failure in search.failures.values():
-        print(describe(search.minimize(failure)), flush=True)
+        print(describe(failure if options.no_shrink else search.minimize(failure)), flush=True)
     for error in errors:
         print(f"error: {error}")
     return int(bool(errors or search.failures))

@@ -1,17 +1,16 @@
 """The reference model: whether an action should succeed, and the state that it should leave.
 
-The rules come from the guarantees and the manual. They never look at the interface or at the product.
+The rules come from the guarantees and the manual. They never look at the product.
 """
 
 from dataclasses import replace
 
 import actions as a
 from changes import changes_of, supersedes
-from state import Changes, Edits, Proposal, Rollout, State, Value, is_secret
-from world import ENVIRONMENTS, GRANTS, KEYS, PRODUCTION, Place
+from state import Changes, Edits, Origin, Proposal, Rollout, State, Value, is_secret
+from world import ENVIRONMENTS, GRANTS, KEYS, PROTECTS, Place
 
 ROLLOUT_ACTIONS = (a.Start, a.Advance, a.Pause, a.Resume, a.Promote, a.Abort)
-UNDOING = (a.Rollback, a.Revert, a.RevertTo)
 
 
 class Expectation:
@@ -48,8 +47,8 @@ class Expectation:
                 self.approve(after.proposals[title])
             case a.Decline(title) if self.require(title in before.proposals, "the proposal is closed"):
                 proposal = after.proposals.pop(title)
-                if action.by != proposal.write.by and not before.can(action.by, "approve", proposal.write.scope[1]):
-                    self.require_permission("approve", self.deciding_environment(proposal))
+                is_reviewer = action.by in self.reviewers(proposal)
+                self.require(is_reviewer or action.by == proposal.write.by, "a permission is missing")
             case a.Plan(write):
                 planned = Expectation(before, write)
                 self.changes, self.preview = planned.changes, planned.preview
@@ -61,8 +60,7 @@ class Expectation:
                 self.require_permission("abort", environment)
                 for key in KEYS if name == "Errors" else ():
                     for place in before.path(Place(namespace, environment, key)):
-                        can_abort = any(before.can(action.by, "abort", at) for at in (place.environment, "production"))
-                        if can_abort or "production" not in before.readers(place):
+                        if can_abort_on_alert(before, action.by, place):
                             after.rollouts.pop(place, None)
                 after.commit()
             case a.Wait():
@@ -73,15 +71,15 @@ class Expectation:
                 if len(steps := range(len(before.revisions) + 1, len(after.revisions) + 1)) > 1:
                     after.unordered.update(steps)
                 self.may_fail = False
-            case a.Protect(namespace, approvals, bypass):
-                self.require_permission("write", "production")
-                self.require_permission("bypass", "production")
-                previous = after.policies.pop(namespace, 0)
+            case a.Protect(namespace, approvals, bypass, environment):
+                self.require_permission("write", environment)
+                self.require_permission("bypass", environment)
+                previous = after.policies.pop((namespace, environment), 0)
                 self.needs_bypass = approvals < previous
                 self.require(bypass or not self.needs_bypass, "a policy is weakened without a reason", 2)
                 self.require(approvals or previous, "there is no policy")
                 if approvals:
-                    after.policies[namespace] = approvals
+                    after.policies[namespace, environment] = approvals
             case a.Schema(namespace, maximum):
                 self.require_permission("write", *ENVIRONMENTS)
                 self.require(maximum or namespace in before.maximums, "there is no schema")
@@ -141,8 +139,8 @@ class Expectation:
             for permission in permissions(write, changes.edits):
                 self.require_permission(permission, environment)
             self.require_permission("abort", *(place.environment for place in changes.aborts))
-            if namespace in before.policies:
-                self.guard(write)
+            for protected in before.policies_of(namespace):
+                self.guard(write, protected)
         for title, earlier in before.proposals.items():
             if supersedes(before, write, earlier):
                 del self.after.proposals[title]
@@ -151,8 +149,10 @@ class Expectation:
         changes = self.changes
         self.require_permission("propose", write.scope[1])
         self.require(all(place[:2] == write.scope for place in changes.places), "the proposal spans environments")
-        # The manual says that a proposal can only set or override a secret with `--secret`.
-        if not (isinstance(write, a.Set) and write.secret):
+        # The manual says that a proposal can only set or override a secret with `--secret`, or in an import.
+        if not (
+            (isinstance(write, a.Set) and write.secret) or (isinstance(write, a.Import) and declares_secrets(write))
+        ):
             self.require(not any(map(is_secret, changes.edits.values())), "a secret is proposed by accident", 3)
             self.may_fail |= any(value and self.before.is_secret(place) for place, value in changes.edits.items())
         self.after = self.before.copy()
@@ -182,7 +182,7 @@ class Expectation:
         for place, value in changes.edits.items():
             self.require(value or state.stored(place), "the entry doesn't exist")
             self.require(not (value and state.violates_schema(place, value.data)), "the schema rejects the value")
-            state.put(place, value)
+            state.put(place, value, changes.origins.get(place, Origin.EDIT))
         state.commit()
 
     def update_rollout(self, write: a.EntryWrite) -> None:
@@ -217,12 +217,13 @@ class Expectation:
                 rollout.is_paused = rollout.is_outdated = False
             case a.Promote():
                 self.require(write.force or not rollout.is_paused, "the rollout is paused", 6)
-                state.put(place, Value(state.rollouts.pop(place).candidate))
+                state.put(place, Value(state.rollouts.pop(place).candidate), Origin.CANARY)
             case a.Abort():
                 del state.rollouts[place]
 
-    def guard(self, write: a.EntryWrite | a.BulkWrite) -> None:
-        """Applies guarantee 2 to a direct write in a protected namespace."""
+    def guard(self, write: a.EntryWrite | a.BulkWrite, policy: str) -> None:
+        """Applies guarantee 2 to a direct write. `policy` is an environment that has an approval policy."""
+        covered = PROTECTS[policy]
         before, (namespace, environment) = self.before, write.scope
         if isinstance(write, a.Abort | a.Pause):
             return
@@ -234,46 +235,61 @@ class Expectation:
         exempt, protected = before.copy(), []
         for place in self.changes.aborts:
             del exempt.rollouts[place]
-        is_explicit = isinstance(write, UNDOING) or (isinstance(write, a.Set) and write.secret)
-        can_rotate = is_explicit and before.can(write.by, "write", *PRODUCTION)
+        is_explicit = isinstance(write, a.UNDOING) or (isinstance(write, a.Set) and write.secret)
+        can_rotate = is_explicit and before.can(write.by, "write", *covered)
         for place, value in self.changes.edits.items():
             if can_rotate and is_secret(before.stored(place)) and is_secret(value):
                 exempt.put(place, value)
-            elif set(before.readers(place)) & set(PRODUCTION):
+            elif set(before.readers(place)) & set(covered):
                 protected.append(place)
-        changes_production = exempt.production(namespace) != self.after.production(namespace)
+        is_changed = exempt.protected_values(namespace, policy) != self.after.protected_values(namespace, policy)
         if isinstance(write, a.Resume):
             if write.place not in before.rollouts or not before.rollouts[write.place].is_outdated:
                 return
             # The promotion would overwrite a value that the rollout's reviewers never saw.
-            changes_production = "edge" in before.readers(write.place) or environment in PRODUCTION
-        if write.bypass and before.can(write.by, "bypass", *PRODUCTION):
-            self.needs_bypass = changes_production
+            is_changed = covered[-1] in before.readers(write.place) or environment in covered
+        if write.bypass and before.can(write.by, "bypass", *covered):
+            self.needs_bypass |= is_changed
+            for place in protected:
+                self.after.origins[place] |= Origin.BYPASS
         else:
-            self.require(not changes_production, "production changes without approval", 2)
-            # A write can also be rejected if production would receive the same value, or receive it later.
+            self.require(not is_changed, f"{policy} changes without approval", 2)
+            # A write can also be rejected if the environment would receive the same value, or receive it later.
             self.may_fail |= bool(protected)
-            self.may_fail |= isinstance(write, ROLLOUT_ACTIONS) and environment in ("base", *PRODUCTION)
+            self.may_fail |= isinstance(write, ROLLOUT_ACTIONS) and environment in ("base", *covered)
 
-    def deciding_environment(self, proposal: Proposal) -> str:
-        """Returns the environment whose reviewers count."""
+    def reached_policies(self, proposal: Proposal) -> dict[str, int]:
+        """Returns the approvals that a proposal needs from the reviewers of each protected environment."""
         state, (namespace, environment) = self.before, proposal.write.scope
-        reaches_production = any("production" in state.readers(place) for place in proposal.changes.edits)
-        # A rollout in base reaches production as soon as production's override is deleted.
-        is_rollout = isinstance(proposal.write, ROLLOUT_ACTIONS) or bool(proposal.changes.aborts)
-        reaches_production |= is_rollout and environment == "base"
-        return "production" if namespace in state.policies and reaches_production else environment
+        readers = {environment, *(reader for place in proposal.changes.edits for reader in state.readers(place))}
+        # A rollout in base reaches an environment as soon as its override is deleted.
+        if environment == "base" and (isinstance(proposal.write, ROLLOUT_ACTIONS) or proposal.changes.aborts):
+            readers.update(ENVIRONMENTS)
+        return {env: count for env, count in state.policies_of(namespace).items() if readers & set(PROTECTS[env])}
+
+    def reviewers(self, proposal: Proposal) -> set[str]:
+        environments = [proposal.write.scope[1], *self.reached_policies(proposal)]
+        return {name for name in GRANTS for env in environments if self.before.can(name, "approve", env)}
+
+    def missing_approvals(self, proposal: Proposal) -> int:
+        state, (namespace, environment) = self.before, proposal.write.scope
+        policies = state.policies_of(namespace).items()
+        total = max((count for env, count in policies if environment in ("base", *PROTECTS[env])), default=1)
+        missing = [total - len(proposal.approvers)]
+        for protected, count in self.reached_policies(proposal).items():
+            missing.append(count - sum(state.can(name, "approve", protected) for name in proposal.approvers))
+        return max(0, *missing)
 
     def approve(self, proposal: Proposal) -> None:
         state, basis, write, caller = self.before, proposal.basis, proposal.write, self.action.by
-        changes, deciding = proposal.changes, self.deciding_environment(proposal)
+        changes = proposal.changes
         self.require(caller != write.by, "the author approves their own proposal", 2)
         for place in [write.place] if isinstance(write, ROLLOUT_ACTIONS) else changes.places:
             if place in changes.edits or isinstance(write, a.Promote):
                 # An entry that was created and deleted again is still as the author saw it.
                 is_absent = not (basis.stored(place) or state.stored(place) or state.was_secret(place))
                 self.require(is_absent or not state.has_changed(basis, place), "the proposal is outdated")
-            if place in changes.edits and isinstance(write, UNDOING):
+            if place in changes.edits and isinstance(write, a.UNDOING):
                 self.require(changes.aborts.issuperset(state.rollouts_over(place)), "a new rollout hides the value", 5)
             # A change to an inherited value can also outdate a proposal.
             self.may_fail |= any(state.has_changed(basis, other) for other in place.lookup_order())
@@ -284,19 +300,33 @@ class Expectation:
                 related = [place] if isinstance(write, a.Advance) else place.lookup_order()
                 self.may_fail |= any(has_rollout_moved(basis, state, other) for other in related)
         self.may_fail |= caller in proposal.approvers
-        namespace, environment = write.scope
+        self.require(caller in self.reviewers(proposal), "the caller is not a reviewer", 2)
         # The next approval removes those that have stopped counting.
-        reviewers = {name for name in GRANTS for env in (deciding, environment) if state.can(name, "approve", env)}
-        proposal.approvers = (proposal.approvers & reviewers) | {caller}
-        required = state.policies.get(namespace, 1) if environment in ("base", *PRODUCTION) else 1
-        if sum(state.can(approver, "approve", deciding) for approver in proposal.approvers) >= required:
+        proposal.approvers &= self.reviewers(proposal)
+        missing = self.missing_approvals(proposal)
+        proposal.approvers.add(caller)
+        # After a policy is weakened, the proposal can already have enough approvals.
+        if not self.missing_approvals(proposal):
             del self.after.proposals[write.propose]
             self.apply(write, changes)
             self.preview = None if self.objections else self.after
-        if not state.can(caller, "approve", deciding):
-            # After a policy is weakened, the proposal can already have enough approvals.
-            self.require(write.propose not in self.after.proposals, "the caller's approval doesn't count", 2)
-            self.require_permission("approve", environment)
+        elif self.missing_approvals(proposal) == missing:
+            deciding = self.reached_policies(proposal) or [write.scope[1]]
+            is_counted = any(state.can(caller, "approve", environment) for environment in deciding)
+            self.require(is_counted, "the caller's approval doesn't count", 2)
+
+
+def declares_secrets(write: a.Import) -> bool:
+    """The CLI only proposes a secret with `--detect-secrets`. This is the one rule that depends on the interface."""
+    return write.detect_secrets or write.via != "cli"
+
+
+def can_abort_on_alert(state: State, caller: str, place: Place) -> bool:
+    """Production decides on a rollout that it serves. Otherwise, any protected environment that serves it does."""
+    readers = state.readers(place)
+    protected = [environment for environment in state.policies_of(place.namespace) if environment in readers]
+    deciding = ["production"] if "production" in readers else protected
+    return not deciding or any(state.can(caller, "abort", at) for at in (place.environment, *deciding))
 
 
 def has_copy(proposal: Proposal, place: Place) -> bool:

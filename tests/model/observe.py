@@ -8,10 +8,12 @@ from typing import Any
 from urllib.error import HTTPError
 
 from deployment import Deployment
-from interfaces import lists_inherited_on_request
 from llm_config import LlmConfigError, Prompt
 from state import State, Value
+from timeline import Observed, Snapshot, encode
 from world import ENVIRONMENTS, LAYERS, LIMIT, LOOKUP_ORDER, MASK, NAMESPACES, PLACES, PROMPT, UNUSABLE, USERS, Place
+
+from features import lists_inherited_on_request
 
 # The first part of a key is the kind of fact.
 Facts = dict[tuple[Any, ...], Any]
@@ -31,7 +33,7 @@ def expected_store(state: State) -> Facts:
         facts[("rollout", *place)] = rollout.describe()
         facts[("pause", *place)] = (rollout.is_usable and not state.is_running(place)) or None
     facts |= {("proposal", title): True for title in state.proposals}
-    facts |= {("policy", namespace): approvals for namespace, approvals in state.policies.items()}
+    facts |= {("policy", *scope): approvals for scope, approvals in state.policies.items()}
     facts |= {("schema", namespace): maximum for namespace, maximum in state.maximums.items()}
     return facts
 
@@ -52,7 +54,8 @@ def actual_store(deployment: Deployment) -> Facts:
         # An application's report can pause the rollout of an unusable value at any time.
         facts[("pause", *place)] = (rollout["value"] not in UNUSABLE.values() and rollout["state"] == "paused") or None
     facts |= {("proposal", proposal["comment"]): True for proposal in deployment.pending_proposals()}
-    facts |= {("policy", policy["namespace"]): policy["approvals"] for policy in deployment.items("policies")}
+    for policy in deployment.items("policies"):
+        facts["policy", policy["namespace"], policy["env"]] = policy["approvals"]
     for namespace in NAMESPACES:
         for item in deployment.items(f"schemas/{namespace}"):
             facts["schema", namespace] = item["schema"]["maximum"]
@@ -88,6 +91,15 @@ def expected_reads(state: State) -> Facts:
             for key, value in state.layered(*view, user).items():
                 facts[("OpenFeature", *view, key, user)] = None if value.is_secret else value.data
     return facts
+
+
+def expected_snapshot(state: State) -> Snapshot:
+    snapshot = {}
+    for place in PLACES:
+        value = state.stable(place) or Value(None)
+        rollout = state.describe(place).rollout
+        snapshot[place] = Observed(encode(value.data, value.is_secret), rollout and encode(rollout[0]), value.is_secret)
+    return snapshot
 
 
 def actual_reads(deployment: Deployment) -> Facts:

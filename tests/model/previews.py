@@ -5,10 +5,10 @@ from itertools import pairwise, repeat
 from typing import Any
 
 import actions as a
-from interfaces import has_plans
 from state import Effects, Served
-from world import API_KEY, KEYS, MASK, PRODUCTION, Place
+from world import API_KEY, KEYS, MASK, PROTECTS, Place
 
+from features import has_plans
 from model import ROLLOUT_ACTIONS, Expectation
 
 # Each fault has a symptom and details.
@@ -34,8 +34,10 @@ def parse_effects(effects: list[Any]) -> Effects:
 
 
 def matches(shown: tuple[Served, ...], expected: tuple[Served, ...], place: Place) -> bool:
-    """The CLI also masks the plaintext of a key whose name suggests a credential."""
-    masked = tuple(served._replace(entry=served.entry and (*served.entry[:2], MASK)) for served in expected)
+    """The CLI also masks the plaintext of a key whose name suggests a credential, unless it is blank."""
+    masked = tuple(
+        served._replace(entry=served.entry and (*served.entry[:2], served.entry[2] and MASK)) for served in expected
+    )
     return shown == expected or (place.key == API_KEY and shown == masked)
 
 
@@ -50,7 +52,7 @@ def check_effects(name: str, plan: Any, expected: Expectation) -> Faults:
             if not matches(shown.get(place, ()), pair, place):
                 yield f"the {name} showed other effects", f"{place}: expected {pair}, found {shown.get(place)}"
     for effect in plan["effects"]:
-        protected = PRODUCTION if effect["namespace"] in before.policies else ()
+        protected = [env for policy in before.policies_of(effect["namespace"]) for env in PROTECTS[policy]]
         if set(effect["protected_environments"]) != set(effect["environments"]) & set(protected):
             yield f"the {name} showed the wrong policy", str(effect)
 

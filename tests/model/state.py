@@ -2,11 +2,12 @@
 
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
+from enum import Flag, auto
 from typing import Any, NamedTuple
 
 from actions import BulkWrite, EntryWrite
 from assignment import receives_candidate
-from world import ENVIRONMENTS, GRANTS, KEYS, LAYERS, LOOKUP_ORDER, MASK, PLACES, PRODUCTION, UNUSABLE, USERS, Place
+from world import ENVIRONMENTS, KEYS, LAYERS, MASK, PLACES, PROTECTS, UNUSABLE, USERS, Place, is_granted
 
 
 class Value(NamedTuple):
@@ -17,6 +18,16 @@ class Value(NamedTuple):
 
 def is_secret(value: Value | None) -> bool:
     return bool(value and value.is_secret)
+
+
+class Origin(Flag):
+    """How a version was written. `BYPASS` combines with the others."""
+
+    EDIT = 0
+    PROMOTION = auto()
+    UNDO = auto()
+    CANARY = auto()
+    BYPASS = auto()
 
 
 # New values, with `None` for a deletion.
@@ -65,6 +76,8 @@ class Changes:
     """What a write amounts to in one state."""
 
     edits: Edits = field(default_factory=dict)
+    # The origins of the writes that are not ordinary edits.
+    origins: dict[Place, Origin] = field(default_factory=dict)
     aborts: set[Place] = field(default_factory=set)
     # Whether the user must confirm the write.
     has_conflict: bool = False
@@ -92,12 +105,14 @@ class Proposal:
 @dataclass
 class State:
     history: dict[Place, list[Value | None]] = field(default_factory=dict)
+    # The origin of each entry's latest version.
+    origins: dict[Place, Origin] = field(default_factory=dict)
     rollouts: dict[Place, Rollout] = field(default_factory=dict)
     # Counts the rollout actions on each entry.
     rollout_updates: dict[Place, int] = field(default_factory=dict)
     proposals: dict[str, Proposal] = field(default_factory=dict)
-    # The approvals that each namespace requires in production.
-    policies: dict[str, int] = field(default_factory=dict)
+    # The approvals that each namespace and environment requires.
+    policies: dict[tuple[str, str], int] = field(default_factory=dict)
     maximums: dict[str, int] = field(default_factory=dict)
     blocked: set[str] = field(default_factory=set)
     backup: "State | None" = None
@@ -116,7 +131,7 @@ class State:
 
     def commit(self) -> None:
         history, rollouts = deepcopy(self.history), deepcopy(self.rollouts)
-        self.revisions += (State(history, rollouts, dict(self.rollout_updates), jumps=self.jumps),)
+        self.revisions += (State(history, dict(self.origins), rollouts, dict(self.rollout_updates), jumps=self.jumps),)
 
     def at(self, revision: int) -> "State":
         return self.revisions[revision - 1] if revision else State()
@@ -128,15 +143,20 @@ class State:
                 return revision
         return 0
 
+    def last_written(self, place: Place) -> int:
+        """Returns the revision of the entry's latest version, or 0 if there is none."""
+        return self.revision_of(place, len(self.versions(place))) if self.versions(place) else 0
+
+    def before_latest(self, place: Place) -> "State":
+        """Returns the state before the entry's latest version."""
+        return self.at(max(self.last_written(place) - 1, 0))
+
     def shares_rollout(self, other: "State", place: Place) -> bool:
         ours, theirs = self.rollouts.get(place), other.rollouts.get(place)
         return bool(ours and theirs and ours.number == theirs.number)
 
     def can(self, caller: str, permission: str, *environments: str) -> bool:
-        granted = {env for names, scope in GRANTS[caller].items() if permission in names.split() for env in scope}
-        if permission == "read":
-            granted = {inherited for env in granted for inherited in LOOKUP_ORDER[env]}
-        return caller not in self.blocked and granted.issuperset(environments)
+        return caller not in self.blocked and is_granted(caller, permission, *environments)
 
     def versions(self, place: Place) -> list[Value | None]:
         return self.history.get(place, [])
@@ -206,9 +226,13 @@ class State:
                 rejected.add(next(rollout for place in places for rollout in self.rollouts_at(place)))
         return rejected
 
-    def production(self, namespace: str) -> list[Value | None]:
-        """Returns everything that an approval policy on the namespace protects."""
-        return [self.served(Place(namespace, env, key), user) for env in PRODUCTION for key in KEYS for user in USERS]
+    def policies_of(self, namespace: str) -> dict[str, int]:
+        return {scope[1]: approvals for scope, approvals in self.policies.items() if scope[0] == namespace}
+
+    def protected_values(self, namespace: str, environment: str) -> list[Value | None]:
+        """Returns everything that an approval policy protects."""
+        places = (Place(namespace, protected, key) for protected in PROTECTS[environment] for key in KEYS)
+        return [self.served(place, user) for place in places for user in USERS]
 
     def readers(self, place: Place) -> list[str]:
         """Returns the environments that don't override `place`."""
@@ -237,10 +261,11 @@ class State:
         """Returns the rollouts whose stable value changes if `place` is written."""
         return [other for other in self.rollouts if place in self.path(other)]
 
-    def put(self, place: Place, value: Value | None) -> None:
+    def put(self, place: Place, value: Value | None, origin: Origin = Origin.EDIT) -> None:
         for other in self.rollouts_over(place):
             self.rollouts[other].is_paused = self.rollouts[other].is_outdated = True
         self.history.setdefault(place, []).append(value)
+        self.origins[place] = origin
 
     def erase(self, place: Place) -> None:
         """Masks the ended rollouts and every version but the latest, also in the earlier revisions."""

@@ -3,8 +3,10 @@
 import os
 from typing import Any, NamedTuple
 
-# The releases have no custom environments.
-CUSTOM = () if os.environ.get("RELEASE") else ("qa",)
+from features import has_plans
+
+# The binaries of 0.3 have no custom environments.
+CUSTOM = () if os.environ.get("RELEASE") and not has_plans() else ("qa",)
 NAMESPACES = ("shop", "acme")
 # What an application of each namespace reads, highest priority first.
 LAYERS = {"shop": ("shop",), "acme": ("acme", "shop")}
@@ -16,8 +18,9 @@ LOOKUP_ORDER: dict[str, tuple[str, ...]] = {
     "edge": ("edge", "production", "base"),
 } | {name: (name, "base") for name in CUSTOM}
 ENVIRONMENTS = tuple(LOOKUP_ORDER)
-# The environments that a policy on production protects.
 PRODUCTION = ("production", "edge")
+# The environments that can have an approval policy, and the environments that each policy protects.
+PROTECTS: dict[str, tuple[str, ...]] = {"production": PRODUCTION} | {name: (name,) for name in CUSTOM}
 KEYS = LIMIT, PROMPT, API_KEY = ("limit", "prompt", "api-key")
 # A rollout at 50% reaches one of the two users. A request without a user receives the stable value.
 USERS = (None, "user-3", "user-6")
@@ -41,9 +44,19 @@ GRANTS: dict[str, dict[str, tuple[str, ...]]] = {
     "oncall": {"read rollback delete abort bypass": ENVIRONMENTS},
     "ci": {"read propose": ENVIRONMENTS},
     "alertmanager": {"abort": PRODUCTION},
+    "staging-alerts": {"abort": ("staging",)},
 }
+# These callers only send alerts.
+MONITORS = ("alertmanager", "staging-alerts")
 # These callers sign in with SSO. The others have tokens.
 PEOPLE = ("ada", "ben", "contractor", "oncall")
+
+
+def is_granted(caller: str, permission: str, *environments: str) -> bool:
+    granted = {env for names, scope in GRANTS[caller].items() if permission in names.split() for env in scope}
+    if permission == "read":
+        granted = {inherited for env in granted for inherited in LOOKUP_ORDER[env]}
+    return granted.issuperset(environments)
 
 
 class Place(NamedTuple):

@@ -1,0 +1,27 @@
+"""Detects the operations that the binaries offer, so that the test also runs against releases."""
+
+import subprocess
+from functools import cache
+
+import launcher
+
+
+@cache
+def usage(*command: str) -> str:
+    """Returns a command's help, which is empty if the command doesn't exist."""
+    return subprocess.run([launcher.cli(), *command, "--help"], capture_output=True, text=True).stdout
+
+
+def has_plans() -> bool:
+    """Returns false for the binaries of 0.3."""
+    return bool(usage("promote"))
+
+
+def lists_inherited_on_request() -> bool:
+    """Returns false for the binaries up to 0.4."""
+    return "--include-inherited" in usage("rollout", "list")
+
+
+def has_origins() -> bool:
+    """Returns whether plans know where a value came from, and can import files. False for the binaries up to 0.4."""
+    return "--accept-routine" in usage("promote")

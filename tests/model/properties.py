@@ -1,0 +1,221 @@
+"""Checks the guarantees that hold whatever rules the product uses to choose its writes.
+
+The model can share a wrong rule with the product. These properties can't, because they only compare what users asked
+for and were told with what the product was observed to serve.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from typing import Any
+from urllib.error import HTTPError
+
+import actions as a
+from deployment import Deployment
+from timeline import ABSENT, Snapshot, Timeline, encode, take_snapshot
+from world import KEYS, Place, is_granted
+
+# Each fault has a guarantee, a symptom and details.
+Faults = Iterator[tuple[int, str, str]]
+# The commands that print the warnings of their plan.
+WARNING_COMMANDS = (a.Set, a.Txn, a.Import, a.Start, a.PromoteFrom, *a.UNDOING)
+BLANK = (encode(""), encode("", is_secret=True))
+
+
+@dataclass
+class Attempt:
+    """An action, with what was observed before it ran."""
+
+    action: a.Action
+    basis: Timeline
+    # The notices of the action's plan, if it has one.
+    notices: list[Any] | None
+    # What an undo asks to serve again.
+    targets: Snapshot = field(default_factory=dict)
+    # Whether the action undoes one write, which was not an undo itself.
+    undoes_edit: bool = False
+    # What the CLI printed, if it performed the action.
+    stderr: str | None = None
+
+    def withdrawn_notices(self) -> list[Any]:
+        return [notice for notice in self.notices or () if notice.get("topic") == "withdrawn"]
+
+    def seems_rotated(self, place: Place) -> bool:
+        """An undo doesn't decrypt secrets, so it can't know that a later version has the same content."""
+        target, served = self.targets[place], self.basis.served
+        heirs = (at for at in served if place in at.lookup_order() and served[at].source == served[place].source)
+        return target.is_secret and any(self.basis.was_replaced(heir, target) for heir in heirs)
+
+
+class Properties:
+    def __init__(self, deployment: Deployment) -> None:
+        self.deployment = deployment
+        self.timeline = self.backup = Timeline()
+        self.proposals: dict[str, Attempt] = {}
+        self.last_success: a.Action | None = None
+
+    def prepare(self, action: a.Action, plan: Any) -> Attempt:
+        """`action` must have version numbers instead of positions."""
+        attempt = Attempt(action, self.timeline, plan and plan["notices"])
+        if not isinstance(action, a.UNDOING):
+            return attempt
+        version = action.version or ("latest" if isinstance(action, a.Rollback) else "start")
+        try:
+            revision = int(self.deployment.revision(*action.place, str(version)))
+        except (HTTPError, ValueError):
+            # The entry or the version doesn't exist.
+            return attempt
+        before = self.timeline.before(revision)
+        after = self.timeline.after(revision)
+        places = [Place(*action.scope, key) for key in KEYS]
+        match action:
+            case a.Rollback(place):
+                target, places = after if action.version else before, [place]
+            case a.Revert():
+                target, places = before, [at for at in places if before.served[at].stable != after.served[at].stable]
+            case a.RevertTo():
+                target, places = after, [at for at in places if at.key in (action.keys or KEYS)]
+        attempt.targets = {place: target.served[place] for place in places}
+        attempt.undoes_edit = target is before and not isinstance(after.cause, a.UNDOING)
+        return attempt
+
+    def check_success(self, attempt: Attempt) -> Faults:
+        """Observes the result of an action that succeeded."""
+        action = attempt.action
+        previous, self.last_success = self.last_success, action
+        match action:
+            case a.Backup():
+                self.backup = self.timeline
+            case a.Restore():
+                self.timeline = self.backup
+            case a.Erase(place):
+                self.timeline = self.timeline.erase(place)
+            case a.Write(propose=title) if title:
+                # A proposal only covers the values that differ now.
+                served = self.timeline.served
+                targets = {at: old for at, old in attempt.targets.items() if old.stable != served[at].stable}
+                self.proposals[title] = replace(attempt, targets=targets)
+            case a.Approve(title):
+                if all(proposal["comment"] != title for proposal in self.deployment.pending_proposals()):
+                    proposed = self.proposals[title]
+                    served = self.observe(proposed.action)
+                    yield from check_undo(proposed, served)
+                    yield from check_notices(attempt, proposed.action, served)
+            case a.Write():
+                served = self.observe(action)
+                yield from check_undo(attempt, served)
+                yield from check_confirmation(attempt, served)
+                yield from check_notices(attempt, action, served)
+                yield from check_repetition(attempt, previous, served)
+                yield from check_blank_secrets(attempt, served)
+            case a.Alert() | a.Wait():
+                self.observe(action)
+
+    def observe(self, cause: a.Action) -> Snapshot:
+        served = take_snapshot(self.deployment, self.timeline.served)
+        self.timeline = self.timeline.extend(cause, self.deployment.latest_revision(), served)
+        return served
+
+
+def check_undo(attempt: Attempt, served: Snapshot) -> Faults:
+    """An unforced undo serves what was served before."""
+    if not isinstance(attempt.action, a.UNDOING) or attempt.action.force:
+        return
+    for place, target in attempt.targets.items():
+        if (found := served[place].stable) != target.stable:
+            yield 11, "serves another value than before", f"{place}: served {target.stable}, but now serves {found}"
+
+
+def is_chosen_by_product(action: a.Action, key: str, is_secret: bool) -> bool:
+    """Returns whether the user neither supplied a value nor identified its version."""
+    if isinstance(action, a.RevertTo):
+        return is_secret and key not in action.keys
+    return isinstance(action, a.PromoteFrom) or (isinstance(action, a.Rollback) and action.version is None)
+
+
+def unconfirmed(attempt: Attempt, served: Snapshot) -> list[tuple[Place, str]]:
+    """Returns the withdrawn values in a snapshot that the user would have had to confirm."""
+    action = attempt.action
+    if not isinstance(action, a.Write) or action.force:
+        return []
+    return [
+        (place, value)
+        for place, value in attempt.basis.returning(served)
+        if is_chosen_by_product(action, place.key, served[place].is_secret)
+        and is_granted(action.by, "read", place.environment)
+    ]
+
+
+def may_conflict(attempt: Attempt, served: Snapshot) -> bool:
+    """Returns whether a withdrawn value is a valid reason to reject a write that would serve this snapshot."""
+    action = attempt.action
+    if not isinstance(action, a.Write) or action.force:
+        return False
+    chosen = (place for place in attempt.targets if is_chosen_by_product(action, place.key, True))
+    return bool(unconfirmed(attempt, served)) or any(map(attempt.seems_rotated, chosen))
+
+
+def check_confirmation(attempt: Attempt, served: Snapshot) -> Faults:
+    """The product never chooses a withdrawn value on its own."""
+    if found := [pair for pair in unconfirmed(attempt, served) if pair not in attempt.basis.uncertain]:
+        yield 12, "restored a withdrawn value without confirmation", str(found)
+
+
+def can_compare(write: a.Action, source: Place) -> bool:
+    """A notice about a secret that the user supplied confirms a guess, so it requires `reveal`."""
+    if isinstance(write, a.Set | a.Txn | a.Import):
+        return is_granted(write.by, "reveal", source.environment)
+    return True
+
+
+def check_notices(attempt: Attempt, write: a.Action, served: Snapshot) -> Faults:
+    """No withdrawn value returns without a notice. `attempt` is the write itself, or its last approval."""
+    action = attempt.action
+    for place, value in attempt.basis.returning(served):
+        if (place, value) in attempt.basis.uncertain or not is_granted(action.by, "read", place.environment):
+            continue
+        if value == ABSENT and not is_chosen_by_product(write, place.key, is_secret=False):
+            continue
+        if served[place].is_secret and not can_compare(write, attempt.basis.last_source(place, value)):
+            continue
+        if attempt.notices is not None and all(notice["key"] != place.key for notice in attempt.withdrawn_notices()):
+            yield 12, "the plan didn't mention a withdrawn value", f"{place}: {value}; {attempt.notices}"
+        if attempt.stderr is None or not isinstance(action, WARNING_COMMANDS):
+            continue
+        if "withdrawn" not in attempt.stderr and "earlier secret" not in attempt.stderr:
+            yield 12, "the CLI didn't mention a withdrawn value", f"{place}: {value}; {attempt.stderr}"
+
+
+def check_false_conflicts(attempt: Attempt) -> Faults:
+    """An ordinary edit withdraws nothing, so undoing one has no such conflict."""
+    if not attempt.undoes_edit:
+        return
+    conflicts = {notice["key"] for notice in attempt.withdrawn_notices() if notice["kind"] == "conflict"}
+    for place, target in attempt.targets.items():
+        is_withdrawn = any(
+            value == target.stable and place in at.lookup_order() for at, value in attempt.basis.withdrawn
+        )
+        if place.key in conflicts and not is_withdrawn and not attempt.seems_rotated(place):
+            yield 12, "undoing an ordinary edit conflicts", f"{place}: {target}; {attempt.notices}"
+
+
+def check_repetition(attempt: Attempt, previous: a.Action | None, served: Snapshot) -> Faults:
+    """Repeating an import or an undo changes no served value, whoever repeats it and through whichever interface."""
+    action = attempt.action
+    if not (isinstance(action, (a.Import, *a.UNDOING)) and isinstance(previous, a.Write)):
+        return
+    if previous != replace(
+        action, by=previous.by, via=previous.via, preview=previous.preview, planned=previous.planned
+    ):
+        return
+    for place, old in attempt.basis.served.items():
+        if (old.stable, old.candidate) != (served[place].stable, served[place].candidate):
+            yield 13, "changed a value when it was repeated", f"{place}: served {old}, but now serves {served[place]}"
+
+
+def check_blank_secrets(attempt: Attempt, served: Snapshot) -> Faults:
+    """An import never empties a served secret, unless the user allows it."""
+    if not isinstance(attempt.action, a.Import) or attempt.action.allow_empty:
+        return
+    for place, old in attempt.basis.served.items():
+        if old.is_secret and old.stable != served[place].stable and served[place].stable in BLANK:
+            yield 14, "emptied a secret", f"{place}: served {old.stable}"
