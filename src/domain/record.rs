@@ -110,16 +110,16 @@ pub(crate) struct Head {
     pub(crate) had_secrets: bool,
     #[prost(message, repeated, tag = "8")]
     pub(crate) gaps: Vec<Gap>,
-    /// The latest version that an undo wrote. Plans don't search the history of other entries.
-    #[prost(uint64, optional, tag = "9")]
-    pub(crate) last_undo: Option<u64>,
+    /// The latest versions that an undo wrote, oldest first, so that plans needn't search the history.
+    #[prost(uint64, repeated, tag = "9")]
+    pub(crate) undos: Vec<u64>,
 }
 
 impl Record for Head {
     const TABLE: &'static str = "heads";
 
     fn format(&self) -> u8 {
-        if self.last_undo.is_some() {
+        if !self.undos.is_empty() {
             return Feature::ValueOrigins.format();
         }
         if self.gaps.is_empty() { Self::FORMAT } else { Feature::RestoreJumps.format() }
@@ -127,6 +127,9 @@ impl Record for Head {
 }
 
 impl Head {
+    /// The number of `undos` that a head keeps. Changing it would need a new format.
+    pub(crate) const UNDOS_KEPT: usize = 16;
+
     pub(crate) fn numbering(&self) -> Numbering {
         Numbering(self.gaps.clone())
     }

@@ -259,12 +259,13 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             None => 0,
         };
         let had_secrets = head.as_ref().is_some_and(|head| head.had_secrets);
-        let last_undo = match self.origin {
-            ValueOrigin::Undo => Some(version),
-            ValueOrigin::Edit | ValueOrigin::Promotion => {
-                head.as_ref().and_then(|head| head.last_undo)
+        let mut undos = head.as_ref().map(|head| head.undos.clone()).unwrap_or_default();
+        if self.origin == ValueOrigin::Undo {
+            if undos.len() == Head::UNDOS_KEPT {
+                undos.remove(0);
             }
-        };
+            undos.push(version);
+        }
         let (after, mut gaps) =
             head.as_ref().map(|head| (head.latest_version, head.gaps.clone())).unwrap_or_default();
         if after < self.meta.version_floor() {
@@ -297,7 +298,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             is_erased: false,
             origin: self.origin,
         });
-        let head = self.store_entry(&entry, oldest_version, had_secrets, gaps, last_undo)?;
+        let head = self.store_entry(&entry, oldest_version, had_secrets, gaps, undos)?;
         self.update_counts(address, was_live, !entry.deleted())?;
         change_log::trim_history(self.store, &self.meta, address, &head)?;
         self.changes.push(Change::of(Arc::clone(&entry)));
@@ -310,7 +311,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         oldest_version: u64,
         had_secrets: bool,
         gaps: Vec<Gap>,
-        last_undo: Option<u64>,
+        undos: Vec<u64>,
     ) -> Result<Head, StoreError> {
         let secret = entry.value.as_ref().and_then(Value::sealed);
         if let Some(sealed) = secret {
@@ -325,7 +326,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             secret: secret.is_some(),
             had_secrets: had_secrets || secret.is_some(),
             gaps,
-            last_undo,
+            undos,
         };
         let record = Version::of(entry).to_bytes();
         // The limit on operations per transaction is far below `u32::MAX`.

@@ -14,6 +14,7 @@ use super::history::{Point, previous_version, version_at};
 use crate::entry::{Entry, ValueOrigin};
 use crate::names::Address;
 use crate::query::{self, QueryError, QueryResult};
+use crate::record::Head;
 use crate::rollouts::rollout;
 use crate::store::Reader;
 
@@ -51,15 +52,10 @@ pub fn find_withdrawal<R: Reader + ?Sized>(
     point: Point,
     has_value: impl Fn(Option<&Entry>) -> bool,
 ) -> QueryResult<Option<Withdrawal>> {
-    if !may_have_withdrawals(reader, address)? {
+    if !may_be_withdrawn(reader, address, point, &has_value)? {
         return Ok(None);
     }
     let timeline = Timeline::at(reader, address, point)?;
-    // A comparison parses or decrypts a value, so start with the few that were ever withdrawn.
-    let is_withdrawal = |end: &End| end.withdrawal.is_some() && has_value(end.entry.as_deref());
-    if timeline.clone().find(reader, is_withdrawal)?.is_none() {
-        return Ok(None);
-    }
     let current = timeline.served();
     let is_candidate = current.rollout.is_some_and(|entry| has_value(Some(&entry)));
     if is_candidate || has_value(current.entry.as_deref()) {
@@ -69,18 +65,27 @@ pub fn find_withdrawal<R: Reader + ?Sized>(
     Ok(last.and_then(|end| end.withdrawal))
 }
 
-/// Rules out most keys from their heads alone, regardless of the length of their history.
-fn may_have_withdrawals<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryResult<bool> {
+/// Compares only the few values that were ever withdrawn, because a comparison parses or decrypts a
+/// value. For most keys, the heads list every withdrawal, so the length of the history doesn't matter.
+fn may_be_withdrawn<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+    point: Point,
+    has_value: impl Fn(Option<&Entry>) -> bool,
+) -> QueryResult<bool> {
     for source in sources(address) {
         let Some(head) = query::head(reader, &source)? else { continue };
         let is_rollout = source.key != address.key;
-        if is_rollout || head.had_secrets {
-            return Ok(true);
+        if is_rollout || head.had_secrets || head.undos.len() == Head::UNDOS_KEPT {
+            let is_match = |end: &End| end.withdrawal.is_some() && has_value(end.entry.as_deref());
+            return Ok(Timeline::at(reader, address, point)?.find(reader, is_match)?.is_some());
         }
-        if let Some(version) = head.last_undo
-            && query::stored_version(reader, &source, version)?.is_some()
-        {
-            return Ok(true);
+        for version in head.undos {
+            let Some(undo) = query::stored_version(reader, &source, version)? else { continue };
+            let before = Timeline::at(reader, address, Point::Revision(undo.revision - 1))?;
+            if has_value(before.served().entry.as_deref()) {
+                return Ok(true);
+            }
         }
     }
     Ok(false)
@@ -98,7 +103,6 @@ struct End {
 }
 
 /// A position in the history of one address.
-#[derive(Clone)]
 struct Cursor {
     /// `None` before the entry was created.
     version: Option<Arc<Entry>>,
@@ -131,7 +135,6 @@ impl Cursor {
 }
 
 /// The cursors of all [`sources`], at one revision.
-#[derive(Clone)]
 struct Timeline(Vec<Cursor>);
 
 impl Timeline {

@@ -106,6 +106,23 @@ fn ordinary_history_is_not_searched() {
 }
 
 #[test]
+fn undo_is_found_without_reading_the_history() {
+    let reads = |versions| {
+        let store = store_after(8, &format!("{}2, undo 1", "1, ".repeat(versions)));
+        records_read(&store, |reader| assert_eq!(withdrawn(reader), "2"))
+    };
+    assert!(reads(200) < 2 * reads(20));
+}
+
+#[test]
+fn many_later_undos_do_not_hide_a_withdrawal() {
+    assert_eq!(
+        withdrawn(&store_after(8, &format!("1, 2, undo 1{}", ", 3, undo 1".repeat(20)))),
+        "23"
+    );
+}
+
+#[test]
 fn plain_write_reads_and_stores_as_much_as_in_format_7() {
     let cost = |format| {
         let store = store_after(format, "1, 2");
