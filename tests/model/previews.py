@@ -34,11 +34,15 @@ def parse_effects(effects: list[Any]) -> Effects:
 
 
 def matches(shown: tuple[Served, ...], expected: tuple[Served, ...], place: Place) -> bool:
-    """The CLI also masks the plaintext of a key whose name suggests a credential, unless it is blank."""
-    masked = tuple(
+    """The CLI also masks the plaintext of a key whose name suggests a credential.
+
+    A blank value is no credential, but is masked too if the key is a secret before the change, after it or now.
+    """
+    masked = tuple(served._replace(entry=served.entry and (*served.entry[:2], MASK)) for served in expected)
+    masked_unless_blank = tuple(
         served._replace(entry=served.entry and (*served.entry[:2], served.entry[2] and MASK)) for served in expected
     )
-    return shown == expected or (place.key == API_KEY and shown == masked)
+    return shown == expected or (place.key == API_KEY and shown in (masked, masked_unless_blank))
 
 
 def check_effects(name: str, plan: Any, expected: Expectation) -> Faults:

@@ -47,6 +47,11 @@ def take_snapshot(deployment: Deployment, previous: Snapshot) -> Snapshot:
         for key in KEYS:
             source = (Place(namespace, sources[key], key), response["versions"][key]) if key in values else None
             rollout = values.get(f"rollout/{key}")
+            if rollout and source:
+                # `resolve` also lists an inherited rollout that an override hides from applications.
+                _, *parents = source[0].lookup_order()
+                if Place(namespace, sources[f"rollout/{key}"], key) in parents:
+                    rollout = None
             is_secret = values.get(key) == MASK
             if is_secret and source not in revealed:
                 revealed[source] = encode(deployment.call("GET", f"{path}&reveal=true")["values"][key], True)
