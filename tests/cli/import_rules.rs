@@ -19,6 +19,8 @@ const CASES: &str = r#"
     production                 | K       | "********"       | admin  | rejected: masked
                                | K       | "********"       | admin  | rejected: masked
     production                 | K       | "old"            | editor | skipped
+    production                 | K       | "old"            | viewer | skipped
+    production                 | K       | "new"            | viewer | rejected: PERMISSION_DENIED
     base                       | K       | "old"            | editor | plaintext
     production secret          | K       | "old"            | admin  | skipped
     production secret          | API_KEY | "\u006fld"       | admin  | skipped
@@ -106,7 +108,7 @@ impl Import<'_> {
 #[test]
 fn every_interface_applies_the_same_import_rules() {
     let cli = &Cli::secured();
-    for role in ["admin", "editor"] {
+    for role in ["admin", "editor", "viewer"] {
         cli.add_token(role, &format!("--role {role}"));
     }
     for (number, line) in CASES.trim().lines().enumerate() {

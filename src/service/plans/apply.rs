@@ -111,7 +111,14 @@ impl Service {
             Intent::Write { operations, compare, import_scope, options: write_options } => {
                 draft = Draft { options: write_options, ..Draft::parse(operations, compare)? };
                 let action = |need: &Need| {
-                    options.propose.as_ref().map_or(need.action(), |_| Action::Propose)
+                    if write_options.import.is_some() {
+                        // Only the values that differ need more, which `check_applicable` checks.
+                        Action::Read
+                    } else if options.propose.is_some() {
+                        Action::Propose
+                    } else {
+                        need.action()
+                    }
                 };
                 let needs = draft
                     .needs
