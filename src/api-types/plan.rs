@@ -18,7 +18,7 @@ document! {
         missing_permission: Option<String> => non_empty,
         /// Explains why the caller can't propose the plan, or is null.
         cannot_propose: Option<String> => non_empty,
-        /// The IDs of the proposals that are withdrawn if this import is proposed.
+        /// The IDs of the proposals that are withdrawn if this import or promotion is proposed.
         supersedes: Vec<String>,
         /// Identifies the plan and the state that it is based on.
         fingerprint: String,

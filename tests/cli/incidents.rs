@@ -78,6 +78,24 @@ fn routine_promotions_are_quiet_and_a_hotfix_stands_out() {
 }
 
 #[test]
+fn promotion_that_staging_took_back_is_withdrawn_or_flagged() {
+    let cli = Cli::secured();
+    cli.add_token("ada", "--role admin");
+    run_all(&cli, &["set n k 1", "set n k 2 -e staging"]);
+    let pipeline = format!("{ROUTINE} --propose release");
+    let own = cli.ok(&pipeline).stdout;
+    let other = cli.ok(&format!("{pipeline} --token-file ada")).stdout;
+    cli.ok("set n k 1 -e staging");
+
+    let withdrawal = format!("withdrew proposal {}", own.trim());
+    cli.ok(&pipeline).says("nothing was proposed").says(&withdrawal);
+    cli.fails(&format!("change approve {own} --token-file ada"), 1, "superseded");
+    assert_eq!(served(&cli, "k"), 1);
+    cli.ok(&format!("change show {other}")).prints("has changed in staging");
+    cli.ok(&format!("change approve {other}")).says("warning: k has changed in staging");
+}
+
+#[test]
 fn promotion_stops_at_a_reverted_value() {
     let cli = Cli::start();
     run_all(&cli, &["set n model 1", "set n model 2 -e staging", PROMOTE]);
@@ -174,6 +192,21 @@ fn long_plan_shows_the_warnings_of_its_last_key() {
     import_50(&cli, "staging", 1);
     run_all(&cli, &["set n z false", "set n z false --string -e staging"]);
     cli.ok(PROMOTE).says("31 more").says("warning: z: changes from a boolean to a string");
+}
+
+#[test]
+fn write_and_rollout_warn_about_what_a_prompt_loses() {
+    let cli = Cli::start();
+    let stable = json!({"model": "m", "messages": [{"role": "user", "content": "{{q}}"}]});
+    let broken = json!({"messages": [{"role": "user", "content": "{q}"}]});
+    for (command, key) in [("set", "prompt/a"), ("rollout start", "prompt/b")] {
+        cli.ok(&format!("set n {key} {stable}"));
+        for options in ["--propose why", ""] {
+            cli.ok(&format!("{command} n {key} {broken} {options}"))
+                .says("loses its model")
+                .says("no longer uses the variable q");
+        }
+    }
 }
 
 #[test]

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AuthorPlan {
-    pub(crate) is_promotion: bool,
+    /// The source environment, if the plan is a promotion.
+    pub(crate) promoted_from: Option<String>,
     /// The notices that the author saw, most important first.
     pub(crate) notices: Vec<StoredNotice>,
     /// The number of notices that didn't fit into the proposal.

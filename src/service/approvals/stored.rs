@@ -231,7 +231,7 @@ impl Proposal {
     pub(crate) fn origin(&self) -> ValueOrigin {
         if self.purpose == Some(Purpose::Restore) {
             ValueOrigin::Undo
-        } else if self.plan.is_promotion {
+        } else if self.plan.promoted_from.is_some() {
             ValueOrigin::Promotion
         } else {
             ValueOrigin::Edit

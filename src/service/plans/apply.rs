@@ -14,6 +14,7 @@ use serde_json::json;
 use super::draft::Draft;
 use super::notices::{self, NoticeKind};
 use super::requests::{AppliedPlan, ApplyOptions, Intent, KeyFilter, Plan, Promotion};
+use super::supersede::Successor;
 use super::{Prepared, import};
 use crate::approvals::advisory;
 use crate::approvals::author_plan::AuthorPlan;
@@ -46,11 +47,11 @@ impl Service {
                 let unknown = |reason| ServiceError::OutcomeUnknown { reason, idempotent: true };
                 applied.plan = plan.map_err(|error| unknown(error.to_string()))?;
             }
-            if let Intent::Write { import_scope: Some(import), .. } = &intent
-                && options.propose.is_some()
+            if options.propose.is_some()
+                && let Some(successor) = Successor::of(&intent)?
             {
                 let withdrawn =
-                    self.withdraw_superseded(context, import, applied.proposal.as_ref());
+                    self.withdraw_superseded(context, &successor, applied.proposal.as_ref());
                 applied.plan.supersedes = withdrawn.await?;
             }
             // A caller who has just lost access must still learn that the plan was applied.
@@ -231,12 +232,13 @@ impl Service {
                 draft.import.as_ref().map(|import| import.purpose())
             }
         };
-        let author_plan = AuthorPlan {
-            is_promotion: draft.origin == ValueOrigin::Promotion
-                && self.supports(Feature::ValueOrigins)?,
-            notices: notices::to_stored(&draft.notices),
-            omitted_notices: 0,
-        };
+        let mut author_plan =
+            AuthorPlan { notices: notices::to_stored(&draft.notices), ..AuthorPlan::default() };
+        if let Some(from) = draft.promoted_from
+            && self.supports(Feature::ValueOrigins)?
+        {
+            author_plan.promoted_from = Some(from.to_string());
+        }
         Ok(PlanContext { purpose, author_plan })
     }
 

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use llm_config_domain::effects::{Point, Write, version_at};
 use llm_config_domain::{
-    Action, Address, Compare, Delete, Entry, Key, Namespace, Need, Operation, Set, Txn, TxnOp,
-    Value, ValueOrigin, limits, query,
+    Action, Address, Compare, Delete, Entry, Environment, Key, Namespace, Need, Operation, Set,
+    Txn, TxnOp, Value, ValueOrigin, limits, query,
 };
 use llm_config_replica::View;
 use llm_config_values::json::same_text;
 
 use super::notices::{self, Notice, NoticeKind, Topic};
 use super::requests::{Intent, WriteOptions};
-use super::{can_read, promote, revert, rollback};
+use super::{can_read, promote, revert, rollback, stale};
 use crate::approvals::advisory;
 use crate::approvals::stored::{Change, ChangeState};
 use crate::error::{Result, ServiceError};
@@ -37,6 +37,8 @@ pub(super) struct Draft {
     /// The notices that a reviewer couldn't derive from the operations, so a proposal stores them.
     pub(super) notices: Vec<Notice>,
     pub(super) origin: ValueOrigin,
+    /// The source environment of a new promotion.
+    pub(super) promoted_from: Option<Environment>,
     /// The keys whose values the plan chose, each with a command that writes the value on purpose.
     pub(super) chosen: BTreeMap<Key, String>,
     /// Whether the caller has a way to accept a conflict.
@@ -260,7 +262,16 @@ impl Service {
                 if matches!(intent, Intent::Approval(_)) {
                     self.check_approval(context, change.clone()).await?;
                 }
-                self.proposal_draft(context, &change).await?
+                let mut draft = self.proposal_draft(context, &change).await?;
+                let can_be_approved = draft.earlier.is_none();
+                if can_be_approved && let Some(from) = &change.proposal.plan.promoted_from {
+                    let from = Environment::parse(from)?;
+                    return Ok(Box::new(move |view| {
+                        draft.notices.extend(stale::notices(view, &permissions, &draft.txn, from)?);
+                        Ok(draft)
+                    }));
+                }
+                draft
             }
             Intent::StartRollout(request) => {
                 scope(&request.target.namespace, &request.target.environment).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use llm_config_domain::effects::recent_versions;
-use llm_config_domain::{Details, Entry, Operation, Set, TxnOp, query};
+use llm_config_domain::{Details, Entry, Operation, Permissions, Set, TxnOp, Value, query};
 use llm_config_replica::View;
 use llm_config_values::import::{self, Current, Decision, Detected, Encryption};
 
@@ -160,14 +160,15 @@ pub(super) fn note_empty_secrets(draft: &mut Draft, is_secret: &[bool]) {
 /// file is stale.
 pub(super) fn note_uncompared_secrets(
     view: &View,
-    comparisons: &Comparisons<'_>,
+    permissions: &Permissions,
     draft: &mut Draft,
     caller_name: &str,
 ) -> Result<()> {
     let mut notices = Vec::new();
     for set in draft.sets() {
         let Some(stored) = query::get(view, &set.address)? else { continue };
-        if !stored.is_secret() || comparisons.is_same(&stored, &set.address, &set.value).is_some() {
+        let Some(Value::Sealed(sealed)) = &stored.value else { continue };
+        if permissions.can_reveal(view, &stored.address, sealed.version) == Ok(true) {
             continue;
         }
         let mut versions = recent_versions(view, &stored)?.collect::<Result<Vec<_>, _>>()?;

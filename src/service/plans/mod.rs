@@ -17,6 +17,8 @@ mod revert;
 mod revisions;
 mod rollback;
 mod shapes;
+mod stale;
+mod supersede;
 mod undo;
 mod warnings;
 mod withdrawn;
@@ -34,9 +36,10 @@ use sha2::{Digest as _, Sha256};
 use self::draft::Draft;
 use self::notices::{Notice, NoticeKind, Topic};
 use self::requests::{ApplyOptions, Intent, Plan};
+use self::supersede::Successor;
 use crate::core::simulate;
 use crate::error::{Result, ServiceError, Violation};
-use crate::proposals::{check_proposable, superseded};
+use crate::proposals::check_proposable;
 use crate::request::ReadOptions;
 use crate::secrets::compare::Comparisons;
 use crate::secrets::operations::{check_plaintexts, sets_mut};
@@ -84,6 +87,9 @@ impl Service {
                     plan.notices.push(NoticeKind::Error.overall(error.to_string()));
                 }
                 Some(error) => return Err(error),
+            }
+            if let Some(successor) = Successor::of(&intent)? {
+                plan.supersedes = self.find_superseded(context, &successor, None).await?;
             }
             self.readable_part(context, plan)
         };
@@ -169,9 +175,6 @@ impl Service {
         if draft.earlier.is_none() {
             draft.expect_versions(&plan.writes);
             failure = simulate(view, &draft.txn).err().map(|error| draft.explain(view, error));
-            if options.is_none() {
-                plan.supersedes = superseded(view, &context.caller, draft.import.as_ref(), None)?;
-            }
             if options.is_none_or(|options| options.propose.is_some()) {
                 let secrets = draft.new_secrets(&is_secret);
                 plan.cannot_propose =
@@ -201,7 +204,7 @@ impl Service {
         draft.note_once(withdrawn::notices(view, &permissions, comparisons, draft, &effects)?);
         let is_import = draft.options.import.is_some() || draft.import.is_some();
         if is_import && draft.compares_secrets() {
-            import::note_uncompared_secrets(view, comparisons, draft, &context.caller.name)?;
+            import::note_uncompared_secrets(view, &permissions, draft, &context.caller.name)?;
         }
         let effects = readable_effects(effects, &permissions);
         let kind = if draft.allows_conflicts { NoticeKind::Conflict } else { NoticeKind::Warning };

@@ -55,6 +55,7 @@ pub(super) fn draft(
     let draft = Draft {
         comment: format!("promoted from {from}"),
         origin: ValueOrigin::Promotion,
+        promoted_from: Some(from),
         allows_conflicts: true,
         ..Draft::default()
     };

@@ -179,7 +179,8 @@ impl<'v> Undo<'v> {
     }
 }
 
-/// Returns the stable entry that `address` inherits, given what is stored at each address.
+/// Returns the stable entry that `address` inherits, given what is stored at each address. Unlike
+/// [`State::inherited`], this reads no rollouts, whose missing history would fail the undo.
 fn inherited(
     address: &Address,
     stored: impl Fn(&Address) -> Result<Option<Arc<Entry>>>,

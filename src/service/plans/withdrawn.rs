@@ -28,7 +28,11 @@ struct Search<'a> {
     written: BTreeMap<&'a Address, Option<&'a Value>>,
 }
 
-/// `effects` must include those that the caller can't read, so that they can't escape a conflict.
+/// Checks the affected environments that the caller can read. A value that the plan chose is also
+/// checked in the environment that it is written to, so `effects` must include the unreadable ones.
+///
+/// An unreadable environment that only inherits the value is never checked. Even a conflict without
+/// details would let the caller guess its earlier values, by previewing a promotion of each guess.
 pub(super) fn notices(
     view: &View,
     permissions: &Permissions,

@@ -29,7 +29,6 @@ use crate::{Context, Service};
 pub use decide::DecideRequest;
 pub use erase::EraseRequest;
 pub use imports::ImportScope;
-pub(crate) use imports::superseded;
 pub use offboarding::BlockedUser;
 pub use overrides::Override;
 pub use policies::{EffectivePolicy, GetPolicyRequest, Policies, SetPolicyRequest};

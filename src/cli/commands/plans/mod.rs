@@ -84,6 +84,7 @@ pub(crate) async fn propose_write(
         result => result?,
     };
     applied.plan.iter().for_each(report::risks);
+    report_superseded(&applied, "import");
     print_proposed(session, applied)
 }
 
@@ -192,6 +193,7 @@ pub(crate) async fn run(
     };
     let applied = apply_with(&session.client, request, options).await?;
     if is_proposal {
+        report_superseded(&applied, "command");
         return print_proposed(session, applied);
     }
     preview.revision = Some(applied.revision);
@@ -241,14 +243,17 @@ fn written(plan: v1::Plan, revision: u64) -> impl Iterator<Item = Written> {
     })
 }
 
+fn report_superseded(applied: &v1::ApplyPlanResponse, successor: &str) {
+    for id in applied.plan.iter().flat_map(|plan| &plan.supersedes) {
+        say!("withdrew proposal {id}, which this {successor} supersedes");
+    }
+}
+
 pub(crate) fn print_proposed(
     session: &Session,
     applied: v1::ApplyPlanResponse,
 ) -> anyhow::Result<()> {
     let plan = applied.plan.unwrap_or_default();
-    for id in &plan.supersedes {
-        say!("withdrew proposal {id}, which this import supersedes");
-    }
     let Some(proposal) = applied.proposal else {
         say!("no changes; nothing was proposed");
         return Ok(());

@@ -94,7 +94,7 @@ pub(crate) async fn proposal(session: &Session, change: &Change) {
     }
 }
 
-/// Prints the conflicts that a proposal's author accepted, for an approver who skips `change show`.
+/// Prints a proposal's conflicts, for an approver who skips `change show`.
 pub(crate) async fn conflicts(session: &Session, change: &Change) {
     let fetch = super::get(&session.client, super::proposal(change, false));
     if let Ok(Ok(plan)) = timeout(NOTE_TIMEOUT, Box::pin(fetch)).await {

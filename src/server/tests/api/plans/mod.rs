@@ -2,6 +2,7 @@
 
 mod guards;
 mod notices;
+mod proposed_promotions;
 mod revert;
 
 use crate::support::*;

@@ -74,6 +74,21 @@ async fn approved_undo_withdraws_a_value_only_for_those_who_can_read_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promotion_to_base_cannot_guess_a_value_that_production_withdrew() {
+    let node = finalized().await;
+    let root = admin(&node);
+    root.write("production", json!({"k": 2})).await;
+    root.apply(&undo("k"), json!({})).await.expect(200);
+    root.write("staging", json!({"k": 2})).await;
+
+    let guess = json!({"promote": {"namespace": "team", "from": "staging", "to": "base"}});
+    assert_eq!(topics(&root.plan(&guess).await), ["conflict withdrawn k"]);
+    let tester = User::new(&node, "tester", "read write", "base staging").await;
+    assert_eq!(tester.plan(&guess).await["notices"], json!([]));
+    tester.apply(&guess, json!({})).await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revert_of_a_default_and_its_override_adds_no_override() {
     let node = finalized().await;
     let root = admin(&node);
