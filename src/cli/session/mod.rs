@@ -85,34 +85,13 @@ impl Session {
 
 /// Returns client options with the command's request and attempt timeouts.
 fn timeouts(global: &Global, command: &Command) -> Options {
-    let default = match command {
-        Command::Cluster(Cluster::DebugLogs { .. }) => TIMEOUT,
-        Command::Import(_)
-        | Command::Txn(_)
-        | Command::Promote(_)
-        | Command::Revert(_)
-        | Command::Erase(_)
-        | Command::Check(_)
-        | Command::Cluster(_)
-        | Command::Baseline(_)
-        | Command::Ops(_) => LONG_TIMEOUT,
-        _ => TIMEOUT,
-    };
-    let mut options = Options::default().timeout(global.timeout.unwrap_or(default));
-    if matches!(
-        command,
-        Command::Check(_)
-            | Command::Cluster(_)
-            | Command::Import(_)
-            | Command::Txn(_)
-            | Command::Promote(_)
-            | Command::Revert(_)
-            | Command::Mcp { .. }
-    ) {
+    let workload = Workload::of(command);
+    let mut options = Options::default().timeout(global.timeout.unwrap_or(workload.timeout));
+    if workload.has_slow_requests {
         options = options.attempt_timeout(CHANGE_TIMEOUT);
     }
     if let Some(timeout) = global.timeout
-        && reads_plan_or_history(command)
+        && workload.has_large_reads
     {
         // A node stops working when an attempt ends, so short attempts never finish a large plan.
         // The other half is for another node, which the client can discover from one endpoint.
@@ -125,23 +104,40 @@ fn timeouts(global: &Global, command: &Command) -> Options {
     options
 }
 
-/// Returns whether a command can request a large plan or history. Commands such as `set` and
-/// `rollout abort` plan only one key, and need to fail over quickly.
-fn reads_plan_or_history(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Change(_)
-            | Command::Check(_)
-            | Command::Diff(_)
-            | Command::Erase(_)
-            | Command::History(_)
+/// The properties of a command that decide its timeouts.
+struct Workload {
+    /// The default for `--timeout`.
+    timeout: Duration,
+    /// Whether a healthy node can need longer than the client's default attempt timeout.
+    has_slow_requests: bool,
+    /// Whether the command can request a large plan or history. Commands such as `set` and
+    /// `rollout abort` plan only one key, and need to fail over quickly.
+    has_large_reads: bool,
+}
+
+impl Workload {
+    fn of(command: &Command) -> Self {
+        let short = Self { timeout: TIMEOUT, has_slow_requests: false, has_large_reads: false };
+        let long = Self { timeout: LONG_TIMEOUT, ..short };
+        match command {
+            Command::Check(_)
             | Command::Import(_)
-            | Command::Mcp { .. }
             | Command::Promote(_)
             | Command::Revert(_)
-            | Command::Rollback(_)
-            | Command::Txn(_)
-    )
+            | Command::Txn(_) => Self { has_slow_requests: true, has_large_reads: true, ..long },
+            Command::Mcp { .. } => Self { has_slow_requests: true, has_large_reads: true, ..short },
+            Command::Cluster(Cluster::DebugLogs { .. }) => {
+                Self { has_slow_requests: true, ..short }
+            }
+            Command::Cluster(_) => Self { has_slow_requests: true, ..long },
+            Command::Erase(_) => Self { has_large_reads: true, ..long },
+            Command::Change(_) | Command::Diff(_) | Command::History(_) | Command::Rollback(_) => {
+                Self { has_large_reads: true, ..short }
+            }
+            Command::Baseline(_) | Command::Ops(_) => long,
+            _ => short,
+        }
+    }
 }
 
 #[cfg(test)]
