@@ -76,8 +76,11 @@ fn stable_change(effect: &Effect) -> Markup {
     let values = [before, after].map(|entry| entry.and_then(value::tree));
     let is_scalar = values.iter().flatten().all(|value| matches!(value, Tree::Plain(_)))
         && before.map(value::json) != after.map(value::json);
+    // A diff only helps with a structured value that can be shown.
+    let inline =
+        if is_scalar || effect.is_secret { inline_change(effect, |json| text(json)) } else { None };
     html! {
-        @match inline_change(effect, |json| text(json)).filter(|_| is_scalar || effect.is_secret) {
+        @match inline {
             Some(change) => p.change { (change) small { (names.join(". ")) "." } },
             None => (diff_view.values(values.each_ref().map(Option::as_ref))),
         }
@@ -119,6 +122,9 @@ fn rollout_change(effect: &Effect) -> Markup {
 
 /// Renders warnings about the prompt or model that applications will start to receive.
 pub(super) async fn advice(call: &ConsoleCall, target: &Target, effect: &Effect) -> Markup {
+    if effect.is_secret {
+        return html! {};
+    }
     let is_step = effect.before.entry == effect.after.entry;
     let after = if is_step {
         candidate(&effect.after)
@@ -126,7 +132,7 @@ pub(super) async fn advice(call: &ConsoleCall, target: &Target, effect: &Effect)
         effect.after.entry.as_deref().and_then(value::tree)
     };
     html! {
-        @if let Some(after) = after.filter(|_| !effect.is_secret) {
+        @if let Some(after) = after {
             (schema_warnings(call, target, &after).await)
         }
     }

@@ -86,7 +86,8 @@ fn reasons(messages: &Value) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sends_each_step_in_order_without_values() {
-    let (node, receiver) = (single_node().await, Receiver::start().await);
+    let node = single_node().await;
+    let receiver = Receiver::start().await;
     let mut notifier = receiver.notifier();
     node.create("shop%2F.changes/rule", "base", json!({"approvals": 2})).await;
     let (first, second) = (propose(&node, "<!channel> cheaper").await, propose(&node, "b").await);
@@ -108,7 +109,8 @@ async fn sends_each_step_in_order_without_values() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sends_no_old_events_when_enabled_or_restarted() {
-    let (node, receiver) = (single_node().await, Receiver::start().await);
+    let node = single_node().await;
+    let receiver = Receiver::start().await;
     propose(&node, "old").await;
     // Fill more than one page of the change log.
     let fill = async |index| node.create(&format!("app/{index}"), "base", json!(1)).await;
@@ -121,7 +123,8 @@ async fn sends_no_old_events_when_enabled_or_restarted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drops_rejected_and_expired_events() {
-    let (node, receiver) = (single_node().await, Receiver::start().await);
+    let node = single_node().await;
+    let receiver = Receiver::start().await;
     let mut notifier = receiver.notifier();
     propose(&node, "rejected").await;
     assert_eq!(reasons(&receiver.collect(&mut notifier, &node, 400).await), ["rejected"]);
@@ -158,7 +161,8 @@ async fn next_leader_sends_only_undelivered_events() {
 #[tokio::test(flavor = "multi_thread")]
 async fn announces_exceptions_only_if_configured_and_only_once() {
     use WebhookEvents::{Bypasses, Policies, Rollouts, Secrets};
-    let (node, receiver) = (secured().await, Receiver::start().await);
+    let node = secured().await;
+    let receiver = Receiver::start().await;
     node.wait_until_upgraded().await;
     let notifier =
         || Notifier::with_events(receiver.webhook(), &[Bypasses, Policies, Secrets, Rollouts]);
@@ -210,7 +214,8 @@ async fn announces_exceptions_only_if_configured_and_only_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn announces_the_writes_that_production_serves() {
-    let (node, receiver) = (single_node().await, Receiver::start().await);
+    let node = single_node().await;
+    let receiver = Receiver::start().await;
     node.wait_until_upgraded().await;
     let mut notifier = Notifier::with_events(receiver.webhook(), &[WebhookEvents::Production]);
     for (key, environment) in [("a", "production"), ("a", "base"), ("b", "staging"), ("b", "base")]
@@ -230,7 +235,8 @@ async fn announces_the_writes_that_production_serves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn later_overrides_do_not_change_which_writes_are_announced() {
-    let (node, receiver) = (single_node().await, Receiver::start().await);
+    let node = single_node().await;
+    let receiver = Receiver::start().await;
     node.wait_until_upgraded().await;
     let mut notifier = Notifier::with_events(receiver.webhook(), &[WebhookEvents::Production]);
     for (key, env) in [("a", "base"), ("a", "production"), ("b", "production"), ("b", "base")] {
@@ -248,7 +254,8 @@ async fn protected_environments_have_their_own_event_group() {
         (WebhookEvents::Production, "production.changed", [2, 4, 5]),
         (WebhookEvents::Protected, "protected.changed", [1, 5, 7]),
     ] {
-        let (node, receiver) = (single_node().await, Receiver::start().await);
+        let node = single_node().await;
+        let receiver = Receiver::start().await;
         node.wait_until_upgraded().await;
         node.put("/api/v1/environments/prod-eu", "").await.expect(200);
         let mut notifier = Notifier::with_events(receiver.webhook(), &[group]);
