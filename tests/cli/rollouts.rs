@@ -265,3 +265,20 @@ fn lists_work_on_nodes_without_the_inherited_calls() {
     cli.ok("change list n --env staging").prints("other");
     assert_eq!(cli.json("change list n --env staging"), json!([]));
 }
+
+#[test]
+fn entry_that_became_a_secret_can_only_be_aborted() {
+    let cli = Cli::secured();
+    cli.ok("set n greet 1");
+    cli.ok("rollout start n greet 2 --every 10m");
+    cli.ok("set n greet --string hidden --secret");
+    // The scheduler takes no timed steps while the rollout is paused.
+    has(&cli.json("rollout get n greet"), json!({"state": "paused"}));
+
+    let reason = "is a secret; rollouts are not supported for secrets";
+    cli.fails("rollout promote n greet --force", 1, reason).omits("OVERLOADED");
+    cli.fails("rollout resume n greet --force", 1, reason);
+    cli.ok("rollout abort n greet");
+    cli.fails("rollout start n greet 2", 1, reason);
+    cli.ok("get n greet --reveal").prints("hidden");
+}

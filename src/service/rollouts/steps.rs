@@ -2,7 +2,7 @@
 //! built from, so a failover or a second leader cannot repeat a step.
 
 use llm_config_domain::{
-    Address, Delete, Details, JsonValue, Set, Transition, Txn, TxnOp, limits, query,
+    Address, Delete, Details, Entry, JsonValue, Set, Transition, Txn, TxnOp, limits, query,
 };
 use llm_config_replica::View;
 use llm_config_values::rollout::{Next, Rollout, step_comment, step_name};
@@ -11,7 +11,7 @@ use super::StartRolloutRequest;
 use super::status::{RolloutStatus, plan};
 use crate::error::{Result, ServiceError};
 
-/// Raises the percentage or promotes the candidate.
+/// Raises the percentage or promotes the candidate. A promotion fails if it would replace a secret.
 pub(super) fn step(view: &View, status: &RolloutStatus, next: Next, note: &str) -> Result<Txn> {
     let comment = comment(status, &step_name(&next, status.id), note);
     let success = match next {
@@ -20,6 +20,9 @@ pub(super) fn step(view: &View, status: &RolloutStatus, next: Next, note: &str) 
         }
         Next::Promotion => {
             let before = query::get(view, &status.address)?;
+            if before.as_ref().is_some_and(Entry::is_secret) {
+                return Err(unsupported_secret());
+            }
             let details = match &before {
                 Some(before) if status.step.details == Details::default() => &before.details,
                 _ => &status.step.details,
@@ -37,6 +40,10 @@ pub(super) fn step(view: &View, status: &RolloutStatus, next: Next, note: &str) 
         }
     };
     Ok(Txn { success, ..Txn::default() })
+}
+
+pub(super) fn unsupported_secret() -> ServiceError {
+    ServiceError::invalid("key", "is a secret; rollouts are not supported for secrets")
 }
 
 pub(super) fn start(

@@ -36,6 +36,7 @@ impl Service {
     where
         F: Future<Output = Result<(CheckedCommand, SchemaCheck)>>,
     {
+        let mut always_hit_secret = true;
         for _ in 0..ATTEMPTS_MAX {
             let (mut command, check) = build().await?;
             // An invalid command is only submitted if it may be a retry, which must receive the
@@ -51,6 +52,7 @@ impl Service {
                 Ok(commit) => return Ok(commit),
                 Err(rejection) => rejection,
             };
+            always_hit_secret &= matches!(rejection, Rejection::EntryIsSecret);
             match (rejection, violation) {
                 (Rejection::SchemaChanged { .. }, Some(violation)) => return Err(violation),
                 (Rejection::VersionConflict { .. } | Rejection::NotFound, Some(violation))
@@ -68,6 +70,11 @@ impl Service {
                 ) => self.catch_up(context.deadline).await?,
                 (rejection, _) => return Err(self.rejected(context, rejection, not_found()).await),
             }
+        }
+        // Catching up made no difference, so the error must not tell the client to retry.
+        if always_hit_secret {
+            let reason = "has become a secret, but this change would store it in plaintext; create the change again";
+            return Err(ServiceError::invalid("key", reason));
         }
         Err(ServiceError::overloaded("too many concurrent changes to the entry or its schema"))
     }
