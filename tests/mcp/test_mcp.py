@@ -120,6 +120,7 @@ async def test_prompts_render_like_sdk(team: Team, mode: str, version: str) -> N
         texts = [item.content.text for item in rendered.messages]
         assert texts == [item["content"] for item in request["messages"]]
         assert rows(await call(host, "render", key="prompt/greet", variables=values)) == [request]
+        assert rows(await call(host, "render", key="prompt/text")) == [{"text": "no prompt"}]
         stale = setting("prompt/greet", bye, expected_version=1)
         assert "pass 0" in await call(host, "check", namespace=base, operations=stale, fails=True)
         for name, pattern in [

@@ -80,7 +80,7 @@ const TOOLS: &[Tool] = &[
     },
     Tool {
         name: Name::Render,
-        description: "Renders a prompt as the chat completion request an application would send, without calling a model. \
+        description: "Renders a prompt as the text or chat completion request an application would send, without calling a model. \
                       Use the key rollout/prompt/NAME to render a rollout's new value.",
         required: &["key"],
         optional: &["namespace", "env", "variables", "change", "cursor"],

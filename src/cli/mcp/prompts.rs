@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, ensure};
 use llm_config_client::{Prompt, v1};
-use llm_config_values::template;
+use llm_config_values::json::MASK;
+use llm_config_values::{rollout, template};
 use serde_json::{Map, Value, json};
 
 use super::scope::Scope;
@@ -86,29 +87,50 @@ pub(super) async fn get(
     Ok(result)
 }
 
-/// Renders a prompt as a chat completion request.
-pub(super) fn request(
-    key: &str,
-    json: &[u8],
-    mut values: Map<String, Value>,
-) -> anyhow::Result<Value> {
+/// Renders a text prompt as `{"text": ...}`, or a chat prompt as a chat completion request. `key`
+/// is the key of the prompt or of its rollout.
+pub(super) fn render(key: &str, json: &[u8], values: Map<String, Value>) -> anyhow::Result<Value> {
+    ensure!(json != MASK.as_bytes(), "{key} is a secret, so it can't be rendered");
+    let stable_key = key.strip_prefix(rollout::PREFIX).unwrap_or(key);
+    let text = match serde_json::from_slice::<String>(json) {
+        Ok(text) if stable_key.starts_with(PREFIX) => text,
+        _ => return request(key, json, values),
+    };
+    let names = template::names(&text, |name| values.contains_key(name));
+    check_size(key, names.iter().filter_map(|(_, name)| values.get(name)))?;
+    let rendered = template::render_text(&text, &values.into_iter().collect());
+    let rendered = rendered.with_context(|| key.to_owned())?;
+    Ok(json!({"text": rendered}))
+}
+
+/// Renders a chat prompt as a chat completion request.
+fn request(key: &str, json: &[u8], mut values: Map<String, Value>) -> anyhow::Result<Value> {
     let (prompt, _) = read(key, json)?;
-    let mut bytes = 0;
-    for (name, is_placeholder) in uses(&prompt, &|_| true) {
-        let Some(value) = values.get_mut(&name) else { continue };
+    let uses = uses(&prompt, &|_| true);
+    for (name, is_placeholder) in &uses {
         // MCP prompt arguments are always strings, so message lists arrive as JSON text.
-        let list = value.as_str().filter(|_| is_placeholder).map(serde_json::from_str);
-        if let Some(Ok(list)) = list {
+        if *is_placeholder
+            && let Some(value) = values.get_mut(name)
+            && let Some(Ok(list)) = value.as_str().map(serde_json::from_str::<Value>)
+        {
             *value = list;
         }
+    }
+    check_size(key, uses.iter().filter_map(|(name, _)| values.get(name)))?;
+    prompt.request(values).with_context(|| key.to_owned())
+}
+
+fn check_size<'v>(key: &str, substituted: impl Iterator<Item = &'v Value>) -> anyhow::Result<()> {
+    let limit_mib = SUBSTITUTED_BYTES_MAX >> 20;
+    let mut bytes = 0;
+    for value in substituted {
         bytes += value.as_str().map_or_else(|| value.to_string().len(), str::len);
-        let limit_mib = SUBSTITUTED_BYTES_MAX >> 20;
         ensure!(
             bytes <= SUBSTITUTED_BYTES_MAX,
             "{key} would exceed {limit_mib} MiB; use shorter values"
         );
     }
-    prompt.request(values).with_context(|| key.to_owned())
+    Ok(())
 }
 
 /// Parses a prompt and returns it with its `variables` field.
@@ -207,6 +229,34 @@ mod tests {
         );
         for other in ["\"text\"", "[[]]", "{}", "null"] {
             assert!(read("k", other.as_bytes()).is_err(), "{other}");
+        }
+    }
+
+    fn render_string(key: &str, text: &str, name: &str) -> anyhow::Result<Value> {
+        let values = Map::from_iter([("name".to_owned(), json!(name))]);
+        render(key, json!(text).to_string().as_bytes(), values)
+    }
+
+    #[test]
+    fn renders_text_prompts_and_their_candidates() {
+        for key in ["prompt/greet", "rollout/prompt/greet"] {
+            let rendered = render_string(key, "Hi {{name}}", "Ada").unwrap();
+            assert_eq!(rendered, json!({"text": "Hi Ada"}), "{key}");
+        }
+    }
+
+    #[test]
+    fn explains_why_a_string_cannot_be_rendered() {
+        let long_name = "x".repeat(1 << 20);
+        let repeated = "{{name}}".repeat(9);
+        for (key, text, reason) in [
+            ("prompt/greet", "Hi {{city}}", "missing value for variable city"),
+            ("prompt/greet", repeated.as_str(), "shorter values"),
+            ("prompt/greet", "********", "is a secret"),
+            ("model", "gpt-4o", "is not a prompt"),
+        ] {
+            let error = render_string(key, text, &long_name).unwrap_err();
+            assert!(format!("{error:#}").contains(reason), "{text}: {error:#}");
         }
     }
 

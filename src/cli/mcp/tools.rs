@@ -330,7 +330,7 @@ async fn render(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> {
             "[This is the stable value of {key}. Use the key {PREFIX}{key} to render the rollout's new value.]"
         )
     });
-    Ok(line(prompts::request(&key, value, variables)?)? + &note.unwrap_or_default())
+    Ok(line(prompts::render(&key, value, variables)?)? + &note.unwrap_or_default())
 }
 
 async fn check_resolved(scope: &Scope<'_>, args: Arguments) -> anyhow::Result<String> {
