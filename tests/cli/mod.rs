@@ -1,5 +1,6 @@
 //! Tests that run `llm-config` against real nodes and check its output, exit code and writes.
 
+mod app_tokens;
 mod backups;
 mod backups_off_site;
 mod commands;

@@ -15,7 +15,7 @@ pub(crate) enum Tokens {
     ///
     /// A token cannot have more permissions than its creator. If you signed in with SSO, the token is
     /// personal: it acts for you and stops working when you lose access. For an application, pass
-    /// --service.
+    /// --app and --env. For other automation, pass --service and --role.
     Create(CreateToken),
     /// List tokens. Token values are not shown.
     List,
@@ -48,8 +48,13 @@ pub(crate) struct CreateToken {
     /// Name of the token's owner, shown in entry history and the audit log.
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
-    /// Role to assign. Can be repeated.
-    #[arg(long = "role", value_name = "ROLE", required = true)]
+    /// Create a service token that can read these namespaces and their children, and reveal their
+    /// secrets, including inherited ones. Accepts a list of layers or a tenant pattern. Requires --env.
+    #[arg(long, value_name = "NS[,NS…]", value_delimiter = ',', value_parser = app_namespace)]
+    #[arg(conflicts_with_all = ["roles", "namespaces", "environments", "subject"])]
+    pub(crate) app: Vec<String>,
+    /// Role to assign. Can be repeated. Required unless you pass --app.
+    #[arg(long = "role", value_name = "ROLE", required_unless_present = "app")]
     pub(crate) roles: Vec<String>,
     /// Restrict the token to this namespace and its children. Can be repeated [default: all].
     #[arg(long = "namespace", value_name = "NS")]
@@ -73,6 +78,16 @@ pub(crate) struct CreateToken {
     /// and its approvals never count as a person's.
     #[arg(long, conflicts_with = "subject")]
     pub(crate) service: bool,
+}
+
+/// Returns the namespace that covers a layer, which is `tenants` for `tenants/*`. Rejects `*`, which
+/// the server would accept as every namespace.
+fn app_namespace(layer: &str) -> Result<String, String> {
+    let name = layer.strip_suffix("/*").unwrap_or(layer);
+    match llm_config_domain::Namespace::parse(name) {
+        Ok(namespace) => Ok(namespace.to_string()),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 #[derive(Debug, Subcommand)]

@@ -1,5 +1,6 @@
 //! Command implementations, with one module per command or command group.
 
+mod app_access;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod bans;

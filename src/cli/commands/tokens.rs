@@ -8,7 +8,7 @@ use llm_config_api_types::{SuspensionView, TokenView, WhoAmIView};
 use llm_config_client::v1;
 
 use crate::args::{CreateToken, Format, Tokens};
-use crate::commands::roles;
+use crate::commands::{app_access, roles};
 use crate::error::{Usage, is_unimplemented, needs_upgrade};
 use crate::output::view::views;
 use crate::output::{self, cell, or_all, or_dash, table};
@@ -144,7 +144,7 @@ pub(super) fn environments(session: &Session, listed: Vec<String>) -> Result<Vec
 
 async fn create(session: &Session, args: CreateToken) -> anyhow::Result<()> {
     let environments = environments(session, args.environments)?;
-    let request = v1::CreateTokenRequest {
+    let mut request = v1::CreateTokenRequest {
         name: args.name,
         roles: args.roles,
         namespaces: args.namespaces,
@@ -152,8 +152,15 @@ async fn create(session: &Session, args: CreateToken) -> anyhow::Result<()> {
         expires_in_seconds: args.expires_in.map(|time| time.as_secs()),
         certificate: args.certificate,
     };
+    let is_for_app = !args.app.is_empty();
+    if is_for_app {
+        let access = app_access::prepare(session, args.app).await?;
+        request.roles = vec![access.role];
+        request.namespaces = access.namespaces;
+        request.environments = vec![access.environment];
+    }
     let response = match args.subject {
-        None if args.service => {
+        None if args.service || is_for_app => {
             let response = session.client.create_service_token(request).await;
             response.map_err(|error| needs_upgrade(error.into(), "--service"))?
         }
@@ -192,7 +199,7 @@ async fn create(session: &Session, args: CreateToken) -> anyhow::Result<()> {
     }
     if view.owner.is_some() && subject.is_none() {
         say!(
-            "note: this personal token acts for you and stops working when you lose access or stop signing in; for an application, use --service"
+            "note: this personal token acts for you and stops working when you lose access or stop signing in; for an application, use --service or --app"
         );
     }
     Ok(())

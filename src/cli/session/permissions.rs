@@ -1,5 +1,5 @@
-//! Checks the caller's permissions before a read that the user didn't request, because a denied
-//! read would add an `access.denied` record to the audit log.
+//! Checks the caller's permissions in advance, such as before a read that the user didn't request.
+//! A denied read would add an `access.denied` record to the audit log.
 
 use llm_config_client::{Client, Environment, Error, v1};
 
@@ -23,12 +23,21 @@ pub(crate) async fn readable_sources<'e>(
         Err(Error::Rejected(rejection)) if rejection.code == "UNIMPLEMENTED" => return Ok(sources),
         result => result?,
     };
-    Ok(sources.into_iter().take_while(|source| allows_read(&caller, namespace, source)).collect())
+    Ok(sources
+        .into_iter()
+        .take_while(|source| allows(&caller, "read", namespace, source))
+        .collect())
 }
 
-fn allows_read(caller: &v1::WhoAmIResponse, namespace: &str, environment: impl AsRef<str>) -> bool {
+/// Returns whether a grant lists `action` for this scope. Implied actions don't count.
+pub(crate) fn allows(
+    caller: &v1::WhoAmIResponse,
+    action: &str,
+    namespace: &str,
+    environment: impl AsRef<str>,
+) -> bool {
     let is_granted = caller.grants.iter().any(|grant| {
-        grant.actions.iter().any(|action| action == "read")
+        grant.actions.iter().any(|granted| granted == action)
             && covers(&grant.namespaces, namespace)
             && covers(&grant.environments, environment.as_ref())
     });
@@ -76,7 +85,7 @@ mod tests {
                 environments: list(token_environments),
                 ..Default::default()
             };
-            let allowed = allows_read(&caller, "shop/assistant", Environment::Production);
+            let allowed = allows(&caller, "read", "shop/assistant", Environment::Production);
             assert_eq!(allowed, expected, "{caller:?}");
         }
     }

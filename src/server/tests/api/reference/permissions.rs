@@ -38,7 +38,7 @@ A scope restricts a role's grant or a token to certain namespaces and environmen
   binding that you restrict to an environment gets this permission automatically, if you have it yourself.
 - Such a token or binding can reveal an inherited secret only while its own environment resolves to that secret.
   Overridden secrets and earlier versions require `reveal` in the environment that stores them. A role that limits
-  `reveal` to one environment reveals nothing inherited, so restrict an application's token rather than its role.
+  `reveal` to one environment reveals nothing inherited, so create an application's token with `token create --app`.
 - You can grant only the permissions that you have yourself.
 ";
 
