@@ -276,7 +276,7 @@ pub fn check_role_name(field: &'static str, name: &str) -> Result<(), InvalidArg
 }
 
 /// How a client proves that it owns a token.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Credential {
     /// The SHA-256 hash of a bearer token. A fast hash is safe because tokens are long and random.
     Hash([u8; 32]),

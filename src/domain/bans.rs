@@ -16,7 +16,11 @@ use crate::query::QueryResult;
 use crate::record::Record as _;
 use crate::store::{self, Reader, StoreError};
 
-/// Bans an address. An active ban is left unchanged, since several nodes may request the same ban.
+/// The reason of a ban that valid credentials can pass. It is stored, so do not reword it.
+pub const FAILED_AUTHENTICATION: &str = "failed authentications";
+
+/// Bans an address. Several nodes may request the same ban, so an active ban is only replaced by a
+/// stricter one.
 pub(crate) fn ban<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &mut Meta,
@@ -24,7 +28,9 @@ pub(crate) fn ban<R: Reader + ?Sized>(
 ) -> QueryResult<Outcome> {
     let now_ms = meta.last_time_ms;
     let last = get(store, &order.address)?;
-    if let Some(last) = last.as_ref().filter(|last| last.until_ms > now_ms) {
+    if let Some(last) = last.as_ref().filter(|last| last.until_ms > now_ms)
+        && !escalates(meta, last, order)
+    {
         return Ok(Outcome::Banned { until_ms: last.until_ms, strikes: last.strikes });
     }
     if let Some(last) = &last {
@@ -36,13 +42,15 @@ pub(crate) fn ban<R: Reader + ?Sized>(
         Rejection::check_capacity("number of bans", meta.bans, limits::BANS_MAX)?;
         meta.bans += 1;
     }
+    // Nodes can have different ban durations, and an escalation must not shorten the active ban.
+    let previous_until_ms = last.as_ref().map_or(0, |last| last.until_ms);
     let previous_strikes =
         last.filter(|last| is_recent(last, now_ms)).map_or(0, |last| last.strikes);
     let doublings = previous_strikes.min(u32::BITS - 1);
     let length = order.first_ms.saturating_mul(1 << doublings).min(order.longest_ms);
     let ban = Ban {
         address: order.address.clone(),
-        until_ms: now_ms.saturating_add(length),
+        until_ms: now_ms.saturating_add(length).max(previous_until_ms),
         strikes: previous_strikes.saturating_add(1),
         reason: order.reason.clone(),
         since_ms: now_ms,
@@ -53,6 +61,13 @@ pub(crate) fn ban<R: Reader + ?Sized>(
     }
     meta.bans_revision += 1;
     Ok(Outcome::Banned { until_ms: ban.until_ms, strikes: ban.strikes })
+}
+
+/// Returns whether `order` blocks requests that the active ban lets through.
+fn escalates(meta: &Meta, active: &Ban, order: &BanOrder) -> bool {
+    meta.supports(Feature::BanEscalation)
+        && active.reason == FAILED_AUTHENTICATION
+        && order.reason != FAILED_AUTHENTICATION
 }
 
 /// Returns whether an expired ban is recent enough to lengthen the next ban.

@@ -121,7 +121,11 @@ features! {
     /// A version records whether a promotion or an undo wrote it.
     ValueOrigins,
     /// Comparing a secret has its own audit event type.
-    SecretComparisons;
+    SecretComparisons,
+    /// A ban for flooding replaces an active ban for failed authentication.
+    BanEscalation,
+    /// The cluster stores recently revoked tokens and what roles used to be able to read.
+    AccessHistory;
 }
 
 impl Feature {

@@ -33,6 +33,7 @@
 //! | membership     | `2d`                                                  | IntendedMembership |
 //! | environments   | `2e`                                                  | Table          |
 //! | creators       | `2f` key of a binding or token                        | UserId         |
+//! | access history | `30` sequence                                         | EventRecord    |
 //!
 //! An environment is its code. A custom environment's code is followed by its name and `00`.
 //!
@@ -75,6 +76,7 @@ const AUDIT_INDEX: u8 = 0x2c;
 pub(crate) const MEMBERSHIP: u8 = 0x2d;
 pub(crate) const ENVIRONMENTS: u8 = 0x2e;
 const CREATORS: u8 = 0x2f;
+pub(crate) const ACCESS_HISTORY: u8 = 0x30;
 
 const END: u8 = 0;
 
@@ -91,6 +93,7 @@ pub(crate) fn table(key: &[u8]) -> Option<&'static str> {
         MEMBERSHIP => "membership",
         ENVIRONMENTS => "environments",
         CREATORS => "creators",
+        ACCESS_HISTORY => "access history",
         META => "meta",
         TOKENS => "tokens",
         ROLES => "roles",
@@ -405,6 +408,15 @@ pub(crate) fn creator(record_key: &[u8]) -> Vec<u8> {
     join(CREATORS, &[record_key])
 }
 
+pub(crate) fn access_event(sequence: u64) -> Vec<u8> {
+    join(ACCESS_HISTORY, &[&sequence.to_be_bytes()])
+}
+
+/// Extracts the sequence number from a key in the access history.
+pub(crate) fn access_event_sequence(storage_key: &[u8]) -> Result<u64, StoreError> {
+    storage_key.get(1..).and_then(number).ok_or_else(|| corrupt("access history"))
+}
+
 pub(crate) fn ban_expiry(until_ms: u64, address: &str) -> Vec<u8> {
     join(BAN_EXPIRY, &[&until_ms.to_be_bytes(), address.as_bytes()])
 }
@@ -542,7 +554,7 @@ pub(crate) fn owner(key: &[u8]) -> Result<Owner, StoreError> {
         ) => Ok(Owner::Store),
         Some(&(BINDINGS | GRANT_INDEX | BLOCKS | USERS | USER_INDEX)) => Ok(Owner::Store),
         Some(&(BAN_EXPIRY | SUBJECT_TOKENS)) => Ok(Owner::Store),
-        Some(&(AUDIT_INDEX | ENVIRONMENTS | CREATORS)) => Ok(Owner::Store),
+        Some(&(AUDIT_INDEX | ENVIRONMENTS | CREATORS | ACCESS_HISTORY)) => Ok(Owner::Store),
         Some(&(NODES | MEMBERSHIP)) => Ok(Owner::Nodes),
         Some(&META) => Ok(Owner::Meta),
         table => Err(StoreError::Corrupt(format!(

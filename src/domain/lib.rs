@@ -12,6 +12,7 @@
 #![deny(missing_docs, clippy::unwrap_used, clippy::expect_used)]
 
 pub mod access;
+pub mod access_history;
 pub mod access_index;
 pub mod apply;
 pub mod approvals;

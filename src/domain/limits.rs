@@ -126,6 +126,8 @@ pub const ROLE_NAME_BYTES_MAX: usize = 64;
 pub const ROLE_GRANTS_MAX: usize = 32;
 /// The maximum number of namespaces in a scope.
 pub const SCOPE_NAMESPACES_MAX: usize = 64;
+/// The number of token revocations and role changes that the access history keeps.
+pub const ACCESS_HISTORY_MAX: usize = 10_000;
 
 /// The maximum number of role bindings.
 pub const BINDINGS_MAX: u64 = 10_000;

@@ -9,6 +9,7 @@
 use crate::access::{
     Grant, Need, Permissions, Role, Scope, Token, built_in_role_error, check_role_name,
 };
+use crate::access_history;
 use crate::command::{Authorization, Command};
 use crate::feature::Feature;
 use crate::identity;
@@ -184,6 +185,7 @@ pub(crate) fn revoke_token<R: Reader + ?Sized>(
     id: &str,
 ) -> QueryResult<Outcome> {
     let token = token(&*writer.store, id)?.ok_or(Rejection::NotFound)?;
+    access_history::track(writer.store, &writer.meta, &keys::token(id), None)?;
     remove_token(writer.store, &token);
     writer.meta.tokens = writer.meta.tokens.saturating_sub(1);
     writer.meta.policy_revision += 1;
@@ -202,7 +204,10 @@ pub(crate) fn put_role<R: Reader + ?Sized>(
         Rejection::check_capacity("number of roles", writer.meta.roles, limit)?;
         writer.meta.roles += 1;
     }
-    writer.store.put(keys::role(&role.name), wire::Role::from(role).to_bytes());
+    let key = keys::role(&role.name);
+    let record = wire::Role::from(role).to_bytes();
+    access_history::track(writer.store, &writer.meta, &key, Some(&record[..]))?;
+    writer.store.put(key, record);
     writer.meta.policy_revision += 1;
     Ok(Outcome::Done)
 }
@@ -218,6 +223,7 @@ pub(crate) fn delete_role<R: Reader + ?Sized>(
     if role(&*writer.store, name)?.is_none() {
         return Err(Rejection::NotFound.into());
     }
+    access_history::track(writer.store, &writer.meta, &keys::role(name), None)?;
     writer.store.delete(keys::role(name));
     writer.meta.roles = writer.meta.roles.saturating_sub(1);
     writer.meta.policy_revision += 1;

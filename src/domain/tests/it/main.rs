@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "tests are expected to panic on failure")]
 
 mod access_growth;
+mod access_history;
 mod access_index;
 mod approvals;
 mod audit_index;

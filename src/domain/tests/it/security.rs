@@ -6,7 +6,7 @@ use bytes::Bytes;
 use llm_config_domain::{
     Address, AuditEvent, AuditKind, AuditQuery, AuditRetention, BanOrder, BootstrapCluster,
     Command, JsonValue, MemoryStore, Operation, Order, Origin, Outcome, Reader, Rejection, Set,
-    Writes, audit, limits, query,
+    Writes, audit, bans, limits, query,
 };
 
 const AUDIT_TABLE: u8 = 0x1d;
@@ -46,6 +46,31 @@ pub(crate) fn set(key: &str, value: &str) -> Operation {
 }
 
 // ---- Bans ----
+
+#[test]
+fn flood_replaces_authentication_ban_from_format_8() {
+    const GUESSES: &str = bans::FAILED_AUTHENTICATION;
+    const FLOOD: &str = "too many requests";
+    for (format, orders, expected) in [
+        (7, [(GUESSES, 100), (FLOOD, 100)], (GUESSES, 100)),
+        (8, [(GUESSES, 100), (FLOOD, 100)], (FLOOD, 200)),
+        (8, [(GUESSES, 100), (FLOOD, 10)], (FLOOD, 100)),
+        (8, [(GUESSES, 100), (GUESSES, 100)], (GUESSES, 100)),
+        (8, [(FLOOD, 100), (GUESSES, 100)], (FLOOD, 100)),
+        (8, [(FLOOD, 100), (FLOOD, 100)], (FLOOD, 100)),
+    ] {
+        let mut store = bootstrapped_store();
+        run(&mut store, 0, &Command::new("system", Operation::Upgrade(format))).unwrap();
+        for (reason, first_ms) in orders {
+            let address = "192.0.2.9".into();
+            let order = BanOrder { address, first_ms, longest_ms: HOUR_MS, reason: reason.into() };
+            run(&mut store, 0, &Command::new("system", Operation::Ban(order))).unwrap();
+        }
+        let ban = bans::all(&store).unwrap().remove(0);
+        assert_eq!((ban.reason.as_str(), ban.until_ms), expected, "{format}: {orders:?}");
+        assert_eq!(query::meta(&store).unwrap().bans, 1);
+    }
+}
 
 #[test]
 fn ban_duration_doubles_up_to_maximum() {
