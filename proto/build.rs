@@ -26,8 +26,13 @@ const FILES: [&str; 20] = [
 ];
 
 /// The request messages that can gain fields. Rust programs construct the others as struct literals.
-const EXTENSIBLE: [&str; 4] =
-    ["ApplyPlanWithOptionsRequest", "GetPlanWithOptionsRequest", "ImportRules", "PlanOptions"];
+const EXTENSIBLE: [&str; 5] = [
+    "ApplyPlanWithOptionsRequest",
+    "GetPlanWithOptionsRequest",
+    "ImportRules",
+    "PlanOptions",
+    "ReportStatusRequest",
+];
 
 /// Generates default methods for public services, so that a new RPC doesn't break a user's test
 /// server. Streaming services are excluded, because default methods would remove their stream types.

@@ -1,5 +1,7 @@
 //! Client status reports, which track the revision each application is running.
 
+use std::collections::HashSet;
+
 use llm_config_proto::v1;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -38,6 +40,28 @@ pub struct ReportBody {
     /// Truncated to 8 items.
     #[serde(default)]
     pub render_failures: Vec<RenderFailure>,
+    /// Truncated to 8 items.
+    #[serde(default)]
+    pub withheld_secrets: Vec<WithheldSecret>,
+    /// The error that currently keeps the client from receiving updates. Must not contain config
+    /// values. Truncated to 256 bytes.
+    pub sync_error: Option<String>,
+}
+
+document! {
+    /// A secret that a client leaves out of its values, because it is not allowed to reveal it.
+    #[derive(Deserialize)]
+    WithheldSecret of WithheldSecret {
+        /// The layer that defines the secret.
+        namespace: String,
+        key: String,
+    }
+}
+
+impl From<WithheldSecret> for v1::WithheldSecret {
+    fn from(WithheldSecret { namespace, key }: WithheldSecret) -> Self {
+        Self { namespace, key }
+    }
 }
 
 document! {
@@ -131,6 +155,13 @@ pub struct ClientView {
     pub is_personal: bool,
     /// Whether the client serves many tenants, even if this item describes only one of them.
     pub is_multi_tenant: bool,
+    pub withheld_secrets: Vec<WithheldSecret>,
+    /// The error that keeps the client from receiving updates.
+    pub sync_error: Option<String>,
+    /// A likely mistake in the client's settings, such as a missing environment.
+    pub warning: Option<String>,
+    /// The node's revision when it received the report.
+    pub received_revision: u64,
 }
 
 impl From<v1::ReportedClient> for ClientView {
@@ -158,6 +189,10 @@ impl From<v1::ReportedClient> for ClientView {
             render_failures: all(client.render_failures),
             is_personal: client.is_personal,
             is_multi_tenant: client.is_multi_tenant,
+            withheld_secrets: all(client.withheld_secrets),
+            sync_error: non_empty(client.sync_error),
+            warning: non_empty(client.warning),
+            received_revision: client.received_revision,
         }
     }
 }
@@ -171,6 +206,58 @@ document! {
 }
 
 document! {
+    /// An application that keeps using a token that no longer gives it access. It still serves the
+    /// values that it last received.
+    LockedOutClient of LockedOutClient {
+        /// Null for older SDKs, which are listed once per token and address.
+        id: Option<String> => non_empty,
+        /// Null for older SDKs.
+        name: Option<String> => non_empty,
+        /// The client's layers. For older SDKs, this repeats the request's filter.
+        namespace: Option<String> => non_empty,
+        /// The client's environment. For older SDKs, this repeats the request's filter.
+        environment: Option<String> => non_empty,
+        /// The name of the client's token. Empty if the client uses a layer that you can't read.
+        principal: String,
+        token_id: String,
+        /// One of `expired`, `revoked` or `insufficient`.
+        reason: String,
+        address: String,
+        /// The time since the client's first rejected request.
+        state_ms: u64,
+        /// The time since the client's last rejected request.
+        silent_ms: u64,
+        /// The ID of the node that rejected the last request.
+        node: u64,
+    }
+}
+
+impl LockedOutClient {
+    /// Returns the client's name, or its address if it sends no name.
+    pub fn label(&self) -> String {
+        self.name.clone().unwrap_or_else(|| format!("client at {}", self.address))
+    }
+
+    pub fn duration(&self) -> String {
+        duration(self.state_ms)
+    }
+
+    /// Describes the token and why it is rejected. A replacement token often has the same name, so
+    /// this includes the ID.
+    pub fn problem(&self) -> String {
+        let predicate = match self.reason.as_str() {
+            "expired" => "has expired",
+            "revoked" => "was revoked",
+            _ => "is missing the read permission",
+        };
+        if self.principal.is_empty() {
+            return format!("token {} {predicate}", self.token_id);
+        }
+        format!("token {} ({}) {predicate}", self.principal, self.token_id)
+    }
+}
+
+document! {
     /// A list of clients across all nodes.
     ClientList of ListClientsResponse {
         /// The clients, with `refused` clients first and `behind` clients next, then sorted by
@@ -180,27 +267,76 @@ document! {
         /// Client states were evaluated at this revision or later.
         revision: u64,
         cluster: String,
+        /// Empty if the request has a `state`. A client's last report stays in `items` until it expires.
+        locked_out: Vec<LockedOutClient> => all,
+        /// `locked_out` covers the requests that the responding nodes rejected within this time, which
+        /// is shorter after a restart. Null if a node is too old to track them, or if the request
+        /// needs a `namespace` to tell whether they concern the caller.
+        locked_out_window_ms: Option<u64>,
+        /// The last reports of clients that exited while they rejected a rollout or failed to render a
+        /// prompt. Of the clients that had the same problem, each node lists only the latest. Empty if
+        /// the request has a `state`.
+        departed: Vec<ClientView> => all,
     }
 }
 
 impl ClientView {
-    /// Formats the time spent in the current state using a single unit.
+    /// Formats the time spent in the current state.
     pub fn duration(&self) -> String {
-        match self.state_ms / 1_000 {
-            seconds @ 0..120 => format!("{seconds} s"),
-            seconds @ 120..7_200 => format!("{} min", seconds / 60),
-            seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
-            seconds => format!("{} days", seconds / 86_400),
-        }
+        duration(self.state_ms)
+    }
+
+    /// Formats the time since the last report.
+    pub fn silence(&self) -> String {
+        duration(self.silent_ms)
+    }
+
+    /// Describes what still matters about a client that has exited.
+    pub fn last_problems(&self) -> String {
+        let rollouts = self.rejected_rollouts.iter().map(|rollout| {
+            if rollout.problem.is_empty() {
+                format!("rejected the rollout of {}", rollout.key)
+            } else {
+                rollout.problem.clone()
+            }
+        });
+        rollouts.chain(self.failures()).collect::<Vec<_>>().join("; ")
+    }
+
+    fn failures(&self) -> impl Iterator<Item = String> {
+        let failures = self.render_failures.iter();
+        failures.map(|item| format!("{} fails to render: {}", item.key, item.problem))
+    }
+}
+
+/// Formats a duration using a single unit.
+fn duration(milliseconds: u64) -> String {
+    match milliseconds / 1_000 {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
     }
 }
 
 impl ClientList {
     /// Returns the number of clients in each state, such as "2 current, 1 refused".
     pub fn summary(&self) -> String {
-        let states = self.items.chunk_by(|a, b| a.state == b.state);
-        let counts = states.rev().map(|group| format!("{} {}", group.len(), group[0].state));
-        counts.collect::<Vec<_>>().join(", ")
+        let reporting: Vec<_> = self.reporting().collect();
+        let states = reporting.chunk_by(|a, b| a.state == b.state);
+        let mut counts: Vec<_> =
+            states.rev().map(|group| format!("{} {}", group.len(), group[0].state)).collect();
+        if !self.locked_out.is_empty() {
+            counts.push(format!("{} locked out", self.locked_out.len()));
+        }
+        counts.join(", ")
+    }
+
+    /// Returns `items` without the last reports of the clients that are now locked out.
+    pub fn reporting(&self) -> impl Iterator<Item = &ClientView> {
+        let ids: HashSet<_> =
+            self.locked_out.iter().filter_map(|client| client.id.as_ref()).collect();
+        self.items.iter().filter(move |client| !ids.contains(&client.id))
     }
 
     /// Returns true if the client's values came from a different cluster and it has not reported a
@@ -217,10 +353,13 @@ impl ClientList {
             self.is_from_other_cluster(client)
                 .then(|| "values are from a different cluster".to_owned()),
             is_silent.then(|| format!("no report for {}s", client.silent_ms / 1_000)),
+            client.sync_error.as_ref().map(|error| format!("cannot update: {error}")),
+            client.warning.clone(),
         ];
-        let failures = client.render_failures.iter();
-        let failures =
-            failures.map(|item| format!("{} fails to render: {}", item.key, item.problem));
-        reasons.into_iter().flatten().chain(failures).collect::<Vec<_>>().join("; ")
+        let secrets = client.withheld_secrets.iter();
+        let secrets =
+            secrets.map(|secret| format!("cannot reveal {} in {}", secret.key, secret.namespace));
+        let all = reasons.into_iter().flatten().chain(client.failures()).chain(secrets);
+        all.collect::<Vec<_>>().join("; ")
     }
 }

@@ -27,8 +27,8 @@ pub use audit::{
 };
 pub use change::{Approval, Change, ChangeCondition, ChangeOperation, DecideBody, ProposeBody};
 pub use client::{
-    ClientList, ClientView, RejectedRollout, RenderFailure, ReportBody, TenantRejectionBody,
-    UnansweredView,
+    ClientList, ClientView, LockedOutClient, RejectedRollout, RenderFailure, ReportBody,
+    TenantRejectionBody, UnansweredView, WithheldSecret,
 };
 pub use cluster::{Addresses, BackupView, ClusterView, MemberView, UpgradeView};
 pub use entry::{

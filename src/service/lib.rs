@@ -191,6 +191,7 @@ impl Service {
         shared.seed(replica.applied_revision());
         if replica.is_restarted() {
             shared.clients.restarted(Instant::now());
+            shared.guards().access.lockouts().restarted(Instant::now());
         }
         let guards = Arc::clone(shared.guards());
         shared.access_changed(&replica.view(), None);

@@ -168,6 +168,29 @@ fn lists_and_lifts_ban() {
 }
 
 #[test]
+fn administrator_lifts_ban_from_the_banned_address() {
+    let mut cli = Cli::offline(1);
+    let token = cli.write("token", TOKEN);
+    let node = &mut cli.cluster.nodes[0];
+    node.auth = true;
+    node.extra_args.push(format!("--bootstrap-token-file={}", token.display()));
+    node.extra_args.push("--ban-duration=10m".to_owned());
+    node.serve();
+    cli.eventually("whoami");
+    cli.add_token("admin", "--role admin");
+
+    // After a restore, applications have tokens that the cluster doesn't know.
+    for number in 0..12 {
+        cli.fails(&format!("whoami --token lcm_{number:012}_stale"), 1, "");
+    }
+    cli.fails("whoami", 1, "BANNED");
+    cli.ok("status --token-file admin");
+    let bans = cli.json("ban list --token-file admin");
+    cli.ok(&format!("ban lift {} --token-file admin", bans[0]["ip"].as_str().unwrap()));
+    cli.ok("whoami");
+}
+
+#[test]
 fn rotates_data_key_for_one_namespace() {
     let cli = Cli::start();
     cli.ok("set other k x --string --secret");

@@ -16,7 +16,20 @@ impl ReportService for Handlers {
         &self,
         request: Request<v1::ReportProblemsRequest>,
     ) -> Reply<v1::ReportResponse> {
-        let (context, problems) = self.open(request)?;
+        let with_defaults = |problems| {
+            let mut status = v1::ReportStatusRequest::default();
+            status.problems = Some(problems);
+            status
+        };
+        self.report_status(request.map(with_defaults)).await
+    }
+
+    async fn report_status(
+        &self,
+        request: Request<v1::ReportStatusRequest>,
+    ) -> Reply<v1::ReportResponse> {
+        let (context, status) = self.open(request)?;
+        let problems = status.problems.unwrap_or_default();
         let message = problems.report.unwrap_or_default();
         let rejection = |v1::TenantRejection { tenant, problem, revision }| TenantRejection {
             tenant,
@@ -37,6 +50,8 @@ impl ReportService for Handlers {
             rejections: problems.rejections.into_iter().map(rejection).collect(),
             rejected_rollouts: problems.rejected_rollouts,
             render_failures: problems.render_failures,
+            withheld_secrets: status.withheld_secrets,
+            sync_error: status.sync_error,
         };
         let interval = self.ok(self.0.report(&context, request).await)?;
         Ok(Response::new(v1::ReportResponse { interval_ms: milliseconds(interval) }))

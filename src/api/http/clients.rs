@@ -57,6 +57,8 @@ pub(super) async fn report(call: Call<EnvOnly>, body: JsonBody<REPORT_BYTES_MAX>
         rejections: body.rejections.into_iter().map(rejection).collect(),
         rejected_rollouts: body.rejected_rollouts.into_iter().map(Into::into).collect(),
         render_failures: body.render_failures.into_iter().map(Into::into).collect(),
+        withheld_secrets: body.withheld_secrets.into_iter().map(Into::into).collect(),
+        sync_error: body.sync_error.unwrap_or_default(),
     };
     let interval = call.service.report(&call.context(), report).await?;
     let mut response =
@@ -71,6 +73,7 @@ pub(super) async fn report(call: Call<EnvOnly>, body: JsonBody<REPORT_BYTES_MAX>
 /// Deregister a client
 ///
 /// Clients call this on shutdown. It only removes the caller's own report, and only from this node.
+/// A rejected rollout in that report still pauses the rollout once.
 #[utoipa::path(
     delete, path = "/api/v1/clients/{ns}/{id}", tag = "clients", operation_id = "removeClient",
     params(

@@ -102,6 +102,10 @@ impl Frontend for RequestSnapshot {
             } @else if error.retryable() {
                 p { "Reload this page to try again. Your browser will resubmit the form." }
             }
+            // A valid token passes a ban for failed authentication.
+            @if matches!(error, ServiceError::Banned { .. }) {
+                p { a href=(link(&["sign-in"], &[("next", address.as_str())])) { "Sign in with a token" } }
+            }
             p { a href=(link(&["namespaces"], &[])) { "Back to namespaces" } }
             p.hint { "Error code " code { (error.code()) } ", request ID " code { (request_id) } }
         };

@@ -261,7 +261,9 @@ pub(crate) async fn sign_out(State(service): State<Service>, request: Request) -
             return Ok(());
         };
         let id = RequestId::of(&parts.headers);
-        let admitted = service.admit_anonymous(&auth_request(&parts, &parts.headers, &id)).await;
+        // Present the session, so that its user can sign out from a banned address.
+        let headers = with_credentials(&parts.headers);
+        let admitted = service.admit_anonymous(&auth_request(&parts, &headers, &id)).await;
         let caller = admitted.map_err(|denied| denied.error)?.caller;
         service.sign_out(&service.context(caller, None), token).await
     };

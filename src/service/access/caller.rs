@@ -5,9 +5,11 @@ use std::sync::{Arc, LazyLock};
 
 use llm_config_domain::identity::{Owner, UserId};
 use llm_config_domain::{
-    Action, Authorization, Grant, Need, Origin, Permissions, Role, Scope, Token,
+    Action, Authorization, Environment, Grant, Namespace, Need, Origin, Permissions, Role, Scope,
+    Token,
 };
 
+use super::Application;
 use super::users::Claims;
 use crate::error::ServiceError;
 
@@ -53,6 +55,8 @@ pub struct Caller {
     pub(super) valid_until_ms: u64,
     pub source: Option<IpAddr>,
     pub request_id: Arc<str>,
+    /// Set if the request loads or watches an application's values.
+    pub(crate) application: Option<Application>,
 }
 
 impl Caller {
@@ -74,6 +78,7 @@ impl Caller {
                 valid_until_ms: u64::MAX,
                 source: None,
                 request_id: "".into(),
+                application: None,
             }
         });
         CALLER.clone()
@@ -105,6 +110,7 @@ impl Caller {
             valid_until_ms: u64::MAX,
             source: None,
             request_id: "".into(),
+            application: None,
         }
     }
 
@@ -133,7 +139,12 @@ impl Caller {
     }
 
     pub(super) fn renewed(&self, current: Self) -> Self {
-        Caller { source: self.source, request_id: Arc::clone(&self.request_id), ..current }
+        Caller {
+            source: self.source,
+            request_id: Arc::clone(&self.request_id),
+            application: self.application.clone(),
+            ..current
+        }
     }
 
     pub fn is_service(&self) -> bool {
@@ -186,6 +197,25 @@ impl Caller {
         ServiceError::PermissionDenied { reason, action: Some(action) }
     }
 
+    /// Warns a caller who resolves `base`, but can only read it through inheritance. Such an
+    /// application has probably omitted its environment.
+    pub(crate) fn environment_warning(
+        &self,
+        namespace: &Namespace,
+        resolved: Environment,
+    ) -> Option<String> {
+        let direct = self.rights.without_inherited();
+        let can_read =
+            |environment: &Environment| direct.allow(Action::Read, namespace, *environment);
+        if resolved != Environment::Base || can_read(&resolved) {
+            return None;
+        }
+        let own = direct.environments().find(can_read)?;
+        Some(format!(
+            "reading base with a token for {own}; set the environment to get the values of {own}"
+        ))
+    }
+
     /// Returns the client address for the audit log, or an empty string if it is unknown.
     pub fn source_text(&self) -> String {
         self.source.map_or_else(String::new, |source| source.to_string())
@@ -206,8 +236,6 @@ impl Caller {
 
 #[cfg(test)]
 mod tests {
-    use llm_config_domain::{Environment, Namespace};
-
     use super::*;
 
     fn denial(need: &Need) -> ServiceError {

@@ -4,9 +4,13 @@
 //! becomes visible. Decisions are not cached across requests, so revoking a token takes effect on
 //! the next request.
 
+pub(crate) mod application;
 mod bootstrap;
 mod caller;
+mod former;
+mod history;
 mod issuers;
+mod lockouts;
 pub mod peer;
 mod policy;
 mod subscribers;
@@ -32,13 +36,16 @@ use tokio::sync::watch;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 use caller::Proof;
+use lockouts::Lockouts;
 use peer::ClientCertificate;
 use policy::{Policy, Principal};
 use subscribers::Subscribers;
 
+pub(crate) use application::Application;
 pub use bootstrap::Bootstrap;
 pub use caller::Caller;
 pub(crate) use caller::{ANONYMOUS, CallerKind};
+pub(crate) use former::FormerAccess;
 pub(crate) use issuers::RoleGroups;
 pub use token::{NewToken, TOKEN_TEXT_BYTES_MAX, bearer, fingerprint, new_token};
 pub use token_file::{presents_token, read_token_file};
@@ -79,6 +86,7 @@ struct Inner {
     /// Serializes updates so that an older policy cannot overwrite a newer one.
     update_lock: Mutex<()>,
     subscribers: Arc<Subscribers>,
+    lockouts: Lockouts,
     revision: watch::Sender<u64>,
     jwt: Option<Arc<JwtVerifier>>,
     metrics: Arc<Metrics>,
@@ -93,6 +101,7 @@ impl Access {
                 policy: RwLock::default(),
                 update_lock: Mutex::new(()),
                 subscribers: Arc::default(),
+                lockouts: Lockouts::default(),
                 revision: watch::Sender::new(0),
                 jwt,
                 metrics,
@@ -162,6 +171,15 @@ impl Access {
             Verified::Caller(caller) => Ok(caller),
             Verified::User(claims) => self.admit_user(claims, now_ms),
         }
+    }
+
+    /// Returns the caller for a valid token that this cluster generated. Counts no failure.
+    pub(crate) fn generated_token_caller(&self, text: &str, now_ms: u64) -> Option<Caller> {
+        let principal = self.policy().by_id(token::id_of(text)?, now_ms)?;
+        if !token::is_generated(text, &principal.token) || principal.token.is_expired(now_ms) {
+            return None;
+        }
+        principal.caller.as_ref().ok().cloned()
     }
 
     pub(crate) fn admit_user(&self, claims: Claims, now_ms: u64) -> Result<Caller, Refusal> {

@@ -1,6 +1,6 @@
 //! This node's copy of the access policy, and the callers that were built from it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -9,16 +9,14 @@ use llm_config_domain::identity::{self, Binding, BindingKind, Owner, UserId};
 use llm_config_domain::{
     Action, Credential, Environment, Feature, Meta, Need, Permissions, Scope, Token,
 };
-use lru::LruCache;
 use parking_lot::RwLock;
 
 use super::Caller;
+use super::history::History;
 use super::issuers::Issuers;
 use super::peer::ClientCertificate;
-use super::token::{fingerprint, id_of};
+use super::token::{fingerprint, id_of, is_generated};
 
-/// The maximum number of revoked token IDs to remember.
-const REVOKED_MAX: usize = 10_000;
 /// The maximum number of tokens whose callers are kept between requests.
 const PRINCIPALS_MAX: usize = 20_000;
 
@@ -30,6 +28,7 @@ pub(super) struct Principal {
     revision: u64,
 }
 
+#[derive(Default)]
 pub(crate) struct Policy {
     pub(crate) index: AccessIndex,
     /// The metadata of the state that `index` is a copy of, or `None` until it is loaded.
@@ -38,22 +37,10 @@ pub(crate) struct Policy {
     /// Sorted by name.
     pub(crate) custom_environments: Vec<Environment>,
     principals: RwLock<HashMap<String, Arc<Principal>>>,
-    /// Applications keep sending a revoked token until they are reconfigured. Maps IDs to names.
-    revoked: LruCache<String, Option<String>>,
-}
-
-impl Default for Policy {
-    fn default() -> Self {
-        let (index, issuers, custom_environments, principals) = Default::default();
-        Self {
-            index,
-            meta: None,
-            issuers,
-            custom_environments,
-            principals,
-            revoked: LruCache::unbounded(),
-        }
-    }
+    /// Applications keep sending a revoked token until they are reconfigured.
+    pub(super) history: History,
+    /// The revoked token IDs in the audit log, which can be older than the history.
+    pub(super) audited_revocations: HashSet<String>,
 }
 
 impl Policy {
@@ -118,30 +105,36 @@ impl Policy {
         }
     }
 
-    /// Records the `tokens` that no longer exist as revoked. Each is an ID and, if known, a name.
-    pub(super) fn remember_revoked(&mut self, tokens: Vec<(String, Option<String>)>) {
-        for (id, name) in tokens.into_iter().filter(|(id, _)| !self.index.has_token(id)) {
-            self.principals.get_mut().remove(&id);
-            let name = name.or_else(|| self.revoked.pop(&id).flatten());
-            self.revoked.put(id, name);
-            if self.revoked.len() > REVOKED_MAX {
-                self.revoked.pop_lru();
-            }
-        }
+    pub(super) fn was_revoked(&self, id: &str) -> bool {
+        let is_recorded = self.history.by_id(id).is_some() || self.audited_revocations.contains(id);
+        is_recorded && !self.index.has_token(id)
     }
 
-    pub(super) fn was_revoked(&self, id: &str) -> bool {
-        self.revoked.contains(id)
+    /// Returns whether this cluster generated a token, even if it was revoked or has expired.
+    pub(crate) fn is_generated_token(&self, text: &str, now_ms: u64) -> bool {
+        let Some(id) = id_of(text) else { return false };
+        if let Some(principal) = self.by_id(id, now_ms) {
+            return is_generated(text, &principal.token);
+        }
+        self.history.by_id(id).is_some_and(|revoked| is_generated(text, &revoked.token))
     }
 
     /// Returns the ID and name of a token that this cluster issued, even if it was revoked or has
-    /// expired. The name is unknown if the node loaded its policy after the revocation.
+    /// expired. The name is unknown if the revocation is not in the history.
     pub(crate) fn issued_token(&self, text: &str, now_ms: u64) -> Option<(String, Option<String>)> {
         if let Some(principal) = self.by_bearer_token(text, now_ms) {
             return Some((principal.token.id.clone(), Some(principal.token.name.clone())));
         }
         let id = id_of(text)?;
-        Some((id.to_owned(), self.revoked.peek(id)?.clone()))
+        let name = self.history.by_id(id).map(|revoked| revoked.token.name.clone());
+        self.was_revoked(id).then(|| (id.to_owned(), name))
+    }
+
+    /// Drops the cached callers of tokens that were removed or replaced.
+    pub(super) fn forget_callers(&mut self, ids: &[String]) {
+        for id in ids {
+            self.principals.get_mut().remove(id);
+        }
     }
 
     /// Looks up a token. The first request after a policy change computes its permissions.
@@ -179,10 +172,17 @@ impl Policy {
         certificate: &ClientCertificate,
         now_ms: u64,
     ) -> Option<Arc<Principal>> {
-        let names = certificate.names();
-        let mut all = names.common_name.iter().chain(&names.dns).chain(&names.uris);
         let id =
-            all.find_map(|name| self.index.token_id(&Credential::Certificate(name.clone())))?;
+            certificate_credentials(certificate).find_map(|name| self.index.token_id(&name))?;
         self.by_id(id, now_ms)
     }
+}
+
+/// Returns the names that a token can be bound to, in order of priority.
+pub(super) fn certificate_credentials(
+    certificate: &ClientCertificate,
+) -> impl Iterator<Item = Credential> {
+    let names = certificate.names();
+    let all = names.common_name.iter().chain(&names.dns).chain(&names.uris);
+    all.cloned().map(Credential::Certificate)
 }

@@ -1,8 +1,10 @@
 //! Creates and parses token strings.
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use llm_config_domain::{Credential, Token};
 use llm_config_oidc::TOKEN_BYTES_MAX;
 use sha2::{Digest, Sha256};
 
@@ -46,6 +48,14 @@ pub(super) fn id_of(text: &str) -> Option<&str> {
     // Split by length, because the ID can contain the separator.
     let (id, secret) = rest.split_at_checked(ID_BYTES * 4 / 3)?;
     secret.starts_with('_').then_some(id)
+}
+
+/// Returns whether `text` is the string that the cluster generated for `token`. An operator's token
+/// gets its random ID after it was chosen, so it never contains that ID, whatever its form.
+pub(super) fn is_generated(text: &str, token: &Token) -> bool {
+    let Credential::Hash(stored) = &token.credential else { return false };
+    id_of(text) == Some(token.id.as_str())
+        && verify_slices_are_equal(stored, &fingerprint(text)).is_ok()
 }
 
 /// Extracts the bearer token from an `Authorization` header (RFC 6750, section 2.1).

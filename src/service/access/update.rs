@@ -1,10 +1,13 @@
 //! Keeps this node's copy of the access policy up to date.
 
+use std::collections::HashSet;
+
+use llm_config_domain::access_history::{self, AccessEvent, Previous};
 use llm_config_domain::access_index::{AccessIndex, Update};
 use llm_config_domain::identity::Owner;
 use llm_config_domain::query::{self, QueryResult};
 use llm_config_domain::{
-    AuditKind, AuditQuery, Credential, Meta, Reader, Token, audit, environments, limits,
+    AuditKind, AuditQuery, Credential, Feature, Meta, Reader, Token, audit, environments, limits,
 };
 use llm_config_oidc::JwtVerifier;
 use llm_config_replica::{Op, wall_clock_ms};
@@ -41,22 +44,27 @@ impl Access {
         let mut report = |update: Update<'_>| {
             self.update_metrics(&update);
             match update {
-                Update::Token(token, false) => {
-                    removed.push((token.id.clone(), Some(token.name.clone())))
-                }
+                Update::Token(token, false) => removed.push(token.id.clone()),
                 Update::Changed(dependency) => self.inner.subscribers.notify(dependency),
                 Update::Token(..) | Update::Ban(..) => {}
             }
         };
         self.load_environments(state)?;
+        let events = self.new_events(state)?;
         // Notified watches wait for this lock, so they see the whole batch.
         let mut policy = self.inner.policy.write();
         for op in ops {
             let value = if let Op::Put(_, value) = op { Some(&value[..]) } else { None };
+            if !policy.supports(Feature::AccessHistory)
+                && let Some(previous) = Previous::of_write(&policy.index, op.key(), value)?
+            {
+                policy.history.push(AccessEvent { time_ms: meta.last_time_ms, previous });
+            }
             policy.index.update(state, op.key(), value, &mut report)?;
         }
         policy.meta = Some(meta);
-        policy.remember_revoked(removed);
+        policy.history.copy(events);
+        policy.forget_callers(&removed);
         Ok(())
     }
 
@@ -70,21 +78,37 @@ impl Access {
         self.inner.metrics.bans(Vec::new());
         self.inner.metrics.tokens(std::iter::empty());
         let mut index = AccessIndex::load(state, &mut |update| self.update_metrics(&update))?;
-        let mut removed = if meta.tokens > 0 { recently_revoked(state)? } else { Vec::new() };
+        let audited = if meta.tokens > 0 { recently_revoked(state)? } else { HashSet::new() };
+        let events = self.new_events(state)?;
         let issuers = Issuers::load(state, self.issuer())?;
         let is_removed = |id: &&str| !index.has_token(id);
-        removed.extend(self.policy().index.token_ids().filter(is_removed).map(str::to_owned));
+        let removed: Vec<String> =
+            self.policy().index.token_ids().filter(is_removed).map(str::to_owned).collect();
         {
             // Swap the indexes, so that requests don't wait while the old index is freed.
             let mut policy = self.inner.policy.write();
             std::mem::swap(&mut policy.index, &mut index);
+            if !policy.supports(Feature::AccessHistory) {
+                for token in removed.iter().filter_map(|id| index.token(id)) {
+                    let previous = Previous::Token(Box::new(token));
+                    policy.history.push(AccessEvent { time_ms: meta.last_time_ms, previous });
+                }
+            }
             (policy.meta, policy.issuers) = (Some(meta), issuers);
-            policy.remember_revoked(removed.into_iter().map(|id| (id, None)).collect());
+            policy.history.copy(events);
+            policy.audited_revocations = audited;
+            policy.forget_callers(&removed);
         }
         if loaded.is_none() {
             self.warn_about_name_matching(&self.policy());
         }
         Ok(())
+    }
+
+    /// Reads the part of the stored access history that this node has not copied yet.
+    fn new_events(&self, state: &dyn Reader) -> QueryResult<Vec<(u64, AccessEvent)>> {
+        let sequence = self.policy().history.sequence();
+        Ok(access_history::events_after(state, sequence)?)
     }
 
     fn load_environments(&self, state: &dyn Reader) -> QueryResult<()> {
@@ -130,10 +154,10 @@ impl Access {
     }
 }
 
-/// Reads the IDs of recently revoked tokens from the audit log, oldest first.
-fn recently_revoked(state: &dyn Reader) -> QueryResult<Vec<String>> {
+/// Reads the IDs of recently revoked tokens from the audit log.
+fn recently_revoked(state: &dyn Reader) -> QueryResult<HashSet<String>> {
     let (kind, limit) = (Some(AuditKind::AuthTokenRevoke), limits::PAGE_LIMIT_MAX);
     let records = audit::records(state, &AuditQuery { kind, limit, ..AuditQuery::default() })?;
-    let events = records.page.items.iter().rev().map(|record| &record.event);
+    let events = records.page.items.iter().map(|record| &record.event);
     Ok(events.filter_map(|event| event.revoked_token().map(str::to_owned)).collect())
 }

@@ -134,6 +134,7 @@ impl Access {
             valid_until_ms: access.valid_until_ms,
             proof: Proof::Issuer(claims),
             source: None,
+            application: None,
             request_id: "".into(),
         })
     }

@@ -89,6 +89,15 @@ impl WatchScope {
         if !has_changed && !self.caller.is_expired(now_ms) && now_ms < self.caller.valid_until_ms {
             return Ok(());
         }
+        let result = self.recheck(now_ms);
+        if result.is_err() {
+            // An SDK waits for up to a minute before it sends a rejected token again.
+            self.access.note_denied_read(&self.caller, None, now_ms);
+        }
+        result
+    }
+
+    fn recheck(&mut self, now_ms: u64) -> Result<()> {
         self.changes.mark_unchanged();
         if let Some(replica) = &self.replica
             && self.caller.claims().is_some_and(|claims| claims.session.is_some())

@@ -1,8 +1,12 @@
 //! Request admission: bans, rate limits and authentication. Denied requests are recorded.
 //!
-//! Checks run in this order: address bans, the per-address rate limit, credentials, and the
+//! Checks run in this order: flood bans, the per-address rate limit, credentials, and the
 //! per-caller rate limit. Each handler then calls `authorize` to check permissions before it reads
 //! any data.
+//!
+//! A ban for failed authentication exists to stop guessing, so it doesn't apply to valid credentials
+//! that can't be guessed: generated tokens and sessions. Other credentials are not checked during
+//! the ban, so the response to a correct guess is the same as to a wrong one.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use http::HeaderMap;
-use llm_config_domain::{AuditKind, Command, Operation};
+use llm_config_domain::{AuditKind, Command, Operation, Outcome};
 use llm_config_replica::wall_clock_ms;
 
 use super::jwt::{JwtVerifier, SignIn};
@@ -19,7 +23,7 @@ use super::peer::ClientCertificate;
 use super::sessions::is_session_token;
 use crate::Service;
 use crate::access::{
-    Caller, Credentials, Refusal, Verified, bearer, presents_token, read_token_file,
+    Application, Caller, Credentials, Refusal, Verified, bearer, presents_token, read_token_file,
 };
 use crate::error::{Result, ServiceError};
 use crate::request_log::{Stage, Wait, note_caller, note_source};
@@ -42,6 +46,26 @@ pub struct AuthRequest<'a> {
     pub path: &'a str,
 }
 
+impl AuthRequest<'_> {
+    fn credentials(&self) -> Credentials<'_> {
+        Credentials {
+            authorization: self.headers.get(http::header::AUTHORIZATION).map(|v| v.as_bytes()),
+            certificate: self.certificate,
+        }
+    }
+
+    fn bearer_token(&self) -> Option<&str> {
+        self.credentials().authorization.and_then(bearer)
+    }
+}
+
+/// A request that has passed the ban and the rate limit of its address.
+struct AddressAdmission {
+    rate_limit: Option<Decision>,
+    /// The caller, if the address is banned and the request passed because of its credentials.
+    verified: Option<Caller>,
+}
+
 pub struct Admitted {
     pub caller: Caller,
     pub rate_limit: Option<Decision>,
@@ -59,13 +83,15 @@ impl Service {
         let client = guards.limits.client(request.peer, request.headers);
         note_source(client.ip());
         let (now, now_ms) = (Instant::now(), wall_clock_ms());
-        let address_limit = self.admit_address(&request, client, now, now_ms).await?;
+        let AddressAdmission { rate_limit: address_limit, verified } =
+            self.admit_address(&request, client, now, now_ms).await?;
         let source = Some(client.ip());
-        let credentials = Credentials {
-            authorization: request.headers.get(http::header::AUTHORIZATION).map(|v| v.as_bytes()),
-            certificate: request.certificate,
+        let credentials = request.credentials();
+        let identified = match verified {
+            Some(caller) => Ok(caller),
+            None => self.identify(&credentials, now_ms).await,
         };
-        let caller = match self.identify(&credentials, now_ms).await {
+        let mut caller = match identified {
             Ok(caller) => caller.on(source, request.request_id),
             Err(Refusal { error: error @ ServiceError::Unauthenticated { .. }, is_guess }) => {
                 let has_credentials =
@@ -79,6 +105,7 @@ impl Service {
                     let error = ServiceError::NotReady { reason };
                     return Err(Denied { error, rate_limit: address_limit });
                 }
+                self.note_rejected_application(&request, client, now, now_ms);
                 let guess = is_guess.then_some(credentials.authorization);
                 self.record_auth_failure(&request, client, guess, &error).await;
                 return Err(Denied { error, rate_limit: address_limit });
@@ -88,6 +115,7 @@ impl Service {
             Err(Refusal { error, .. }) => return Err(Denied { error, rate_limit: address_limit }),
         };
         note_caller(&caller.name);
+        caller.application = Application::of(request.headers, request.path);
         let caller_limit = guards.limits.take_of_principal(&caller.principal, client, now);
         if let Some(error) = caller_limit.and_then(|decision| decision.refusal()) {
             self.ban(guards.limits.note_limited(client, now), &request).await;
@@ -138,10 +166,42 @@ impl Service {
         access.admit_user(claims, now_ms)
     }
 
+    /// Returns the caller for a valid generated token or session. A banned address must not cause
+    /// work elsewhere, so this doesn't contact the issuer or the leader, and records nothing.
+    fn identify_during_ban(&self, request: &AuthRequest<'_>, now_ms: u64) -> Option<Caller> {
+        if !self.access.is_required() {
+            return None;
+        }
+        let text = request.bearer_token()?;
+        if !is_session_token(text) {
+            return self.access.generated_token_caller(text, now_ms);
+        }
+        let Ok(Some(claims)) = self.local_session(text) else { return None };
+        if claims.expires_at_ms <= now_ms {
+            return None;
+        }
+        self.access.user_caller(Arc::new(claims), now_ms).ok()
+    }
+
+    /// Lists the request's application as locked out if its rejected credentials are recognized.
+    fn note_rejected_application(
+        &self,
+        request: &AuthRequest<'_>,
+        client: ClientAddress,
+        now: Instant,
+        now_ms: u64,
+    ) {
+        if let Some(application) = Application::of(request.headers, request.path)
+            && let Some(former) = self.access.former_access(&request.credentials(), now_ms)
+        {
+            self.access.lockouts().record(former, &application, Some(client.ip()), now);
+        }
+    }
+
     /// Admits a request that needs no credentials. The caller has no permissions.
     pub async fn admit_anonymous(&self, request: &AuthRequest<'_>) -> Result<Admitted, Denied> {
         let client = self.inner.guards.limits.client(request.peer, request.headers);
-        let rate_limit =
+        let AddressAdmission { rate_limit, .. } =
             self.admit_address(request, client, Instant::now(), wall_clock_ms()).await?;
         let mut caller = Caller::anyone().on(Some(client.ip()), request.request_id);
         caller.rights = Arc::default();
@@ -152,8 +212,7 @@ impl Service {
     /// disabled, and no other route accepts it.
     pub async fn authenticate_join(&self, request: AuthRequest<'_>) -> Result<Admitted, Denied> {
         let client = self.inner.guards.limits.client(request.peer, request.headers);
-        let now = Instant::now();
-        let rate_limit = self.admit_address(&request, client, now, wall_clock_ms()).await?;
+        let rate_limit = self.admit_unless_banned(&request, client).await?;
         let expected = match self.inner.join_token_file.get() {
             Some(file) => tokio::task::block_in_place(|| read_token_file(file)),
             None => Err("the option is not set".to_owned()),
@@ -175,31 +234,64 @@ impl Service {
         Ok(Admitted { caller, rate_limit })
     }
 
+    /// Applies the address's ban and rate limit without the exception for valid credentials.
+    pub(super) async fn admit_unless_banned(
+        &self,
+        request: &AuthRequest<'_>,
+        client: ClientAddress,
+    ) -> Result<Option<Decision>, Denied> {
+        let no_headers = HeaderMap::new();
+        let request = AuthRequest { headers: &no_headers, ..*request };
+        let admission =
+            self.admit_address(&request, client, Instant::now(), wall_clock_ms()).await?;
+        Ok(admission.rate_limit)
+    }
+
     async fn admit_address(
         &self,
         request: &AuthRequest<'_>,
         client: ClientAddress,
         now: Instant,
         now_ms: u64,
-    ) -> Result<Option<Decision>, Denied> {
+    ) -> Result<AddressAdmission, Denied> {
         let guards = &self.inner.guards;
-        if !client.is_exempt()
-            && let Some(ban) = guards.access.ban(client.bucket_key(), now_ms)
+        let ban =
+            if client.is_exempt() { None } else { guards.access.ban(client.bucket_key(), now_ms) };
+        if let Some(ban) = &ban
+            && guards.limits.is_flood_ban(client, ban)
         {
-            self.metrics.auth_failure("banned");
-            let remaining_ms = ban.until_ms.saturating_sub(now_ms);
-            let error = ServiceError::Banned {
-                until_ms: ban.until_ms,
-                retry_after_s: remaining_ms.div_ceil(1_000).max(1),
-            };
-            return Err(Denied { error, rate_limit: None });
+            return Err(self.reject_banned(request, client, ban.until_ms, now, now_ms));
         }
-        let address_limit = guards.limits.take_of_address(client, now);
-        if let Some(error) = address_limit.and_then(|decision| decision.refusal()) {
+        let rate_limit = guards.limits.take_of_address(client, now);
+        if let Some(error) = rate_limit.and_then(|decision| decision.refusal()) {
             self.ban(guards.limits.note_limited(client, now), request).await;
-            return Err(Denied { error, rate_limit: address_limit });
+            return Err(Denied { error, rate_limit });
         }
-        Ok(address_limit)
+        let Some(ban) = ban else { return Ok(AddressAdmission { rate_limit, verified: None }) };
+        match self.identify_during_ban(request, now_ms) {
+            Some(caller) => Ok(AddressAdmission { rate_limit, verified: Some(caller) }),
+            None => Err(self.reject_banned(request, client, ban.until_ms, now, now_ms)),
+        }
+    }
+
+    fn reject_banned(
+        &self,
+        request: &AuthRequest<'_>,
+        client: ClientAddress,
+        until_ms: u64,
+        now: Instant,
+        now_ms: u64,
+    ) -> Denied {
+        self.metrics.auth_failure("banned");
+        // Listing a token that an operator chose would confirm a guess.
+        let is_generated = request
+            .bearer_token()
+            .is_some_and(|text| self.access.policy().is_generated_token(text, now_ms));
+        if is_generated {
+            self.note_rejected_application(request, client, now, now_ms);
+        }
+        let retry_after_s = until_ms.saturating_sub(now_ms).div_ceil(1_000).max(1);
+        Denied { error: ServiceError::Banned { until_ms, retry_after_s }, rate_limit: None }
     }
 
     /// Records an authentication failure. It only counts toward a ban if `guess` is set.
@@ -215,8 +307,7 @@ impl Service {
         self.ban(order, request).await;
         let mut anonymous = Caller::anyone().on(Some(client.ip()), request.request_id);
         let mut what = format!("{} {}", request.verb, request.path).trim_start().to_owned();
-        let header = request.headers.get(http::header::AUTHORIZATION);
-        let text = header.and_then(|header| bearer(header.as_bytes()));
+        let text = request.bearer_token();
         let token = text.and_then(|text| self.access.policy().issued_token(text, wall_clock_ms()));
         // The actor stays anonymous, because a revoked token can no longer be verified.
         if let Some((id, name)) = token {
@@ -255,7 +346,8 @@ impl Service {
             "banning address; use `llm-config ban lift` to undo"
         );
         match self.replica().propose(command, Instant::now() + BAN_TIMEOUT).await {
-            Ok(applied) if applied.result.is_ok() => {
+            Ok(applied) if let Ok(Outcome::Banned { until_ms, .. }) = applied.result => {
+                self.inner.guards.limits.note_ban(order, until_ms);
                 self.metrics.audit_event(AuditKind::SecurityBan.as_str());
             }
             Ok(applied) => {

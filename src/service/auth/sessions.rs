@@ -74,7 +74,7 @@ impl Service {
         };
         let (access, limits) = (&self.access, &self.inner.guards.limits);
         let client = limits.client(request.peer, request.headers);
-        self.admit_anonymous(&request).await.map_err(|denied| denied.error)?;
+        self.admit_unless_banned(&request, client).await.map_err(|denied| denied.error)?;
         // Don't count these toward a ban, or a malicious site could get its visitors banned with a
         // crafted link.
         let reject = |reason| SignInError::Refused { reason, is_guess: false };
@@ -193,25 +193,30 @@ impl Service {
         fingerprint(&format!("{cluster} {code} {challenge}")).to_vec()
     }
 
-    async fn find_session(&self, token: &str) -> Result<Option<Claims>> {
+    /// Looks up a session in this node's state, even if it has expired.
+    pub(super) fn local_session(&self, token: &str) -> Result<Option<Claims>> {
         let Some((key, code, verifier)) = parse(token) else { return Ok(None) };
-        let read = || {
-            let user = identity::user(&self.replica().view(), &key)?.unwrap_or_default();
-            let session = user.session(&self.session_hash(code, &challenge_for(verifier))).cloned();
-            Ok(session.map(|session| Claims {
-                profile: user.profile,
-                expires_at_ms: session.expires_at_ms,
-                session: Some(session),
-                groups_overage: false,
-                holder: llm_config_oidc::Holder::Person,
-            }))
-        };
-        if let Some(claims) = read()? {
+        let user = identity::user(&self.replica().view(), &key)?.unwrap_or_default();
+        let session = user.session(&self.session_hash(code, &challenge_for(verifier))).cloned();
+        Ok(session.map(|session| Claims {
+            profile: user.profile,
+            expires_at_ms: session.expires_at_ms,
+            session: Some(session),
+            groups_overage: false,
+            holder: llm_config_oidc::Holder::Person,
+        }))
+    }
+
+    async fn find_session(&self, token: &str) -> Result<Option<Claims>> {
+        if !is_session_token(token) {
+            return Ok(None);
+        }
+        if let Some(claims) = self.local_session(token)? {
             return Ok(Some(claims));
         }
         // Another node may have created the session a moment ago.
         self.catch_up(self.deadline(Some(LEADER_TIMEOUT))).await?;
-        read()
+        self.local_session(token)
     }
 
     pub(super) async fn session_claims(&self, token: &str, now_ms: u64) -> Result<Claims, Refusal> {

@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use llm_config_domain::{Address, Key, Namespace};
-use llm_config_proto::v1::{self, RejectedRollout, RenderFailure, ReportedClient};
+use llm_config_proto::v1::{self, RejectedRollout, RenderFailure, ReportedClient, WithheldSecret};
 
 use super::reports::needs;
 use super::{ClientScope, REJECTIONS_MAX, TenantRejection};
 use crate::access::CallerKind;
+use crate::access::application::{ID_BYTES_MAX, NAME_BYTES_MAX, single_line};
 use crate::error::{Result, ServiceError};
 use crate::util::ticks::to_tick;
 use crate::{Context, Service};
 
-const ID_BYTES_MAX: usize = 64;
-const NAME_BYTES_MAX: usize = 128;
 const SDK_BYTES_MAX: usize = 32;
 const PROBLEM_BYTES_MAX: usize = 256;
 const REJECTED_ROLLOUTS_MAX: usize = 64;
 const RENDER_FAILURES_MAX: usize = 8;
+const WITHHELD_SECRETS_MAX: usize = 8;
 
 /// A client's report on the values it is serving. The fields are documented in `client.proto` and
 /// `report.proto`.
@@ -36,6 +36,8 @@ pub struct ReportRequest {
     pub rejections: Vec<TenantRejection>,
     pub rejected_rollouts: Vec<RejectedRollout>,
     pub render_failures: Vec<RenderFailure>,
+    pub withheld_secrets: Vec<WithheldSecret>,
+    pub sync_error: String,
 }
 
 impl Service {
@@ -108,6 +110,14 @@ impl Service {
             is_rejecting = has_problem,
             "received client report"
         );
+        for token_id in self.access.lockouts().recovered(&report.id) {
+            // The last report with the old token would make the client appear to be behind.
+            self.inner.shared.clients.remove(&token_id, &report.id);
+        }
+        let mut withheld_secrets = request.withheld_secrets;
+        withheld_secrets.retain(|secret| is_in_scope(&secret.namespace, &secret.key, &scope));
+        withheld_secrets.truncate(WITHHELD_SECRETS_MAX);
+        let warning = context.caller.environment_warning(&scope.layers[0], scope.environment());
         let message = ReportedClient {
             report: Some(report),
             principal: single_line(&context.caller.name, ID_BYTES_MAX),
@@ -118,6 +128,10 @@ impl Service {
             may_reject_others,
             is_multi_tenant: scope.parent.is_some(),
             render_failures: checked_failures(request.render_failures, &scope),
+            withheld_secrets,
+            sync_error: single_line(&request.sync_error, PROBLEM_BYTES_MAX),
+            warning: warning.unwrap_or_default(),
+            received_revision: applied_revision,
             is_personal: context.caller.user.is_some()
                 && context.caller.kind != CallerKind::Service,
             ..Default::default()
@@ -179,10 +193,8 @@ fn checked_rollouts(
 
 /// An application can ask for any key, so invalid items are dropped instead of hiding the client.
 fn checked_failures(failures: Vec<RenderFailure>, scope: &ClientScope) -> Vec<RenderFailure> {
-    let valid = failures.into_iter().filter(|failure| {
-        Key::parse(&failure.key).is_ok()
-            && Namespace::parse(&failure.namespace).is_ok_and(|name| scope.has(Some(&name), None))
-    });
+    let valid =
+        failures.into_iter().filter(|failure| is_in_scope(&failure.namespace, &failure.key, scope));
     let shorten = |failure: RenderFailure| RenderFailure {
         problem: single_line(&failure.problem, PROBLEM_BYTES_MAX),
         ..failure
@@ -190,19 +202,7 @@ fn checked_failures(failures: Vec<RenderFailure>, scope: &ClientScope) -> Vec<Re
     valid.take(RENDER_FAILURES_MAX).map(shorten).collect()
 }
 
-/// Truncates a string and replaces its control characters. Oversized fields are truncated because
-/// rejecting the report would hide the client.
-fn single_line(text: &str, bytes_max: usize) -> String {
-    text[..text.floor_char_boundary(bytes_max)].replace(char::is_control, " ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn truncates_at_char_boundary() {
-        assert_eq!(single_line("a\nü", 3), "a ");
-        assert_eq!(single_line("a\nü", 9), "a ü");
-    }
+fn is_in_scope(namespace: &str, key: &str, scope: &ClientScope) -> bool {
+    Key::parse(key).is_ok()
+        && Namespace::parse(namespace).is_ok_and(|name| scope.has(Some(&name), None))
 }

@@ -2,8 +2,10 @@
 //! written to the Raft log.
 
 mod causes;
+mod departed;
 pub(crate) mod intake;
 mod last_changes;
+mod locked_out;
 mod older;
 mod problems;
 pub(crate) mod reports;
@@ -21,10 +23,12 @@ use llm_config_proto::v1::{ReportRequest, ReportedClient};
 use llm_config_replica::View;
 use parking_lot::Mutex;
 
+use self::departed::Departed;
 use self::tenants::StoredRejection;
 use crate::error::{Result, ServiceError};
 use crate::metrics::CLIENT_STATES;
 
+pub use crate::util::ticks::milliseconds;
 pub use causes::{Cause, Fix};
 pub(crate) use last_changes::LastChanges;
 pub use problems::{ClientProblem, ClientProblems, FailingPrompt, ProblemFilter};
@@ -83,7 +87,7 @@ impl State {
 }
 
 /// The layers and environments that a client reads.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ClientScope {
     /// For a multi-tenant client, the namespace above its tenants.
     pub(crate) parent: Option<Namespace>,
@@ -171,6 +175,11 @@ impl Client {
         if now >= self.expires_at {
             return Vec::new();
         }
+        self.last_items(now, namespace)
+    }
+
+    /// Like [`Self::items`], but also for an expired report.
+    fn last_items(&self, now: Instant, namespace: Option<&Namespace>) -> Vec<ReportedClient> {
         let item = ReportedClient {
             state: self.state.as_str().to_owned(),
             state_ms: milliseconds(now - self.since),
@@ -200,6 +209,7 @@ struct Table {
     /// The principals, ordered by their number of clients.
     sizes: BTreeSet<(usize, Arc<str>)>,
     count: usize,
+    departed: Departed,
     /// The node's revision at the last two counts. Changes after the older revision may still be in
     /// transit to clients.
     counted_at: [u64; 2],
@@ -221,16 +231,24 @@ impl Table {
         let evicted = largest.and_then(|(_, largest)| {
             Some((Arc::clone(largest), self.clients.get(largest)?.keys().next()?.clone()))
         });
-        evicted.map(|key| self.set(key, None)).is_some()
+        evicted.map(|key| self.remove(key)).is_some()
     }
 
-    /// Adds, replaces or removes a client.
-    fn set(&mut self, key: ClientKey, client: Option<Client>) {
+    /// Removes a client, but keeps any bad news that it reported.
+    fn remove(&mut self, key: ClientKey) {
+        if let Some(client) = self.set(key, None) {
+            self.departed.add(*client);
+        }
+    }
+
+    /// Adds, replaces or removes a client, and returns its previous report.
+    fn set(&mut self, key: ClientKey, client: Option<Client>) -> Option<Box<Client>> {
         let (principal, id) = key.clone();
         let clients = self.clients.entry(Arc::clone(&principal)).or_default();
         self.sizes.remove(&(clients.len(), Arc::clone(&principal)));
         self.count -= clients.len();
-        for topic in clients.remove(&id).iter().flat_map(|before| before.topics()) {
+        let before = clients.remove(&id);
+        for topic in before.iter().flat_map(|before| before.topics()) {
             if self.index.get_mut(&topic).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
                 self.index.remove(&topic);
             }
@@ -247,6 +265,7 @@ impl Table {
         } else {
             self.sizes.insert((clients.len(), principal));
         }
+        before
     }
 
     /// Returns the clients that a listing has to look at.
@@ -320,7 +339,7 @@ impl Clients {
     }
 
     pub(crate) fn remove(&self, principal: &str, id: &str) {
-        self.0.lock().set((principal.into(), id.to_owned()), None);
+        self.0.lock().remove((principal.into(), id.to_owned()));
     }
 
     /// Records the node's revision at the start of a count.
@@ -364,7 +383,7 @@ impl Clients {
                 counts[client.state as usize] += 1;
             }
         }
-        expired.into_iter().for_each(|key| table.set(key, None));
+        expired.into_iter().for_each(|key| table.remove(key));
         counts
     }
 
@@ -395,6 +414,13 @@ impl Clients {
         clients.flat_map(|(_, client)| client.items(now, None)).collect()
     }
 
+    /// Counts the clients that fail to render a prompt, including those that have just exited.
+    fn count_failing(&self) -> usize {
+        let table = self.0.lock();
+        let all = table.candidates(None, false).into_iter().chain(table.departed.iter());
+        all.filter(|client| !client.message.render_failures.is_empty()).count()
+    }
+
     /// Marks the table as incomplete after a restart, until existing clients have had time to
     /// report again.
     pub(crate) fn restarted(&self, now: Instant) {
@@ -408,10 +434,6 @@ impl Clients {
     pub(crate) fn gap(&self, now: Instant) -> Option<&'static str> {
         self.0.lock().gap.filter(|(_, until)| now < *until).map(|(reason, _)| reason)
     }
-}
-
-pub fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -1,13 +1,15 @@
-//! Summarizes the rejecting, failing and stale clients that a caller can see, grouped by cause.
+//! Summarizes the rejecting, failing, stale and locked-out clients that a caller can see, grouped
+//! by cause.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use llm_config_domain::{Action, Address, Environment, Namespace, Need, Permissions, query};
-use llm_config_proto::v1::Unanswered;
+use llm_config_proto::v1::{LockedOutClient, Unanswered};
 use llm_config_replica::View;
 
 use super::causes::{Cause, CauseFinder};
+use super::locked_out;
 use super::reports::is_readable;
 use super::snapshot::{Group, Snapshot};
 use crate::error::Result;
@@ -29,6 +31,8 @@ pub struct ClientProblems {
     pub client_count: usize,
     /// The prompts that fail to render, by their layer and the clients' environment.
     pub failing_prompts: BTreeMap<Address, FailingPrompt>,
+    /// Sorted by token.
+    pub locked_out: Vec<LockedOutClient>,
     /// The nodes whose clients are partly or entirely unknown.
     pub gaps: Vec<Unanswered>,
 }
@@ -166,8 +170,13 @@ fn summarize(
     }
     let mut items: Vec<_> = merged.into_values().map(|(item, _)| item).collect();
     items.sort_by_key(|item| Reverse((item.is_rejecting, item.client_count)));
+    let mut locked_out = Vec::new();
+    for client in &snapshot.locked_out {
+        locked_out.extend(locked_out::visible(client, permissions, namespace, environment)?);
+    }
     Ok(ClientProblems {
         items,
+        locked_out,
         client_count: all_clients.len(),
         failing_prompts,
         gaps: snapshot.gaps.clone(),

@@ -5,11 +5,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use llm_config_domain::{Action, Environment, Namespace, Need, Permissions};
-use llm_config_proto::v1::{self, ListClientsResponse, ReportedClient, Unanswered};
+use llm_config_proto::v1::{
+    self, ListClientsResponse, LockedOutClient, ReportedClient, Unanswered,
+};
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
 
-use super::{ClientScope, State};
+use super::{ClientScope, State, locked_out, milliseconds};
 use crate::entries::read;
 use crate::error::{Result, ServiceError};
 use crate::request::{ReadOptions, environment};
@@ -21,10 +23,13 @@ const COUNTS_PER_INTERVAL: u32 = 6;
 pub(crate) const CONCURRENT_LISTS_MAX: usize = 4;
 /// How long to wait for requested reports. Clients respond within one second.
 const REPORT_WAIT: Duration = Duration::from_millis(1250);
+pub(super) const HIDDEN_NAME: &str = "a client that uses a layer you cannot read";
 
 /// The reports that the nodes hold.
 pub(crate) struct Survey {
     pub(crate) clients: Vec<ReportedClient>,
+    /// The last reports of clients that exited with a problem.
+    pub(crate) departed: Vec<ReportedClient>,
     /// The nodes whose reports are partly or entirely missing.
     pub(crate) incomplete: Vec<u64>,
 }
@@ -82,7 +87,11 @@ impl Service {
                 tokio::time::sleep_until(reports_due_at).await;
                 list = collect().await?;
             }
-            list.items.retain(|client| state.is_none_or(|state| state.as_str() == client.state));
+            if let Some(state) = state {
+                list.items.retain(|client| client.state == state.as_str());
+                list.locked_out.clear();
+                list.departed.clear();
+            }
             Ok(list)
         };
         self.counted(context, "clients", work).await
@@ -111,12 +120,22 @@ impl Service {
             let own = service.inner.shared.own_clients(namespace.as_ref(), environment, false);
             let mut list = service.with_others(own, others);
             (list.revision, list.cluster) = (revision, service.cluster_id());
-            list.items = service.visible_clients(
-                one_per_client(list.items, &permissions),
-                &list.cluster,
-                &permissions,
-                namespace.as_ref(),
-            )?;
+            for clients in [&mut list.items, &mut list.departed] {
+                *clients = service.visible_clients(
+                    one_per_client(std::mem::take(clients), &permissions),
+                    &list.cluster,
+                    &permissions,
+                    namespace.as_ref(),
+                )?;
+            }
+            for client in std::mem::take(&mut list.locked_out) {
+                match locked_out::visible(&client, &permissions, namespace.as_ref(), environment)? {
+                    Some(client) => list.locked_out.push(client),
+                    // This client may use one of the caller's namespaces.
+                    None if client.namespace.is_empty() => list.locked_out_window_ms = None,
+                    None => {}
+                }
+            }
             Ok(list)
         })
         .await
@@ -146,7 +165,7 @@ impl Service {
             }
         }
         let incomplete = list.unanswered.iter().map(|gap| gap.node).collect();
-        Ok(Survey { clients: list.items, incomplete })
+        Ok(Survey { clients: list.items, departed: list.departed, incomplete })
     }
 
     /// Returns the latest revision that a client has applied or rejected, unless it is from before a
@@ -226,6 +245,13 @@ impl Service {
                 last_change
             });
         self.metrics.clients(counts);
+        shared.clients.prune_departed(&self.replica().view(), Instant::now());
+        self.metrics.applications.set_failing(shared.clients.count_failing());
+        self.metrics.applications.set_locked_out(&self.access.lockouts().list(
+            Instant::now(),
+            None,
+            None,
+        ));
         // Load unknown scopes without holding the client table lock. The next count will include
         // them.
         unknown.iter().try_for_each(|scope| self.last_change(scope).map(drop))?;
@@ -262,17 +288,32 @@ impl Shared {
         only_rejections: bool,
     ) -> ListClientsResponse {
         let now = Instant::now();
-        self.client_list(now, self.clients.list(now, namespace, environment, only_rejections))
+        let items = self.clients.list(now, namespace, environment, only_rejections);
+        let mut list = self.client_list(now, items, namespace, environment);
+        // The leader asks for rejections every second, and has no use for lockouts.
+        if !only_rejections {
+            list.locked_out = self.guards().access.lockouts().list(now, namespace, environment);
+        }
+        list
     }
 
-    /// Wraps this node's clients in a response that says whether any may be missing.
+    /// Wraps this node's clients in a response that says which have left, and whether any may be
+    /// missing.
     pub(super) fn client_list(
         &self,
         now: Instant,
         items: Vec<ReportedClient>,
+        namespace: Option<&Namespace>,
+        environment: Option<Environment>,
     ) -> ListClientsResponse {
         let gap = self.clients.gap(now).map(|reason| Unanswered { node: 0, reason: reason.into() });
-        ListClientsResponse { items, unanswered: gap.into_iter().collect(), ..Default::default() }
+        ListClientsResponse {
+            items,
+            unanswered: gap.into_iter().collect(),
+            departed: self.clients.departed(now, namespace, environment),
+            locked_out_window_ms: Some(milliseconds(self.guards().access.lockouts().window(now))),
+            ..Default::default()
+        }
     }
 }
 
@@ -312,39 +353,58 @@ fn one_per_client(
         // The last item has the failures of all tenants.
         let [_, .., all] = &*items else { continue };
         let scope = all.report.as_ref().and_then(|report| ClientScope::of(report).ok());
-        let failures = scope
-            .filter(|scope| is_readable(scope, permissions))
-            .map(|_| (all.rejected_rollouts.clone(), all.render_failures.clone()));
+        let all = scope.is_some_and(|scope| is_readable(&scope, permissions)).then(|| all.clone());
         items.sort_by_key(progress);
-        if let Some(failures) = failures {
-            (items[0].rejected_rollouts, items[0].render_failures) = failures;
+        if let Some(all) = all {
+            items[0].rejected_rollouts = all.rejected_rollouts;
+            items[0].render_failures = all.render_failures;
+            items[0].withheld_secrets = all.withheld_secrets;
+            items[0].sync_error = all.sync_error;
         }
     }
     clients.dedup_by(|one, other| identity(one) == identity(other));
     clients
 }
 
-/// Merges the lists from all nodes. If a client moved between nodes, only its latest report is
-/// kept.
+/// Merges the lists from all nodes. If a client moved between nodes or rotated its token, only its
+/// latest report is kept.
 fn merged(
     lists: impl Iterator<Item = (u64, Result<ListClientsResponse, String>)>,
 ) -> ListClientsResponse {
     let mut all = ListClientsResponse::default();
+    let mut windows = Vec::new();
     for (node, list) in lists {
         match list {
             Ok(list) => {
                 all.items.extend(list.items);
+                all.departed.extend(list.departed);
+                let locked_out = list.locked_out.into_iter();
+                all.locked_out.extend(locked_out.map(|client| LockedOutClient { node, ..client }));
+                windows.push(list.locked_out_window_ms);
                 all.unanswered
                     .extend(list.unanswered.into_iter().map(|gap| Unanswered { node, ..gap }));
             }
             Err(reason) => all.unanswered.push(Unanswered { node, reason }),
         }
     }
-    all.items.sort_by(|one, other| {
-        (identity(one), one.silent_ms).cmp(&(identity(other), other.silent_ms))
+    for clients in [&mut all.items, &mut all.departed] {
+        clients.sort_by(|one, other| {
+            (identity(one), one.silent_ms).cmp(&(identity(other), other.silent_ms))
+        });
+        // The items of one multi-tenant report have the same node and age.
+        clients.dedup_by(|older, newer| {
+            identity(older) == identity(newer)
+                && (older.node, older.silent_ms) != (newer.node, newer.silent_ms)
+        });
+    }
+    // A client that expired on one node may be running on another.
+    all.departed.retain(|departed| {
+        let found = all.items.binary_search_by(|client| identity(client).cmp(&identity(departed)));
+        !found.is_ok_and(|position| all.items[position].silent_ms <= departed.silent_ms)
     });
-    all.items
-        .dedup_by(|older, newer| identity(older) == identity(newer) && older.node != newer.node);
+    locked_out::merge(&mut all.locked_out, &all.items);
+    // An older node has no window, which sorts first.
+    all.locked_out_window_ms = windows.into_iter().min().flatten();
     all
 }
 
@@ -352,10 +412,12 @@ fn merged(
 /// would make a wait on those layers finish too early.
 fn redact(client: &mut ReportedClient, namespace: &str) {
     (client.principal, client.address, client.render_failures) = Default::default();
+    client.sync_error.clear();
+    client.withheld_secrets.retain(|secret| secret.namespace == namespace);
     client.rejected_rollouts.retain(|rollout| rollout.namespace == namespace);
     client.rejected_rollouts.iter_mut().for_each(|rollout| rollout.problem.clear());
     if let Some(report) = &mut client.report {
-        report.name = "a client that uses a layer you cannot read".to_owned();
+        HIDDEN_NAME.clone_into(&mut report.name);
         namespace.clone_into(&mut report.namespace);
         if !report.problem.is_empty() {
             report.problem = "hidden".to_owned();

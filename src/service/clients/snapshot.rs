@@ -1,4 +1,5 @@
-//! Collects the rejecting, failing and stale clients of all nodes, regardless of permissions.
+//! Collects the rejecting, failing, stale and locked-out clients of all nodes, regardless of
+//! permissions.
 //!
 //! Many console pages need this, so nodes don't send their healthy clients, unreachable nodes are
 //! skipped, and concurrent requests share one result.
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use llm_config_proto::internal::ClientProblemsQuery;
 use llm_config_proto::v1::{
-    ListClientsResponse, RenderFailure, ReportRequest, ReportedClient, Unanswered,
+    ListClientsResponse, LockedOutClient, RenderFailure, ReportRequest, ReportedClient, Unanswered,
 };
 use llm_config_replica::Member;
 use prost::Message as _;
@@ -29,6 +30,7 @@ pub(crate) struct SnapshotCache(tokio::sync::Mutex<Option<Arc<Snapshot>>>);
 pub(super) struct Snapshot {
     /// The largest group is first.
     pub(super) groups: Vec<Group>,
+    pub(super) locked_out: Vec<LockedOutClient>,
     pub(super) gaps: Vec<Unanswered>,
     expires_at: Instant,
 }
@@ -56,6 +58,7 @@ impl Service {
         let mut list = self.problem_reports(Vec::new(), &mut failures).await?;
         let mut ids: Vec<_> =
             list.items.iter().flat_map(problems).map(|(_, report, _)| report.id.clone()).collect();
+        ids.extend(list.locked_out.iter().map(|client| client.id.clone()));
         ids.dedup();
         // A client may have moved to another node and recovered there.
         if !ids.is_empty() {
@@ -95,12 +98,25 @@ impl Shared {
 
     fn own_problems(&self, query: &ClientProblemsQuery) -> ListClientsResponse {
         let now = Instant::now();
-        self.client_list(now, self.clients.problems(now, &query.ids))
+        let list = self.client_list(now, self.clients.problems(now, &query.ids), None, None);
+        ListClientsResponse {
+            locked_out: self.guards().access.lockouts().list(now, None, None),
+            ..list
+        }
     }
 }
 
 impl Snapshot {
-    fn of(list: ListClientsResponse) -> Result<Self> {
+    fn of(mut list: ListClientsResponse) -> Result<Self> {
+        // A client that has exited no longer rejects or misses anything, but its successor will fail
+        // to render the same prompt.
+        for mut client in std::mem::take(&mut list.departed) {
+            State::Current.as_str().clone_into(&mut client.state);
+            if let Some(report) = &mut client.report {
+                report.problem.clear();
+            }
+            list.items.push(client);
+        }
         let (mut groups, mut positions) = (Vec::new(), HashMap::new());
         let clients = list.items.chunk_by(|one, other| identity(one) == identity(other));
         for (number, items) in clients.enumerate() {
@@ -128,7 +144,12 @@ impl Snapshot {
         }
         groups.sort_by_key(|group| std::cmp::Reverse(group.clients.len()));
         let reuse = Duration::from_millis(list.items.len() as u64).min(REUSE_MAX);
-        Ok(Self { groups, gaps: list.unanswered, expires_at: Instant::now() + reuse })
+        Ok(Self {
+            groups,
+            locked_out: list.locked_out,
+            gaps: list.unanswered,
+            expires_at: Instant::now() + reuse,
+        })
     }
 }
 

@@ -83,12 +83,17 @@ fn narrow(client: &ReportedClient, report: ReportRequest) -> ReportedClient {
     let is_layer = |namespace: &str| report.namespace.split(',').any(|layer| layer == namespace);
     let failures = client.render_failures.iter().filter(|failure| is_layer(&failure.namespace));
     let rollouts = client.rejected_rollouts.iter().filter(|rollout| is_layer(&rollout.namespace));
+    let secrets = client.withheld_secrets.iter().filter(|secret| is_layer(&secret.namespace));
     // Another tenant's values may have caused the problem of a shared rollout.
     let rollouts =
         rollouts.map(|rollout| RejectedRollout { problem: String::new(), ..rollout.clone() });
     ReportedClient {
         render_failures: failures.cloned().collect(),
         rejected_rollouts: rollouts.collect(),
+        withheld_secrets: secrets.cloned().collect(),
+        // The error can mention another tenant.
+        sync_error: String::new(),
+        warning: client.warning.clone(),
         report: Some(report),
         state: client.state.clone(),
         principal: client.principal.clone(),

@@ -73,7 +73,14 @@ impl Core {
         address: Option<Address>,
     ) -> ServiceError {
         match error {
-            ServiceError::PermissionDenied { .. } => self.metrics.permission_denied(),
+            ServiceError::PermissionDenied { action, .. } => {
+                self.metrics.permission_denied();
+                // An application that is missing another permission can still report its status.
+                let cannot_read = action == Some(Action::Read) || caller.rights.grants.is_empty();
+                if cannot_read {
+                    self.access.note_denied_read(caller, address.as_ref(), wall_clock_ms());
+                }
+            }
             ServiceError::Unauthenticated { .. } => self.metrics.auth_failure("revoked"),
             _ => return error,
         }

@@ -62,7 +62,7 @@ codes! {
         "Grant the [permission](permissions.md) reported in `detail`.";
     BANNED FORBIDDEN PermissionDenied false "rwm" "Address banned"
         "The client address had too many failed authentication attempts or far exceeded the rate limit."
-        "Run `llm-config ban lift ADDRESS` from another address.";
+        "Run `llm-config ban lift ADDRESS` with a generated token, or from another address.";
     RATE_LIMITED TOO_MANY_REQUESTS ResourceExhausted true "rwm" "Too many requests"
         "The caller exceeded a [rate limit](../operations/access.md#rate-limits-and-bans)."
         "Wait for the `Retry-After` delay and reduce the request rate.";

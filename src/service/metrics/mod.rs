@@ -4,6 +4,7 @@
 //! process metrics are sampled at scrape time. Every metric is documented in
 //! `docs/reference/metrics.md`.
 
+mod applications;
 mod backup;
 mod control_group;
 mod environments;
@@ -31,6 +32,7 @@ use prometheus::{
 
 use crate::cache;
 use crate::error::codes;
+use applications::ApplicationMetrics;
 use backup::BackupMetrics;
 use family::{counter, gauge};
 use grid::Grid;
@@ -127,11 +129,12 @@ const BOUNDS: [&str; 7] =
 /// Values of the `state` label, in the order that [`Metrics::clients`] expects its counts.
 pub(crate) const CLIENT_STATES: [&str; 3] = ["refused", "behind", "current"];
 
-const REPORTS: [&str; 5] = [
+const REPORTS: [&str; 6] = [
     "/api/v1/clients/{ns}/{id}",
     "/llmconfig.v1.ClientService/Report",
     "/llmconfig.v1.ClientService/Leave",
     "/llmconfig.v1.ReportService/ReportProblems",
+    "/llmconfig.v1.ReportService/ReportStatus",
     "/llmconfig.v1.TenantService/ReportTenants",
 ];
 
@@ -197,6 +200,7 @@ pub struct Metrics {
     pub(crate) target_voters: IntGauge,
     pub(crate) intended_learners: IntGauge,
     clients: IntGaugeVec,
+    pub(crate) applications: ApplicationMetrics,
     watch_events: IntCounter,
     watches_compacted: IntCounter,
     render_micros: AtomicU64,
@@ -281,6 +285,7 @@ impl Metrics {
             cache: Arc::default(),
             backup: BackupMetrics::default(),
             security: SecurityMetrics::new(&registry),
+            applications: ApplicationMetrics::new(&registry),
             webhook: WebhookMetrics::new(&registry),
             tls: TlsMetrics::default(),
             registry,
@@ -497,6 +502,7 @@ impl Metrics {
         families.push(self.errors.family_of(called));
         families.push(self.client_errors.family());
         families.extend(self.environments.families());
+        families.push(self.applications.locked_out());
         families.push(self.security.bans());
         families.push(self.security.ban_expiries());
         families.push(self.security.expiring_tokens());

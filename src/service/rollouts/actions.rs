@@ -205,8 +205,7 @@ impl Service {
             return Err(ServiceError::NotFound { what, revision: None });
         };
         if entry.is_secret() || query::is_secret(&view, stable)? {
-            let reason = "is a secret; rollouts are not supported for secrets";
-            return Err(ServiceError::invalid("key", reason));
+            return Err(steps::unsupported_secret());
         }
         Ok(query::current_version(&view, stable)?)
     }
@@ -301,7 +300,7 @@ impl Service {
                 });
             }
             RolloutAction::Resume => {
-                if let Some(reason) = self.rejection(status).await? {
+                if let Some(reason) = self.running_rejection(status).await? {
                     return conflict(format!("cannot resume {name}: {reason}"));
                 }
                 let view = self.replica().view();

@@ -2,16 +2,21 @@
 //!
 //! A client that rejects a candidate keeps serving the stable value, so no request fails and no alert
 //! fires. After a promotion, that client would be stuck, and a new process could not start.
+//!
+//! A client that has exited can't withdraw its rejection. It therefore pauses the rollout once, and
+//! is ignored after that pause.
 
 use std::collections::BTreeMap;
 
-use llm_config_domain::Address;
+use llm_config_domain::{Address, QueryError, query};
 use llm_config_proto::v1::{RejectedRollout, ReportRequest, ReportedClient};
+use llm_config_replica::View;
 
 use super::status::RolloutStatus;
 use crate::Service;
 use crate::access::ANONYMOUS;
 use crate::clients::ClientScope;
+use crate::clients::reports::Survey;
 use crate::error::Result;
 
 /// What the clients say about a candidate, from the least to the most severe.
@@ -27,14 +32,66 @@ pub(super) enum Verdict {
     Rejected(String),
 }
 
+impl Verdict {
+    fn reason(self) -> Option<String> {
+        match self {
+            Self::Rejected(reason) | Self::Unconfirmed(reason) => Some(reason),
+            Self::Accepted | Self::Unseen | Self::Outdated => None,
+        }
+    }
+}
+
 impl Service {
     /// Asks all nodes whether a client rejects the candidate or may reject it, and returns the reason.
     pub(super) async fn rejection(&self, status: &RolloutStatus) -> Result<Option<String>> {
         // Collect all reports, because a client may have withdrawn its rejection on another node.
         let survey = self.survey(Some(&status.address.namespace), true).await?;
-        Ok(match self.verdict(status, &survey.clients)? {
-            Verdict::Rejected(reason) | Verdict::Unconfirmed(reason) => Some(reason),
-            _ => None,
+        Ok(self.survey_verdict(status, &survey)?.reason())
+    }
+
+    /// Like [`Self::rejection`], but ignores the clients that have exited.
+    pub(super) async fn running_rejection(&self, status: &RolloutStatus) -> Result<Option<String>> {
+        let survey = self.survey(Some(&status.address.namespace), true).await?;
+        Ok(self.verdict(status, &survey.clients)?.reason())
+    }
+
+    pub(super) fn survey_verdict(
+        &self,
+        status: &RolloutStatus,
+        survey: &Survey,
+    ) -> Result<Verdict> {
+        let departed = self.unhandled_departures(status, &survey.departed)?;
+        self.verdict(status, survey.clients.iter().chain(departed))
+    }
+
+    /// Returns the clients that rejected the candidate and exited, and that no pause has covered.
+    pub(super) fn unhandled_departures<'r>(
+        &self,
+        status: &RolloutStatus,
+        departed: &'r [ReportedClient],
+    ) -> Result<Vec<&'r ReportedClient>> {
+        let view = self.replica().view();
+        let mut unhandled = Vec::new();
+        for client in departed {
+            if self.rejection_by(client, status).is_some()
+                && !was_paused_since(&view, status, client.received_revision)?
+            {
+                unhandled.push(client);
+            }
+        }
+        Ok(unhandled)
+    }
+
+    fn rejection_by<'r>(
+        &self,
+        client: &'r ReportedClient,
+        status: &RolloutStatus,
+    ) -> Option<&'r RejectedRollout> {
+        let report = client.report.as_ref()?;
+        let has_seen = self.seen_revision(report) >= Some(status.lifecycle.started_revision);
+        client.rejected_rollouts.iter().find(|rollout| {
+            is_at(rollout, &status.address)
+                && (rollout.id == status.id || rollout.id == 0 && has_seen)
         })
     }
 
@@ -64,12 +121,8 @@ impl Service {
             if !receives {
                 continue;
             }
-            let rejection = client.rejected_rollouts.iter().find(|rollout| {
-                is_at(rollout, &status.address)
-                    && (rollout.id == status.id || rollout.id == 0 && has_seen)
-            });
             let reason = |problem| describe(client, report, &scope, problem);
-            verdict = verdict.max(match rejection {
+            verdict = verdict.max(match self.rejection_by(client, status) {
                 Some(rejection) => Verdict::Rejected(reason(&rejection.problem)),
                 None if !client.may_reject_others && has_seen => Verdict::Accepted,
                 None if !client.may_reject_others => Verdict::Unseen,
@@ -81,6 +134,30 @@ impl Service {
         }
         Ok(verdict)
     }
+}
+
+/// Returns whether the rollout was paused for a client's rejection at any time since `revision`.
+/// Other pauses don't count, because the user who resumed them may never have seen a rejection.
+fn was_paused_since(view: &View, status: &RolloutStatus, revision: u64) -> Result<bool> {
+    for version in (status.id..=status.step.version).rev() {
+        let step = match query::get_version(view, &status.step.address, version) {
+            // Without the history, assume that a later resume followed such a pause.
+            Err(QueryError::Rejected(_)) => return Ok(status.lifecycle.resumed_revision > revision),
+            result => result?,
+        };
+        if step.rollout.as_ref().is_some_and(|lifecycle| describes_rejection(&lifecycle.paused)) {
+            return Ok(true);
+        }
+        if step.revision <= revision {
+            break;
+        }
+    }
+    Ok(false)
+}
+
+/// Recognizes the results of [`describe`].
+fn describes_rejection(reason: &str) -> bool {
+    reason.starts_with("client ") && reason.contains(" rejects ")
 }
 
 fn is_at(rollout: &RejectedRollout, stable: &Address) -> bool {

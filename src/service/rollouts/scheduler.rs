@@ -83,6 +83,8 @@ struct Round<'r> {
     missing: &'r [u64],
     /// The clients that reject a candidate, by the namespace and key of its stable entry.
     rejections: BTreeMap<(&'r str, &'r str), Vec<&'r ReportedClient>>,
+    /// The clients that rejected a candidate and exited.
+    departed: &'r [ReportedClient],
 }
 
 fn rejection_key(rollout: &Address) -> (&str, &str) {
@@ -127,9 +129,10 @@ impl RolloutScheduler {
 
         let mut survey = service.survey(None, false).await?;
         survey.clients.retain(|client| !client.rejected_rollouts.is_empty());
+        survey.departed.retain(|client| !client.rejected_rollouts.is_empty());
         let since = |node: &u64| (*node, self.missing.get(node).copied().unwrap_or(now));
         self.missing = survey.incomplete.iter().map(since).collect();
-        if self.next_at_ms > now_ms && survey.clients.is_empty() {
+        if self.next_at_ms > now_ms && survey.clients.is_empty() && survey.departed.is_empty() {
             return Ok(());
         }
         let report_time = service.inner.shared.clients.interval() + FAILOVER;
@@ -141,7 +144,12 @@ impl RolloutScheduler {
                 rejections.entry((&*rollout.namespace, &*rollout.key)).or_default().push(client);
             }
         }
-        let round = Round { now_ms, report_time, has_blind_spot, missing, rejections };
+        let departed = &survey.departed;
+        for rollout in departed.iter().flat_map(|client| &client.rejected_rollouts) {
+            // The key alone makes this round visit the rollout.
+            rejections.entry((&*rollout.namespace, &*rollout.key)).or_default();
+        }
+        let round = Round { now_ms, report_time, has_blind_spot, missing, rejections, departed };
         for (address, check) in &mut self.checks {
             let is_rejected =
                 check.is_running && round.rejections.contains_key(&rejection_key(address));
@@ -209,7 +217,9 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
         None if status.state == RolloutState::Paused => pause(&status.reason)?,
         None => {
             let rejections = round.rejections.get(&rejection_key(address));
-            let verdict = service.verdict(&status, rejections.into_iter().flatten().copied())?;
+            let running = rejections.into_iter().flatten().copied();
+            let departed = service.unhandled_departures(&status, round.departed)?;
+            let verdict = service.verdict(&status, running.chain(departed))?;
             if matches!(verdict, Verdict::Rejected(_))
                 && let Some(reason) = service.rejection(&status).await?
             {
@@ -224,7 +234,7 @@ async fn visit(service: &Service, address: &Address, round: &Round<'_>) -> Resul
             let survey = service.survey(Some(&address.namespace), true).await?;
             let is_complete = survey.incomplete.iter().all(|node| round.missing.contains(node));
             let patience_ms = status.updated_at_ms + milliseconds(round.report_time);
-            match service.verdict(&status, &survey.clients)? {
+            match service.survey_verdict(&status, &survey)? {
                 Verdict::Rejected(reason) | Verdict::Unconfirmed(reason) => pause(&reason)?,
                 Verdict::Accepted if is_complete => step,
                 Verdict::Unseen if is_complete && round.now_ms >= patience_ms => step,

@@ -25,6 +25,10 @@ pub async fn next_round(pause: Duration, closing: &CancellationToken) -> bool {
     closing.run_until_cancelled(tokio::time::sleep(pause)).await.is_some()
 }
 
+pub fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

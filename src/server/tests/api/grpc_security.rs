@@ -307,7 +307,7 @@ async fn bans_and_unbans_address_after_auth_failures() {
     };
     let status = with_timeout(guesses).await;
     assert_eq!(status.code(), Code::PermissionDenied);
-    // Even a valid token is rejected, because the address is banned.
+    // An operator chose this token, so it could be a correct guess.
     let mut banned_admin = guesser_client(ROOT);
     assert_eq!(reason(&banned_admin.get(get("k")).await.unwrap_err()), "BANNED");
 

@@ -25,6 +25,7 @@ mod http_contract;
 mod http_inheritance;
 mod http_inputs;
 mod http_layers;
+mod http_lockouts;
 mod http_openapi;
 mod http_openfeature;
 mod http_overridden;

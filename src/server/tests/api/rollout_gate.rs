@@ -154,6 +154,64 @@ async fn resume_is_rejected_until_client_accepts() {
     assert_eq!(progress(&node, "greet").await, (Running, 50));
 }
 
+/// Reports a rejection and deregisters, like a short job.
+async fn run_rejecting_job(node: &Api) {
+    node.report_now(client(PROBLEM)).await;
+    node.service.leave(&node.context(), "c1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn departed_client_pauses_once_across_leader_changes() {
+    let cluster = Cluster::upgraded().await;
+    let first = cluster.leader().await;
+    start(first, "greet", HOUR).await;
+    run_rejecting_job(first).await;
+    let leader = cluster.change_leader().await;
+    let scheduler = &mut RolloutScheduler::default();
+    assert_eq!(next_progress(leader, scheduler, Duration::ZERO).await, (Paused, 10));
+    assert_eq!(reason(leader, "greet").await, format!("client checkout-7 rejects {PROBLEM}"));
+
+    // Jobs keep running until the fix is deployed.
+    run_rejecting_job(leader).await;
+    leader.update_rollout(entry("greet"), Resume, false).await.unwrap();
+    let leader = cluster.change_leader().await;
+    let scheduler = &mut RolloutScheduler::default();
+    assert_eq!(next_progress(leader, scheduler, 2 * HOUR).await, (Running, 50));
+
+    run_rejecting_job(first).await;
+    assert_eq!(next_progress(leader, scheduler, 2 * HOUR).await, (Paused, 50));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn manual_pause_does_not_hide_departed_rejection() {
+    let node = upgraded_node().await;
+    let update = |action| node.update_rollout(entry("greet"), action, false);
+    start(&node, "greet", HOUR).await;
+    update(Pause).await.unwrap();
+    run_rejecting_job(&node).await;
+    update(Resume).await.unwrap();
+    assert_conflict(update(Promote).await, &["checkout-7", PROBLEM]);
+    node.run_round(&mut RolloutScheduler::default(), Duration::ZERO).await;
+    assert_eq!(progress(&node, "greet").await, (Paused, 10));
+    update(Resume).await.unwrap();
+    update(Promote).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn departed_client_affects_no_other_rollout() {
+    let node = upgraded_node().await;
+    for key in ["greet", "other"] {
+        start(&node, key, HOUR).await;
+    }
+    run_rejecting_job(&node).await;
+    node.update_rollout(entry("greet"), Abort, false).await.unwrap();
+    start(&node, "greet", HOUR).await;
+    node.run_round(&mut RolloutScheduler::default(), 2 * HOUR).await;
+    for key in ["greet", "other"] {
+        assert_eq!(progress(&node, key).await, (Running, 50));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn newer_report_on_another_node_withdraws_rejection() {
     let cluster = Cluster::upgraded().await;

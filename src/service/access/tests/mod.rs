@@ -1,5 +1,7 @@
 //! Tests how policy updates reach requests and open watches.
 
+mod former;
+
 use futures::FutureExt as _;
 use llm_config_domain::{
     BootstrapCluster, Command, Credential, MemoryStore, Operation, Overlay, Role, Scope, Token,
@@ -12,12 +14,14 @@ use super::*;
 struct Node {
     store: MemoryStore,
     access: Access,
+    /// The time of the last command.
+    time_ms: u64,
 }
 
 impl Node {
     fn new() -> Self {
         let access = Access::new(true, None, Arc::default());
-        let mut node = Self { store: MemoryStore::default(), access };
+        let mut node = Self { store: MemoryStore::default(), access, time_ms: 0 };
         let cluster = BootstrapCluster { cluster_id: "c".into(), history_limit: 3 };
         node.commit(Operation::BootstrapCluster(cluster));
         node
@@ -25,8 +29,13 @@ impl Node {
 
     /// Applies an operation without updating the policy.
     fn commit(&mut self, operation: Operation) -> Vec<Op> {
+        self.time_ms += 1;
         let mut overlay = Overlay::new(&self.store);
-        apply(&mut overlay, 1, &Command::new("root", operation)).unwrap().0.result.unwrap();
+        apply(&mut overlay, self.time_ms, &Command::new("root", operation))
+            .unwrap()
+            .0
+            .result
+            .unwrap();
         let writes = overlay.into_writes();
         self.store.apply_writes(writes.clone());
         let ops = writes.into_iter().map(|(key, value)| match value {
@@ -54,7 +63,11 @@ impl Node {
 }
 
 fn create_token(name: &str, role: &str) -> Operation {
-    Operation::CreateToken(Token {
+    Operation::CreateToken(token_with_role(name, role))
+}
+
+fn token_with_role(name: &str, role: &str) -> Token {
+    Token {
         id: name.into(),
         name: name.into(),
         prefix: String::new(),
@@ -66,7 +79,7 @@ fn create_token(name: &str, role: &str) -> Operation {
         expires_at_ms: 0,
         owner: identity::Owner::Unowned,
         inherits: false,
-    })
+    }
 }
 
 fn put_reader_role(name: &str) -> Operation {
@@ -135,4 +148,30 @@ fn startup_load_does_not_undo_replayed_batch() {
     node.apply(Operation::RevokeToken("a".into()));
     node.access.reload(&older_view);
     assert!(node.caller("a").is_none() && node.caller("b").is_some());
+}
+
+#[test]
+fn operator_token_is_not_generated_whatever_its_form() {
+    let mut node = Node::new();
+    let generated = new_token().unwrap();
+    let chosen = new_token().unwrap();
+    for (id, hash) in [(generated.id.as_str(), generated.hash), ("bootstrap", chosen.hash)] {
+        let credential = Credential::Hash(hash);
+        let token = Token { credential, expires_at_ms: 50, ..token_with_role(id, "admin") };
+        node.apply(Operation::CreateToken(token));
+    }
+    assert!(node.caller(&chosen.text).is_some());
+    let forged = format!("{}_forged", generated.prefix);
+    let texts = [&generated.text, &chosen.text, &forged];
+    let passes = |node: &Node, now_ms: u64| {
+        texts.map(|text| node.access.generated_token_caller(text, now_ms).is_some())
+    };
+    assert_eq!(passes(&node, 49), [true, false, false]);
+    assert_eq!(passes(&node, 50), [false; 3]);
+
+    node.apply(Operation::RevokeToken(generated.id.clone()));
+    node.apply(Operation::RevokeToken("bootstrap".into()));
+    assert_eq!(passes(&node, 49), [false; 3]);
+    let recognized = texts.map(|text| node.access.policy().is_generated_token(text, 49));
+    assert_eq!(recognized, [true, false, false]);
 }

@@ -6,6 +6,8 @@ use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use llm_config_domain::bans::FAILED_AUTHENTICATION;
+
 use super::bounded::Bounded;
 
 /// An address is banned after this many rate-limited requests per minute.
@@ -31,7 +33,7 @@ pub enum BanReason {
 impl BanReason {
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::FailedAuthentication => "failed authentications",
+            Self::FailedAuthentication => FAILED_AUTHENTICATION,
             Self::TooManyRequests => "too many requests",
         }
     }
@@ -42,6 +44,8 @@ struct Offender {
     failed: SlidingWindow,
     limited: SlidingWindow,
     rejected: VecDeque<u64>,
+    /// The expiration time that identifies the ban for this address's last flood.
+    flood_ban_until_ms: Option<u64>,
 }
 
 /// The number of rejected credentials to remember per address. Retrying the same token does not
@@ -94,6 +98,18 @@ impl Offenses {
             offender.limited.reaches(LIMITED_MAX, slot)
         });
         should_ban.then_some(BanOrder { address, reason: BanReason::TooManyRequests })
+    }
+
+    pub(super) fn note_flood_ban(&self, address: IpAddr, until_ms: u64) {
+        self.offenders.with(&address, Offender::default, |offender| {
+            offender.flood_ban_until_ms = Some(until_ms);
+        });
+    }
+
+    pub(super) fn is_flood_ban(&self, address: IpAddr, until_ms: u64) -> bool {
+        self.offenders.with(&address, Offender::default, |offender| {
+            offender.flood_ban_until_ms == Some(until_ms)
+        })
     }
 
     fn slot(&self, now: Instant) -> u64 {

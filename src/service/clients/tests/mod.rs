@@ -147,3 +147,25 @@ fn listing_visits_only_related_clients() {
     let table = clients.0.lock();
     assert!(table.index.is_empty() && table.sizes.is_empty());
 }
+
+#[test]
+fn many_jobs_with_one_problem_do_not_push_out_another() {
+    let clients = Clients::default();
+    let now = Instant::now();
+    for id in 0..1_000 {
+        let key = if id == 0 { "rare" } else { "common" };
+        let report = report(id, 1, "");
+        let scope = ClientScope::of(&report).unwrap();
+        let failure = llm_config_proto::v1::RenderFailure { key: key.into(), ..Default::default() };
+        let message = ReportedClient {
+            report: Some(report),
+            render_failures: vec![failure],
+            ..Default::default()
+        };
+        clients.record(&"a".into(), message, scope, Vec::new(), now);
+        clients.remove("a", &id.to_string());
+    }
+    let departed = clients.departed(now, None, None);
+    let ids = Vec::from_iter(departed.into_iter().map(|client| client.report.unwrap().id));
+    assert_eq!(ids, ["0", "999"]);
+}

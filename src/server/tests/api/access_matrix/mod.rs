@@ -257,6 +257,8 @@ fn grpc_probes() -> Vec<Probe> {
         "ClientService/Report": ReportRequest(namespace: ns, environment: env, id: "77");
         "ReportService/ReportProblems": ReportProblemsRequest(report:
             message!(ReportRequest, namespace: ns, environment: env, id: "77"));
+        "ReportService/ReportStatus": ReportStatusRequest(problems: message!(ReportProblemsRequest,
+            report: message!(ReportRequest, namespace: ns, environment: env, id: "77")));
         "ClientService/Leave": LeaveRequest(id: "77");
         "ClientService/ListClients": ListClientsRequest(namespace: ns);
         "TenantService/ListTenantEntries":

@@ -1,5 +1,6 @@
 //! Tests single sign-on, bindings and token owners against a mock OIDC issuer.
 
+mod bans;
 mod bindings;
 mod callers;
 mod flow;
