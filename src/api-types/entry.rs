@@ -376,6 +376,11 @@ pub struct Resolved {
     /// has the header `X-Config-Overridden: true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overridden: Option<Vec<OverriddenView>>,
+    /// The keys that are secrets. A withheld secret's value is null. Omitted if empty, and unless the
+    /// request reveals secrets with the header `X-Config-Secrets` or `X-Config-Withhold`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub secret_keys: Vec<String>,
     pub revision: u64,
 }
 
@@ -415,6 +420,7 @@ impl From<v1::ResolveResponse> for Resolved {
             rollout_users,
             namespaces,
             overridden: overridden.map(|overridden| crate::all(overridden.items)),
+            secret_keys: Vec::new(),
             revision,
         }
     }

@@ -180,6 +180,13 @@ pub(crate) fn tracks_overridden(headers: &http::HeaderMap) -> bool {
     headers.get("x-config-overridden").is_some_and(|value| value == "true")
 }
 
+/// Adds a warning about the request, which the SDKs log.
+pub(crate) fn add_warning(headers: &mut http::HeaderMap, warning: Option<&str>) {
+    if let Some(value) = warning.and_then(|warning| warning.parse().ok()) {
+        headers.insert("x-config-warning", value);
+    }
+}
+
 pub(crate) fn resolved(result: &ResolveAnswer) -> v1::ResolveResponse {
     let values = result.resolution.iter().flat_map(|resolution| resolution.values.iter());
     let values = values.map(|item| v1::ResolvedValue {

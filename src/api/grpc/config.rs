@@ -9,6 +9,7 @@ use llm_config_proto::v1;
 use llm_config_proto::v1::config_service_server::ConfigService;
 use llm_config_proto::v1::search_service_server::SearchService;
 use llm_config_service::error::Result;
+use llm_config_service::secrets::SecretSelection;
 use llm_config_service::watch::Watcher;
 use llm_config_service::{
     DeleteRequest, DiffRequest, Export, ExportRequest, GetRequest, HistoryRequest, ListRequest,
@@ -54,6 +55,7 @@ impl SearchService for Handlers {
 #[tonic::async_trait]
 impl ConfigService for Handlers {
     async fn get(&self, request: Request<v1::GetRequest>) -> Reply<v1::GetResponse> {
+        let secrets = self.ok(SecretSelection::from_headers(request.metadata().as_ref()))?;
         let (context, message) = self.open(request)?;
         let request = GetRequest {
             target: convert::target(message.namespace, message.key, message.environment),
@@ -61,6 +63,7 @@ impl ConfigService for Handlers {
             resolve: message.resolve,
             version: message.version,
             reveal: message.reveal,
+            secrets,
         };
         let result = self.ok(self.0.get(&context, request).await)?;
         let entry =
@@ -169,15 +172,18 @@ impl ConfigService for Handlers {
     async fn resolve(&self, request: Request<v1::ResolveRequest>) -> Reply<v1::ResolveResponse> {
         let client_etag = request.metadata().get("if-none-match").cloned();
         let allow_gzip = accepts_gzip(request.metadata()) && !request.get_ref().reveal;
+        let secrets = self.ok(SecretSelection::from_headers(request.metadata().as_ref()))?;
         let overridden = convert::tracks_overridden(request.metadata().as_ref());
         let (context, message) = self.open(request)?;
-        let request = self.ok(options::resolve(message))?;
+        let mut request = self.ok(options::resolve(message))?;
+        request.secrets = secrets;
         let client_has = |digest: &str| client_etag.as_ref().is_some_and(|tag| tag == digest);
         let result =
             self.ok(self.0.resolve_with(&context, request, overridden, client_has).await)?;
         let revision = result.revision;
         let mut response = read(v1::ResolveResponse { revision, ..Default::default() }, revision);
         response.metadata_mut().insert("x-config-staleness-ms", result.staleness_ms.into());
+        convert::add_warning(response.metadata_mut().as_mut(), result.warning.as_deref());
         if let Ok(tag) = result.digest.parse() {
             response.metadata_mut().insert("etag", tag);
         }

@@ -51,7 +51,13 @@ pub(super) fn read_options(read: Option<v1::ReadOptions>) -> Result<ReadOptions>
 
 pub(super) fn resolve(request: v1::ResolveRequest) -> Result<ResolveRequest> {
     let v1::ResolveRequest { namespace, environment, read, reveal } = request;
-    Ok(ResolveRequest { namespace, environment, reveal, read: read_options(read)?, change: None })
+    Ok(ResolveRequest {
+        namespace,
+        environment,
+        reveal,
+        read: read_options(read)?,
+        ..Default::default()
+    })
 }
 
 pub(super) fn watch(request: v1::WatchRequest) -> WatchRequest {

@@ -6,6 +6,7 @@ use llm_config_api_types as api_types;
 use llm_config_api_types::SetBody;
 use llm_config_domain::{Details, Entry, TxnResult};
 use llm_config_service::error::{Result, ServiceError};
+use llm_config_service::secrets::SecretSelection;
 use llm_config_service::{
     CompareRequest, Consistency, Context, DeleteRequest, GetRequest, ReadOptions, RollbackRequest,
     Service, SetAnswer, SetRequest, Target, TxnAnswer, TxnOpRequest, TxnRequest,
@@ -19,7 +20,7 @@ use super::call::Call;
 use super::headers::{Expected, Headers};
 use super::params::{
     Bypass, COMMENT, ENV, EXPECTED_VERSION, EnvOnly, IdempotencyKey, IfMatch, IfMatchOrExists,
-    KeyPath, RESOLVE, REVEAL, VERSION, parameters,
+    KeyPath, RESOLVE, REVEAL, SecretHeaders, VERSION, parameters,
 };
 use super::path::{self, Segments};
 use super::problem::{ConditionalErrors, ReadErrors};
@@ -46,6 +47,7 @@ parameters! {
     params(
         KeyPath,
         ("If-None-Match" = Option<String>, Header, description = "The `ETag` from a previous response. Ignored when `resolve` is set."),
+        SecretHeaders,
         GetParameters,
     ),
     responses(
@@ -61,14 +63,16 @@ pub(super) async fn get(call: Call<GetParameters>, headers: Headers) -> HandlerR
         resolve: call.query.flag(RESOLVE)?,
         version: call.query.number(VERSION)?,
         reveal: call.query.flag(REVEAL)?,
+        secrets: SecretSelection::from_headers(&headers.0)?,
     };
     let is_resolve = request.resolve;
+    let may_withhold = request.secrets.is_explicit();
     let result = call.service.get(&call.context(), request).await?;
     let plaintext = result.revealed.as_ref();
     let response = entry_response(StatusCode::OK, result.revision, &result.entry, plaintext);
     // The ETag is ambiguous when resolving, since different environments can have the same version
-    // number.
-    let is_ambiguous = is_resolve || result.entry.may_reuse_version();
+    // number. It also doesn't say whether a secret was withheld.
+    let is_ambiguous = is_resolve || may_withhold || result.entry.may_reuse_version();
     Ok(if is_ambiguous { response } else { headers.or_not_modified(response) })
 }
 

@@ -2,6 +2,7 @@
 
 use http::{HeaderValue, StatusCode, header};
 use llm_config_api_types::{Entry, NamespaceItem};
+use llm_config_service::secrets::SecretSelection;
 use llm_config_service::{
     ListRequest, Listed, NamespacesRequest, SearchRequest, TenantEntries, TenantEntriesRequest,
 };
@@ -13,7 +14,7 @@ use super::compression::Revealed;
 use super::headers::Headers;
 use super::params::{
     AFTER_REVISION, DELETED, ENV, ENV_FILTER, NamespacePath, PREFIX, PrefixPage, QUERY, REVEAL,
-    SEARCHED_PREFIX, parameters,
+    SEARCHED_PREFIX, SecretHeaders, parameters,
 };
 use super::problem::ReadErrors;
 use super::{HandlerResult, render};
@@ -95,6 +96,7 @@ parameters! {
     params(
         ("pattern" = String, Path, description = "A tenant pattern such as `tenants/*,shop`: every namespace below `tenants`, followed by one to three shared layers. Encode `/` as `%2F`."),
         ("X-Config-Overridden" = Option<bool>, Header, description = "If `true`, a secret that no tenant receives stays masked."),
+        SecretHeaders,
         TenantParameters,
     ),
     responses((status = 200, description = "A page of entries", body = EntryList), ReadErrors)
@@ -108,11 +110,12 @@ pub(super) async fn tenant_entries(
         namespace: call.path.namespace()?,
         environment: call.query.text(ENV),
         reveal,
+        secrets: SecretSelection::from_headers(&headers.0)?,
         masks_overridden: convert::tracks_overridden(&headers.0),
         after_revision: call.query.number(AFTER_REVISION)?,
         page: call.query.page()?,
     };
-    let TenantEntries { page, staleness_ms } =
+    let TenantEntries { page, staleness_ms, warning } =
         call.service.tenant_entries(&call.context(), request).await?;
     let items = page.items.into_iter();
     let items =
@@ -125,6 +128,7 @@ pub(super) async fn tenant_entries(
     let mut response = render::serialized(StatusCode::OK, page.revision, &list);
     response.headers_mut().insert("x-config-staleness-ms", staleness_ms.into());
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    convert::add_warning(response.headers_mut(), warning.as_deref());
     if reveal {
         response.extensions_mut().insert(Revealed);
     }

@@ -219,6 +219,18 @@ const BYPASS: Param = param(
     "The reason for bypassing an approval policy, which is recorded in the audit log. Requires \
      the `bypass` permission.",
 );
+const SECRETS: Param = param(
+    "X-Config-Secrets",
+    Kind::Header,
+    "With `reveal`, the secrets to reveal: `*` or a comma-separated list of percent-encoded keys. \
+     The value of any other secret is null.",
+);
+const WITHHOLD: Param = param(
+    "X-Config-Withhold",
+    Kind::Header,
+    "If `true`, a secret that the caller isn't allowed to reveal is null instead of failing the \
+     request.",
+);
 const IF_MATCH: Param = param("If-Match", Kind::Header, "The expected version, in double quotes.");
 const IF_MATCH_OR_EXISTS: Param = param(
     "If-Match",
@@ -263,6 +275,7 @@ parameters! {
     ChangePath: [PATH_NAMESPACE, PATH_CHANGE]
     IdempotencyKey: [IDEMPOTENCY_KEY]
     Bypass: [BYPASS]
+    SecretHeaders: [SECRETS, WITHHOLD]
     IfMatch: [IF_MATCH]
     IfMatchOrExists: [IF_MATCH_OR_EXISTS]
 }

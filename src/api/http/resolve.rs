@@ -6,14 +6,15 @@ use llm_config_api_types::Resolved;
 use llm_config_proto::v1;
 use llm_config_service::ResolveRequest;
 use llm_config_service::error::Result;
+use llm_config_service::secrets::SecretSelection;
 
 use super::HandlerResult;
 use super::call::Call;
 use super::headers::Headers;
-use super::params::{CHANGE, ENV, REVEAL, parameters};
+use super::params::{CHANGE, ENV, REVEAL, SecretHeaders, parameters};
 use super::problem::ReadErrors;
 use super::render;
-use crate::convert::tracks_overridden;
+use crate::convert::{add_warning, tracks_overridden};
 use crate::shared_body::{Encoder, encoding_error};
 
 parameters! {
@@ -34,6 +35,7 @@ parameters! {
         ("ns" = String, Path, description = "A namespace, or a comma-separated list of up to four layers, highest priority first. Encode `/` as `%2F`."),
         ("If-None-Match" = Option<String>, Header, description = "The `ETag` from a previous response."),
         ("X-Config-Overridden" = Option<bool>, Header, description = "If `true`, the response also lists the entries that are overridden."),
+        SecretHeaders,
         ResolveParameters,
     ),
     responses(
@@ -47,10 +49,12 @@ pub(super) async fn resolve(call: Call<ResolveParameters>, headers: Headers) -> 
         namespace: call.path.namespace()?,
         environment: call.query.text(ENV),
         reveal: call.query.flag(REVEAL)?,
+        secrets: SecretSelection::from_headers(&headers.0)?,
         read: call.query.read_options()?,
         change: call.query.get(CHANGE).map(str::to_owned),
     };
     let reveal = request.reveal;
+    let lists_secrets = reveal && request.secrets.is_explicit();
     let context = call.context();
     let client_has = |digest: &str| headers.matches_etag(&render::weak_etag(digest));
     let overridden = tracks_overridden(&headers.0);
@@ -59,26 +63,39 @@ pub(super) async fn resolve(call: Call<ResolveParameters>, headers: Headers) -> 
     // the values.
     let tag = render::weak_etag(&result.digest);
     let (revision, staleness_ms) = (result.revision, result.staleness_ms);
+    let warning = result.warning.clone();
     let response = if result.resolution.is_none() {
         render::not_modified(revision)
     } else {
         let allow_gzip = !reveal && headers.accepts_gzip();
         let encoder =
             Encoder { service: &call.service, context: &context, format: "json", allow_gzip };
-        let body = encoder.encode_resolved(result, write_up_to_revision).await?;
+        let write = if lists_secrets { write_with_secret_keys } else { write_values };
+        let body = encoder.encode_resolved(result, write).await?;
         render::shared(body, format!("{revision}}}"), revision)
     };
     let mut response = render::tagged(response, &tag);
     response.headers_mut().insert("x-config-staleness-ms", staleness_ms.into());
+    add_warning(response.headers_mut(), warning.as_deref());
     // Clients may cache the response but must revalidate it. Secrets must not be cached.
     let cache_control = if reveal { "no-store" } else { "private, no-cache" };
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static(cache_control));
     Ok(response)
 }
 
+fn write_values(response: v1::ResolveResponse, out: &mut Vec<u8>) -> Result<()> {
+    write_up_to_revision(&response.into(), out)
+}
+
+fn write_with_secret_keys(response: v1::ResolveResponse, out: &mut Vec<u8>) -> Result<()> {
+    let secrets = response.values.iter().filter(|value| value.secret);
+    let secret_keys = secrets.map(|value| value.key.clone()).collect();
+    write_up_to_revision(&Resolved { secret_keys, ..response.into() }, out)
+}
+
 /// Writes the JSON object up to the value of `revision`, which is its last field.
-fn write_up_to_revision(response: v1::ResolveResponse, out: &mut Vec<u8>) -> Result<()> {
-    serde_json::to_writer(&mut *out, &Resolved::from(response)).map_err(encoding_error)?;
+fn write_up_to_revision(resolved: &Resolved, out: &mut Vec<u8>) -> Result<()> {
+    serde_json::to_writer(&mut *out, resolved).map_err(encoding_error)?;
     out.truncate(out.len() - "0}".len());
     Ok(())
 }

@@ -37,7 +37,8 @@ impl Service {
                 Some(0) => return Err(ServiceError::invalid("version", "must be at least 1")),
                 _ => {}
             }
-            let needs = needs(&layers, environments, request.reveal).into_iter();
+            let reveals_all = request.reveal && request.secrets.requires_all();
+            let needs = needs(&layers, environments, reveals_all).into_iter();
             let needs: Vec<_> = needs.map(|need| need.for_key(&address.key)).collect();
             self.fresh(context, &request.read, &needs).await?;
             let (entry, revision) = match request.version {
@@ -59,7 +60,7 @@ impl Service {
                 revision: Some(revision),
             })?;
             let plaintext = if request.reveal {
-                self.reveal_entry(context, &entry, address.environment).await?
+                self.reveal_entry(context, &entry, address.environment, &request.secrets).await?
             } else {
                 None
             };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use llm_config_domain::Entry;
 
 use crate::request::{PageOptions, ReadOptions, Target};
-use crate::secrets::Plaintext;
+use crate::secrets::{Plaintext, SecretSelection};
 
 #[derive(Debug, Clone, Default)]
 pub struct GetRequest {
@@ -15,6 +15,7 @@ pub struct GetRequest {
     /// The version to read. Defaults to the current version.
     pub version: Option<u64>,
     pub reveal: bool,
+    pub secrets: SecretSelection,
 }
 
 #[derive(Debug)]
@@ -62,6 +63,7 @@ pub struct ResolveRequest {
     pub namespace: String,
     pub environment: String,
     pub reveal: bool,
+    pub secrets: SecretSelection,
     pub read: ReadOptions,
     /// The ID of a pending proposal. If set, values are resolved as if the proposal had been
     /// applied.

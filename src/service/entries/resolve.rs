@@ -1,12 +1,15 @@
 //! Resolves a namespace. Concurrent requests share one read, and later requests use the cache.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use llm_config_domain::{Address, Environment, Key, Layers, ResolvedValue, Value, key_ring};
+use llm_config_domain::{
+    Address, Environment, Key, Layers, Permissions, ResolvedValue, Value, key_ring,
+};
 use llm_config_proto::v1::OverriddenEntries;
 use llm_config_values::rollout::PREFIX;
 use prost::Message;
@@ -20,7 +23,7 @@ use crate::approvals::stored;
 use crate::error::Result;
 use crate::large_reads::Reservation;
 use crate::request::{environment, named};
-use crate::secrets::Plaintext;
+use crate::secrets::{Plaintext, SecretSelection};
 use crate::util::single_flight::Lease;
 use crate::watch::open;
 use crate::{Context, Service};
@@ -55,7 +58,7 @@ pub struct ResolveAnswer {
     pub environment: Environment,
     /// The values, or `None` if the client already has them.
     pub resolution: Option<Lease<Resolution>>,
-    /// The decrypted secrets, if requested.
+    /// The decrypted secrets, if requested. A withheld secret is JSON `null`.
     pub revealed: BTreeMap<Key, Plaintext>,
     pub revision: u64,
     /// A hash that changes if and only if the resolved content changes.
@@ -63,6 +66,7 @@ pub struct ResolveAnswer {
     /// Upper bound on staleness. The values include every change committed more than this many
     /// milliseconds ago.
     pub staleness_ms: u64,
+    pub warning: Option<String>,
 }
 
 /// A resolve request that is authorized and meets its freshness requirements.
@@ -70,6 +74,7 @@ pub struct ResolveAnswer {
 pub(super) struct Lookup {
     pub(super) scope: Scope,
     proposal: Option<String>,
+    secrets: SecretSelection,
     generation: u64,
     published_revision: u64,
     staleness_ms: u64,
@@ -81,6 +86,18 @@ impl Lookup {
     /// Returns the latest revision at which a summary from this generation is known to be valid.
     pub(super) fn revision(&self, summary: &Summary) -> u64 {
         self.published_revision.max(summary.revision)
+    }
+
+    /// Returns the digest of the response, which also changes when a secret stops being withheld.
+    fn digest<'s>(&self, summary: &'s Summary, permissions: &Permissions) -> Cow<'s, str> {
+        if summary.secrets.is_empty() || !self.secrets.is_explicit() {
+            return Cow::Borrowed(&summary.digest);
+        }
+        let mut hash = Sha256::new_with_prefix(&summary.digest);
+        for (address, _) in &summary.secrets {
+            hash.update([u8::from(self.secrets.withholds(permissions, address))]);
+        }
+        Cow::Owned(hex::encode(hash.finalize()))
     }
 }
 
@@ -114,8 +131,10 @@ impl Service {
         let env_label = named(&request.environment);
         let work = async {
             let mut lookup = self.look_up(context, request, lists_overridden).await?;
+            // The digest and the response must agree on what is withheld.
+            let permissions = self.rights(context)?;
             let (summary, resolution) = match lookup.summary.take() {
-                Some(summary) if client_has(&summary.digest) => {
+                Some(summary) if client_has(&lookup.digest(&summary, &permissions)) => {
                     self.inner.shared.cache.count(true);
                     (summary, None)
                 }
@@ -128,15 +147,19 @@ impl Service {
             self.await_published(context, revision).await?;
             let mut revealed = BTreeMap::new();
             if !summary.secrets.is_empty() {
-                revealed = self.reveal_resolved(context, &summary, &lookup).boxed().await?;
+                revealed =
+                    self.reveal_resolved(context, &summary, &lookup, &permissions).boxed().await?;
             }
+            let digest = lookup.digest(&summary, &permissions).into_owned();
+            let Scope { layers, environment, .. } = lookup.scope;
             Ok(ResolveAnswer {
-                layers: lookup.scope.layers,
-                environment: lookup.scope.environment,
-                resolution: resolution.filter(|_| !client_has(&summary.digest)),
+                warning: context.caller.environment_warning(&layers[0], environment),
+                layers,
+                environment,
+                resolution: if client_has(&digest) { None } else { resolution },
                 revealed,
                 revision,
-                digest: summary.digest.clone(),
+                digest,
                 staleness_ms: lookup.staleness_ms,
             })
         };
@@ -151,7 +174,8 @@ impl Service {
     ) -> Result<Lookup> {
         let layers = Layers::parse(&request.namespace)?;
         let environment = environment(&request.environment)?;
-        let needs = needs(&layers, &environment.lookup_order(), request.reveal);
+        let reveals_all = request.reveal && request.secrets.requires_all();
+        let needs = needs(&layers, &environment.lookup_order(), reveals_all);
         self.fresh(context, &request.read, &needs).await?;
         let staleness_ms = open::staleness(self.replica())?.as_millis();
         self.await_published(context, self.replica().applied_revision()).await?;
@@ -164,6 +188,7 @@ impl Service {
             summary: shared.summaries.get(&scope, generation).filter(|_| request.change.is_none()),
             scope,
             proposal: request.change,
+            secrets: request.secrets,
             generation,
             published_revision,
             staleness_ms: staleness_ms.try_into().unwrap_or(u64::MAX),
@@ -280,6 +305,7 @@ impl Service {
         context: &Context,
         summary: &Summary,
         lookup: &Lookup,
+        permissions: &Permissions,
     ) -> Result<BTreeMap<Key, Plaintext>> {
         let (mut secrets, view) = (summary.secrets.clone(), self.replica().view());
         // Key rotation replaces ciphertexts and deletes their keys without a new revision.
@@ -291,8 +317,10 @@ impl Service {
         drop(view);
         // A previewed proposal can delete an override that still hides a secret.
         let resolved_in = lookup.proposal.is_none().then_some(lookup.scope.environment);
-        let plaintexts = self.reveal(context, &secrets, resolved_in).await?;
-        Ok(secrets.into_iter().map(|(address, _)| address.key).zip(plaintexts).collect())
+        let is_withheld = |address: &Address| lookup.secrets.withholds(permissions, address);
+        let plaintexts = self.reveal_except(context, secrets, resolved_in, is_withheld).await?;
+        let keys = summary.secrets.iter().map(|(address, _)| address.key.clone());
+        Ok(keys.zip(plaintexts).collect())
     }
 }
 

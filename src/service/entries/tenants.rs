@@ -12,7 +12,7 @@ use crate::error::{Result, ServiceError};
 use crate::request::cursor::Listing;
 use crate::request::paging::page_limit;
 use crate::request::{Listed, PageOptions, environment, named};
-use crate::secrets::Plaintext;
+use crate::secrets::{Plaintext, SecretSelection};
 use crate::watch::open::{check_restore, staleness};
 use crate::{Context, Service};
 
@@ -22,6 +22,7 @@ pub struct TenantEntriesRequest {
     pub namespace: String,
     pub environment: String,
     pub reveal: bool,
+    pub secrets: SecretSelection,
     /// Whether to mask the secrets that no tenant receives.
     pub masks_overridden: bool,
     pub after_revision: Option<u64>,
@@ -32,6 +33,7 @@ pub struct TenantEntries {
     /// The entries, each with its plaintext if it is a revealed secret.
     pub page: Listed<(Entry, Option<Plaintext>)>,
     pub staleness_ms: u64,
+    pub warning: Option<String>,
 }
 
 impl Service {
@@ -95,15 +97,20 @@ impl Service {
                 Some((entry.address.clone(), entry.value.as_ref()?.sealed()?.clone()))
             });
             let secrets: Vec<_> = secrets.collect();
-            let mut plaintexts =
-                self.reveal(context, &secrets, Some(environment)).await?.into_iter();
+            let permissions = self.rights(context)?;
+            let is_withheld = |address: &Address| request.secrets.withholds(&permissions, address);
+            let mut plaintexts = self
+                .reveal_except(context, secrets, Some(environment), is_withheld)
+                .await?
+                .into_iter();
             let items = entries.into_iter().map(|(entry, reveal)| {
                 let plaintext = if reveal { plaintexts.next() } else { None };
                 (entry, plaintext)
             });
             let next_cursor = next.map(|next| listing.cursor(&format_position(&cluster, next)));
             let page = Listed { items: items.collect(), next_cursor, revision };
-            Ok(TenantEntries { page, staleness_ms })
+            let warning = context.caller.environment_warning(&layers[0], environment);
+            Ok(TenantEntries { page, staleness_ms, warning })
         };
         self.counted_in(context, "list", named(&request.environment), work.boxed()).await
     }

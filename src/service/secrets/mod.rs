@@ -5,7 +5,9 @@ pub(crate) mod index;
 pub(crate) mod keys;
 pub(crate) mod operations;
 mod retire;
+mod selection;
 pub(crate) mod values;
 mod wrapping;
 
 pub use llm_config_crypto::*;
+pub use selection::SecretSelection;

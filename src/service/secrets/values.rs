@@ -16,7 +16,7 @@ use llm_config_domain::{
 
 use super::{
     DIGEST_OWNER, DataKey, KeyError, MasterKey, MasterKeyId, Place, Plaintext, SecretError,
-    WrappedKey, keyed_digest, open, seal, wrap,
+    SecretSelection, WrappedKey, keyed_digest, open, seal, wrap,
 };
 use crate::core::{ATTEMPTS_MAX, SYSTEM_ACTOR};
 use crate::error::{Result, ServiceError};
@@ -160,7 +160,7 @@ impl Service {
     ///
     /// `resolved_in` is the environment that resolved to these secrets. If that is the caller's own
     /// environment, they aren't resolved again, so a concurrent write can't cause a denial.
-    pub(crate) async fn reveal(
+    pub(super) async fn reveal(
         &self,
         context: &Context,
         entries: &[(Address, Sealed)],
@@ -209,12 +209,13 @@ impl Service {
         context: &Context,
         entry: &Entry,
         resolved_in: Environment,
+        selection: &SecretSelection,
     ) -> Result<Option<Plaintext>> {
         let Some(sealed) = entry.value.as_ref().and_then(Value::sealed) else { return Ok(None) };
-        Ok(self
-            .reveal(context, &[(entry.address.clone(), sealed.clone())], Some(resolved_in))
-            .await?
-            .pop())
+        let secrets = vec![(entry.address.clone(), sealed.clone())];
+        let permissions = self.rights(context)?;
+        let is_withheld = |address: &Address| selection.withholds(&permissions, address);
+        Ok(self.reveal_except(context, secrets, Some(resolved_in), is_withheld).await?.pop())
     }
 }
 

@@ -36,6 +36,7 @@ mod http_rollouts;
 mod http_schemas;
 mod http_tenants;
 mod http_watch;
+mod http_withheld;
 mod key_rotation;
 mod large_reads;
 mod library;
