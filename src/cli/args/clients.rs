@@ -13,6 +13,7 @@ Examples:
   llm-config clients gateway --env production
   llm-config clients --state refused
   llm-config clients gateway --env production --wait=5m --expect 12
+  llm-config clients gateway --env production --wait --fail-on-locked-out
   llm-config clients gateway --env production --wait --client 'gateway/prod-*'";
 
 #[derive(Debug, Args)]
@@ -32,7 +33,7 @@ pub(crate) struct Clients {
     pub(crate) read: Read,
 }
 
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Wait {
     /// Wait until all reporting clients have applied the new values. Exits with code 3 if a client
     /// rejects them or is still behind after TIME [default: 2m].
@@ -45,6 +46,20 @@ pub(crate) struct Wait {
     pub(crate) expect: Option<usize>,
     #[command(flatten)]
     pub(crate) selection: Selection,
+    /// Make --wait exit with code 3, instead of warning, if an application still uses an expired,
+    /// revoked or insufficient token. Such an application keeps its old values and keys.
+    #[arg(long, requires = "wait")]
+    pub(crate) fail_on_locked_out: bool,
+    /// Ignore the locked-out clients whose token has this name or ID, such as a leaked token that you
+    /// revoked. Can be repeated.
+    #[arg(
+        long = "ignore-token",
+        value_name = "TOKEN",
+        requires = "wait",
+        allow_hyphen_values = true
+    )]
+    #[arg(value_parser = pattern)]
+    pub(crate) ignored_tokens: Vec<Box<str>>,
 }
 
 #[derive(Debug, Clone, Default, Args)]

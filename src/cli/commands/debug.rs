@@ -230,9 +230,12 @@ async fn collect(session: &Session, interval: Duration) -> anyhow::Result<Archiv
     archive.errors.dedup();
     match clients.map(ClientList::from) {
         Ok(mut clients) => {
-            clients
-                .items
-                .retain(|client| client.state != "current" || !client.render_failures.is_empty());
+            clients.items.retain(|client| {
+                client.state != "current"
+                    || !client.render_failures.is_empty()
+                    || !client.withheld_secrets.is_empty()
+                    || client.sync_error.is_some()
+            });
             for gap in &clients.unanswered {
                 archive
                     .errors

@@ -1,10 +1,11 @@
 //! The `clients` command, which shows whether applications have applied the latest values.
 
+mod lockouts;
 mod reports;
 mod selection;
 mod wait;
 
-use llm_config_api_types::ClientList;
+use llm_config_api_types::{ClientList, ClientView};
 use llm_config_client::{Client, v1};
 
 use crate::args::{Clients, Consistency, Selection};
@@ -56,20 +57,42 @@ pub(crate) async fn namespace_summary(
 fn print(session: &Session, list: &ClientList) -> anyhow::Result<()> {
     session.output.print(list, |list| {
         let header = ["CLIENT", "NAMESPACE", "ENV", "STATE", "FOR", "REVISION", "PROBLEM"];
-        table(header, &list.items, |client| {
+        let locked_out = list.locked_out.iter().map(|client| {
             [
-                name(&client.name),
-                name(&client.namespace),
-                cell(&client.environment),
-                cell(&client.state),
+                name(&client.label()),
+                client.namespace.as_deref().map_or_else(|| or_dash(""), name),
+                or_dash(client.environment.as_deref().unwrap_or_default()),
+                cell("locked-out"),
                 client.duration(),
-                client.revision.to_string(),
-                // Don't truncate this to the cell width. It is the most useful column.
-                match &*list.problem(client) {
-                    "" => or_dash(""),
-                    problem => one_line(problem),
-                },
+                or_dash(""),
+                format!(
+                    "{}; last request {}s ago",
+                    one_line(&client.problem()),
+                    client.silent_ms / 1_000
+                ),
             ]
-        })
+        });
+        let reporting = list
+            .reporting()
+            .map(|client| row(client, &client.state, client.duration(), &list.problem(client)));
+        let departed = list
+            .departed
+            .iter()
+            .map(|client| row(client, "exited", client.silence(), &client.last_problems()));
+        let rows: Vec<_> = locked_out.chain(reporting).chain(departed).collect();
+        table(header, &rows, Clone::clone)
     })
+}
+
+fn row(client: &ClientView, state: &str, duration: String, problem: &str) -> [String; 7] {
+    [
+        name(&client.name),
+        name(&client.namespace),
+        cell(&client.environment),
+        cell(state),
+        duration,
+        client.revision.to_string(),
+        // Don't truncate this to the cell width. It is the most useful column.
+        if problem.is_empty() { or_dash("") } else { one_line(problem) },
+    ]
 }

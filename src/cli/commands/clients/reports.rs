@@ -47,6 +47,9 @@ pub(super) fn summary(
         (counts, "") if counts.is_empty() && filter.is_active() => {
             format!("no clients match {}", filter.options())
         }
+        (counts, "") if counts.is_empty() && !list.departed.is_empty() => {
+            "no clients are running".to_owned()
+        }
         (counts, "") if counts.is_empty() => {
             "no clients found; only recent versions of the SDKs and `export --follow` report their status".to_owned()
         }

@@ -1,6 +1,6 @@
 //! The `--client` and `--client-token` options, which select clients by name.
 
-use llm_config_api_types::{ClientList, ClientView};
+use llm_config_api_types::{ClientList, ClientView, LockedOutClient};
 
 use crate::args::{Selection, names};
 use crate::output;
@@ -28,17 +28,23 @@ impl Filter {
             let count = list.items.len();
             self.redacted = list.items.iter().filter(|client| is_redacted(client)).count();
             list.items.retain(|client| self.selects(client));
+            list.departed.retain(|client| self.selects(client));
+            list.locked_out.retain(|client| self.selects_locked_out(client));
             self.ignored = count - list.items.len();
         }
         list
     }
 
     fn selects(&self, client: &ClientView) -> bool {
-        let allows = |patterns: &[Box<str>], name| {
-            patterns.is_empty() || patterns.iter().any(|pattern| is_match(pattern, name))
-        };
         !is_redacted(client)
             && allows(&self.selection.names, &client.name)
+            && allows(&self.selection.tokens, &client.principal)
+    }
+
+    /// A client that sends no name may be one of the selected clients.
+    fn selects_locked_out(&self, client: &LockedOutClient) -> bool {
+        !client.principal.is_empty()
+            && client.name.as_ref().is_none_or(|name| allows(&self.selection.names, name))
             && allows(&self.selection.tokens, &client.principal)
     }
 
@@ -87,6 +93,10 @@ fn option(name: &str, pattern: &str) -> String {
 /// a client's layers.
 fn is_redacted(client: &ClientView) -> bool {
     client.principal.is_empty()
+}
+
+fn allows(patterns: &[Box<str>], name: &str) -> bool {
+    patterns.is_empty() || patterns.iter().any(|pattern| is_match(pattern, name))
 }
 
 /// Matches a whole name against a pattern in which `*` matches any sequence of characters.

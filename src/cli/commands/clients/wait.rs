@@ -8,6 +8,7 @@ use llm_config_api_types::{ClientList, ClientView};
 use llm_config_client::{Client, v1};
 use llm_config_values::rollout::PREFIX;
 
+use super::lockouts::LockoutCheck;
 use super::reports::{list, rejections, summary};
 use super::selection::Filter;
 use crate::args::Wait;
@@ -114,6 +115,7 @@ pub(super) struct WaitCondition {
     limit: Duration,
     expected: usize,
     filter: Filter,
+    lockouts: LockoutCheck,
     /// Clients that were behind in the most recent poll.
     late: Vec<ClientView>,
     /// Clients that were behind and then disappeared without shutting down cleanly.
@@ -125,7 +127,16 @@ impl WaitCondition {
         let (limit, filter) = (wait.limit?, Filter::new(wait.selection.clone()));
         // A misspelled pattern must not let the wait succeed.
         let expected = wait.expect.unwrap_or(usize::from(filter.is_active()));
-        Some(Self { revision, write, limit, expected, filter, late: Vec::new(), lost: Vec::new() })
+        Some(Self {
+            revision,
+            write,
+            limit,
+            expected,
+            filter,
+            lockouts: LockoutCheck::new(wait),
+            late: Vec::new(),
+            lost: Vec::new(),
+        })
     }
 
     /// Polls until every selected client has applied or rejected the revision, or until the
@@ -141,11 +152,13 @@ impl WaitCondition {
         let (started, mut printed_progress) = (Instant::now(), false);
         loop {
             let poll_started = Instant::now();
-            let list = self.filter.apply(list(&session.client, &request).await?);
+            let mut list = self.filter.apply(list(&session.client, &request).await?);
+            self.lockouts.apply(&mut list, started.elapsed());
             self.record(&list);
             let is_complete = list.unanswered.is_empty() || started.elapsed() >= FAILOVER_TIME;
             let has_all = is_complete && list.items.len() >= self.expected;
-            if self.late.is_empty() && has_all || started.elapsed() >= self.limit {
+            let is_done = self.late.is_empty() && has_all && !self.lockouts.needs_more_time();
+            if is_done || self.lockouts.has_failed(&list) || started.elapsed() >= self.limit {
                 return Ok(list);
             }
             if !printed_progress && started.elapsed() > PROGRESS_DELAY {
@@ -207,6 +220,7 @@ impl WaitCondition {
         request: &v1::ListClientsRequest,
     ) -> anyhow::Result<()> {
         say!("{}", summary(list, request, &self.filter));
+        self.lockouts.verdict(list).map_err(WaitFailed)?;
         let responded = list.items.iter().filter(|client| !self.is_late(list, client));
         let rejecting: Vec<_> =
             responded.filter_map(|client| Some((client, self.rejection(list, client)?))).collect();
@@ -229,7 +243,16 @@ impl WaitCondition {
                 "warning: no client confirmed the change; pass `--expect 1` to make this an error"
             );
         }
-        let failures = list.items.iter().flat_map(|client| &client.render_failures);
+        let withheld = list.items.iter().flat_map(|client| &client.withheld_secrets);
+        let secrets = BTreeSet::from_iter(withheld.map(|secret| name(&secret.key)));
+        if !secrets.is_empty() {
+            let secrets = output::list(secrets.into_iter());
+            say!(
+                "warning: some clients are not allowed to reveal {secrets}; see `llm-config clients`"
+            );
+        }
+        let failures =
+            list.items.iter().chain(&list.departed).flat_map(|client| &client.render_failures);
         let prompts = BTreeSet::from_iter(failures.map(|failure| name(&failure.key)));
         if !prompts.is_empty() {
             let prompts = output::list(prompts.into_iter());
@@ -266,11 +289,9 @@ fn names(clients: &[ClientView]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::Selection;
 
     fn condition(write: Write) -> WaitCondition {
-        let wait =
-            Wait { limit: Some(FAILOVER_TIME), expect: None, selection: Selection::default() };
+        let wait = Wait { limit: Some(FAILOVER_TIME), ..Wait::default() };
         WaitCondition::of(&wait, 10, write).unwrap()
     }
 
