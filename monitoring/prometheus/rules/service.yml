@@ -48,6 +48,24 @@ groups:
           summary: "Clients of cluster {{ $labels.cluster }} are not applying changes."
           description: "For 10 minutes, clients have been missing a change or overdue with their reports; {{ $value }} client(s) are affected now. Impact: these clients use stale values. Run `llm-config clients --state behind`."
           runbook_url: docs/operations/runbooks/alerts.md#clientsbehind
+      # A node lists a client for two minutes after its last request, so a single request doesn't fire.
+      - alert: ClientsLockedOut
+        expr: sum by (job, cluster, token, reason) (llm_config_clients_locked_out{job="llm-config-manager"}) > 0
+        for: 5m
+        labels: {severity: warning, component: clients, product: llm-config-manager}
+        annotations:
+          summary: "Applications of cluster {{ $labels.cluster }} still use the {{ $labels.reason }} token {{ $labels.token }}."
+          description: "Impact: these applications keep their old values and provider keys, and may fail on their next restart. Run `llm-config clients` for their names, and don't revoke a provider key that they use."
+          runbook_url: docs/operations/runbooks/alerts.md#clientslockedout
+      # A failure is counted for five minutes, so the delay must be shorter to catch a nightly job.
+      - alert: PromptRenderFailures
+        expr: sum by (job, cluster) (llm_config_clients_failing_to_render{job="llm-config-manager"}) > 0
+        for: 1m
+        labels: {severity: warning, component: clients, product: llm-config-manager}
+        annotations:
+          summary: "Applications of cluster {{ $labels.cluster }} fail to render a prompt."
+          description: "{{ $value }} client(s) failed to render a stable prompt in the last 5 minutes. Impact: the requests that use this prompt fail. Run `llm-config clients` for the prompt and the missing variable."
+          runbook_url: docs/operations/runbooks/alerts.md#promptrenderfailures
       # Informational, because a pause can be deliberate and ClientsRefuse covers a rejected candidate.
       # Only the leader reports rollouts, so look back across an election.
       - alert: RolloutPaused

@@ -66,6 +66,34 @@ tests:
         eval_time: 10m30s
         exp_samples: [{labels: '{cluster="loud"}', value: 1}]
 
+  - name: ClientsLockedOut
+    interval: 30s
+    input_series:
+      # The client moves to another node.
+      - {series: 'llm_config_clients_locked_out{job="llm-config-manager", cluster="loud", instance="1", token="web", reason="expired"}', values: '1x5 stale'}
+      - {series: 'llm_config_clients_locked_out{job="llm-config-manager", cluster="loud", instance="2", token="web", reason="expired"}', values: '_x4 1x30'}
+      - {series: 'llm_config_clients_locked_out{job="llm-config-manager", cluster="quiet", instance="1", token="ada", reason="revoked"}', values: '1x4 stale'}
+    promql_expr_test:
+      - expr: group by (cluster, token) (ALERTS{alertname="ClientsLockedOut", alertstate="firing"})
+        eval_time: 4m30s
+        exp_samples: []
+      - expr: group by (cluster, token) (ALERTS{alertname="ClientsLockedOut", alertstate="firing"})
+        eval_time: 5m30s
+        exp_samples: [{labels: '{cluster="loud", token="web"}', value: 1}]
+
+  - name: PromptRenderFailures
+    interval: 30s
+    input_series:
+      - {series: 'llm_config_clients_failing_to_render{job="llm-config-manager", cluster="loud", instance="1"}', values: '1x9 0x10'}
+      - {series: 'llm_config_clients_failing_to_render{job="llm-config-manager", cluster="quiet", instance="1"}', values: '0x20'}
+    promql_expr_test:
+      - expr: group by (cluster) (ALERTS{alertname="PromptRenderFailures", alertstate="firing"})
+        eval_time: 1m30s
+        exp_samples: [{labels: '{cluster="loud"}', value: 1}]
+      - expr: group by (cluster) (ALERTS{alertname="PromptRenderFailures", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: []
+
   # The leader of `loud` changes after five minutes.
   - name: RolloutPaused
     interval: 30s
