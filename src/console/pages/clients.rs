@@ -1,11 +1,11 @@
 //! The page listing connected clients and their sync status.
 
 use llm_config_api::http::HandlerResult;
-use llm_config_api_types::{ClientList, ClientView};
+use llm_config_api_types::{ClientList, ClientView, LockedOutClient};
 use llm_config_domain::{Environment, Namespace};
 use llm_config_service::clients::{ProblemFilter, State};
 use llm_config_service::{ListClientsRequest, ReadOptions};
-use maud::html;
+use maud::{Markup, html};
 
 use crate::links::link;
 use crate::parts::attention;
@@ -43,6 +43,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     });
     let problems = call.service.client_problems(&call.context(), filter).await?;
     let mut list = ClientList::from(list);
+    list.items = list.reporting().cloned().collect();
     list.items.retain(|client| state != "stale" || Status::of(client) == Status::Stale);
     list.items.sort_by_cached_key(Status::of);
     // Clients come and go, so a link can point past the last page.
@@ -84,8 +85,11 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         @for gap in &list.unanswered {
             p.notice.warn { "Clients connected to node " (gap.node) " may be missing: " (text(&gap.reason)) "." }
         }
+        (locked_out(&list.locked_out))
         @if !list.items.is_empty() {
             (table(&summary.join(", "), ["Client", "Namespaces", "Status", "Revision", "Problem"], rows))
+        } @else if !list.locked_out.is_empty() {
+            p.hint { "No other clients are connected." }
         } @else if is_filtered {
             (empty_state("No clients match these filters", &html! { a href=(link(&["clients"], &[])) { "Show all clients" } }, "guides/client-status"))
         } @else {
@@ -96,8 +100,38 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         }
         @if list.items.len() > ROWS_MAX { p.hint { "Showing " (start + 1) " to " (end) " of " (list.items.len()) " clients." } }
         (next_page("Next page", (end < list.items.len()).then_some(next)))
+        (departed(&list.departed))
     };
     Ok(Page::new("Clients").render(&call, &main))
+}
+
+fn locked_out(clients: &[LockedOutClient]) -> Markup {
+    let rows = clients.iter().take(ROWS_MAX).map(|client| {
+        [
+            html! { (text(client.label())) @if client.name.is_some() { small { (text(&client.address)) } } },
+            html! {
+                (text(client.namespace.as_deref().unwrap_or("unknown"))) " "
+                @if let Some(environment) = &client.environment { (badge(environment, environment)) }
+            },
+            html! { (badge("bad", "locked out")) small.word { "for " (client.duration()) } },
+            text(client.problem()),
+        ]
+    });
+    let caption = format!("{} locked out", clients.len());
+    html! { @if !clients.is_empty() { (table(&caption, ["Client", "Namespaces", "Status", "Problem"], rows)) } }
+}
+
+fn departed(clients: &[ClientView]) -> Markup {
+    let rows = clients.iter().take(ROWS_MAX).map(|client| {
+        [
+            text(&client.name),
+            html! { (text(&client.namespace)) " " (badge(&client.environment, &client.environment)) },
+            html! { (client.silence()) " ago" },
+            text(client.last_problems()),
+        ]
+    });
+    let header = ["Client", "Namespaces", "Last report", "Problem"];
+    html! { @if !clients.is_empty() { (table("Exited with a problem", header, rows)) } }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

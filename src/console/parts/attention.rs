@@ -1,6 +1,7 @@
 //! Banners for problems that need attention. Each one says what the problem means, and links to the
 //! next step and to a runbook.
 
+use llm_config_api_types::LockedOutClient;
 use llm_config_domain::{Address, Environment, Namespace};
 use llm_config_service::Target;
 use llm_config_service::clients::{
@@ -69,11 +70,18 @@ async fn matching(call: &ConsoleCall, filter: ProblemFilter) -> Result<Markup> {
 pub(crate) fn clients(call: &ConsoleCall, problems: &ClientProblems, limit: usize) -> Vec<Banner> {
     let ClientProblems { items, failing_prompts, .. } = problems;
     let others = items.iter().map(|problem| client_banner(call, problem));
-    let mut banners = failing_prompts.iter().map(prompt_banner).chain(others);
+    let tokens: Vec<_> =
+        problems.locked_out.chunk_by(|one, other| one.token_id == other.token_id).collect();
+    let lockouts =
+        tokens.iter().map(|clients| lockout_banner(&clients[0].clone().into(), clients.len()));
+    let mut banners = failing_prompts.iter().map(prompt_banner).chain(lockouts).chain(others);
     let shown: Vec<_> = banners.by_ref().take(limit).collect();
     let rest = banners.next().map(|next| Banner {
         is_critical: next.is_critical,
-        title: text(count(items.len() + failing_prompts.len() - limit, "more client problem")),
+        title: text(count(
+            items.len() + failing_prompts.len() + tokens.len() - limit,
+            "more client problem",
+        )),
         explanation: html! {},
         actions: html! { a.button href=(link(&["clients"], &[])) { "View clients" } },
         runbook: "guides/client-status#client-states".into(),
@@ -96,6 +104,21 @@ fn prompt_banner((address, prompt): (&Address, &FailingPrompt)) -> Banner {
         },
         actions: html! { a.button.main href=(entry_link("e", &Target::of(address), &[])) { "View prompt" } },
         runbook: "guides/prompts#when-a-prompt-fails-to-render".into(),
+    }
+}
+
+fn lockout_banner(example: &LockedOutClient, client_count: usize) -> Banner {
+    Banner {
+        is_critical: true,
+        title: html! {
+            (count(client_count, "client")) (if client_count == 1 { " is" } else { " are" }) " locked out: " (text(example.problem()))
+        },
+        explanation: html! {
+            (text(example.label())) @if client_count > 1 { " and " (client_count - 1) " more" } ", for " (example.duration())
+            small { "The old values and keys are still in use. Give the application a valid token, or restore its role." }
+        },
+        actions: html! { a.button href=(link(&["clients"], &[])) { "View clients" } },
+        runbook: alert_runbook("ClientsLockedOut"),
     }
 }
 
