@@ -1,5 +1,5 @@
-// The update engine of all live configs. It stores the raw entries of a list of layers, and resolves
-// them like the server does. A change only resolves the keys that it affects.
+// Stores the raw entries of a list of layers, and resolves them like the server does.
+// A change only resolves the keys that it affects.
 
 import { freeze, isEqual, type Json, read } from "./json.js";
 import { keys } from "./parse.js";
@@ -26,7 +26,7 @@ export interface Item extends Address {
   /** Only set for a rollout with named users. */
   readonly rolloutUsers?: readonly string[];
   /** Set if the server hasn't sent the value, which must be fetched before the entry is served. */
-  readonly withheld?: "secret" | "plain";
+  readonly unknown?: "secret" | "plain";
 }
 
 /** A new version of an entry, or the address of a deleted entry. */
@@ -64,7 +64,7 @@ const isSameValue = (a: Item | undefined, b: Item | undefined) => isSameSource(a
 /** Returns true if `later` is a step of the same rollout, with the same candidate. */
 export function isSameRollout(rollout: Item, later: Item | undefined): boolean {
   if (!later || !isSameSource(rollout, later)) return false;
-  if (later === rollout || later.withheld) return true;
+  if (later === rollout || later.unknown) return true;
   // A cache file from an older release has no IDs.
   if (rollout.rolloutId && later.rolloutId && rollout.rolloutId !== later.rolloutId) return false;
   return isEqual(Object(rollout.value).value, Object(later.value).value);
@@ -182,11 +182,11 @@ export class Entries {
   /** Deletes the rollouts at these addresses, and ignores other entries. Returns `this` if there are none. */
   withoutRollouts(addresses: readonly Address[]): Entries {
     const found = addresses.flatMap((address) => this.at(address) ?? []);
-    const deleted = found.filter(({ value, withheld }) => withheld || isRollout(value));
+    const deleted = found.filter(({ value, unknown }) => unknown || isRollout(value));
     if (deleted.length === 0) return this;
     const entries = this.with(deleted.map(({ layer, env, key }) => ({ layer, env, key })));
     // An abort must not wait for the value of a rollout that it exposes.
-    return entries.withoutRollouts(deleted.flatMap(({ key }) => entries.get(key) ?? []).filter((it) => it.withheld));
+    return entries.withoutRollouts(deleted.flatMap(({ key }) => entries.get(key) ?? []).filter((it) => it.unknown));
   }
 
   /** Infers from a newer state which rollouts were aborted. A promotion would have changed the stable entry too. */

@@ -6,10 +6,12 @@ import { asResolved, readRequest } from "./api.js";
 import type { CacheFile } from "./cache.js";
 import { call } from "./call.js";
 import { numberIn } from "./core.js";
+import { Engine, OVERRIDDEN } from "./engine.js";
 import { abortedBy, type Change, type Entries, isSet } from "./entries.js";
 import { CacheError } from "./errors.js";
-import { OVERRIDDEN, type ReadLimits, Syncer } from "./follow.js";
+import type { ReadLimits } from "./follow.js";
 import type { HttpResponse } from "./http.js";
+import type { Entry } from "./models.js";
 import { now } from "./scope.js";
 import { PREFIX } from "./share.js";
 import { RejectedUpdate } from "./snapshot.js";
@@ -21,8 +23,10 @@ import type { Update, View } from "./view.js";
 const JITTER_BYTES_PER_MS = 2000;
 const PENDING_MAX = 100;
 
-export class NamespaceSyncer<T> extends Syncer<View<T>> {
+export class NamespaceSyncer<T> extends Engine<View<T>> {
   protected readonly saveIntervalMs = 0;
+  /** The latest state from the cluster, even if it failed to parse. */
+  #state: State | undefined;
   /** Size of the last full response. */
   #size = 0;
   /** The updates that followed the first update of this event loop turn. They are applied together. */
@@ -31,7 +35,7 @@ export class NamespaceSyncer<T> extends Syncer<View<T>> {
 
   protected async loadInitial(startTimeoutMs: number | undefined): Promise<void> {
     const { view } = this;
-    const cached = await this.#load();
+    const cached = await this.#readCache();
     view.lastGood = cached?.snapshots;
     await this.firstRead((limits) => this.#resolve(limits), startTimeoutMs, view.lastGood?.state);
     if (view.current) return;
@@ -40,7 +44,7 @@ export class NamespaceSyncer<T> extends Syncer<View<T>> {
     else throw view.errors.get("state");
   }
 
-  async #load() {
+  async #readCache() {
     const { view, cache } = this;
     try {
       const content = await cache?.load();
@@ -56,55 +60,38 @@ export class NamespaceSyncer<T> extends Syncer<View<T>> {
     }
   }
 
-  protected async watch(): Promise<void> {
-    const { view } = this;
-    // The latest state from the cluster, even if it failed to parse.
-    let state: State | undefined;
-    // Events buffered until the last event of their revision arrives.
-    let changes: Change[] = [];
-    for await (const { event, isLast, wantsReport } of this.openWatch()) {
-      this.watchScope.check();
-      if (!state) {
-        state = await this.#resolve({ minRevision: event.revision, known: view.lastGood?.state });
-      } else if (event.kind === "bookmark") {
-        this.#confirmUnchanged(event.revision);
-      } else if (event.revision > state.revision) {
-        const change = changeOf(state.entries, event.entry, view.reveal && event.entry.secret);
-        if (state.entries.environments.includes(change.env)) changes.push(change);
-        if (isLast === false) continue;
-        state = await this.#applyRevision(state, changes, event.revision, isLast === true);
-        changes = [];
-      }
-      if (wantsReport) this.reporter?.requested(event.revision);
-      this.recordMessage();
-    }
+  protected get revision(): number {
+    return this.#state!.revision;
   }
 
-  #confirmUnchanged(revision: number): void {
+  protected load(revision: number): Promise<void> {
+    return this.#resolve({ minRevision: revision });
+  }
+
+  protected catchUp(revision: number): Promise<void> {
+    return this.#resolve({ minRevision: revision, known: this.view.lastGood?.state });
+  }
+
+  protected confirmUnchanged(revision: number): void {
     const newest = this.#pending.pop();
     if (!newest) return this.view.confirmUnchanged(revision);
     this.#pending.push({ ...newest, state: { ...newest.state, revision: Math.max(revision, newest.state.revision) } });
   }
 
-  /** Applies the changes of a revision atomically. `isWhole` is false if the server doesn't mark the last change. */
-  async #applyRevision(before: State, changes: Change[], revision: number, isWhole: boolean): Promise<State> {
-    if (changes.length === 0) {
-      if (isWhole) this.#confirmUnchanged(revision);
-      return before;
-    }
+  protected async applyRevision(changed: readonly Entry[], revision: number): Promise<boolean> {
+    const before = this.#state!;
+    const changes = changed.map((entry) => changeOf(before.entries, entry, this.view.reveal && entry.secret));
     const entries = before.entries.with(changes);
     const affectedKeys = new Set(changes.flatMap(({ key }) => [key, PREFIX + key]));
-    const withheld = [...affectedKeys].flatMap((key) => entries.get(key) ?? []).filter((item) => item.withheld);
-    const isKnown = before.isComplete || (withheld.length === 0 && changes.every((each) => isEnough(each, entries)));
-    const fetched = isWhole && isKnown && (withheld.length > 0 ? await this.fetchWithheld(withheld, revision) : []);
-    if (!fetched) {
-      await this.watchScope.sleep(this.jitter());
-      return this.#resolve({ minRevision: revision });
-    }
+    const unknown = [...affectedKeys].flatMap((key) => entries.get(key) ?? []).filter((item) => item.unknown);
+    const isKnown = before.isComplete || (unknown.length === 0 && changes.every((each) => isEnough(each, entries)));
+    if (!isKnown) return false;
+    const fetched = await this.fetchUnknown(unknown, revision);
+    if (!fetched) return false;
     const values = fetched.map((entry) => changeOf(entries, entry));
-    const state = { ...before, entries: entries.with(values), revision, etag: "" };
-    this.#enqueue({ state, aborted: abortedBy(changes) });
-    return state;
+    this.#state = { ...before, entries: entries.with(values), revision, etag: "" };
+    this.#enqueue({ state: this.#state, aborted: abortedBy(changes) });
+    return true;
   }
 
   #enqueue(update: Update): void {
@@ -132,7 +119,7 @@ export class NamespaceSyncer<T> extends Syncer<View<T>> {
   }
 
   /** Fetches and applies the full state. The server responds with 304 if the values still match `known`. */
-  async #resolve(read: ReadLimits & { minRevision?: number; known?: State | undefined }) {
+  async #resolve(read: ReadLimits & { minRevision?: number; known?: State | undefined }): Promise<void> {
     const { core, view } = this;
     const { timeoutMs, failFast, known } = read;
     const minRevision = this.minRevision(read.minRevision);
@@ -151,9 +138,9 @@ export class NamespaceSyncer<T> extends Syncer<View<T>> {
     const state = await call(core, { ...request, headers, failFast, scope: this.watchScope });
     this.watchScope.check();
     view.clear("link");
+    this.#state = state;
     this.#pending.push({ state });
     this.#flush(ageMs);
-    return state;
   }
 }
 

@@ -1,14 +1,9 @@
-// Keeps a live config in sync with the cluster.
+// Starts and stops a live config, reopens its watch after failures, and writes its cache file.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { bodyAs, readRequest } from "./api.js";
 import type { CacheFile } from "./cache.js";
-import { call } from "./call.js";
 import type { Core } from "./core.js";
-import { entry } from "./decode.js";
-import type { Item } from "./entries.js";
 import { Closed, InvalidArgument, LlmConfigError, NotFound, NotSent, PermissionDenied, Rejected } from "./errors.js";
-import type { Entry } from "./models.js";
 import { describe } from "./parse.js";
 import { Refresher } from "./refresh.js";
 import type { Reporter } from "./report.js";
@@ -25,10 +20,6 @@ const PERMANENT_ERRORS = [InvalidArgument, NotFound, PermissionDenied];
 const REJECTED_DELAY_MS = 1000;
 /** An outage is only reported after many retries, so its backoff starts at this failure count. */
 const OUTAGE_FAILURES = 6;
-/** A revision that needs more values than this causes a reload. */
-const FETCHES_MAX = 16;
-/** Asks the server to identify overridden entries, and to withhold the values that aren't needed yet. */
-export const OVERRIDDEN = { "x-config-overridden": "true" };
 
 /** Returns the retry delay for the given number of consecutive failures. */
 export function pauseAfter(error: unknown, failures: number): number {
@@ -150,25 +141,6 @@ export abstract class Syncer<V extends Status<any>> {
     }
   }
 
-  /** Fetches the withheld values that `revision` needs. Returns undefined if a reload is required instead. */
-  protected async fetchWithheld(items: readonly Item[], revision: number): Promise<Entry[] | undefined> {
-    if (items.length > FETCHES_MAX) return undefined;
-    const { core, view, watchScope: scope } = this;
-    const fetching = items.map(({ layer, env, key, version, withheld }) => {
-      // An inherited `reveal` permission only covers secrets.
-      const reveal = view.reveal && withheld !== "plain";
-      const options = { env, version, reveal, minRevision: this.minRevision(revision), timeoutMs: undefined };
-      const request = readRequest(core, ["configs", layer || view.namespace, key], options, bodyAs(entry));
-      return call(core, { ...request, scope });
-    });
-    const { cluster } = core;
-    const entries = await Promise.all(fetching).catch(() => undefined);
-    scope.check();
-    // A version is masked once its entry becomes a secret, and a restore reuses versions.
-    const isMasked = entries?.some(({ secret }, index) => secret && items[index]!.withheld === "plain");
-    return core.cluster === cluster && !isMasked ? entries : undefined;
-  }
-
   /** Runs the watch loop until stopped. Never rejects. */
   protected async run(): Promise<void> {
     const { view } = this;
@@ -206,13 +178,6 @@ export abstract class Syncer<V extends Status<any>> {
       },
     } as const;
     return events(this.core, request, this.watchScope);
-  }
-
-  /** Returns the `minRevision` option for a read that must include `revision`. */
-  protected minRevision(revision: number | undefined): number | undefined {
-    // Sessions already request this revision, and unlike an explicit `minRevision` they recover
-    // after a restore.
-    return this.core.settings.session ? undefined : revision;
   }
 
   /** Returns the jitter to add before reconnecting or reloading, to avoid a thundering herd. */

@@ -19,8 +19,8 @@ function emptyEntries(namespace: string, env: string): Entries {
   return new Entries(namespace.includes(",") ? namespace.split(",") : [""], environmentsOf(env));
 }
 
-function withheldItem(address: Address, version: number, secret: boolean): Item {
-  return { ...itemOf(address, "null", version, 0), withheld: secret ? "secret" : "plain" };
+function unknownItem(address: Address, version: number, secret: boolean): Item {
+  return { ...itemOf(address, "null", version, 0), unknown: secret ? "secret" : "plain" };
 }
 
 export function stateOf(resolved: Resolved): State {
@@ -35,7 +35,7 @@ export function stateOf(resolved: Resolved): State {
   });
   const others = overridden(fields.get("overridden") ?? "null", "response.overridden");
   for (const { namespace, environment: env, key, version, secret } of others ?? []) {
-    items.push(withheldItem({ layer: empty.layers.length > 1 ? namespace : "", env, key }, version, secret));
+    items.push(unknownItem({ layer: empty.layers.length > 1 ? namespace : "", env, key }, version, secret));
   }
   return { entries: empty.with(items, true), revision, cluster, etag, isComplete: others !== null };
 }
@@ -51,7 +51,7 @@ export function fixedState(json: string, option: string, env: string, revision: 
 export function changeOf({ layers }: Entries, entry: Entry, isMasked = false): Change {
   const address = { layer: layers.length > 1 ? entry.namespace : "", env: entry.env, key: entry.key };
   if (entry.deleted) return address;
-  if (isMasked) return withheldItem(address, entry.version, true);
+  if (isMasked) return unknownItem(address, entry.version, true);
   return withUsers(itemOf(address, entry.text, entry.version, entry.rolloutId ?? 0, entry.value), entry.rolloutUsers);
 }
 

@@ -6,10 +6,12 @@ import type { CacheFile } from "../cache.js";
 import { call } from "../call.js";
 import { numberIn } from "../core.js";
 import { decode, entry, page } from "../decode.js";
+import { Engine, OVERRIDDEN } from "../engine.js";
 import { isSet, type Item, MASK } from "../entries.js";
 import { NotSent, RevisionCompacted } from "../errors.js";
-import { OVERRIDDEN, type ReadLimits, Syncer } from "../follow.js";
+import type { ReadLimits } from "../follow.js";
 import type { HttpResponse } from "../http.js";
+import type { Entry } from "../models.js";
 import { now } from "../scope.js";
 import { changed, type Changes, entriesOf, parseRows, SHARED } from "./layers.js";
 import { decodeSaved, encodeSaved } from "./saved.js";
@@ -36,7 +38,7 @@ function asPage({ body, headers }: HttpResponse) {
   return { ...decode(page(entry), body), cluster, ageMs };
 }
 
-export class TenantSyncer<T> extends Syncer<TenantView<T>> {
+export class TenantSyncer<T> extends Engine<TenantView<T>> {
   protected readonly saveIntervalMs = SAVE_INTERVAL_MS;
 
   protected async loadInitial(startTimeoutMs: number | undefined): Promise<void> {
@@ -47,7 +49,7 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
       table.restore(cached.state);
       view.confirm(table.revision, now() - cached.ageMs);
     }
-    await this.firstRead((limits) => this.#load(undefined, limits), startTimeoutMs, cached?.state);
+    await this.firstRead((limits) => this.load(undefined, limits), startTimeoutMs, cached?.state);
     if (table.isEmpty && table.cluster) view.warnAboutEmpty();
     await this.#sweep();
     view.retireFallback();
@@ -71,52 +73,50 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
     }
   }
 
-  protected async watch(): Promise<void> {
-    const { view, view: { table } } = this;
-    let changes: Changes = new Map();
-    let [isSynced, hasSecret] = [false, false];
-    for await (const { event: { entry, revision }, isLast, wantsReport } of this.openWatch()) {
-      this.watchScope.check();
-      if (!isSynced || view.lost) {
-        if (!isSynced || entry) await this.#catchUp(revision);
-        isSynced = true;
-      } else if (revision <= table.revision) {
-        view.confirmUnchanged(revision);
-      } else {
-        if (entry) {
-          table.pattern.collect(changes, entry);
-          hasSecret ||= entry.secret && !entry.deleted;
-          if (!isLast) continue;
-        }
-        const update = { changes, revision, cluster: table.cluster, ageMs: 0 };
-        // Events don't include secret values.
-        if (changes.size > 0 && hasSecret && view.reveal) await this.#catchUp(revision);
-        else if (!(await this.#apply(update, "revision"))) await this.#load(this.minRevision(revision));
-        [changes, hasSecret] = [new Map(), false];
-      }
-      if (wantsReport) this.reporter?.requested(revision);
-      this.recordMessage();
-    }
+  protected get revision(): number {
+    return this.view.lost?.revision ?? this.view.table.revision;
   }
 
-  /** Loads the changes up to at least `revision`, or all entries if that isn't possible. */
-  async #catchUp(revision: number): Promise<void> {
+  protected confirmUnchanged(revision: number): void {
+    const { view, view: { table } } = this;
+    if (view.lost || revision <= table.revision) return view.confirmUnchanged(revision);
+    view.apply(new Map(), revision, table.cluster, "revision");
+    view.confirm(revision, now());
+  }
+
+  protected async applyRevision(entries: readonly Entry[], revision: number): Promise<boolean> {
+    const { lost, table } = this.view;
+    // The table still has the entries of the previous cluster.
+    if (lost) return false;
+    const changes: Changes = new Map();
+    for (const entry of entries) table.pattern.collect(changes, entry);
+    if (await this.#apply({ changes, revision, cluster: table.cluster, ageMs: 0 }, "revision")) return true;
+    // A list of changes includes any number of new secrets, but not those that a deletion exposes.
+    const hasNewSecret = entries.some(({ secret, deleted }) => secret && !deleted);
+    return hasNewSecret && this.#loadChanges(revision);
+  }
+
+  protected async catchUp(revision: number): Promise<void> {
+    if (!(await this.#loadChanges(revision))) await this.load(revision);
+  }
+
+  /** Loads the changes up to at least `revision`. Returns false if a reload is required instead. */
+  async #loadChanges(revision: number): Promise<boolean> {
     const { table } = this.view;
-    const minRevision = this.minRevision(revision);
-    if (table.source === "cluster" && table.cluster === this.core.cluster) {
-      try {
-        const update = await this.#fetch({ minRevision, afterRevision: table.revision });
-        if (update.cluster === table.cluster && (await this.#apply(update, "changes"))) return;
-      } catch (error) {
-        if (!(error instanceof RevisionCompacted)) throw error;
-      }
+    if (table.source !== "cluster" || table.cluster !== this.core.cluster) return false;
+    try {
+      const update = await this.#fetch({ minRevision: this.minRevision(revision), afterRevision: table.revision });
+      return update.cluster === table.cluster && (await this.#apply(update, "changes"));
+    } catch (error) {
+      if (error instanceof RevisionCompacted) return false;
+      throw error;
     }
-    await this.#load(minRevision);
   }
 
   /** Replaces all entries, unless the cluster was replaced by an empty one. */
-  async #load(minRevision: number | undefined, limits?: ReadLimits): Promise<void> {
+  protected async load(revision: number | undefined, limits?: ReadLimits): Promise<void> {
     const { view, view: { table } } = this;
+    const minRevision = this.minRevision(revision);
     for (let attempt = 1; attempt <= LOAD_ATTEMPTS; attempt++) {
       try {
         const update = await this.#fetch({ minRevision }, limits);
@@ -151,7 +151,7 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
   /** Returns false if a reload is required instead. */
   async #apply({ changes, revision, cluster, ageMs }: Update, kind: UpdateKind): Promise<boolean> {
     const { view } = this;
-    const secrets = view.reveal ? await this.fetchWithheld(this.#exposedSecrets(changes, kind), revision) : [];
+    const secrets = view.reveal ? await this.fetchUnknown(this.#exposedSecrets(changes, kind), revision) : [];
     if (!secrets) return false;
     for (const secret of secrets) view.table.pattern.collect(changes, secret);
     if (kind !== "revision") view.clear("link");
@@ -161,16 +161,17 @@ export class TenantSyncer<T> extends Syncer<TenantView<T>> {
     return true;
   }
 
-  /** Returns the secrets that the server masked because of an override that `changes` delete. */
+  /** Returns the masked secrets that would be served after `changes`. */
   #exposedSecrets(changes: Changes, kind: UpdateKind): Item[] {
     const { table } = this.view;
     const shared = (kind === "all" ? table.pattern.empty : table.shared).with(parseRows(changes.get(SHARED)));
     const exposed = [...changes].flatMap(([name, rows]) => {
-      const deletions = parseRows(rows).filter((change) => !isSet(change));
-      if (deletions.length === 0) return [];
+      // Events mask every secret, whereas a listing only masks the overridden ones.
+      const exposing = parseRows(rows).filter((each) => !isSet(each) || (kind === "revision" && each.value === MASK));
+      if (exposing.length === 0) return [];
       const own = changed(table.own(name), name === SHARED ? undefined : rows, kind === "all");
       const entries = entriesOf({ own, shared });
-      return deletions.flatMap(({ key }) => entries.get(key) ?? []);
+      return exposing.flatMap(({ key }) => entries.get(key) ?? []);
     });
     return [...new Set(exposed)].filter(({ value }) => value === MASK);
   }
