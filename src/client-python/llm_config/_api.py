@@ -161,13 +161,17 @@ def if_none_match(request: Request[R], known: R | None) -> Request[R]:
     return replace(request, decode=decode, headers={"if-none-match": known.etag})
 
 
-def with_age(request: Request[T]) -> Request[tuple[T, float]]:
-    """Adds the node's reported staleness in seconds to the result (0 for older nodes)."""
+def with_headers(request: Request[T], headers: Mapping[str, str]) -> Request[T]:
+    """Adds headers to a request."""
+    return replace(request, headers={**request.headers, **headers})
 
-    def decode(response: Response) -> tuple[T, float]:
-        return request.decode(response), int(
-            response.headers.get("x-config-staleness-ms", 0)
-        ) / 1000
+
+def with_status(request: Request[T]) -> Request[tuple[T, float, str | None]]:
+    """Adds the node's staleness in seconds (0 for older nodes) and its warning to the result."""
+
+    def decode(response: Response) -> tuple[T, float, str | None]:
+        age = int(response.headers.get("x-config-staleness-ms", 0)) / 1000
+        return request.decode(response), age, response.headers.get("x-config-warning")
 
     return replace(cast("Request[Any]", request), decode=decode)
 

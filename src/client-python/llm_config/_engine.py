@@ -9,13 +9,13 @@ import contextlib
 import math
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
 import anyio
 import anyio.to_thread
 
+from ._api import with_headers
 from ._cache import CacheFile
 from ._core import Request
 from ._follow import Dropped, Updater
@@ -34,7 +34,7 @@ FETCHES_MAX = 16
 
 def with_overridden(request: Request[R]) -> Request[R]:
     """Asks the node to list overridden entries without revealing them."""
-    return replace(request, headers={**request.headers, "x-config-overridden": "true"})
+    return with_headers(request, {"x-config-overridden": "true"})
 
 
 class Engine(Updater[V]):
@@ -92,9 +92,10 @@ class Engine(Updater[V]):
 
     async def _follow(self) -> None:
         async def run(loop: Callable[[], Awaitable[None]]) -> None:
-            # Dropping the live config also cancels the other tasks.
-            with contextlib.suppress(Dropped):
+            try:
                 await loop()
+            except Dropped:
+                self.stop()
 
         # After a fork, the event belongs to the parent's event loop.
         self._woken = None
@@ -180,7 +181,7 @@ class Engine(Updater[V]):
     def _replace(self, changes: Changes, revision: int, cluster: str, age: float) -> None:
         """Replaces all entries, unless the cluster was replaced by an empty one."""
         view, table = self._view, self._view._table
-        view._clear_error("link")
+        self._clear_link_error()
         # Without cluster IDs, only a lower revision shows that the cluster is a different one.
         has_ids = cluster and table.cluster
         is_other = cluster != table.cluster if has_ids else revision < table.revision
@@ -199,6 +200,7 @@ class Engine(Updater[V]):
         """Handles a problem that a read has found. Safe to call from any thread."""
         if self._loop is not None:
             self._loop.call_in_task(self._show_problems)
+        self._report_problem()
 
     def _show_problems(self) -> None:
         with contextlib.suppress(Dropped):

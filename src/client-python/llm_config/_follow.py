@@ -11,12 +11,12 @@ from typing import Any, Generic, TypeVar
 
 import anyio
 
-from ._api import with_age
+from ._api import with_headers, with_status
 from ._core import Request, backoff
 from ._freshness import Freshness, Instant
-from ._local import LoopHandle, current_loop
-from ._report import Reporter
-from ._status import Status
+from ._local import LoopHandle, PerProcess, current_loop
+from ._report import Reporter, identity
+from ._status import Status, logger
 from ._watch import PAUSE_MAX, WatchRequest
 from .aio import AsyncClient, AsyncWatch
 from .errors import (
@@ -67,7 +67,11 @@ class Updater(Generic[V]):
 
     def __init__(self, client: AsyncClient, view: V) -> None:
         self.client = client
-        self._reference = weakref.ref(view, lambda _: self.stop())
+        self._reference: Callable[[], V | None] = weakref.ref(view)
+        view._on_drop = self._close_dropped
+        view._on_new_error = self._report_problem
+        self._client_id = PerProcess(lambda: os.urandom(8).hex())
+        self._has_warned = False
         self._cache = view._cache
         self._scope: anyio.CancelScope | None = None
         self._loop: LoopHandle | None = None
@@ -100,18 +104,23 @@ class Updater(Generic[V]):
         with anyio.CancelScope() as self._scope:
             self._attempt, self._loop = None, current_loop()
             try:
-                # The live config may have been closed before the cancel scope existed.
-                if not self._view._closed:
-                    if started is not None:
-                        await self.start()
-                        started()
-                    await (self._follow_and_report() if self._view._reports else self._follow())
+                if started is not None and not self._view._closed:
+                    await self.start()
+                    started()
+                if self._view._has_values():
+                    await self._follow_and_report()
             except Dropped:
                 return
             finally:
                 view = self._reference()
                 if view is not None:
                     view._end()
+                    self._reference = weakref.ref(view)
+
+    def _close_dropped(self, view: V) -> None:
+        """Keeps a garbage-collected live config until `run` has sent its last report."""
+        self._reference = lambda: view
+        self.stop()
 
     def is_gone(self) -> bool:
         """Returns whether the task was started in a parent process, before a fork."""
@@ -147,6 +156,8 @@ class Updater(Generic[V]):
         """Records the progress of the watch. Its first event always causes a read."""
         if event._report and self._reporter is not None:
             self._reporter.request_report(event.revision)
+        if event.entry is None and self._reporter is not None:
+            self._reporter.check_token()
         self._failures = 0
         if self._syncing_since is None:
             self._view._freshness = self._view._freshness.after_event()
@@ -186,17 +197,46 @@ class Updater(Generic[V]):
 
     async def _send(self, request: Request[R]) -> tuple[R, float]:
         """Returns the result of a read, and its age in seconds."""
-        return await self.client._run(with_age(replace(request, fail_fast=self._fail_fast)))
+        request = with_headers(replace(request, fail_fast=self._fail_fast), self._identity())
+        result, age, warning = await self.client._run(with_status(request))
+        if warning and not self._has_warned:
+            self._has_warned = True
+            logger.warning("%s: %s", self._view._namespace, warning)
+        return result, age
+
+    def _identity(self) -> dict[str, str]:
+        view = self._view
+        if not view._reports:
+            return {}
+        return identity(self._client_id(), view._name, view._namespace, view._env)
 
     async def _follow_and_report(self) -> None:
-        """Runs the watch with a new reporter, so that each forked process gets a unique ID."""
-        reporter = Reporter(self.client, self._view._namespace, self._view._env, self._report)
-        self._reporter = reporter
-        reporter.start()
+        """Runs the watch with a new reporter, because a forked process can't use its parent's."""
+        reporter = None
+        if self._view._reports:
+            names = self._view._name, self._view._namespace, self._view._env
+            reporter = self._reporter = Reporter(
+                self.client, self._client_id(), *names, self._report
+            )
         try:
-            await self._follow()
+            # A short job can close its live config before this task starts.
+            if not self._view._closed:
+                if reporter is not None:
+                    reporter.start()
+                await self._follow()
         finally:
-            await reporter.aclose()
+            if reporter is not None:
+                await reporter.aclose()
+
+    def _report_problem(self) -> None:
+        """Wakes the reporter. Safe to call from any thread."""
+        if self._loop is not None and self._reporter is not None:
+            self._loop.call_in_task(self._reporter.problem_found)
+
+    def _clear_link_error(self) -> None:
+        if "link" in self._view._errors and self._reporter is not None:
+            self._reporter.recovered()
+        self._view._clear_error("link")
 
     def _report(self) -> dict[str, Any] | None:
         view = self._reference()
@@ -235,7 +275,11 @@ class Updater(Generic[V]):
         fail_fast = self._failures > 0 or self._is_refreshing()
         # Don't retry forever, so that an outage shows up in `last_error`.
         request = WatchRequest(
-            self._view._namespace, bookmarks=True, retry_forever=False, fail_fast=fail_fast
+            self._view._namespace,
+            bookmarks=True,
+            retry_forever=False,
+            fail_fast=fail_fast,
+            headers=self._identity(),
         )
         return AsyncWatch(self.client, request)
 

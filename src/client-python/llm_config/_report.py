@@ -26,6 +26,7 @@ from ._core import Response, Send
 from ._local import spawn
 from ._nodes import Node
 from ._snapshot import RejectedRollout
+from ._token import Token
 from ._version import __version__
 from .aio import AsyncClient
 
@@ -37,6 +38,10 @@ REJECTED_ROLLOUTS_MAX = 64
 TIMEOUT = 2.0
 #: Total time at shutdown for an in-flight report and the deregistration request.
 DEREGISTER_TIMEOUT = 1.0
+#: Replaces `DEREGISTER_TIMEOUT` if the client must first report a problem.
+FLUSH_TIMEOUT = 2.0
+#: How long that last report waits for an in-flight report, which must not overwrite it.
+IN_FLIGHT_TIMEOUT = 0.6
 #: Default report interval, used if the response does not specify one.
 INTERVAL = 30.0
 
@@ -88,6 +93,13 @@ def truncate(text: str, size: int) -> str:
     return text.encode(errors="replace")[:size].decode(errors="ignore")
 
 
+def identity(client_id: str, name: str, namespace: str, env: str) -> dict[str, str]:
+    """Returns the header that lets a node name a client whose request it rejects."""
+    name = truncate(name, NAME_BYTES_MAX)
+    fields = {"id": client_id, "name": name, "namespace": namespace, "env": env}
+    return {"x-config-client": urlencode({key: _json.plain(fields[key]) for key in fields})}
+
+
 def default_name() -> str:
     """Returns the default client name."""
     script = Path(sys.argv[0] if sys.argv and not sys.argv[0].startswith("-") else "")
@@ -106,19 +118,27 @@ class Reporter:
     def __init__(
         self,
         client: AsyncClient,
+        client_id: str,
+        name: str,
         namespace: str,
         env: str,
         report: Callable[[], Mapping[str, Any] | None],
     ) -> None:
         self._client = client
         self._report = report
-        at = ("clients", namespace, os.urandom(8).hex())
+        self._identity = identity(client_id, name, namespace, env)
+        at = ("clients", namespace, client_id)
         self._path = f"{path_of(at)}?{urlencode({'env': _json.plain(env)})}"
         self._process = os.getpid()
         self._schedule = _schedule.Schedule()
         # The time of the first change that the schedule hasn't seen.
         self._changed_at = math.inf
+        self._is_urgent = False
+        self._has_recovered = False
+        # The token of the last report.
+        self._token: Token | None = None
         self._node = random.choice([node for node in client._core.nodes.all() if not node.learned])
+        self._accepted: Mapping[str, Any] = {}
         self._accepted_by: Node | None = None
         self._scope = anyio.CancelScope()
         self._woken = anyio.Event()
@@ -134,34 +154,78 @@ class Reporter:
             self._changed_at = anyio.current_time()
             self._woken.set()
 
+    def problem_found(self) -> None:
+        """Like `changed`, but looks for a newly rejected rollout immediately."""
+        self.changed()
+        self._is_urgent = True
+        self._woken.set()
+
+    def recovered(self) -> None:
+        """Notifies the reporter that the cause of a failed report may be gone."""
+        self._has_recovered = True
+        self._woken.set()
+
+    def check_token(self) -> None:
+        """Treats a new token as a recovery."""
+        bearer = self._client._core.bearer
+        if bearer is not None and self._token not in (None, token := bearer.current()):
+            self._token = token
+            self.recovered()
+
     def request_report(self, revision: int) -> None:
         """Records that a node requested a report once `revision` is applied."""
         self._schedule.requested_revision = revision
         self.changed()
 
     async def aclose(self) -> None:
-        """Stops reporting and deregisters the client, even if the caller is being canceled."""
+        """Reports any new problem and deregisters the client, even if the caller is being canceled."""
         self._stopped = True
-        self._scope.deadline = anyio.current_time() + DEREGISTER_TIMEOUT
         self._woken.set()
+        now = anyio.current_time()
+        report = self._report() or {}
+        if _schedule.has_new_problem(report, self._accepted):
+            self._scope.deadline = now + IN_FLIGHT_TIMEOUT
+            deadline = now + FLUSH_TIMEOUT
+        else:
+            self._scope.deadline = deadline = now + DEREGISTER_TIMEOUT
         # A task that was canceled before it started never sets `_ended`.
         if self._started:
             with anyio.CancelScope(shield=True):
                 await self._ended.wait()
+        _reporting.set(True)
+        with anyio.CancelScope(shield=True, deadline=deadline):
+            if _schedule.has_new_problem(report, self._accepted):
+                await self._flush(report, deadline)
+            if self._accepted_by is not None:
+                await self._send("DELETE", self._accepted_by)
+
+    async def _flush(self, report: Mapping[str, Any], deadline: float) -> None:
+        """Sends the last report to one node after another, until a node accepts or denies it."""
+        for other_nodes in reversed(range(len(self._client._core.nodes.all()))):
+            remaining = deadline - anyio.current_time()
+            # An unresponsive node must leave time for the next one.
+            with anyio.move_on_after(remaining / 2 if other_nodes else remaining):
+                if not _schedule.is_retryable(await self._put(report)):
+                    return
 
     async def _run(self) -> None:
         self._started = True
         _reporting.set(True)
         with self._scope:
             while not self._stopped:
+                # Checking between reports also covers a report that fails after the recovery.
+                if self._has_recovered:
+                    self._has_recovered = False
+                    self._schedule.recovered(anyio.current_time())
                 # Building a report parses every candidate, so do it as late as possible.
                 check_at = self._changed_at + _schedule.CHANGE_DELAY[0]
                 wait = min(check_at, self._schedule.due) - anyio.current_time()
-                if wait > 0:
+                if wait > 0 and not self._is_urgent:
                     self._woken = anyio.Event()
                     with anyio.move_on_after(wait):
                         await self._woken.wait()
                 elif report := self._report():
+                    self._is_urgent = False
                     changed_at, self._changed_at = self._changed_at, math.inf
                     if changed_at != math.inf:
                         self._schedule.changed(changed_at, report)
@@ -169,22 +233,24 @@ class Reporter:
                         await self._put(report)
                 else:
                     break
-            if self._accepted_by is not None:
-                await self._send("DELETE", self._accepted_by)
 
-    async def _put(self, report: Mapping[str, Any]) -> None:
+    async def _put(self, report: Mapping[str, Any]) -> int | None:
+        """Sends a report. Returns the HTTP status, or None if there was no response."""
         self._schedule.sending(anyio.current_time(), report)
         nodes = self._client._core.nodes
-        self._node = nodes.pick_for_report(self._node, has_failed=False)
-        response = await self._send("PUT", self._node, _json.dumps(report))
-        if response is not None and 200 <= response.status < 300:
-            self._accepted_by = self._node
-            self._schedule.accepted(anyio.current_time(), _interval(response))
-            return
+        node = nodes.pick_for_report(self._node, has_failed=False)
+        # Assume a failure, so that a canceled attempt also moves on to the next node.
+        self._node = nodes.pick_for_report(node, has_failed=True)
+        response = await self._send("PUT", node, _json.dumps(report))
         status = None if response is None else response.status
-        logger.debug("failed to send report to %s: %s", self._node.address, status or "no response")
-        self._schedule.failed(anyio.current_time(), status)
-        self._node = nodes.pick_for_report(self._node, has_failed=True)
+        if response is not None and 200 <= response.status < 300:
+            self._node = self._accepted_by = node
+            self._accepted = report
+            self._schedule.accepted(anyio.current_time(), _interval(response))
+        else:
+            logger.debug("failed to send report to %s: %s", node.address, status or "no response")
+            self._schedule.failed(anyio.current_time(), status)
+        return status
 
     async def _send(self, method: str, node: Node, body: bytes | None = None) -> Response | None:
         core = self._client._core
@@ -192,7 +258,8 @@ class Reporter:
         # belongs to the parent.
         if core.closed or core.auth_error() is not None or self._process != os.getpid():
             return None
-        headers, _ = core.headers({"content-type": "application/json"} if body else {})
+        headers = {"content-type": "application/json", **self._identity} if body else {}
+        headers, self._token = core.headers(headers)
         send = Send(method, core.nodes.url(node) + self._path, headers, body, TIMEOUT, TIMEOUT)
         reply = await self._client._transport.perform(send)
         return reply if isinstance(reply, Response) else None

@@ -27,6 +27,19 @@ def _problems(report: Mapping[str, Any]) -> set[tuple[str | None, str]]:
     return {(part.get("tenant"), part.get("problem", "")) for part in parts}
 
 
+def has_new_problem(report: Mapping[str, Any], known: Mapping[str, Any]) -> bool:
+    """Returns whether a report has a rejection or a render failure that `known` doesn't have."""
+    for name in ("rejected_rollouts", "render_failures"):
+        if any(each not in known.get(name, ()) for each in report.get(name, ())):
+            return True
+    return any(problem for _, problem in _problems(report) - _problems(known))
+
+
+def is_retryable(status: int | None) -> bool:
+    """Returns whether another attempt can succeed. `status` is None if there was no response."""
+    return status is None or status == 429 or status >= 500
+
+
 class Schedule:
     """Computes when the next report is due. The first report is due immediately."""
 
@@ -43,7 +56,7 @@ class Schedule:
 
     @property
     def due(self) -> float:
-        """The time of the next report. Only a rejected rollout shortens the backoff."""
+        """The time of the next report. Only a rejected rollout or a recovery ends the backoff."""
         due = self._planned if self._has_failed else min(self._planned, self._for_change)
         return min(due, self._for_rejection)
 
@@ -53,17 +66,22 @@ class Schedule:
         If only the revision changed, it waits for the next regular report unless a node has
         requested it. A newly rejected rollout never waits, because the cluster must pause it.
         """
-        soon = now + random.uniform(*CHANGE_DELAY)
         problems, sent_problems = _problems(report), _problems(self._sent)
         sent_rollouts = self._sent.get("rejected_rollouts", ())
         is_new = any(each not in sent_rollouts for each in report.get("rejected_rollouts", ()))
         if is_new or any(problem.startswith(PREFIX) for _, problem in problems - sent_problems):
-            self._for_rejection = min(self._for_rejection, soon)
+            self._for_rejection = min(self._for_rejection, now)
         is_requested = self._sent["revision"] < self.requested_revision
         ignored = {} if is_requested else {"revision": None, "rejections": None}
         differs = problems != sent_problems or {**report, **ignored} != {**self._sent, **ignored}
         if differs and self._for_change == math.inf:
+            soon = now + random.uniform(*CHANGE_DELAY)
             self._for_change = max(soon, self._last_for_change + CHANGE_GAP)
+
+    def recovered(self, now: float) -> None:
+        """Schedules a report immediately if the cluster doesn't know that the client is working."""
+        if self._has_failed or "sync_error" in self._sent:
+            self._planned = now
 
     def sending(self, now: float, report: Mapping[str, Any]) -> None:
         """Records that `report` is being sent."""
@@ -79,7 +97,7 @@ class Schedule:
     def failed(self, now: float, status: int | None) -> None:
         """Records a failed report. `status` is the HTTP status, or None if there was no response."""
         self._has_failed = True
-        if status is None or status == 429 or status >= 500:
+        if is_retryable(status):
             self._planned = now + self._pause
             self._pause = min(2 * self._pause, PAUSE_MAX)
         else:

@@ -45,6 +45,10 @@ def environments_of(env: str) -> tuple[str, ...]:
 class Status(Generic[C, T]):
     """Base class of all live configs. Only the background task updates it. Any thread can read it."""
 
+    #: The background task's hooks for a new error and for garbage collection.
+    _on_new_error: Callable[[], None] | None = None
+    _on_drop: Callable[[Any], None] | None = None
+
     def __init__(
         self,
         client: C | Mapping[str, Any],
@@ -104,6 +108,12 @@ class Status(Generic[C, T]):
         self._errors: dict[str, LlmConfigError] = {}
         self._changed = PerProcess(threading.Condition)
         self._closed = False
+
+    def __del__(self) -> None:
+        # A weak reference's callback would come too late to build the last report.
+        if self._on_drop is not None and not self._closed:
+            self._closed = True
+            self._on_drop(self)
 
     def replace_values(self, values: Mapping[str, Any]) -> None:
         """Replaces all values to simulate a change. Only available with fixed values."""
@@ -232,8 +242,14 @@ class Status(Generic[C, T]):
         # Report each outage once, even though the node and timing in the message vary by attempt.
         outage = isinstance(before, NotSent) and isinstance(error, NotSent)
         if not outage and str(before) != str(error):
-            logger.warning("%s: %s", self._namespace, error)
-            self._notify(self._on_error, error)
+            self._announce(error)
+
+    def _announce(self, error: LlmConfigError) -> None:
+        """Passes a new error to the log, the application and the reporter."""
+        logger.warning("%s: %s", self._namespace, error)
+        self._notify(self._on_error, error)
+        if self._on_new_error is not None and not self._closed:
+            self._on_new_error()
 
     def _clear_error(self, kind: str) -> None:
         error = self._errors.pop(kind, None)

@@ -12,9 +12,9 @@ from typing import Any
 from ._json import MASK
 from ._layers import SHARED, Address, Changes, Layout, Source
 from ._renders import Renders
-from ._report import problem_lists
+from ._report import PROBLEM_BYTES_MAX, problem_lists, truncate
 from ._snapshot import RejectedRollout, Snapshot, T
-from ._status import C, Status, logger
+from ._status import C, Status
 from ._table import Table
 from .errors import ParseError
 from .prompt import Prompt
@@ -131,17 +131,21 @@ class Store(Status[C, T]):
         errors = {each.candidate.rollout: each.error for each in self._render_rejections()}
         logged, self._logged_renders = self._logged_renders, frozenset(errors)
         for rollout in errors.keys() - logged:
-            logger.warning("%s: %s", self._namespace, errors[rollout])
-            self._notify(self._on_error, errors[rollout])
+            self._announce(errors[rollout])
 
-    def _problem_lists(self) -> dict[str, Any]:
+    def _report_details(self) -> dict[str, Any]:
+        """Builds the optional fields of a report."""
+
         def variant_of(tenant: str, key: str) -> str | None:
             with contextlib.suppress(ParseError):
                 return self._prompt_snapshots(tenant, key, None)[0].variant(key)
             return None
 
         rejections = (*self._table.rejected_rollouts(), *self._render_rejections())
-        return problem_lists(rejections, self._renders.failures(variant_of))
+        details = problem_lists(rejections, self._renders.failures(variant_of))
+        if error := self._errors.get("link"):
+            details["sync_error"] = truncate(str(error), PROBLEM_BYTES_MAX)
+        return details
 
 
 def _problem_found(reference: weakref.ref[Store[Any, Any]]) -> None:
@@ -150,5 +154,5 @@ def _problem_found(reference: weakref.ref[Store[Any, Any]]) -> None:
         return
     if store._fixed_values is not None:
         store._update_errors()
-    elif store._on_problem is not None:
+    elif store._on_problem is not None and not store._closed:
         store._on_problem()

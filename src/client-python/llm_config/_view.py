@@ -225,7 +225,7 @@ class View(Store[C, T]):
             problem = self._callback_failure[0], self._confirmed_revision
         # Listing the rejections has parsed the remaining candidates.
         self._update_errors()
-        return report_of(self._name, *self._applied(), problem) | self._problem_lists()
+        return report_of(self._name, *self._applied(), problem) | self._report_details()
 
     def _applied(self) -> tuple[str, int]:
         """Returns the cluster ID and revision of the values that the application is using."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Generator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Union
 from urllib.parse import urlencode
 
@@ -111,6 +111,7 @@ class WatchRequest:
     """Whether to retry forever during an outage. If False, fails after the client timeout."""
     fail_fast: bool = False
     """Whether to fail after one attempt per node, until a stream has made progress."""
+    headers: Mapping[str, str] = field(default_factory=dict)
 
 
 class Progress:
@@ -183,7 +184,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
         if auth_error is not None:
             raise auth_error
         node = core.nodes.pick(False, avoid=last)
-        headers, token = core.headers(HEADERS)
+        headers, token = core.headers({**HEADERS, **request.headers})
         timeout = core.options.attempt_timeout
         if deadline is not None:
             timeout = min(timeout, max(deadline - time.monotonic(), 0.001))
@@ -217,7 +218,7 @@ def watch(core: Core, request: WatchRequest) -> Watching:
             if has_lasted or progress.mark() != before:
                 failures, fail_fast = 0, False
         else:
-            pause, new_reason = _handle_open_failure(core, node, reply, token)
+            pause, new_reason = _handle_open_failure(core, node, reply, token, failed)
             if not (reason and is_cut_short(sent_at, deadline)):
                 reason = new_reason
         last = node
@@ -263,7 +264,7 @@ def _url(core: Core, node: Node, request: WatchRequest, progress: Progress) -> s
 
 
 def _handle_open_failure(
-    core: Core, node: Node, reply: WatchReply, token: Token | None
+    core: Core, node: Node, reply: WatchReply, token: Token | None, failed: set[Node]
 ) -> tuple[float, str]:
     """Handles a failure to open a stream.
 
@@ -282,6 +283,9 @@ def _handle_open_failure(
         return pause, str(failure.error)
     if isinstance(failure, Retryable):
         core.responded(node, reply)
+        has_untried_node = not {node, *failed}.issuperset(core.nodes.all())
+        if has_untried_node and not failure.everywhere:
+            return 0.0, failure.reason
         # Cap the delay if another node might be able to serve the watch.
         alone = len(core.nodes.addresses()) == 1 or failure.everywhere
         return (failure.after if alone else min(failure.after, 1.0)), failure.reason

@@ -237,6 +237,10 @@ class Cluster:
         self.has_rollout_ids = True
         #: Whether resolve responses can list overridden entries. With older nodes, they can't.
         self.lists_overridden = True
+        #: Whether nodes can withhold secrets. Older nodes can't.
+        self.withholds_secrets = True
+        #: Where the caller is not allowed to reveal secrets, as `NAMESPACE` or `NAMESPACE:ENV`.
+        self.unrevealable: list[str] = []
         self.revision = 0
         self.log: list[tuple[int, str, dict[str, Any]]] = []
         self.entries: dict[tuple[str, str, str], dict[str, Any]] = {}
@@ -346,7 +350,10 @@ class Cluster:
                 lambda: self.revision >= min_revision or not node.running, 5
             ):
                 return problem("STALE", 503)
-            return self._handle(node, request)
+            try:
+                return self._handle(node, request)
+            except PermissionError:
+                return problem("PERMISSION_DENIED", 403)
 
     def _handle(self, node: Node, request: Request) -> Reply:
         match request.method, request.segments:
@@ -377,8 +384,22 @@ class Cluster:
         for entry in (*self.entries.values(), *(entry for *_, entry in self.log)):
             is_match = (entry["namespace"], entry["key"], entry["env"]) == address
             if is_match and entry["version"] == version and "value" in entry:
-                return Reply(200, entry if request.params.get("reveal") else masked(entry))
+                return Reply(200, self._shown(entry, request))
         return problem("NOT_FOUND", 404)
+
+    def _shown(self, entry: dict[str, Any], request: Request) -> dict[str, Any]:
+        """Masks, withholds or reveals a secret. Raises `PermissionError` if the request must fail."""
+        if not (entry["secret"] and "value" in entry and request.params.get("reveal")):
+            return masked(entry)
+        headers = request.headers if self.withholds_secrets else {}
+        listed = headers.get("x-config-secrets", "*")
+        if listed == "*" or entry["key"] in map(unquote, listed.split(",")):
+            scopes = {entry["namespace"], f"{entry['namespace']}:{entry['env']}"}
+            if scopes.isdisjoint(self.unrevealable):
+                return entry
+            if "x-config-withhold" not in headers:
+                raise PermissionError
+        return {**entry, "value": None}
 
     def _tenants(self, pattern: str, request: Request) -> Reply:
         after = request.params.get("after_revision")
@@ -395,7 +416,7 @@ class Cluster:
             return "reveal" in request.params and (not masks or live[:1] == [entry])
 
         items = [
-            entry if is_revealed(entry) else masked(entry)
+            self._shown(entry, request) if is_revealed(entry) else masked(entry)
             for entry in entries
             if (entry["revision"] > int(after) if after else "value" in entry)
         ]
@@ -443,10 +464,13 @@ class Cluster:
         for key, entry in resolved.items():
             changed = resolved.get(key.removeprefix("rollout/"), entry)
             if layers.index(changed["namespace"]) >= layers.index(entry["namespace"]):
-                shown = entry if request.params.get("reveal") else masked(entry)
+                shown = self._shown(entry, request)
                 values[key], sources[key] = shown["value"], entry["env"]
                 versions[key] = entry["version"]
         content: dict[str, Any] = {"values": values, "sources": sources}
+        secret_keys = [key for key in values if resolved[key]["secret"]]
+        if secret_keys and self.withholds_secrets and "x-config-secrets" in request.headers:
+            content["secret_keys"] = secret_keys
         if len(layers) > 1:
             content["namespaces"] = {key: resolved[key]["namespace"] for key in values}
         if self.names_versions:

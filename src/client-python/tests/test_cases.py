@@ -61,7 +61,7 @@ def load_cases() -> Iterator[Any]:
         )
         for case in text.split("\n## ")[1:]:
             name, *lines = filter(None, case.splitlines())
-            marks = [pytest.mark.cluster] if "real_node" in lines else []
+            marks = [pytest.mark.cluster] if "\nreal_node" in case else []
             rows = [line[5:].split(" | ") for line in lines if line.startswith("with ")]
             for row in rows or [[]]:
                 steps = [line for line in lines if not line.startswith("with ")]
@@ -111,7 +111,8 @@ def matches(expected: Any, actual: Any, bound: dict[str, Any]) -> bool:
         case str() if actual is None:
             return False
         case str() if expected.startswith("~"):
-            return re.search(expected[1:], actual) is not None
+            text = actual.decode() if isinstance(actual, bytes) else actual
+            return re.search(expected[1:], text) is not None
         case str() if expected.startswith("?"):
             return bool(bound.setdefault(expected, actual) == actual)
         case str() if expected.startswith("!"):
@@ -158,6 +159,7 @@ class Case:
         self.reads, self.writes = self._nodes.reads, self._nodes.writes
         self.heal, self.forget_requests = self._faults.clear, self._nodes.requests.clear
         self.disconnect = self._nodes.disconnect
+        self.put_secrets = partial(self.put, secret=True)
         self.schedule = Schedule()
         self.connect()
 
@@ -310,17 +312,27 @@ class Case:
 
     # Cluster commands
 
-    def real_node(self) -> None:
-        real = self._stack.enter_context(launcher.Cluster(self._directory, count=1))
-        self.connect(endpoints=real.endpoints, timeout=60)
-        self._endpoint = real.endpoints[0]
+    def real_node(self, auth: bool = False) -> None:
+        real = self._stack.enter_context(launcher.Cluster(self._directory, count=1, auth=auth))
+        self.connect(endpoints=real.endpoints, timeout=60, token=real.token or None)
+        self._real = real
         path = "clients?env=production&consistency=linearizable&namespace="
         self.clients = lambda namespace="n": real.call("GET", path + namespace)["items"]
+        self.locked_out = lambda: real.call("GET", path + "n").get("locked_out", [])
+
+    def connect_as(self, role: str) -> None:
+        token = self.cli("token", "create", role, "--role", role)["stdout"].strip()
+        self.connect(endpoints=self._real.endpoints, timeout=60, token=token)
 
     def cli(self, *arguments: str) -> dict[str, Any]:
-        env = {"LLM_CONFIG_ENDPOINTS": self._endpoint, "XDG_CONFIG_HOME": str(self._directory)}
+        env = {
+            "LLM_CONFIG_ENDPOINTS": self._real.endpoints[0],
+            "XDG_CONFIG_HOME": str(self._directory),
+        }
+        if self._real.token:
+            env["LLM_CONFIG_TOKEN"] = self._real.token
         done = subprocess.run([launcher.cli(), *arguments], env=env, capture_output=True, text=True)
-        return {"exit_code": done.returncode, "stderr": done.stderr}
+        return {"exit_code": done.returncode, "stdout": done.stdout, "stderr": done.stderr}
 
     def nodes(self, **settings: Any) -> Cluster:
         assert settings.keys() <= vars(self._nodes).keys()
@@ -335,9 +347,9 @@ class Case:
         for node_id in ids or (1, 2, 3):
             self._nodes.nodes[node_id - 1].stop()
 
-    def put(self, scope: str, *revisions: dict[str, Any]) -> None:
+    def put(self, scope: str, *revisions: dict[str, Any], secret: bool = False) -> None:
         namespace, _, env = scope.partition(":")
-        scope_fields = {"namespace": namespace, "env": env or "base"}
+        scope_fields = {"namespace": namespace, "env": env or "base", "secret": secret}
         with self._nodes.changed:
             for values in revisions:
                 ops = [

@@ -93,7 +93,7 @@ class TenantUpdater(Engine[TenantView[Any, Any]]):
             page, age = await self._send(with_overridden(request))
             self._view._table.layout.collect(changes, page.items, self._view._reveal)
             if page.next_cursor is None:
-                self._view._clear_error("link")
+                self._clear_link_error()
                 return changes, dataclasses.replace(page, age=age)
             position, read = {"cursor": page.next_cursor}, {"timeout": read["timeout"]}
 

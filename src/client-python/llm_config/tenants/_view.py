@@ -11,7 +11,7 @@ from .._layers import SHARED, Changes, Layout
 from .._report import PROBLEM_BYTES_MAX, report_of, truncate
 from .._share import PREFIX, Target, check, target_text
 from .._snapshot import Snapshot, T
-from .._status import LOST_PROBLEM, C, logger
+from .._status import LOST_PROBLEM, C
 from .._store import Store
 from .._table import Table
 from ..errors import InvalidOption, ParseError
@@ -157,8 +157,7 @@ class TenantView(Store[C, T]):
             subject = "shared layers" if name == SHARED else f"tenant {name}"
             others = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
             error = ParseError(f"{subject}{others}: {errors[name].detail}", errors[name].revision)
-            logger.warning("%s: %s", self._namespace, error)
-            self._notify(self._on_error, error)
+            self._announce(error)
 
     def _report(self) -> dict[str, Any]:
         # Rejected candidates come first, because the cluster must pause their rollouts.
@@ -178,4 +177,4 @@ class TenantView(Store[C, T]):
             for _, name, problem, served in rejections[:REJECTIONS_MAX]
         ]
         report = report_of(self._name, self._table.cluster, revision, overall)
-        return {**report, "rejections": listed, **self._problem_lists()}
+        return {**report, "rejections": listed, **self._report_details()}
