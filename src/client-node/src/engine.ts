@@ -2,10 +2,11 @@
 // differ in how they load and store their entries.
 
 import { bodyAs, readRequest } from "./api.js";
-import { call } from "./call.js";
+import { call, type Request } from "./call.js";
 import { entry } from "./decode.js";
 import { environmentsOf, type Item } from "./entries.js";
 import { Syncer } from "./follow.js";
+import type { HttpResponse } from "./http.js";
 import type { Entry } from "./models.js";
 import type { Status } from "./status.js";
 
@@ -74,7 +75,7 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
       const reveal = view.reveal && unknown !== "plain";
       const options = { env, version, reveal, minRevision: this.minRevision(revision), timeoutMs: undefined };
       const request = readRequest(core, ["configs", layer || view.namespace, key], options, bodyAs(entry));
-      return call(core, { ...request, scope });
+      return this.read(request);
     });
     const { cluster } = core;
     const entries = await Promise.all(fetching).catch(() => undefined);
@@ -82,6 +83,17 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
     // A version is masked once its entry becomes a secret, and a restore reuses versions.
     const isMasked = entries?.some(({ secret }, index) => secret && items[index]!.unknown === "plain");
     return core.cluster === cluster && !isMasked ? entries : undefined;
+  }
+
+  /** Sends a read request on behalf of the live config. */
+  protected read<R>(request: Request<R>): Promise<R> {
+    const headers = { ...request.headers, ...this.reporter?.headers };
+    const decode = (response: HttpResponse) => {
+      const warning = response.headers["x-config-warning"];
+      if (warning) this.view.warnOnce(warning);
+      return request.decode(response);
+    };
+    return call(this.core, { ...request, headers, decode, scope: this.watchScope });
   }
 
   /** Returns the `minRevision` option for a read that must include `revision`. */

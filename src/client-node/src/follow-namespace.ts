@@ -4,7 +4,6 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { asResolved, readRequest } from "./api.js";
 import type { CacheFile } from "./cache.js";
-import { call } from "./call.js";
 import { numberIn } from "./core.js";
 import { Engine, OVERRIDDEN } from "./engine.js";
 import { abortedBy, type Change, type Entries, isSet } from "./entries.js";
@@ -135,9 +134,9 @@ export class NamespaceSyncer<T> extends Engine<View<T>> {
       return { ...known, revision, cluster: response.headers["x-config-cluster"] ?? "" };
     });
     const headers = { ...OVERRIDDEN, ...(known?.etag && { "if-none-match": known.etag }) };
-    const state = await call(core, { ...request, headers, failFast, scope: this.watchScope });
+    const state = await this.read({ ...request, headers, failFast });
     this.watchScope.check();
-    view.clear("link");
+    this.recordLoad();
     this.#state = state;
     this.#pending.push({ state });
     this.#flush(ageMs);

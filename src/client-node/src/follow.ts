@@ -102,6 +102,13 @@ export abstract class Syncer<V extends Status<any>> {
     this.watchScope.check();
     this.#failures = 0;
     this.#refresher.recordMessage();
+    this.reporter?.checkToken();
+  }
+
+  /** Records that the entries have been read from the cluster. */
+  protected recordLoad(): void {
+    if (this.view.errors.has("link")) this.reporter?.recovered();
+    this.view.clear("link");
   }
 
   /** Stops syncing. Waits for the cache file to be written and for the client to deregister. */
@@ -152,6 +159,7 @@ export abstract class Syncer<V extends Status<any>> {
       if (this.watchScope.stopped) continue;
       attempt.finishLoading(true);
       view.failed("link", this.wrapError(error));
+      view.reportChanged();
       await this.watchScope.sleep(pauseAfter(error, this.#failures++) + this.jitter()).catch(() => {});
       if (!attempt.stop.stopped) this.#refresher.nextAttempt();
     }
@@ -172,6 +180,7 @@ export abstract class Syncer<V extends Status<any>> {
     const [{ attempt }, hasFailed] = [this.#refresher, this.#failures > 0];
     const request = {
       params: { namespace: this.view.namespace },
+      headers: this.reporter?.headers,
       // Don't retry forever, so that an outage shows up in `lastError` and doesn't stall `refresh`.
       get giveUp() {
         return hasFailed || attempt.hasWaiters ? "fail-fast" : "after-timeout";

@@ -7,7 +7,8 @@ import { basename } from "node:path";
 import { pathOf } from "./api.js";
 import { singleton } from "./copies.js";
 import type { Core } from "./core.js";
-import type { HttpResponse } from "./http.js";
+import { Closed } from "./errors.js";
+import type { Headers, HttpResponse } from "./http.js";
 import { isJson } from "./json.js";
 import type { Node } from "./nodes.js";
 import { Report, Schedule } from "./schedule.js";
@@ -22,17 +23,28 @@ const TIMEOUT_MS = 2000;
 const CHECK_DELAY_MS = 250;
 /** Total time allowed at shutdown to finish an in-flight report and deregister. */
 const DEREGISTER_TIMEOUT_MS = 1000;
+/** Total time allowed at shutdown if a problem has to be reported first. */
+const FLUSH_TIMEOUT_MS = 2000;
+/** How long the last report waits for a node if there is another node to try. */
+const FLUSH_ATTEMPT_MS = 600;
 /** Default report interval, used if the server doesn't specify one. */
 const INTERVAL_MS = 30_000;
+/** Keeps the process alive while it waits. */
+const FOREGROUND = new Scope([]);
 
 /** Sends status reports for one live config under a random client ID. */
 export class Reporter {
+  /** Identifies the client in its requests, so that the server can list it even if it rejects the token. */
+  readonly headers: Headers;
   readonly #name: string;
   readonly #path: string;
   readonly #schedule = new Schedule();
-  readonly #stop = new Stop();
   /** Separate from the live config's scope, because a report canceled at shutdown could arrive after deregistration. */
-  readonly #scope = new Scope([this.#stop]).inBackground();
+  #cancelRequest = new Stop();
+  /** The report that is in flight. Resolves with its HTTP status, if there is a response. */
+  #sending: Promise<number | undefined> | undefined;
+  /** The Authorization header that was current at the last report or watch message. */
+  #authorization: string | undefined;
   #node: Node;
   #acceptedBy: Node | undefined;
   #checkAt = Infinity;
@@ -41,7 +53,10 @@ export class Reporter {
   constructor(private readonly core: Core, private readonly view: Status<any>, name: string) {
     const fullName = name || process.env.LLM_CONFIG_CLIENT_NAME || `${scriptName()}/${hostname()}`;
     this.#name = truncate(fullName, NAME_BYTES_MAX);
-    this.#path = pathOf(["clients", view.namespace, randomBytes(8).toString("hex")]);
+    const id = randomBytes(8).toString("hex");
+    this.#path = pathOf(["clients", view.namespace, id]);
+    const identity = new URLSearchParams({ id, name: this.#name, namespace: view.namespace, env: view.env });
+    this.headers = { "x-config-client": identity.toString() };
     const configured = core.nodes.all.filter((node) => !node.learned);
     this.#node = configured[Math.floor(Math.random() * configured.length)]!;
   }
@@ -59,44 +74,105 @@ export class Reporter {
     this.changed();
   }
 
+  /** Called when the watch works again after a failure. */
+  recovered(): void {
+    this.#schedule.recovered(now());
+    this.#wake();
+  }
+
+  /** Treats a new token as a recovery, because the watch switches tokens without failing. */
+  checkToken(): void {
+    const authorization = this.core.bearer?.current();
+    if (authorization !== this.#authorization) this.recovered();
+    this.#authorization = authorization;
+  }
+
   /** Sends reports until the scope is stopped or the process exits, then deregisters. Never rejects. */
   async run(parent: Scope): Promise<void> {
-    const scope = parent.and(singleton("processExit", processExit));
-    let sending = Promise.resolve();
+    const { drained, exiting } = singleton("processEnd", processEnd);
+    const scope = parent.and(exiting);
+    await this.#sendScheduled(scope.and(drained));
+    if (!scope.stopped) {
+      // The application's own `beforeExit` listener decides whether the process exits now.
+      await this.#flush(now() + FLUSH_TIMEOUT_MS);
+      await this.#sendScheduled(scope);
+    }
+    const deadline = now() + (this.#hasUnreportedProblem() ? FLUSH_TIMEOUT_MS : DEREGISTER_TIMEOUT_MS);
+    await this.#flush(deadline);
+    await this.#finish(this.#sending, deadline);
+    if (this.#acceptedBy) await this.#finish(this.#send("DELETE", this.#acceptedBy), deadline);
+  }
+
+  async #sendScheduled(scope: Scope): Promise<void> {
     while (!scope.stopped) {
       const waitMs = Math.min(this.#schedule.due, this.#checkAt) - now();
-      if (waitMs > 0) {
+      if (this.#sending) {
+        // The request has its own timeout, but the scope may be stopped first.
+        await scope.wait(this.#sending, TIMEOUT_MS).catch(() => {});
+      } else if (waitMs > 0) {
         await scope.wait(new Promise<void>((wake) => (this.#wake = wake)), waitMs).catch(() => {});
-        continue;
+      } else {
+        this.view.checkCandidates();
+        this.#checkAt = Infinity;
+        if (this.#schedule.due <= now()) this.#startReport();
       }
-      this.view.checkCandidates();
-      this.#checkAt = Infinity;
-      // The request has its own timeout, but the scope may be stopped first.
-      if (this.#schedule.due <= now()) await scope.wait((sending = this.#put()), 3 * TIMEOUT_MS).catch(() => {});
     }
-    const deregistered = sending.then(() => this.#acceptedBy && this.#send("DELETE", this.#acceptedBy));
-    await new Scope([]).wait(deregistered, DEREGISTER_TIMEOUT_MS);
-    this.#stop.stop(undefined);
+  }
+
+  /** Delivers the problems that no node has accepted. Tries each node once, after the report that is in flight. */
+  async #flush(deadline: number): Promise<void> {
+    let untriedNodes = this.core.nodes.all.length;
+    while (untriedNodes > 0 && now() < deadline && this.#hasUnreportedProblem()) {
+      if (!this.#sending) {
+        this.#startReport();
+        untriedNodes--;
+      }
+      const attemptDeadline = untriedNodes > 0 ? Math.min(now() + FLUSH_ATTEMPT_MS, deadline) : deadline;
+      const status = await this.#finish(this.#sending, attemptDeadline);
+      // Every node would reject the token, which could get this IP address banned.
+      if (status === 401) return;
+    }
+  }
+
+  #hasUnreportedProblem(): boolean {
+    this.view.checkCandidates();
+    return this.#schedule.hasUnreportedProblem(this.#report());
+  }
+
+  /** Waits for the current request, and cancels it at the deadline. */
+  async #finish<R>(request: Promise<R> | undefined, deadline: number): Promise<R | undefined> {
+    if (request) await FOREGROUND.wait(request, deadline - now());
+    this.#cancelRequest.stop(undefined);
+    return request;
   }
 
   #report(): Report {
-    const json = JSON.stringify({ name: this.#name, sdk: `node ${version}`, ...this.view.report() });
+    const error = this.view.errors.get("link");
+    // Closing the client is part of a normal shutdown.
+    const link = error && !(error instanceof Closed) && { sync_error: truncate(error.message, PROBLEM_BYTES_MAX) };
+    const json = JSON.stringify({ name: this.#name, sdk: `node ${version}`, ...this.view.report(), ...link });
     return JSON.parse(json, (name, value) => (name === "problem" ? truncate(value, PROBLEM_BYTES_MAX) : value));
   }
 
-  async #put(): Promise<void> {
+  #startReport(): void {
+    this.#sending = this.#put().finally(() => (this.#sending = undefined));
+  }
+
+  async #put(): Promise<number | undefined> {
     const report = this.#report();
     this.#schedule.sending(now(), report);
+    this.#authorization = this.core.bearer?.current();
     this.#node = this.core.nodes.pickForReport(this.#node, { hasFailed: false });
     const response = await this.#send("PUT", this.#node, JSON.stringify(report));
     if (response && response.status >= 200 && response.status < 300) {
       this.#acceptedBy = this.#node;
       const intervalMs: unknown = isJson(response.body) && JSON.parse(response.body)?.interval_ms;
       this.#schedule.accepted(now(), typeof intervalMs === "number" ? intervalMs : INTERVAL_MS);
-      return;
+    } else {
+      this.#schedule.failed(now(), response?.status);
+      this.#node = this.core.nodes.pickForReport(this.#node, { hasFailed: true });
     }
-    this.#schedule.failed(now(), response?.status);
-    this.#node = this.core.nodes.pickForReport(this.#node, { hasFailed: true });
+    return response?.status;
   }
 
   async #send(method: "PUT" | "DELETE", node: Node, body?: string): Promise<HttpResponse | undefined> {
@@ -105,20 +181,25 @@ export class Reporter {
     if (core.bearer?.recentRejection()) return undefined;
     // Don't keep the connection alive after deregistering, because the client may already be
     // closed.
-    const headers = core.headers(body ? { "content-type": "application/json" } : { connection: "close" });
+    const extra = body ? { ...this.headers, "content-type": "application/json" } : { connection: "close" };
+    const headers = core.headers(extra);
     const url = core.url(node, this.#path, { env: view.env });
     const send = { method, url, headers, body, silenceMs: TIMEOUT_MS, deadline: now() + TIMEOUT_MS };
-    return core.transport.send(send, this.#scope).catch(() => undefined);
+    this.#cancelRequest = new Stop();
+    return core.transport.send(send, new Scope([this.#cancelRequest]).inBackground()).catch(() => undefined);
   }
 }
 
-/** Returns a `Stop` that fires when the event loop has drained. */
-function processExit(): Stop {
-  const exitStop = new Stop();
-  // Do nothing if there are other listeners: they may keep the process running, and deregistering
-  // would make Node call them twice.
-  process.prependListener("beforeExit", () => process.listenerCount("beforeExit") === 1 && exitStop.stop(undefined));
-  return exitStop;
+/** `drained` fires when the event loop first runs empty. `exiting` fires if the process is then certain to exit. */
+function processEnd(): { drained: Stop; exiting: Stop } {
+  const drained = new Stop();
+  const exiting = new Stop();
+  process.prependListener("beforeExit", () => {
+    // Other listeners may keep the process running, and deregistering would make Node call them twice.
+    if (process.listenerCount("beforeExit") === 1) exiting.stop(undefined);
+    drained.stop(undefined);
+  });
+  return { drained, exiting };
 }
 
 function scriptName(): string {

@@ -29,6 +29,8 @@ export interface Report {
   readonly rejections?: readonly { tenant: string; problem: string; revision: number }[];
   readonly rejected_rollouts?: readonly (RenderFailure & { environment: string; id: number })[];
   readonly render_failures?: readonly RenderFailure[];
+  /** The error that keeps the client from receiving updates. */
+  readonly sync_error?: string;
 }
 
 /** Tracks changes, reports and responses to compute when the next report is due. The first is due immediately. */
@@ -37,42 +39,62 @@ export class Schedule {
   requestedRevision = 0;
   #planned = -Infinity;
   #changeDue = Infinity;
-  #rejectionDue = Infinity;
+  #urgentDue = Infinity;
   #lastChangeReport = -Infinity;
   #sent: Report = { revision: 0 };
+  #accepted: Report = { revision: 0 };
   #hasFailed = false;
+  /** Whether the client has regained access since it sent the last report. */
+  #hasRecovered = false;
   #pauseMs = PAUSE_FIRST_MS;
 
-  /** The time of the next report. Only a rejected rollout shortens the backoff after a failure. */
+  /** The time of the next report. Only a rejected rollout or a recovery shortens the backoff after a failure. */
   get due(): number {
-    return Math.min(this.#planned, this.#hasFailed ? Infinity : this.#changeDue, this.#rejectionDue);
+    return Math.min(this.#planned, this.#hasFailed ? Infinity : this.#changeDue, this.#urgentDue);
   }
 
   /** Schedules an early report on change. A revision-only change is ignored unless the server requested a report. */
   changed(now: number, report: Report): void {
-    const soon = now + between(...CHANGE_DELAY_MS);
     const sentProblems = problemsOf(this.#sent);
     // A newly rejected rollout never waits, because the cluster must pause it.
     if (problemsOf(report).some((problem) => problem.startsWith(PREFIX) && !sentProblems.includes(problem))) {
-      this.#rejectionDue = Math.min(this.#rejectionDue, soon);
+      this.#urgentDue = Math.min(this.#urgentDue, now);
     }
     const isRequested = this.#sent.revision < this.requestedRevision;
-    const relevant = (name: string, value: unknown) => (name === "revision" && !isRequested ? undefined : value);
+    const relevant = (name: string, value: unknown) => {
+      // The message of an outage varies between attempts.
+      if (name === "sync_error") return true;
+      return name === "revision" && !isRequested ? undefined : value;
+    };
     const isSame = JSON.stringify(report, relevant) === JSON.stringify(this.#sent, relevant);
     if (isSame || this.#changeDue !== Infinity) return;
-    this.#changeDue = Math.max(soon, this.#lastChangeReport + CHANGE_GAP_MS);
+    this.#changeDue = Math.max(now + between(...CHANGE_DELAY_MS), this.#lastChangeReport + CHANGE_GAP_MS);
+  }
+
+  /** Records that the watch works again or the token has changed, so a report is likely to succeed. */
+  recovered(now: number): void {
+    this.#hasRecovered = true;
+    if (this.#hasFailed || this.#sent.sync_error) this.#urgentDue = Math.min(this.#urgentDue, now);
+  }
+
+  /** Returns true if a report has a problem that the last accepted report didn't have. */
+  hasUnreportedProblem(report: Report): boolean {
+    const reported = problemsOf(this.#accepted);
+    return problemsOf(report).some((problem) => !reported.includes(problem));
   }
 
   /** Records that a report is being sent. */
   sending(now: number, report: Report): void {
     if (this.#changeDue <= now) this.#lastChangeReport = now;
     this.#sent = report;
-    this.#changeDue = this.#rejectionDue = Infinity;
+    this.#hasRecovered = false;
+    this.#changeDue = this.#urgentDue = Infinity;
   }
 
   /** Schedules the next report without jitter, because the server staggers the intervals itself. */
   accepted(now: number, intervalMs: number): void {
     this.#planned = now + Math.min(Math.max(intervalMs, INTERVAL_MIN_MS), INTERVAL_MAX_MS);
+    this.#accepted = this.#sent;
     this.#hasFailed = false;
     this.#pauseMs = PAUSE_FIRST_MS;
   }
@@ -80,6 +102,8 @@ export class Schedule {
   /** Records a failed report. `status` is undefined if there was no response. */
   failed(now: number, status: number | undefined): void {
     this.#hasFailed = true;
+    // The report was sent before the recovery, so its failure is out of date.
+    if (this.#hasRecovered) this.#urgentDue = now;
     if (status === undefined || status === 429 || status >= 500) {
       this.#planned = now + this.#pauseMs;
       this.#pauseMs = Math.min(2 * this.#pauseMs, PAUSE_MAX_MS);
@@ -89,12 +113,14 @@ export class Schedule {
   }
 }
 
-/** Returns the problem of the client itself, and of each rejected tenant or rollout followed by its identity. */
-function problemsOf({ problem = "", rejections = [], rejected_rollouts: rollouts = [] }: Report): string[] {
+/** Returns the problem of the client itself, and of each tenant, rollout or prompt followed by its identity. */
+function problemsOf(report: Report): string[] {
+  const { problem, rejections = [], rejected_rollouts: rollouts = [], render_failures: failures = [] } = report;
   return [
-    problem,
+    ...(problem ? [problem] : []),
     ...rejections.map((each) => `${each.problem}\0${each.tenant}`),
     ...rollouts.map((each) => [each.problem, each.namespace, each.environment, each.id].join("\0")),
+    ...failures.map((each) => [each.problem, each.namespace, each.key].join("\0")),
   ];
 }
 

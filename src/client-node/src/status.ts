@@ -38,6 +38,7 @@ export abstract class Status<T> {
   readonly #options: Pick<LiveOptions<T>, "onError" | "logger">;
   /** Masked keys that have already been logged. */
   readonly #masked = new Set<string>();
+  readonly #loggedWarnings = new Set<string>();
 
   constructor(readonly namespace: string, readonly env: string, options: LiveOptions<T>) {
     const { parse, reveal = false, onError, logger } = options;
@@ -161,6 +162,12 @@ export abstract class Status<T> {
     const newKeys = masked.filter((key) => !this.#masked.has(key) && this.#masked.add(key)).join(", ");
     if (!newKeys) return;
     this.#log("warn", `secrets are masked as ${MASK}: ${newKeys}; pass reveal: true to read them`);
+  }
+
+  warnOnce(message: string): void {
+    if (this.#loggedWarnings.has(message)) return;
+    this.#loggedWarnings.add(message);
+    this.#log("warn", message);
   }
 
   logFault(error: unknown): void {

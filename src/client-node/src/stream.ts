@@ -25,6 +25,7 @@ const SLOW_EVENT_FACTOR = 4;
 
 export interface StreamRequest {
   readonly params: Params;
+  readonly headers?: Headers | undefined;
   readonly fromRevision?: number | undefined;
   /**
    * When to give up on reconnecting after the first successful connection: never, after the
@@ -109,7 +110,7 @@ export async function* events(core: Core, request: StreamRequest, scope: Scope):
     const authError = core.bearer?.recentRejection();
     if (authError) throw authError;
     node = core.nodes.pick(false, node);
-    const headers = core.headers(HEADERS);
+    const headers = core.headers({ ...HEADERS, ...request.headers });
     const url = core.url(node, "/api/v1/watch", { ...request.params, ...progress.params() });
     const send = { method: "GET", url, headers, silenceMs: attemptTimeoutMs };
     const before = progress.mark();

@@ -12,11 +12,12 @@ import { LiveTenants, Prompt, Txn, version } from "../dist/index.js";
 import { Schedule } from "../dist/schedule.js";
 import { Cluster, cut, problem, reply, silence } from "./fake.js";
 import { RealCluster } from "./real.js";
-import { cli, reaches, ROOT, settings, tempDir, test, text } from "./support.js";
+import { cli, KEY, reaches, ROOT, settings, tempDir, test, text } from "./support.js";
 
 const TOKEN = /"(?:\\.|[^"\\])*"|[\w.*/-]+:|./g;
 const STEP = /^(?:(until) |repeat (\d+) )?([\w.]+)(.*?)(?: -> (.*))?$/;
 const SECONDS = /^(\w*timeout|max_age|watch_silence|discovery_interval|bookmark)(_seconds)?$/;
+const ROOT_TOKEN = "root-token-of-the-shared-sdk-test-cases";
 const PARSERS = {
   settings,
   tuned(values) {
@@ -88,6 +89,15 @@ async function take(iterator, count) {
   return results.filter(({ done }) => !done).map(({ value }) => value);
 }
 
+/** Writes a master key and a root token, and returns the server flags that use them. */
+function authFlags(directory) {
+  const files = { "master-key": Buffer.from(KEY).toString("base64"), "bootstrap-token": ROOT_TOKEN };
+  return Object.entries(files).map(([name, content]) => {
+    writeFileSync(join(directory, name), content, { mode: 0o600 });
+    return `--${name}-file=${join(directory, name)}`;
+  });
+}
+
 /** Creates the state for one test case. Its properties are the available commands. */
 function commands(nodes, directory) {
   const faults = [];
@@ -146,7 +156,8 @@ function commands(nodes, directory) {
     },
     followValues: (values, options) => it.follow("n", options, values),
     async followTenants(pattern, { parse, ...options } = {}, source = it.client) {
-      Object.assign(options, { onError: (error) => it.errors.push(error), logger: { warn() {}, info() {} } });
+      Object.assign(options, { onError: (error) => it.errors.push(error), logger: nodes.logger });
+      options.cacheKey &&= Buffer.from(options.cacheKey);
       const live = await LiveTenants.start(source, pattern, { ...options, parse: counted(parse) });
       nodes.t.defer(() => live.close());
       return (it.live = live);
@@ -187,16 +198,24 @@ function commands(nodes, directory) {
     askForRevision: (revision) => (schedule.requestedRevision = revision),
 
     // Cluster commands
-    async realNode() {
-      const real = await (await RealCluster.start(nodes.t)).ready();
+    async realNode({ auth } = {}) {
+      const token = auth && ROOT_TOKEN;
+      const real = await (await RealCluster.start(nodes.t, 1, auth && authFlags(directory))).ready();
       const url = `http://${real.endpoints}/api/v1/clients?env=production&consistency=linearizable&namespace=`;
-      it.client = real.connect();
+      const headers = auth && { authorization: `Bearer ${token}` };
+      const listClients = async (namespace = "n") => (await fetch(url + namespace, { headers })).json();
+      it.client = real.connect({ token });
       it.cli = (...args) => {
-        const env = { LLM_CONFIG_ENDPOINTS: real.endpoints[0], XDG_CONFIG_HOME: directory };
-        const { status, stderr } = spawnSync(cli(), args, { env, encoding: "utf8" });
-        return { exitCode: status, stderr };
+        const env = { LLM_CONFIG_ENDPOINTS: real.endpoints[0], LLM_CONFIG_TOKEN: token, XDG_CONFIG_HOME: directory };
+        const { status, stdout, stderr } = spawnSync(cli(), args, { env, encoding: "utf8" });
+        return { exitCode: status, stdout, stderr };
       };
-      it.clients = async (namespace = "n") => (await (await fetch(url + namespace)).json()).items;
+      it.connectAs = (role) => {
+        const { stdout } = it.cli("token", "create", role, "--role", role, "--output", "json");
+        it.client = real.connect({ token: JSON.parse(stdout).token });
+      };
+      it.clients = async (namespace) => (await listClients(namespace)).items;
+      it.lockedOut = async (namespace) => (await listClients(namespace)).locked_out;
     },
     nodes: (changed) => Object.assign(nodes, changed),
     async members(...ids) {

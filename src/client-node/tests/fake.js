@@ -109,6 +109,7 @@ export class Cluster {
   members = [];
   /** Messages logged by live configs. */
   logged = [];
+  logger = { warn: (line) => this.logged.push(line), info: (line) => this.logged.push(`info: ${line}`) };
   #script = () => undefined;
   #responses = new Map();
   #changes = new EventEmitter();
@@ -132,8 +133,7 @@ export class Cluster {
   }
 
   async live(namespace, options = {}, client = this.connect()) {
-    const logger = { warn: (line) => this.logged.push(line), info: (line) => this.logged.push(`info: ${line}`) };
-    const live = await LiveConfig.start(client, namespace, { logger, ...options });
+    const live = await LiveConfig.start(client, namespace, { logger: this.logger, ...options });
     this.t.defer(() => live.close());
     return live;
   }

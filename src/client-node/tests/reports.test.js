@@ -178,3 +178,27 @@ test("application beforeExit listener is called once", async (t) => {
     await sdk.LiveConfig.start(new sdk.Client("${nodes.endpoints}"), "n");`);
   equal(stdout, "end\n");
 });
+
+test("reports a render failure when the process exits without close", async (t) => {
+  await Promise.all(["", "client.close();", 'process.on("beforeExit", () => {});'].map(async (ending) => {
+    const nodes = await Cluster.start(t);
+    nodes.put("n", "p", "{{q}}");
+    await script(`const client = new sdk.Client("${nodes.endpoints}");
+      const live = await sdk.LiveConfig.start(client, "n");
+      try { live.prompt("p").text(); } catch {}
+      ${ending}`);
+    const report = await reported(nodes);
+    deepEqual([report.render_failures?.[0].key, report.sync_error], ["p", undefined], ending);
+  }));
+});
+
+test("the process exits even if no node accepts its last report", async (t) => {
+  await Promise.all([silence, cut].map(async (fault) => {
+    const nodes = await Cluster.start(t, { reportScript: () => fault });
+    nodes.put("n", "p", "{{q}}");
+    await script(`process.on("beforeExit", () => {});
+      const live = await sdk.LiveConfig.start(new sdk.Client("${nodes.endpoints}"), "n");
+      try { live.prompt("p").text(); } catch {}`);
+    ok(nodes.reports.some(({ body }) => body.includes("render_failures")));
+  }));
+});

@@ -3,7 +3,6 @@
 
 import { readRequest } from "../api.js";
 import type { CacheFile } from "../cache.js";
-import { call } from "../call.js";
 import { numberIn } from "../core.js";
 import { decode, entry, page } from "../decode.js";
 import { Engine, OVERRIDDEN } from "../engine.js";
@@ -121,7 +120,7 @@ export class TenantSyncer<T> extends Engine<TenantView<T>> {
       try {
         const update = await this.#fetch({ minRevision }, limits);
         if (update.changes.size === 0 && update.cluster !== table.cluster && !table.isEmpty) {
-          view.clear("link");
+          this.recordLoad();
           view.lost = view.dataLoss(update.revision);
           view.failed("state", view.lost.error);
           return view.reportChanged();
@@ -141,7 +140,7 @@ export class TenantSyncer<T> extends Engine<TenantView<T>> {
     for (let position = firstPage; ; ) {
       const options = { env: view.env, reveal: view.reveal, limit: PAGE_ENTRIES, timeoutMs, ...position };
       const request = { ...readRequest(core, ["tenants", view.namespace], options, asPage), headers: OVERRIDDEN };
-      const { items, nextCursor, ...metadata } = await call(core, { ...request, failFast, scope: this.watchScope });
+      const { items, nextCursor, ...metadata } = await this.read({ ...request, failFast });
       for (const item of items) view.table.pattern.collect(changes, item);
       if (nextCursor === null) return { changes, ...metadata };
       position = { cursor: nextCursor };
@@ -154,7 +153,7 @@ export class TenantSyncer<T> extends Engine<TenantView<T>> {
     const secrets = view.reveal ? await this.fetchUnknown(this.#exposedSecrets(changes, kind), revision) : [];
     if (!secrets) return false;
     for (const secret of secrets) view.table.pattern.collect(changes, secret);
-    if (kind !== "revision") view.clear("link");
+    if (kind !== "revision") this.recordLoad();
     view.apply(changes, revision, cluster, kind);
     view.confirm(revision, now() - ageMs);
     if (kind === "all" || changes.size > 0) this.saveLater();
