@@ -68,6 +68,8 @@ class Item:
 
 #: A namespace, an environment and a key.
 Address = tuple[str, str, str]
+#: The entry that a key resolves to.
+Served = tuple[Address, Item]
 #: The entries of one tenant, or of all shared layers. A change replaces the whole mapping.
 Layer = Mapping[Address, Item]
 #: Changed entries by tenant. None marks a deleted entry.
@@ -90,7 +92,7 @@ class State(NamedTuple):
 class Resolution(NamedTuple):
     """The entries that a state serves, by key. `values` and the later fields omit rollouts."""
 
-    served: dict[str, tuple[Address, Item]]
+    served: dict[str, Served]
     candidates: dict[str, Candidate]
     values: dict[str, Any]
     sources: dict[str, str]
@@ -128,6 +130,7 @@ class Layout:
         self.prefix = prefix
         #: The position of each key. If empty, keys are sorted as they are on the server.
         self.order: Mapping[str, int] = {}
+        self._is_layered = bool(prefix) or len(layers) > 1
         self._environments = environments
         self._last_shared = EMPTY, Resolution({}, {}, {}, {}, {}, {})
 
@@ -157,7 +160,7 @@ class Layout:
         layer = self.layers.index(namespace) if namespace in self.layers else -1
         return layer, self._environments.index(env)
 
-    def lookup(self, own: Layer, shared: Layer, key: str) -> tuple[Address, Item] | None:
+    def lookup(self, own: Layer, shared: Layer, key: str) -> Served | None:
         """Returns the entry that the server would resolve for a key."""
         tenant = [next(iter(own))[0]] if own else []
         for namespace in (*tenant, *self.layers):
@@ -171,6 +174,15 @@ class Layout:
                     if (namespace, env, key.removeprefix(PREFIX)) in layer:
                         return None
         return None
+
+    def candidate(self, rollout: Served | None, stable: Served | None) -> Candidate | None:
+        """Returns the candidate of a rollout's entry, if it applies to the stable entry."""
+        if rollout is None or stable is None or not is_rollout(rollout[1].value):
+            return None
+        # A rollout does not override a value from a higher-priority environment.
+        if self.rank(rollout[0]) > self.rank(stable[0]):
+            return None
+        return _candidate(*rollout, self._is_layered)
 
     def resolve(self, state: State) -> Resolution:
         """Resolves a state. Only looks up the keys that differ from the previous shared layers."""
@@ -187,7 +199,6 @@ class Layout:
         after = Resolution._make([part.copy() for part in before])
         served, candidates, values, sources, versions, namespaces = after
         keys, needs_sort = set(affected_keys(addresses)), bool(self.order)
-        is_layered = bool(self.prefix) or len(self.layers) > 1
         for key in keys:
             if entry := self.lookup(own, shared, key):
                 served[key] = (namespace, env, _), item = entry
@@ -201,15 +212,12 @@ class Layout:
                 item.value.entry = key
             needs_sort |= key not in values
             values[key], sources[key], versions[key] = item.value, env, item.version
-            if is_layered:
+            if self._is_layered:
                 namespaces[key] = namespace
         for name in [key for key in keys if key.startswith(PREFIX)]:
             candidates.pop(key := name.removeprefix(PREFIX), None)
-            if name in served and name not in values and key in served:
-                address, item = served[name]
-                # A rollout does not override a value from a higher-priority environment.
-                if self.rank(address) <= self.rank(served[key][0]):
-                    candidates[key] = _candidate(address, item, is_layered)
+            if candidate := self.candidate(served.get(name), served.get(key)):
+                candidates[key] = candidate
         if needs_sort:
             order = sorted(values, key=(lambda key: self.order.get(key, 0)) if self.order else None)
             values, sources, namespaces = (

@@ -12,8 +12,10 @@ from functools import partial
 from typing import Any
 
 from ._layers import Address
+from ._predictions import Predictions
 from ._share import PREFIX, Candidate
 from ._snapshot import RejectedRollout, Snapshot, detached
+from ._table import Table
 from .errors import ParseError
 from .prompt import WRONG, Prompt
 
@@ -31,7 +33,7 @@ class _Failure:
 
 
 class Renders:
-    """The render errors of one live config. `notify` is called once for each new problem."""
+    """The render errors of one live config. `notify` is called when they may have changed."""
 
     def __init__(self, namespace: str, secret: bool, notify: Callable[[], None]) -> None:
         self._namespace = namespace
@@ -39,6 +41,9 @@ class Renders:
         self._notify = notify
         # Each rejection is stored with the tenant that noticed it.
         self._rejected: dict[tuple[Address, int], tuple[str, RejectedRollout]] = {}
+        self._predictions = Predictions(notify)
+        # Unlike the rejections above, these are withdrawn once a render supplies the variable.
+        self._predicted: dict[tuple[Address, int], RejectedRollout] = {}
         # By namespace, key and variant.
         self._failures: dict[tuple[str, str, str | None], _Failure] = {}
 
@@ -61,6 +66,9 @@ class Renders:
                 first, backup = (old, new) if self._is_rejected(candidate) else (new, old)
                 first._backup = backup
         if isinstance(first, Prompt):
+            if stable.source != "fallback":
+                place = stable.namespaces.get(key), key
+                vars(first)["_on_success"] = partial(self._predictions.record, tenant, place)
             return first
         # Reports never contain names that only the application knows.
         if key in stable.values:
@@ -77,6 +85,12 @@ class Renders:
             return detached(error)
 
     def _is_rejected(self, candidate: Candidate) -> bool:
+        predicted = self._predicted.get(candidate.rollout)
+        if predicted is not None and predicted.candidate.value == candidate.value:
+            return True
+        return self._has_failed(candidate)
+
+    def _has_failed(self, candidate: Candidate) -> bool:
         rejected = self._rejected.get(candidate.rollout)
         return rejected is not None and bool(rejected[1].candidate.value == candidate.value)
 
@@ -90,10 +104,8 @@ class Renders:
         served: bool,
     ) -> None:
         # If the stable prompt fails too, the arguments are more likely wrong than the candidate.
-        if (served or not has_stable) and not self._is_rejected(candidate):
-            problem = f"{PREFIX}{candidate.key}: {_problem(candidate.key, error, secret=False)}"
-            rejection = RejectedRollout(ParseError(problem, revision), problem, candidate)
-            self._rejected[candidate.rollout] = tenant, rejection
+        if (served or not has_stable) and not self._has_failed(candidate):
+            self._rejected[candidate.rollout] = tenant, _rejection(candidate, error, revision)
             self._notify()
 
     def _fail(
@@ -111,15 +123,20 @@ class Renders:
             self._failures[place] = _Failure(_problem(key, error, self._secret), tenant, now)
             self._notify()
 
-    def rejections(self, receives: Callable[[str, Candidate], bool]) -> list[RejectedRollout]:
+    def rejections(self, table: Table[Any]) -> list[RejectedRollout]:
         """Returns the rejected candidates, and forgets those that have ended or are overridden."""
         rejections = []
         for rollout, (tenant, rejection) in self._rejected.copy().items():
-            if receives(tenant, rejection.candidate):
+            if table.receives(tenant, rejection.candidate):
                 rejections.append(rejection)
             else:
                 self._rejected.pop(rollout, None)
-        return rejections
+        self._predicted = predicted = {
+            candidate.rollout: _rejection(candidate, error, table.revision)
+            for candidate, error in self._predictions.failures(table)
+            if not self._has_failed(candidate)
+        }
+        return [*rejections, *predicted.values()]
 
     def failures(self, variant_of: Callable[[str, str], str | None]) -> list[dict[str, Any]]:
         """Returns the recent failures of the prompts that are still served."""
@@ -131,6 +148,11 @@ class Renders:
             else:
                 self._failures.pop((namespace, key, variant), None)
         return failures[:FAILURES_MAX]
+
+
+def _rejection(candidate: Candidate, error: Exception, revision: int) -> RejectedRollout:
+    problem = f"{PREFIX}{candidate.key}: {_problem(candidate.key, error, secret=False)}"
+    return RejectedRollout(ParseError(problem, revision), problem, candidate)
 
 
 def _problem(key: str, error: Exception, secret: bool) -> str:

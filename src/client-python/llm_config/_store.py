@@ -124,7 +124,7 @@ class Store(Status[C, T]):
         return snapshots
 
     def _render_rejections(self) -> list[RejectedRollout]:
-        return self._renders.rejections(self._table.receives)
+        return self._renders.rejections(self._table)
 
     def _update_errors(self) -> None:
         """Logs each newly rejected candidate, and passes its error to `on_error`."""

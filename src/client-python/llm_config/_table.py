@@ -25,6 +25,7 @@ from ._layers import (
     Item,
     Layer,
     Layout,
+    Served,
     Source,
     State,
     affected_keys,
@@ -96,6 +97,8 @@ class Table(Generic[T]):
         self._aborts = Aborts(layout)
         self._lock = PerProcess(threading.RLock)
         self._tenants: dict[str, _Tenant] = {}
+        # The keys that have a rollout in a tenant's own layer. Most tenants have none.
+        self._rollout_keys: dict[str, set[str]] = {}
         self.shared = EMPTY
         # Counts the changes to the shared layers.
         self._generation = 0
@@ -145,6 +148,28 @@ class Table(Generic[T]):
         if current is None or current.rollout != candidate.rollout:
             return False
         return bool(current.value == candidate.value)
+
+    def accepts(self, name: str, candidate: Candidate) -> bool:
+        """Returns whether a tenant receives a candidate, and the candidate parses."""
+        with self._lock():
+            name = name if name in self._tenants else SHARED
+            if not self.receives(name, candidate):
+                return False
+            return self._valid_snapshots(name)._accepts(candidate, is_read=False)
+
+    def candidates(self) -> list[tuple[str, Candidate, Served]]:
+        """Returns each current candidate with the tenant that stores it and its stable entry."""
+        with self._lock():
+            shared = self.layout.resolve(self._state(EMPTY))
+            found = [(SHARED, each, shared.served[key]) for key, each in shared.candidates.items()]
+            for name, keys in self._rollout_keys.items():
+                own = self._tenants[name].own
+                for key in keys:
+                    rollout = self.layout.lookup(own, EMPTY, PREFIX + key)
+                    stable = self.layout.lookup(own, self.shared, key)
+                    if stable and (candidate := self.layout.candidate(rollout, stable)):
+                        found.append((name, candidate, stable))
+        return found
 
     def current(self) -> tuple[Snapshots[T] | None, ParseError | None]:
         """Returns the last valid snapshots of a plain live config, and its newest state's error."""
@@ -232,6 +257,7 @@ class Table(Generic[T]):
 
     def _set_layer(self, name: str, layer: Layer) -> None:
         self._unswept.add(name)
+        self._index_rollouts(name, layer)
         if layer:
             tenant = self._tenants.setdefault(name, _Tenant(layer, self._tenants[SHARED].valid, 0))
             tenant.own, tenant.unchecked_generation = layer, self._generation
@@ -240,6 +266,11 @@ class Table(Generic[T]):
             self._rejections.pop(name, None)
             self._rollouts.pop(name, None)
             self._conflicts.pop(name, None)
+
+    def _index_rollouts(self, name: str, layer: Layer) -> None:
+        self._rollout_keys.pop(name, None)
+        if keys := {key.removeprefix(PREFIX) for _, _, key in layer if key.startswith(PREFIX)}:
+            self._rollout_keys[name] = keys
 
     def needs_sweep(self) -> bool:
         return bool(self._unswept) or self._swept_generation != self._generation
@@ -312,6 +343,8 @@ class Table(Generic[T]):
         self.shared, tenants, self.revision, self.cluster = saved
         self._tenants = {name: _Tenant(own, valid, 0) for name, (own, valid) in tenants.items()}
         self.source = "cache"
+        for name, tenant in self._tenants.items():
+            self._index_rollouts(name, tenant.own)
         # The file may have been written between an abort and the sweep that follows it.
         states = [(own, valid) for own, valid in tenants.values() if valid]
         for own, valid in states:

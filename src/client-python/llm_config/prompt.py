@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextvars import ContextVar
 from decimal import Decimal
 from functools import partial
@@ -31,6 +31,8 @@ _GUIDE = "docs/guides/prompt-files.md"
 # Checking for `dict` first avoids the slow check for an abstract class.
 _MAPPINGS = (dict, Mapping)
 _NOT_MESSAGES = (str, bytes, int, float, list, type(None))
+# Stands for any valid value of a variable or a placeholder.
+_ANY = object()
 
 WRONG = "a prompt must be an object with a list of messages"
 #: Set while values are being parsed. Maps the `id` of each mutable copy to its entry key.
@@ -39,6 +41,9 @@ PARSED: ContextVar[Mapping[int, str | None]] = ContextVar("PARSED")
 
 class WrongValues(ParseError):
     """The application passed an unknown prompt key, or a missing or invalid variable."""
+
+    #: The name of the missing variable.
+    _missing: str
 
     def __str__(self) -> str:
         return self.detail
@@ -78,6 +83,8 @@ class Prompt:
     _backup: Prompt | None = None
     #: Receives a render error, and whether the other version was served instead.
     _on_failure: Callable[[Exception, bool], None] | None = None
+    #: Receives the variables of a successful render.
+    _on_success: Callable[[Mapping[str, Any]], None] | None = None
 
     def __init__(self, value: Mapping[str, Any]) -> None:
         key = PARSED.get({}).get(id(value)) or getattr(value, "entry", "")
@@ -87,12 +94,13 @@ class Prompt:
             isinstance(item, _MAPPINGS) for item in messages
         ):
             raise ParseError(f"{entry}{WRONG}")
+        params = value.get("params")
         variables = value.get("variables")
         self.model: str | None = value.get("model")
         # A single update is faster than calling `__setattr__` for each attribute.
         vars(self).update(
             messages=messages,
-            params=value.get("params", {}),
+            params={} if params is None else params,
             _entry=entry,
             _value=value,
             _variables=variables if isinstance(variables, _MAPPINGS) else None,
@@ -111,7 +119,7 @@ class Prompt:
 
     def __getstate__(self) -> dict[str, Any]:
         # A live config can't be pickled.
-        return {**vars(self), "_on_failure": None}
+        return {**vars(self), "_on_failure": None, "_on_success": None}
 
     @classmethod
     def _of_entry(
@@ -120,7 +128,7 @@ class Prompt:
         namespace: str,
         key: str,
         variant: str | None,
-        on_failure: Callable[[Exception, bool], None],
+        on_failure: Callable[[Exception, bool], None] | None,
     ) -> Prompt:
         key, namespace = _json.plain(key), _json.plain(namespace)
         if key not in values:
@@ -165,30 +173,32 @@ class Prompt:
         If a rollout's candidate fails to render and the stable prompt succeeds, a prompt from a live
         config's `prompt` method becomes the stable prompt, including its `variant` and `attributes`.
         """
-        return self._render_or_fall_back(lambda prompt: prompt._render(values))
+        return self._render_or_fall_back(Prompt._render, values)
 
     def parts(self, /, **values: Any) -> PromptParts:
         """Renders the prompt like `request`, and separates its system text from the rest.
 
         Raises `ParseError` if a leading system or developer message contains more than text.
         """
-        return self._render_or_fall_back(lambda prompt: prompt._render_parts(values))
+        return self._render_or_fall_back(Prompt._render_parts, values)
 
     def text(self, /, **values: Any) -> str:
         """Renders a text prompt, which is an entry that is a string.
 
         Variables, errors and rollouts work as in `request`.
         """
-        return self._render_or_fall_back(lambda prompt: prompt._render_text(values))
+        return self._render_or_fall_back(Prompt._render_text, values)
 
-    def _render_or_fall_back(self, render: Callable[[Prompt], R]) -> R:
+    def _render_or_fall_back(
+        self, render: Callable[[Prompt, Mapping[str, Any]], R], values: Mapping[str, Any]
+    ) -> R:
         # Another thread may switch this object to its backup.
         first = self if self._backup is None else self.__copy__()
         failures: list[tuple[Prompt, Exception]] = []
         result = None
         for prompt in filter(None, (first, first._backup)):
             try:
-                result = render(prompt)
+                result = render(prompt, values)
                 break
             except Exception as error:  # noqa: BLE001
                 failures.append((prompt, error))
@@ -200,7 +210,14 @@ class Prompt:
         if prompt is not first:
             first._backup = None
             vars(self).update({**vars(prompt), "_backup": first})
+        if self._on_success is not None:
+            self._on_success(values)
         return result
+
+    def _try_names(self, names: Iterable[str], as_text: bool) -> None:
+        """Raises the error of a render that supplies valid values for these names, if any."""
+        render = self._render_text if as_text else self._render
+        render(dict.fromkeys(names, _ANY))
 
     def _render_text(self, values: Mapping[str, Any]) -> str:
         if not isinstance(self._value, str):
@@ -346,14 +363,22 @@ def _copy(value: Any, text: Callable[[str], str] | None = None) -> Any:
 
 def _value(path: str, name: str, values: Mapping[str, Any]) -> Any:
     if name not in values:
-        raise WrongValues(f"{path}: missing value for variable {name}")
+        raise _missing_variable(path, name)
     return values[name]
+
+
+def _missing_variable(path: str, name: str) -> WrongValues:
+    error = WrongValues(f"{path}: missing value for variable {name}")
+    error._missing = name
+    return error
 
 
 def _list(path: str, name: str, values: Mapping[str, Any]) -> list[Any]:
     value = _value(path, name, values)
     if isinstance(value, (list, tuple)) and not any(isinstance(i, _NOT_MESSAGES) for i in value):
         return [_copy(item) if isinstance(item, _MAPPINGS) else item for item in value]
+    if value is _ANY:
+        return []
     raise WrongValues(f"{path}: {name} must be a list of messages")
 
 
@@ -362,4 +387,6 @@ def _text(path: str, name: str, value: Any) -> str:
         return _json.plain(value)
     if isinstance(value, (int, float, Decimal)):
         return _json.dumps(value).decode()
+    if value is _ANY:
+        return ""
     raise WrongValues(f"{path}: {name} must be a string, number or boolean")
