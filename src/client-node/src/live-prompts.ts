@@ -1,10 +1,12 @@
 // Selects the prompts of a live config, and tracks those that fail to render.
 //
 // A user in a rollout has two prompts, the candidate and the stable prompt, and each is the other's
-// backup. The candidate comes first until it fails with arguments that the stable prompt accepts.
+// backup. The candidate comes first until it fails with arguments that the stable prompt accepts, or
+// until earlier renders predict that it would.
 
 import { type Candidate, isSameRollout, type Item } from "./entries.js";
 import { ParseError } from "./errors.js";
+import { Predictions } from "./predictions.js";
 import { isPrompt, labeledPrompt, NOT_A_PROMPT, type Prompt, type Render, renderProblem } from "./prompt.js";
 import type { RenderFailure } from "./schedule.js";
 import { now } from "./scope.js";
@@ -23,11 +25,19 @@ interface Lookup {
   readonly stable: Item | undefined;
 }
 
+interface Rejection extends RejectedRollout {
+  /** The first tenant that noticed. */
+  readonly tenant: string;
+  /** Set until a render fails. A predicted rejection is withdrawn once a render supplies the missing variables. */
+  isPredicted: boolean;
+}
+
 const idOf = ({ layer, env, key, rolloutId }: Item) => `${layer}\0${env}\0${key}\0${rolloutId}`;
 const versionOf = (item: Item | undefined) => item && `${idOf(item)}\0${item.version}`;
 
 export class LivePrompts {
-  readonly #rejected = new Map<string, RejectedRollout & { tenant: string }>();
+  readonly #rejected = new Map<string, Rejection>();
+  readonly #predictions = new Predictions();
   readonly #failures = new Map<string, Lookup & RenderFailure & { failedAt: number }>();
 
   constructor(private readonly view: Status<any>) {}
@@ -56,18 +66,19 @@ export class LivePrompts {
       if (stableProblem) this.#fail(lookup, stableProblem);
       return undefined;
     };
+    const observer = { recover, rendered: (names: Iterable<string>) => this.#recordRender(lookup, names) };
     const newPrompt = ({ value }: Candidate) => {
-      return labeledPrompt(value, view.namespace, key, snapshot.variant(key), recover);
+      return labeledPrompt(value, view.namespace, key, snapshot.variant(key), observer);
     };
     const stablePrompt = () => {
       const variant = lookup.stable ? snapshots.stable.variant(key) : "fallback";
-      return labeledPrompt(item.value, view.namespace, key, variant, recover);
+      return labeledPrompt(item.value, view.namespace, key, variant, observer);
     };
 
     const hasStable = isPrompt(item.value);
     const replacesChatWithText = hasStable && typeof item.value !== "string" && typeof candidate?.value === "string";
     if (candidate && isPrompt(candidate.value) && !replacesChatWithText) {
-      return hasStable && this.#isRejected(candidate) ? stablePrompt() : newPrompt(candidate);
+      return hasStable && this.#rejection(candidate) ? stablePrompt() : newPrompt(candidate);
     }
     if (!hasStable) {
       this.#fail(lookup, NOT_A_PROMPT);
@@ -77,6 +88,37 @@ export class LivePrompts {
     return stablePrompt();
   }
 
+  /** Updates the predicted rejections of a tenant's newest candidates. Returns true if they changed. */
+  predict(tenant: string): boolean {
+    if (this.#predictions.isEmpty) return false;
+    const entries = this.view.latestEntries(tenant);
+    if (!entries) return false;
+    let hasChanged = false;
+    for (const candidate of entries.candidates()) {
+      if (this.#predictCandidate(tenant, entries.get(candidate.key)!, candidate)) hasChanged = true;
+    }
+    return hasChanged;
+  }
+
+  #predictCandidate(tenant: string, stable: Item, candidate: Candidate): boolean {
+    const known = this.#rejection(candidate);
+    if (known && !known.isPredicted) return false;
+    const failure = this.#predictions.failure(stable, candidate);
+    if (!failure) return known !== undefined && this.#rejected.delete(idOf(candidate.rollout));
+    if (known?.problem.endsWith(failure.problem) && this.#isRunning(known.tenant, candidate)) return false;
+    // The shared layers may only parse together with a tenant's values.
+    const reader = [tenant, failure.tenant].find((name) => this.#canRender(name, candidate));
+    if (reader === undefined) return false;
+    this.view.announce(this.#addRejection(reader, candidate, failure.problem, { isPredicted: true }));
+    return true;
+  }
+
+  #recordRender({ tenant, stable }: Lookup, names: Iterable<string>): void {
+    if (!stable || !this.#predictions.record(tenant, stable, names)) return;
+    const changes = [tenant, ...this.view.tenantsWithRolloutOf(stable)].map((name) => this.predict(name));
+    if (changes.includes(true)) this.view.problemsChanged();
+  }
+
   /** Forgets the rejections of rollouts that have ended, are overridden or have a new candidate. */
   forgetEnded(): void {
     this.#rejected.forEach(({ tenant, candidate }, id) => {
@@ -84,8 +126,8 @@ export class LivePrompts {
     });
   }
 
-  /** Returns the rollouts whose candidates failed to render, each with the first tenant that noticed. */
-  rejected(): (RejectedRollout & { tenant: string })[] {
+  /** Returns the rollouts whose candidates failed to render, or are predicted to fail. */
+  rejected(): Rejection[] {
     this.forgetEnded();
     return [...this.#rejected.values()];
   }
@@ -107,18 +149,32 @@ export class LivePrompts {
     return versionOf(this.view.servedEntries(tenant)?.stable.get(key)) === versionOf(stable);
   }
 
-  #isRejected({ rollout }: Candidate): boolean {
-    return isSameRollout(rollout, this.#rejected.get(idOf(rollout))?.candidate.rollout);
+  /** Returns true if a tenant receives the candidate, and `parse` hasn't already rejected it. */
+  #canRender(tenant: string, candidate: Candidate): boolean {
+    if (!this.#isRunning(tenant, candidate)) return false;
+    return !this.view.invalidRollouts(tenant).some((each) => each.candidate.key === candidate.key && !each.combination);
+  }
+
+  #rejection({ rollout }: Candidate): Rejection | undefined {
+    const rejection = this.#rejected.get(idOf(rollout));
+    return isSameRollout(rollout, rejection?.candidate.rollout) ? rejection : undefined;
   }
 
   #reject(tenant: string, candidate: Candidate, reason: string): void {
+    const known = this.#rejection(candidate);
+    if (known) known.isPredicted = false;
     // The application may have kept the prompt beyond the end of its rollout.
-    if (this.#isRejected(candidate) || !this.#isRunning(tenant, candidate)) return;
-    const problem = `${PREFIX}${candidate.key}: ${reason}`;
-    const error = new ParseError(problem, this.view.revision);
-    this.#rejected.set(idOf(candidate.rollout), { tenant, candidate, problem, error });
+    if (known || !this.#isRunning(tenant, candidate)) return;
+    const error = this.#addRejection(tenant, candidate, reason, { isPredicted: false });
     this.view.problemsChanged();
     this.view.announce(error);
+  }
+
+  #addRejection(tenant: string, candidate: Candidate, reason: string, kind: { isPredicted: boolean }): ParseError {
+    const problem = `${PREFIX}${candidate.key}: ${reason}`;
+    const error = new ParseError(problem, this.view.revision);
+    this.#rejected.set(idOf(candidate.rollout), { tenant, candidate, problem, error, ...kind });
+    return error;
   }
 
   #fail(lookup: Lookup, problem: string): void {

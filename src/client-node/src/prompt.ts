@@ -23,11 +23,19 @@ const GUIDE = "docs/guides/prompt-files.md";
 /** @internal */
 export const NOT_A_PROMPT = "a prompt must be an object with a list of messages";
 const NO_PARAMS: Values = Object.freeze({});
+/** Stands for any valid value of a variable or a placeholder. */
+const ANY_VALUE: readonly never[] = [];
 
 /** Repeats the application's call to `request`, `parts` or `text` on a prompt, without falling back. */
-export type Render<R = unknown> = (prompt: Prompt) => R;
-/** Called when a prompt fails to render. Returns a prompt for which the same call succeeds, if there is one. */
-type Recover = (render: Render) => Prompt | undefined;
+export type Render = (prompt: Prompt) => unknown;
+
+/** Connects a prompt to the live config that returned it. */
+interface Observer {
+  /** Called with the names of the variables that a successful render received. */
+  rendered(names: Iterable<string>): void;
+  /** Called when a prompt fails to render. Returns a prompt for which the same call succeeds, if there is one. */
+  recover(render: Render): Prompt | undefined;
+}
 
 /** Chat completion parameters. The types are loose so that the object can be passed to any provider's SDK. */
 export interface ChatRequest {
@@ -65,7 +73,7 @@ export class Prompt {
   #entry: string;
   /** Only set for a text prompt. */
   #template: string | undefined;
-  #recover: Recover | undefined;
+  #observer: Observer | undefined;
 
   /** Creates a prompt from a stored value. Throws `ParseError` if the value isn't a valid prompt. */
   constructor(value: unknown) {
@@ -88,9 +96,16 @@ export class Prompt {
     return prompt;
   }
 
+  /** @internal Returns a render that has a valid value for each required variable that `isSupplied` accepts. */
+  static dryRun(kind: "text" | "chat", isSupplied: (name: string) => boolean): Render {
+    // Since `has` is false, an escaped name is never looked up.
+    const args: Args = { has: () => false, get: (name) => (isSupplied(name) ? ANY_VALUE : undefined) };
+    return (prompt) => (kind === "text" ? prompt.#renderText(args) : prompt.#render(args));
+  }
+
   /** @internal */
-  recoverWith(recover: Recover): this {
-    this.#recover = recover;
+  observeWith(observer: Observer): this {
+    this.#observer = observer;
     return this;
   }
 
@@ -106,7 +121,7 @@ export class Prompt {
    * `attributes` and other fields then describe the stable prompt.
    */
   request(values: object = {}): ChatRequest {
-    return this.#renderOrFallBack((prompt) => prompt.#render(values));
+    return this.#renderOrFallBack(values, (prompt, args) => prompt.#render(args));
   }
 
   /**
@@ -114,47 +129,50 @@ export class Prompt {
    * system or developer message contains more than text.
    */
   parts(values: object = {}): PromptParts {
-    return this.#renderOrFallBack((prompt) => prompt.#renderParts(values));
+    return this.#renderOrFallBack(values, (prompt, args) => prompt.#renderParts(args));
   }
 
   /** Renders a text prompt, which is an entry that is a string. Variables, errors and rollouts work as in `request`. */
   text(values: object = {}): string {
-    return this.#renderOrFallBack((prompt) => prompt.#renderText(values));
+    return this.#renderOrFallBack(values, (prompt, args) => prompt.#renderText(args));
   }
 
-  #renderOrFallBack<R>(render: Render<R>): R {
+  #renderOrFallBack<R>(values: object, render: (prompt: Prompt, args: Args) => R): R {
+    const args = new Map(Object.entries(values).filter(([, value]) => value !== undefined));
+    let result: R;
     try {
-      return render(this);
+      result = render(this, args);
     } catch (error) {
-      const backup = error instanceof ParseError && this.#recover?.(render);
+      const backup = error instanceof ParseError && this.#observer?.recover((prompt) => render(prompt, args));
       if (!backup) throw error;
       Object.assign(this, backup);
       [this.#variables, this.#entry, this.#template] = [backup.#variables, backup.#entry, backup.#template];
-      return render(this);
+      result = render(this, args);
     }
+    this.#observer?.rendered(args.keys());
+    return result;
   }
 
-  #renderText(values: object): string {
+  #renderText(args: Args): string {
     const [entry, template] = [this.#entry, this.#template];
     if (template === undefined) throw new ParseError(`${entry}this is a chat prompt; use \`request\` or \`parts\``);
     const problem = syntaxProblem(template);
     if (problem) throw new ParseError(entry + problem);
-    return this.#fill(template, entry.replace(/: $/, ""), argsOf(values));
+    return this.#fill(template, entry.replace(/: $/, ""), args);
   }
 
-  #renderParts(values: object): PromptParts {
-    const { messages, ...params } = this.#render(values);
+  #renderParts(args: Args): PromptParts {
+    const { messages, ...params } = this.#render(args);
     let count = 0;
     while (["system", "developer"].includes(messages[count]?.role)) count++;
     const system = messages.splice(0, count).flatMap((each, at) => systemTexts(`${this.#entry}/messages/${at}`, each));
     return { system: system.join("\n\n"), messages, params };
   }
 
-  #render(values: object): ChatRequest {
+  #render(args: Args): ChatRequest {
     if (this.#template !== undefined) {
       throw new ParseError(`${this.#entry}${NOT_A_PROMPT}; use \`text\` for a text prompt`);
     }
-    const args = argsOf(values);
     const messages = this.messages.flatMap((message, index): unknown[] => {
       const path = `${this.#entry}/messages/${index}`;
       if (message.type === "placeholder" && typeof message.name === "string") return list(path, message.name, args);
@@ -214,7 +232,7 @@ export function labeledPrompt(
   namespace: string,
   key: string,
   variant: string | undefined,
-  recover: Recover,
+  observer: Observer,
 ): Prompt {
   const name = key.replace(/^prompt\//, "");
   const attributes = {
@@ -224,7 +242,7 @@ export function labeledPrompt(
     "feature_flag.set.id": namespace,
     "feature_flag.provider.name": "llm-config",
   };
-  return Object.assign(Prompt.ofEntry(key, value), { name, variant, attributes }).recoverWith(recover);
+  return Object.assign(Prompt.ofEntry(key, value), { name, variant, attributes }).observeWith(observer);
 }
 
 /** Describes the first syntax in a text prompt that would reach the model unrendered. */
@@ -253,9 +271,7 @@ function systemTexts(path: string, message: { content?: unknown }): string[] {
   throw new ParseError(`${path}: a system message must contain only text`);
 }
 
-type Args = ReadonlyMap<string, unknown>;
-
-const argsOf = (values: object): Args => new Map(Object.entries(values).filter(([, value]) => value !== undefined));
+type Args = Pick<ReadonlyMap<string, unknown>, "has" | "get">;
 
 /** Builds an error without the "failed to parse configuration" prefix, because the caller's arguments are at fault. */
 function argumentError(path: string, name: string, args: Args, expected: string): ParseError {
@@ -276,5 +292,6 @@ function list(path: string, name: string, args: Args): unknown[] {
 function textOf(path: string, name: string, args: Args): string {
   const value = args.get(name);
   if (["string", "boolean", "bigint"].includes(typeof value) || Number.isFinite(value)) return String(value);
+  if (value === ANY_VALUE) return "";
   throw argumentError(path, name, args, "a string, number or boolean");
 }

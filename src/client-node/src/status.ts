@@ -1,6 +1,6 @@
 // The revision and errors that single-namespace and multi-tenant live configs share.
 
-import { type Entries, MASK } from "./entries.js";
+import { type Address, type Entries, MASK } from "./entries.js";
 import { LlmConfigError, NotSent } from "./errors.js";
 import { LivePrompts } from "./live-prompts.js";
 import type { LiveOptions } from "./live.js";
@@ -55,6 +55,17 @@ export abstract class Status<T> {
 
   /** Returns the stored entries that a tenant is being served. Single-namespace configs ignore the tenant. */
   abstract servedEntries(tenant: string): Entries | undefined;
+
+  /** Returns a tenant's newest stored entries, even if they failed to parse. */
+  abstract latestEntries(tenant: string): Entries | undefined;
+
+  /** Returns the rollouts that `parse` is known to reject for a tenant. */
+  abstract invalidRollouts(tenant: string): readonly RejectedRollout[];
+
+  /** Returns the tenants that may have their own rollout for a shared entry. */
+  tenantsWithRolloutOf(_entry: Address): string[] {
+    return [];
+  }
 
   /** Returns a tenant's entries in the `fallback` option. */
   abstract fallbackEntries(tenant: string): Entries | undefined;

@@ -6,7 +6,7 @@ import { type LlmConfigError, ParseError } from "./errors.js";
 import type { LiveOptions } from "./live.js";
 import type { Report } from "./schedule.js";
 import { now } from "./scope.js";
-import { RejectedUpdate, Snapshot, Snapshots } from "./snapshot.js";
+import { type RejectedRollout, RejectedUpdate, Snapshot, Snapshots } from "./snapshot.js";
 import { fixedState, State } from "./state.js";
 import { Status } from "./status.js";
 import { ListenerTracker, Position, serializeCalls } from "./uptake.js";
@@ -24,6 +24,7 @@ export class View<T> extends Status<T> {
   fallback: Snapshots<T> | undefined;
   /** The last valid state. At startup, this comes from the cache file. */
   lastGood: Snapshots<T> | undefined;
+  #latest: Entries | undefined;
   /** Set if the latest update was rejected entirely. */
   #rejection: RejectedUpdate<LlmConfigError> | undefined;
   readonly #onRejection = () => this.problemsChanged();
@@ -44,6 +45,14 @@ export class View<T> extends Status<T> {
 
   servedEntries(): Entries | undefined {
     return this.current === this.fallback ? undefined : this.current?.state.entries;
+  }
+
+  latestEntries(): Entries | undefined {
+    return this.#latest ?? this.servedEntries();
+  }
+
+  invalidRollouts(): readonly RejectedRollout[] {
+    return this.current?.rejection?.rollouts ?? [];
   }
 
   fallbackEntries(): Entries | undefined {
@@ -88,6 +97,7 @@ export class View<T> extends Status<T> {
    * the rollouts that later updates aborted. Returns true if `lastGood` was replaced.
    */
   apply(updates: readonly Update[], ageMs = 0): boolean {
+    this.#latest = updates.at(-1)!.state.entries;
     const blocked: Update[] = [];
     const { lastGood } = this;
     let rejection: RejectedUpdate<LlmConfigError> | undefined;
@@ -148,6 +158,7 @@ export class View<T> extends Status<T> {
     snapshots.onRejection = this.#onRejection;
     this.current = this.lastGood = snapshots;
     this.confirm(revision, confirmedAt);
+    this.prompts.predict("");
     this.#updateRolloutErrors();
     if (previous?.stable.source !== stable.source || !entries.servesSame(previous.state.entries)) {
       void this.tracker.notify([...this.listeners].map((listener) => () => listener(stable)), position);

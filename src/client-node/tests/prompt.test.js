@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { JsonText, LiveConfig, LiveTenants, Prompt } from "../dist/index.js";
-import { rollout, ROOT, script, test, text } from "./support.js";
+import { rollout, ROOT, script, settings, test, text } from "./support.js";
 
 const fromValues = (values) => LiveConfig.start(values, "n", { logger: { warn() {}, info() {} } });
 const promptOf = (content) => ({ messages: [{ content }] });
@@ -123,4 +123,20 @@ test("errors include the entry key even without a parse function", async () => {
     const prompt = new Prompt(live.valuesFor(target)["prompt/greet"]);
     assert.throws(() => prompt.request(), { message: `prompt/greet: /messages/0: missing value for variable ${name}` });
   }
+});
+
+test("predicts render failures for at most 4,096 prompts", async () => {
+  const values = Object.fromEntries(Array.from({ length: 4097 }, (_, index) => [`p${index}`, "old"]));
+  const live = await LiveConfig.start(values, "n", { logger: { warn() {}, info() {} } });
+  for (const key of Object.keys(values)) live.prompt(key).text();
+  live.replaceValues({ ...values, "rollout/p4095": rollout("{{z}}"), "rollout/p4096": rollout("{{z}}") });
+  assert.deepEqual(["p4095", "p4096"].map((key) => live.prompt(key, "u").variant), ["base@2", "rollout@2"]);
+});
+
+test("predicts a render failure if the shared layers only parse with a tenant's values", async () => {
+  const values = { n: { p: "old" }, "t/x": { model: "a" } };
+  const live = await LiveTenants.start(values, "t/*,n", { parse: settings, logger: { warn() {}, info() {} } });
+  live.prompt("x", "p").text();
+  live.replaceValues({ ...values, n: { p: "old", "rollout/p": rollout("{{z}}") } });
+  assert.match(live.errors().get("x").message, /missing value for variable z/);
 });

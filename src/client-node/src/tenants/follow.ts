@@ -177,7 +177,7 @@ export class TenantSyncer<T> extends Engine<TenantView<T>> {
 
   async #sweep(): Promise<void> {
     let deadline = now() + SWEEP_SLICE_MS;
-    for (const _ of this.view.table.sweep()) {
+    for (const _ of this.view.sweep()) {
       if (now() < deadline) continue;
       await this.scope.sleep(0);
       deadline = now() + SWEEP_SLICE_MS;

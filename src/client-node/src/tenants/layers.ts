@@ -74,6 +74,11 @@ export function parseRows(rows: Layer | readonly string[] = []): Change[] {
   });
 }
 
+/** Returns false if no key of a layer starts with `prefix`. This is much faster than parsing the layer. */
+export function mayHaveKey(layer: Layer, prefix: string): boolean {
+  return layer.includes(JSON.stringify(prefix).slice(0, -1));
+}
+
 export function entriesOf({ own, shared }: Pick<TenantState, "own" | "shared">): Entries {
   return shared.with(parseRows(own));
 }

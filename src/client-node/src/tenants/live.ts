@@ -166,8 +166,8 @@ export class LiveTenants<T = Values> {
     const json = fixedValuesJson(values, this.#syncer !== undefined);
     const [view, version] = [this.#view, this.revision + 1];
     view.apply(view.table.pattern.fixedChanges(json, "values", version), version, "", "all");
-    Array.from(view.table.sweep());
     view.confirm(version, now());
+    Array.from(view.sweep());
     view.problemsChanged();
   }
 

@@ -190,13 +190,13 @@ export class Table<T> {
     return { ...state, own, shared };
   }
 
-  /** Checks the tenants that earlier changes have affected, and yields after each tenant. */
-  *sweep(): Generator<void> {
+  /** Checks the tenants that earlier changes have affected, and yields each name afterward. */
+  *sweep(): Generator<string> {
     const [revision, cluster, generation] = [this.revision, this.cluster, this.#generation];
     for (const name of [...this.#unswept, ...(generation === this.#sweptGeneration ? [] : this.tenants.keys())]) {
       this.#checkCandidates(name);
       this.#unswept.delete(name);
-      yield;
+      yield name;
     }
     this.#sweptGeneration = generation;
     if (generation === this.#generation) this.#history = [];
@@ -218,6 +218,10 @@ export class Table<T> {
       const validRevision = valid?.cluster === this.cluster ? valid.revision : 0;
       return { tenant, error, problem, rollouts, revision: isStale ? validRevision : this.checkedRevision };
     });
+  }
+
+  invalidRollouts(tenant: string): readonly RejectedRollout[] {
+    return this.#rejections.get(this.#nameOf(tenant))?.rejection.rollouts ?? [];
   }
 
   /** Returns the errors that have appeared since the last call, sorted by tenant. */

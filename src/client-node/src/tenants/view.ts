@@ -1,13 +1,13 @@
 // The errors and the client report of a multi-tenant live config.
 
-import { type Entries, MASK } from "../entries.js";
+import { type Address, type Entries, MASK } from "../entries.js";
 import { type LlmConfigError, ParseError } from "../errors.js";
 import type { LiveOptions } from "../live.js";
 import type { Report } from "../schedule.js";
 import { PREFIX } from "../share.js";
-import type { RejectedUpdate } from "../snapshot.js";
+import type { RejectedRollout, RejectedUpdate } from "../snapshot.js";
 import { Status } from "../status.js";
-import { Changes, entriesOf, Pattern, Row, SHARED } from "./layers.js";
+import { Changes, entriesOf, mayHaveKey, Pattern, Row, SHARED } from "./layers.js";
 import { Table, UpdateKind } from "./table.js";
 
 /** Maximum number of tenants to list in a client report. */
@@ -44,6 +44,30 @@ export class TenantView<T> extends Status<T> {
 
   servedEntries(tenant: string): Entries | undefined {
     return this.fallback ? undefined : this.table.validEntries(tenant);
+  }
+
+  latestEntries(tenant: string): Entries {
+    return entriesOf({ own: this.table.own(tenant), shared: this.table.shared });
+  }
+
+  invalidRollouts(tenant: string): readonly RejectedRollout[] {
+    return this.table.invalidRollouts(tenant);
+  }
+
+  override tenantsWithRolloutOf({ layer, key }: Address): string[] {
+    const { table } = this;
+    if (table.pattern.tenantOf(layer) !== SHARED) return [];
+    return [...table.tenants.keys()].filter((name) => mayHaveKey(table.own(name), PREFIX + key));
+  }
+
+  /** Checks the values and prompts of the tenants that earlier changes have affected, and yields after each tenant. */
+  *sweep(): Generator<void> {
+    for (const name of this.table.sweep()) {
+      if (name === SHARED || mayHaveKey(this.table.own(name), PREFIX)) this.prompts.predict(name);
+      yield;
+    }
+    // A change to a tenant can make it the first to receive a shared candidate.
+    this.prompts.predict(SHARED);
   }
 
   fallbackEntries(tenant: string): Entries | undefined {
