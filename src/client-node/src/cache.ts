@@ -11,6 +11,7 @@ import { basename, dirname, join } from "node:path";
 import { decode, Malformed, resolved } from "./decode.js";
 import { CacheError, InvalidOption, messageOf } from "./errors.js";
 import { isJson, isObject, kindOf } from "./json.js";
+import { Secrets } from "./secrets.js";
 import { State, stateOf, textOf } from "./state.js";
 
 const FORMAT = 1;
@@ -22,6 +23,13 @@ const KEY_BYTES = 32;
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
 const NEWLINE = 10;
+/** The metadata's `reveal` if a secret is withheld. Older releases then ignore the file, instead of serving null. */
+const PARTIAL = "partial";
+
+export interface CacheBody {
+  readonly text: string;
+  readonly hasWithheldSecret: boolean;
+}
 
 const bytesOf = (text: string) => new TextEncoder().encode(text);
 /** Hashes in the thread pool, so that a large file doesn't block the event loop. */
@@ -43,8 +51,6 @@ function splitLine(bytes: Uint8Array, lineBytesMax = Infinity): [string, Uint8Ar
 export class CacheFile {
   readonly #key: Uint8Array | undefined;
   readonly #cipher: string;
-  /** Part of the cipher's associated data, so whitespace is significant. */
-  readonly #identityJson: string;
 
   constructor(
     readonly path: string,
@@ -61,25 +67,29 @@ export class CacheFile {
     }
     this.#key = key && Uint8Array.from(key);
     this.#cipher = key ? CIPHER : "none";
-    const { namespace, env, reveal } = identity;
-    this.#identityJson = `"namespace": ${quoted(namespace)}, "env": ${quoted(env)}, "reveal": ${reveal}`;
   }
 
   /** Writes a resolved namespace. */
   async save(state: State, ageMs = 0): Promise<void> {
-    await this.write(textOf(state, this.identity.namespace, this.identity.env), state.cluster, ageMs);
+    const text = textOf(state, this.identity.namespace, this.identity.env);
+    await this.write({ text, hasWithheldSecret: state.entries.withheld.size > 0 }, state.cluster, ageMs);
   }
 
   /** Reads a resolved namespace. */
-  load(): Promise<{ state: State; ageMs: number } | undefined> {
-    return this.read((text, cluster) => stateOf({ ...decode(resolved, text), text, etag: "", cluster }));
+  load(secrets = new Secrets()): Promise<{ state: State; ageMs: number } | undefined> {
+    return this.read((text, cluster) => {
+      const state = stateOf({ ...decode(resolved, text), text, etag: "", cluster }, secrets);
+      for (const key of state.entries.withheld.keys()) secrets.checkWithheldInCache(key);
+      return state;
+    });
   }
 
   /** Replaces the file atomically, so a crash leaves either the old or the new contents. */
-  async write(text: string, cluster: string, ageMs: number): Promise<void> {
+  async write({ text, hasWithheldSecret }: CacheBody, cluster: string, ageMs: number): Promise<void> {
     // The Python client treats a timestamp without a fractional part as corruption.
     const savedAt = ((Date.now() - ageMs) / 1000).toFixed(3);
-    let body = bytesOf(`{${this.#identityJson}, "saved_at": ${savedAt}, "cluster": ${quoted(cluster)}}\n${text}`);
+    const identity = this.#identityJson(hasWithheldSecret ? PARTIAL : this.identity.reveal);
+    let body = bytesOf(`{${identity}, "saved_at": ${savedAt}, "cluster": ${quoted(cluster)}}\n${text}`);
     if (this.#key) {
       const nonce = randomBytes(NONCE_BYTES);
       const cipher = createCipheriv(CIPHER, this.#key, nonce).setAAD(this.#associatedData());
@@ -126,6 +136,7 @@ export class CacheFile {
     if (!isObject(metadata) || typeof metadata.saved_at !== "number") {
       throw new Malformed("file is corrupt: missing timestamp");
     }
+    if (metadata.reveal === PARTIAL) metadata.reveal = true;
     for (const [name, value] of Object.entries(this.identity)) {
       if (metadata[name] === value) continue;
       throw new Malformed(`saved for a different configuration: ${name} is ${JSON.stringify(metadata[name])}`);
@@ -147,7 +158,13 @@ export class CacheFile {
   }
 
   #associatedData(): Uint8Array {
-    return bytesOf(`["${MAGIC}", ${FORMAT}, "${this.#cipher}", {${this.#identityJson}}]`);
+    return bytesOf(`["${MAGIC}", ${FORMAT}, "${this.#cipher}", {${this.#identityJson(this.identity.reveal)}}]`);
+  }
+
+  /** Part of the cipher's associated data, so whitespace is significant. */
+  #identityJson(reveal: boolean | typeof PARTIAL): string {
+    const { namespace, env } = this.identity;
+    return `"namespace": ${quoted(namespace)}, "env": ${quoted(env)}, "reveal": ${JSON.stringify(reveal)}`;
   }
 }
 

@@ -137,6 +137,8 @@ export const overridden = nullable(
   list(shape({ namespace: string, environment: string, key: string, version: integer, secret: flag })),
 );
 
+export const secretKeys = or(list(string), "[]");
+
 export const diff = shape<models.Diff>(
   { fromEntry: entry, toEntry: entry, patch: list(record(json)) },
   { fromEntry: "from", toEntry: "to" },

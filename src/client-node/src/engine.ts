@@ -4,18 +4,28 @@
 import { bodyAs, readRequest } from "./api.js";
 import { call, type Request } from "./call.js";
 import { entry } from "./decode.js";
-import { environmentsOf, type Item } from "./entries.js";
+import { type Address, environmentsOf, isWithheld, type Item } from "./entries.js";
 import { Syncer } from "./follow.js";
-import type { HttpResponse } from "./http.js";
+import type { Headers, HttpResponse } from "./http.js";
 import type { Entry } from "./models.js";
+import { now } from "./scope.js";
 import type { Status } from "./status.js";
 
 /** A revision that needs more values than this causes a reload. */
 const FETCHES_MAX = 16;
+/** Minimum time between checks for permission to reveal the withheld secrets. */
+const RECHECK_INTERVAL_MS = 30_000;
 /** Asks the server to identify overridden entries, and to omit the values that aren't needed yet. */
 export const OVERRIDDEN = { "x-config-overridden": "true" };
 
+type EntryVersion = Address & Pick<Item, "version">;
+
 export abstract class Engine<V extends Status<any>> extends Syncer<V> {
+  #hasLoaded = false;
+  #recheckedAt = -Infinity;
+  /** The number of withheld secrets checked so far. If there are too many for one round, they take turns. */
+  #recheckCount = 0;
+
   /** The revision of the latest entries, even if they failed to parse. */
   protected abstract get revision(): number;
 
@@ -44,7 +54,7 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
       } else if (revision <= this.revision) {
         this.confirmUnchanged(revision);
       } else {
-        if (entry && environments.includes(entry.env)) changed.push(entry);
+        if (entry && environments.includes(entry.env)) changed.push(this.view.secrets.withholdUnwanted(entry));
         if (entry && isLast === false) continue;
         // Version 0.2 servers don't mark the last event of a revision.
         const isWhole = !entry || isLast === true;
@@ -52,6 +62,7 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
       }
       if (wantsReport) this.reporter?.requested(revision);
       this.recordMessage();
+      if (!entry) await this.#recheckWithheld(revision);
     }
   }
 
@@ -70,12 +81,10 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
     if (items.length === 0) return [];
     if (items.length > FETCHES_MAX) return undefined;
     const { core, view, watchScope: scope } = this;
-    const fetching = items.map(({ layer, env, key, version, unknown }) => {
+    const fetching = items.map((item) => {
       // An inherited `reveal` permission only covers secrets.
-      const reveal = view.reveal && unknown !== "plain";
-      const options = { env, version, reveal, minRevision: this.minRevision(revision), timeoutMs: undefined };
-      const request = readRequest(core, ["configs", layer || view.namespace, key], options, bodyAs(entry));
-      return this.read(request);
+      const reveal = view.reveal && item.unknown !== "plain";
+      return this.#fetch(item, revision, { reveal });
     });
     const { cluster } = core;
     const entries = await Promise.all(fetching).catch(() => undefined);
@@ -85,9 +94,67 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
     return core.cluster === cluster && !isMasked ? entries : undefined;
   }
 
-  /** Sends a read request on behalf of the live config. */
-  protected read<R>(request: Request<R>): Promise<R> {
-    const headers = { ...request.headers, ...this.reporter?.headers };
+  /** Reloads the entries if a withheld secret can now be revealed. A watch doesn't deliver permission changes. */
+  async #recheckWithheld(revision: number): Promise<void> {
+    const { secrets } = this.view;
+    if (!secrets.isMissingAny || now() < this.#recheckedAt + RECHECK_INTERVAL_MS) return;
+    this.#recheckedAt = now();
+    // A permission covers a namespace and an environment, so one secret of each is enough.
+    const samples = [...new Map(secrets.missing().map((item) => [`${item.layer}\0${item.env}`, item])).values()];
+    const checks = Array.from({ length: Math.min(samples.length, FETCHES_MAX) }, () => {
+      return this.#fetch(samples[this.#recheckCount++ % samples.length]!, revision, { reveal: true });
+    });
+    const results = await Promise.allSettled(checks);
+    if (results.some((result) => result.status === "fulfilled" && !isWithheld(result.value))) await this.load(revision);
+  }
+
+  #fetch(item: Item, revision: number, { reveal }: { reveal: boolean }): Promise<Entry> {
+    const { layer, env, key, version } = item;
+    const options = { env, version, reveal, minRevision: this.minRevision(revision), timeoutMs: undefined };
+    const request = readRequest(this.core, ["configs", layer || this.view.namespace, key], options, bodyAs(entry));
+    return this.read(request, (fetched) => (isWithheld(fetched) ? [item] : []));
+  }
+
+  /** Records that the entries have been read from the cluster. */
+  protected recordLoad(): void {
+    this.#hasLoaded = true;
+    if (this.view.errors.has("link")) this.reporter?.recovered();
+    this.view.clear("link");
+  }
+
+  /**
+   * Reads entries. A wanted secret that the token is not allowed to reveal causes `PermissionDenied` if this is the
+   * first load, or if the secret is in use. Otherwise, it is withheld.
+   *
+   * @param withheldIn - Returns the withheld secrets of a response.
+   */
+  protected async read<R>(request: Request<R>, withheldIn: (result: R) => readonly EntryVersion[]): Promise<R> {
+    if (!request.params.reveal) return this.#send(request, {});
+    const headers = { "x-config-secrets": this.view.secrets.header };
+    if (this.#hasLoaded) {
+      const result = await this.#send(request, { ...headers, "x-config-withhold": "true" });
+      // A mistake in a role must not take a working key away.
+      if (!withheldIn(result).some((secret) => this.#isInUse(secret))) return result;
+    }
+    return this.#send(request, headers);
+  }
+
+  /** Returns true if the application wants a secret, and is served a revealed version of it. */
+  #isInUse({ layer, env, key, version }: EntryVersion): boolean {
+    const { view } = this;
+    if (!view.secrets.wants(key)) return false;
+    const tenant = view.tenantOf(layer);
+    // Tenants can be served the newest shared entries, even if those don't parse on their own.
+    return [view.servedEntries(tenant), view.latestEntries(tenant)].some((entries) => {
+      const served = entries?.get(key);
+      if (served?.layer !== layer || served.env !== env) return false;
+      // An older server doesn't mark the secrets that it reveals.
+      return served.secret || served.version === version;
+    });
+  }
+
+  #send<R>(request: Request<R>, extraHeaders: Headers): Promise<R> {
+    const headers = { ...request.headers, ...extraHeaders, ...this.reporter?.headers };
     const decode = (response: HttpResponse) => {
       const warning = response.headers["x-config-warning"];
       if (warning) this.view.warnOnce(warning);

@@ -25,6 +25,8 @@ export interface Item extends Address {
   readonly rolloutId: number;
   /** Only set for a rollout with named users. */
   readonly rolloutUsers?: readonly string[];
+  /** Set if the entry is known to be a secret. A resolve response from an older server doesn't say. */
+  readonly secret?: boolean;
   /** Set if the server hasn't sent the value, which must be fetched before the entry is served. */
   readonly unknown?: "secret" | "plain";
 }
@@ -54,6 +56,15 @@ export function itemOf(address: Address, text: string, version: number, rolloutI
 /** Adds a rollout's named users, if it has any. */
 export function withUsers(item: Item, rolloutUsers: readonly string[] | undefined): Item {
   return rolloutUsers?.length ? { ...item, rolloutUsers } : item;
+}
+
+export function secretItem(address: Address, text: string, version: number): Item {
+  return { ...itemOf(address, text, version, 0), secret: true };
+}
+
+/** Returns true for a secret that is unlisted, or that the token is not allowed to reveal. */
+export function isWithheld({ secret, value }: Pick<Item, "secret" | "value">): boolean {
+  return secret === true && value === null;
 }
 
 export const isSet = (change: Change): change is Item => "text" in change;
@@ -88,6 +99,7 @@ export class Entries {
    * @param layers - Highest priority first. Any other layer, such as a tenant's, takes precedence over all of them.
    * @param stable - The served entries that aren't rollouts.
    * @param overridden - The entries that aren't served, highest priority first.
+   * @param withheld - The withheld secrets that nothing overrides. No entry is served for their keys.
    */
   constructor(
     readonly layers: readonly string[],
@@ -95,10 +107,11 @@ export class Entries {
     readonly stable: ReadonlyMap<string, Item> = new Map(),
     private readonly rollouts: ReadonlyMap<string, Item> = new Map(),
     private readonly overridden: ReadonlyMap<string, readonly Item[]> = new Map(),
+    readonly withheld: ReadonlyMap<string, Item> = new Map(),
   ) {}
 
   get isEmpty(): boolean {
-    return this.stable.size + this.rollouts.size === 0;
+    return this.stable.size + this.rollouts.size + this.withheld.size === 0;
   }
 
   /** The environment and layer of each stable value. */
@@ -122,7 +135,7 @@ export class Entries {
   }
 
   all(): Item[] {
-    return [this.served(), ...this.overridden.values()].flat();
+    return [this.served(), ...this.withheld.values(), ...this.overridden.values()].flat();
   }
 
   /** Orders entries by layer, then by environment. The entry with the lowest distance is served. */
@@ -160,21 +173,26 @@ export class Entries {
     }
     const [stable, rollouts] = [new Draft(this.stable), new Draft(this.rollouts)];
     const overridden = new Draft(this.overridden);
+    const withheld = new Draft(this.withheld);
     let origins = this.#origins;
     stacks.forEach((items, key) => {
       let served = items[0];
       // A rollout doesn't apply to a key that is overridden in a higher-priority layer.
       const target = key.startsWith(PREFIX) && stack(targetOf(key))[0];
       if (served && target && this.layers.indexOf(target.layer) < this.layers.indexOf(served.layer)) served = undefined;
-      const stableItem = key.startsWith(PREFIX) && isRollout(served?.value) ? undefined : served;
       const rest = items.slice(served ? 1 : 0);
+      const withheldItem = served && isWithheld(served) ? served : undefined;
+      withheld.put(key, withheldItem);
+      if (withheldItem) served = undefined;
+      const stableItem = key.startsWith(PREFIX) && isRollout(served?.value) ? undefined : served;
       stable.put(key, stableItem);
       rollouts.put(key, stableItem ? undefined : served);
       overridden.put(key, rest.length > 0 ? rest : undefined);
       if (!isSameSource(stableItem, this.stable.get(key))) origins = undefined;
     });
     const finish = (draft: Draft<Item>) => (keepsOrder ? draft.map : draft.sorted());
-    const entries = new Entries(this.layers, this.environments, finish(stable), finish(rollouts), overridden.map);
+    const { layers, environments } = this;
+    const entries = new Entries(layers, environments, finish(stable), finish(rollouts), overridden.map, withheld.map);
     entries.#origins = origins;
     return entries;
   }
@@ -199,8 +217,9 @@ export class Entries {
   }
 
   #stack(key: string): readonly Item[] {
-    const [served, rest = []] = [this.get(key), this.overridden.get(key)];
-    return served ? [served, ...rest] : rest;
+    const first = this.get(key) ?? this.withheld.get(key);
+    const rest = this.overridden.get(key) ?? [];
+    return first ? [first, ...rest] : rest;
   }
 }
 

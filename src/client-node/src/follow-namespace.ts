@@ -46,7 +46,7 @@ export class NamespaceSyncer<T> extends Engine<View<T>> {
   async #readCache() {
     const { view, cache } = this;
     try {
-      const content = await cache?.load();
+      const content = await cache?.load(view.secrets);
       if (!content) return undefined;
       const snapshots = view.read(content.state, "cache");
       if (snapshots instanceof RejectedUpdate) {
@@ -129,12 +129,12 @@ export class NamespaceSyncer<T> extends Engine<View<T>> {
       // confirmed the revision.
       if (!view.current) ageMs = numberIn(response.headers, "x-config-staleness-ms") ?? 0;
       this.#size = response.body.length || this.#size;
-      if (!known || response.status !== 304) return stateOf(asResolved(response));
+      if (!known || response.status !== 304) return stateOf(asResolved(response), view.secrets);
       const revision = numberIn(response.headers, "x-config-revision") ?? known.revision;
       return { ...known, revision, cluster: response.headers["x-config-cluster"] ?? "" };
     });
     const headers = { ...OVERRIDDEN, ...(known?.etag && { "if-none-match": known.etag }) };
-    const state = await this.read({ ...request, headers, failFast });
+    const state = await this.read({ ...request, headers, failFast }, ({ entries }) => [...entries.withheld.values()]);
     this.watchScope.check();
     this.recordLoad();
     this.#state = state;

@@ -105,12 +105,6 @@ export abstract class Syncer<V extends Status<any>> {
     this.reporter?.checkToken();
   }
 
-  /** Records that the entries have been read from the cluster. */
-  protected recordLoad(): void {
-    if (this.view.errors.has("link")) this.reporter?.recovered();
-    this.view.clear("link");
-  }
-
   /** Stops syncing. Waits for the cache file to be written and for the client to deregister. */
   async stop(): Promise<void> {
     this.#stop.stop(new Closed("live config was closed"));

@@ -8,7 +8,7 @@ import { checkOptions, milliseconds } from "./options.js";
 
 const CALLBACKS = ["parse", "onChange", "onError"] as const;
 const STARTUP = ["cacheFile", "cacheKey", "fallback", "startTimeoutMs"];
-const OPTIONS = ["env", "reveal", ...STARTUP, "logger", "report", "name", ...CALLBACKS];
+const OPTIONS = ["env", "reveal", "secrets", ...STARTUP, "logger", "report", "name", ...CALLBACKS];
 const ALIASES = new Map([["dev", "development"], ["stage", "staging"], ["prod", "production"]]);
 const BUILT_IN = ["base", "edge", ...ALIASES.keys(), ...ALIASES.values()];
 
@@ -22,6 +22,10 @@ function checkEnvironment(env: unknown): void {
   ]);
   const intended = BUILT_IN.find((name) => name !== env && variants(name).includes(env.toLowerCase()));
   if (intended) throw new InvalidOption(`env: unknown environment "${env}"; did you mean "${intended}"?`);
+}
+
+export function revealsSecrets({ reveal, secrets }: Pick<LiveOptions, "reveal" | "secrets">): boolean {
+  return reveal === true || secrets !== undefined;
 }
 
 /** Validates the options and applies their defaults. `unsupported` is the name of an option to reject. */
@@ -39,7 +43,8 @@ export function liveSettings<T>(namespace: string, options: LiveOptions<T>, unsu
   if (cacheKey !== undefined && cacheFile === undefined) throw new InvalidOption("cacheKey: requires cacheFile");
   if (startTimeoutMs !== undefined) milliseconds("startTimeoutMs", startTimeoutMs);
   if (fallback !== undefined && !isPlain(fallback)) throw new TypeError("fallback: must be a plain object");
-  const cache = cacheFile === undefined ? undefined : new CacheFile(cacheFile, { namespace, env, reveal }, cacheKey);
+  const identity = { namespace, env, reveal: revealsSecrets(options) };
+  const cache = cacheFile === undefined ? undefined : new CacheFile(cacheFile, identity, cacheKey);
   return { env, cache, report, name, startTimeoutMs, fallbackJson: fallback && write(fallback, "fallback") };
 }
 

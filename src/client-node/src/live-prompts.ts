@@ -45,6 +45,10 @@ export class LivePrompts {
   /** Returns the prompt in `snapshot`, which is one of a tenant's `snapshots`. */
   get<T>(tenant: string, key: string, snapshots: Snapshots<T>, snapshot: Snapshot<T>): Prompt {
     const { view } = this;
+    if (snapshots.state.entries.withheld.has(key)) {
+      const hint = "list it in `secrets`, and grant the reveal permission";
+      throw new ParseError(`${key}: entry not found in ${view.namespace}, because it is a withheld secret; ${hint}`);
+    }
     const served = snapshots.state.entries.stable.get(key);
     const lookup = { tenant, key, stable: snapshot.source === "fallback" ? undefined : served };
     const item = served ?? view.fallbackEntries(tenant)?.stable.get(key);

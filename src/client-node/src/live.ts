@@ -33,7 +33,9 @@ export type LiveOptions<T = Values> = Optional<{
   env: string;
   /** Converts a copy of the raw values into `value`. Throw to reject invalid values. Defaults to no conversion. */
   parse: (values: Values) => T;
-  /** Whether to return secrets in plaintext. Defaults to false. */
+  /** The keys of the secrets to return in plaintext. Other secrets are left out of the values. Implies `reveal`. */
+  secrets: readonly string[];
+  /** Whether to return all secrets in plaintext. The token must be allowed to reveal them. Defaults to false. */
   reveal: boolean;
   /** Path to a cache file used at startup if the cluster is unreachable. Requires `cacheKey` if `reveal` is set. */
   cacheFile: string;
@@ -126,7 +128,7 @@ export class LiveConfig<T = Values> {
     return this.snapshot.value;
   }
 
-  /** The current raw values, indexed by key. Secrets are masked unless `reveal` is set. */
+  /** The current raw values, indexed by key. Secrets are masked unless `secrets` or `reveal` is set. */
   get values(): Values {
     return this.snapshot.values;
   }

@@ -29,6 +29,7 @@ export interface Report {
   readonly rejections?: readonly { tenant: string; problem: string; revision: number }[];
   readonly rejected_rollouts?: readonly (RenderFailure & { environment: string; id: number })[];
   readonly render_failures?: readonly RenderFailure[];
+  readonly withheld_secrets?: readonly { namespace: string; key: string }[];
   /** The error that keeps the client from receiving updates. */
   readonly sync_error?: string;
 }

@@ -1,9 +1,11 @@
 // The state of a single-namespace live config, and its conversion from and to a resolve response.
 
-import { overridden } from "./decode.js";
-import { type Address, type Change, column, Entries, environmentsOf, type Item, itemOf, withUsers } from "./entries.js";
+import { overridden, secretKeys } from "./decode.js";
+import { column, Entries, environmentsOf, isWithheld, itemOf, secretItem, withUsers } from "./entries.js";
+import type { Address, Change, Item } from "./entries.js";
 import { members, read, Values } from "./json.js";
 import type { Entry, Resolved } from "./models.js";
+import { Secrets } from "./secrets.js";
 import { check } from "./share.js";
 import type { Position } from "./uptake.js";
 
@@ -23,19 +25,25 @@ function unknownItem(address: Address, version: number, secret: boolean): Item {
   return { ...itemOf(address, "null", version, 0), unknown: secret ? "secret" : "plain" };
 }
 
-export function stateOf(resolved: Resolved): State {
+/** Converts a resolve response, and withholds the secrets that aren't wanted. */
+export function stateOf(resolved: Resolved, secrets = new Secrets()): State {
   const { values, sources, versions, namespaces, rolloutIds, rolloutUsers = {}, revision, cluster, etag } = resolved;
   const own = <T>(all: Readonly<Record<string, T>>, key: string) => (Object.hasOwn(all, key) ? all[key] : undefined);
   const fields = members(resolved.text);
   const empty = emptyEntries(resolved.namespace, resolved.environment);
+  const keysOfSecrets = new Set(secretKeys(fields.get("secret_keys") ?? "null", "response.secret_keys"));
   const items = [...members(fields.get("values")!)].map(([key, text]) => {
     const address = { layer: own(namespaces, key) ?? "", env: own(sources, key) ?? "", key };
-    const item = itemOf(address, text, own(versions, key) ?? 0, own(rolloutIds, key) ?? 0, values[key]);
+    const version = own(versions, key) ?? 0;
+    if (keysOfSecrets.has(key)) return secretItem(address, secrets.wants(key) ? text : "null", version);
+    const item = itemOf(address, text, version, own(rolloutIds, key) ?? 0, values[key]);
     return withUsers(item, own(rolloutUsers, key));
   });
   const others = overridden(fields.get("overridden") ?? "null", "response.overridden");
   for (const { namespace, environment: env, key, version, secret } of others ?? []) {
-    items.push(unknownItem({ layer: empty.layers.length > 1 ? namespace : "", env, key }, version, secret));
+    const address = { layer: empty.layers.length > 1 ? namespace : "", env, key };
+    const isUnwanted = secret && !secrets.wants(key);
+    items.push(isUnwanted ? secretItem(address, "null", version) : unknownItem(address, version, secret));
   }
   return { entries: empty.with(items, true), revision, cluster, etag, isComplete: others !== null };
 }
@@ -51,13 +59,14 @@ export function fixedState(json: string, option: string, env: string, revision: 
 export function changeOf({ layers }: Entries, entry: Entry, isMasked = false): Change {
   const address = { layer: layers.length > 1 ? entry.namespace : "", env: entry.env, key: entry.key };
   if (entry.deleted) return address;
-  if (isMasked) return unknownItem(address, entry.version, true);
+  if (isMasked && !isWithheld(entry)) return unknownItem(address, entry.version, true);
+  if (entry.secret) return secretItem(address, entry.text, entry.version);
   return withUsers(itemOf(address, entry.text, entry.version, entry.rolloutId ?? 0, entry.value), entry.rolloutUsers);
 }
 
 /** Serializes the state in the format of a resolve response. */
 export function textOf({ entries, revision }: State, namespace: string, environment: string): string {
-  const items = entries.served();
+  const items = [...entries.served(), ...entries.withheld.values()];
   const values = items.map(({ key, text }) => `${JSON.stringify(key)}:${text}`);
   const sources = column(items, (item) => item.env);
   const versions = column(items, (item) => item.version);
@@ -65,6 +74,8 @@ export function textOf({ entries, revision }: State, namespace: string, environm
   const rolloutIds = column(items, (item) => item.rolloutId);
   const users = items.some((it) => it.rolloutUsers) && { rollout_users: column(items, (it) => it.rolloutUsers) };
   const rollouts = { rollout_ids: rolloutIds, ...users };
-  const metadata = { namespace, environment, sources, versions, namespaces, ...rollouts, revision };
+  const keysOfSecrets = items.filter(({ secret }) => secret).map(({ key }) => key);
+  const secrets = keysOfSecrets.length > 0 && { secret_keys: keysOfSecrets };
+  const metadata = { namespace, environment, sources, versions, namespaces, ...rollouts, ...secrets, revision };
   return `{"values":{${values}},${JSON.stringify(metadata).slice(1)}`;
 }

@@ -1,17 +1,21 @@
 // The revision and errors that single-namespace and multi-tenant live configs share.
 
-import { type Address, type Entries, MASK } from "./entries.js";
+import { type Address, type Entries, type Item, MASK } from "./entries.js";
 import { LlmConfigError, NotSent } from "./errors.js";
+import { revealsSecrets } from "./live-options.js";
 import { LivePrompts } from "./live-prompts.js";
 import type { LiveOptions } from "./live.js";
 import { milliseconds } from "./options.js";
 import { describe } from "./parse.js";
 import type { Report } from "./schedule.js";
 import { now, Scope } from "./scope.js";
+import { Secrets } from "./secrets.js";
 import { type Parser, type RejectedRollout, RejectedUpdate } from "./snapshot.js";
 
 /** Maximum number of rejected rollouts to list in a client report. */
 const ROLLOUTS_MAX = 64;
+/** Maximum number of withheld secrets to list in a client report. */
+const WITHHELD_MAX = 8;
 /** Error sources, in priority order for `lastError`. */
 const PARTS = ["state", "rollout", "render", "link", "cache"] as const;
 /** Log to stderr, because the application may use stdout for its own protocol. */
@@ -22,12 +26,14 @@ function toStandardError(message: string): void {
 }
 
 type Part = typeof PARTS[number];
+type ProblemLists = Pick<Report, "rejected_rollouts" | "render_failures" | "withheld_secrets">;
 
 export abstract class Status<T> {
   /** Callbacks to run when a revision is confirmed or the live config is closed. */
   readonly waiters = new Set<() => void>();
   readonly errors = new Map<Part, LlmConfigError>();
   readonly reveal: boolean;
+  readonly secrets: Secrets;
   readonly parser: Parser<T>;
   readonly prompts: LivePrompts = new LivePrompts(this);
   /** Called when the client report may have changed. */
@@ -41,10 +47,11 @@ export abstract class Status<T> {
   readonly #loggedWarnings = new Set<string>();
 
   constructor(readonly namespace: string, readonly env: string, options: LiveOptions<T>) {
-    const { parse, reveal = false, onError, logger } = options;
-    this.reveal = reveal;
+    const { parse, onError, logger } = options;
+    this.reveal = revealsSecrets(options);
+    this.secrets = new Secrets(options.secrets);
     this.#options = { onError, logger };
-    this.parser = { parse, secret: reveal };
+    this.parser = { parse, secret: this.reveal };
   }
 
   /** The parsed `fallback` option, if any. */
@@ -62,6 +69,11 @@ export abstract class Status<T> {
   /** Returns the rollouts that `parse` is known to reject for a tenant. */
   abstract invalidRollouts(tenant: string): readonly RejectedRollout[];
 
+  /** Returns the tenant that stores the entries of a layer. */
+  tenantOf(_layer: string): string {
+    return "";
+  }
+
   /** Returns the tenants that may have their own rollout for a shared entry. */
   tenantsWithRolloutOf(_entry: Address): string[] {
     return [];
@@ -77,7 +89,7 @@ export abstract class Status<T> {
   checkCandidates(): void {}
 
   /** Returns the lists of a client report. Empty lists are omitted. */
-  protected problemLists(rejected: Iterable<RejectedRollout>): Pick<Report, "rejected_rollouts" | "render_failures"> {
+  protected problemLists(rejected: Iterable<RejectedRollout>): ProblemLists {
     const rollouts = new Map<string, NonNullable<Report["rejected_rollouts"]>[number]>();
     for (const { candidate: { key, rollout }, problem } of rejected) {
       const { layer, env: environment, rolloutId: id } = rollout;
@@ -87,9 +99,12 @@ export abstract class Status<T> {
       if (rollouts.size === ROLLOUTS_MAX) break;
     }
     const failures = this.prompts.failures();
+    const missing = this.secrets.missing().slice(0, WITHHELD_MAX);
+    const withheld = missing.map(({ layer, key }) => ({ namespace: layer || this.namespace, key }));
     return {
       ...(rollouts.size > 0 && { rejected_rollouts: [...rollouts.values()] }),
       ...(failures.length > 0 && { render_failures: failures }),
+      ...(withheld.length > 0 && { withheld_secrets: withheld }),
     };
   }
 
@@ -173,6 +188,14 @@ export abstract class Status<T> {
     const newKeys = masked.filter((key) => !this.#masked.has(key) && this.#masked.add(key)).join(", ");
     if (!newKeys) return;
     this.#log("warn", `secrets are masked as ${MASK}: ${newKeys}; pass reveal: true to read them`);
+  }
+
+  /** Replaces the withheld secrets that a tenant stores, and logs those that are newly missing. */
+  protected trackWithheld(tenant: string, withheld: Iterable<Item>): void {
+    for (const { layer, env, key } of this.secrets.track(tenant, withheld)) {
+      const hint = "grant the reveal permission, or pass secrets: [...] without this key";
+      this.#log("warn", `secret ${key} in ${layer || this.namespace} (${env}) is withheld; ${hint}`);
+    }
   }
 
   warnOnce(message: string): void {

@@ -98,6 +98,7 @@ export class View<T> extends Status<T> {
    */
   apply(updates: readonly Update[], ageMs = 0): boolean {
     this.#latest = updates.at(-1)!.state.entries;
+    this.trackWithheld("", this.#latest.withheld.values());
     const blocked: Update[] = [];
     const { lastGood } = this;
     let rejection: RejectedUpdate<LlmConfigError> | undefined;
@@ -158,6 +159,8 @@ export class View<T> extends Status<T> {
     snapshots.onRejection = this.#onRejection;
     this.current = this.lastGood = snapshots;
     this.confirm(revision, confirmedAt);
+    // Until the cluster responds, the cache file has the newest entries.
+    if (!this.#latest) this.trackWithheld("", entries.withheld.values());
     this.prompts.predict("");
     this.#updateRolloutErrors();
     if (previous?.stable.source !== stable.source || !entries.servesSame(previous.state.entries)) {

@@ -124,6 +124,11 @@ function commands(nodes, directory) {
   const schedule = new Schedule();
   const parses = [];
   const counted = (name) => name && ((values) => parses.push(name) && PARSERS[name](values));
+  const put = (scope, revisions, fields) => {
+    const [namespace, env] = scope.split(":");
+    const operation = ([key, value]) => ({ namespace, env, key, value: value ?? undefined, ...fields });
+    for (const values of revisions) nodes.change(...Object.entries(values).map(operation));
+  };
   let watch, items, prompt;
   const it = {
     // SDK commands
@@ -227,12 +232,8 @@ function commands(nodes, directory) {
     compact: () => nodes.compact(),
     restore: (...args) => nodes.restore(...args),
     change: (...operations) => nodes.change(...operations),
-    put(scope, ...revisions) {
-      const [namespace, env] = scope.split(":");
-      for (const values of revisions) {
-        it.change(...Object.keys(values).map((key) => ({ namespace, env, key, value: values[key] ?? undefined })));
-      }
-    },
+    put: (scope, ...revisions) => put(scope, revisions),
+    putSecrets: (scope, ...revisions) => put(scope, revisions, { secret: true }),
     burst(first, last) {
       for (let k = first; k <= last; k++) for (const scope of ["n", "n:staging"]) it.put(scope, { k });
     },

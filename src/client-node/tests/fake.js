@@ -37,6 +37,7 @@ function event(entry, more) {
 }
 
 const masked = (entry) => (entry.secret ? { ...entry, value: "********" } : entry);
+class RevealDenied extends Error {}
 const environmentsOf = (env = "base") => [...new Set([env, ...(env === "edge" ? ["production"] : []), "base"])];
 
 /** Returns the index of an entry's layer in a list of layers or a tenant pattern, or -1. */
@@ -96,6 +97,10 @@ export class Cluster {
   hasRolloutIds = true;
   /** Set this to false to simulate a server that ignores `x-config-overridden`. */
   listsOverridden = true;
+  /** Set this to false to simulate a server that ignores `x-config-secrets` and `x-config-withhold`. */
+  withholdsSecrets = true;
+  /** Where the caller is not allowed to reveal secrets, as `NAMESPACE` or `NAMESPACE:ENV`. */
+  unrevealable = [];
   revision = 0;
   oldestRevision = 0;
   bookmarkMs = 100;
@@ -222,6 +227,28 @@ export class Cluster {
   }
 
   handle(request) {
+    try {
+      return this.#route(request);
+    } catch (error) {
+      if (error instanceof RevealDenied) return problem("PERMISSION_DENIED", 403);
+      throw error;
+    }
+  }
+
+  /** Masks, withholds or reveals a secret. */
+  #shown(entry, request) {
+    if (!entry.secret || entry.deleted || !request?.params.reveal) return masked(entry);
+    const headers = this.withholdsSecrets ? request.headers : {};
+    const listed = headers["x-config-secrets"] ?? "*";
+    if (listed === "*" || listed.split(",").map(decodeURIComponent).includes(entry.key)) {
+      const scopes = [entry.namespace, `${entry.namespace}:${entry.env}`];
+      if (!scopes.some((scope) => this.unrevealable.includes(scope))) return entry;
+      if (!headers["x-config-withhold"]) throw new RevealDenied();
+    }
+    return { ...entry, value: null };
+  }
+
+  #route(request) {
     const { method, params, headers } = request;
     const [resource, namespace, key] = request.path.split("/").slice(3).map(decodeURIComponent);
     if (Number(params.min_revision) > this.revision) return problem("STALE", 503);
@@ -236,15 +263,15 @@ export class Cluster {
       return reply(200, { cluster_id: this.id, leader_id: this.leader, members });
     }
     if (resource === "watch") return this.#watch(params);
-    const withholds = this.listsOverridden && this.namesVersions && this.namesItself && headers["x-config-overridden"];
-    if (resource === "tenants") return this.#tenants(namespace, params, withholds);
+    const masks = this.listsOverridden && this.namesVersions && this.namesItself && headers["x-config-overridden"];
+    if (resource === "tenants") return this.#tenants(namespace, request, masks);
     if (resource === "resolve") {
-      const content = this.resolve(namespace, params.env, params.reveal, withholds);
+      const content = this.resolve(namespace, params.env, request, masks);
       const etag = `"${createHash("sha256").update(JSON.stringify({ ...content, revision: 0 })).digest("hex")}"`;
       return headers["if-none-match"] === etag ? reply(304, "", { etag }) : reply(200, content, { etag });
     }
     const entry = resource === "configs" && this.entry(namespace, key, params.env, params.version);
-    return entry && !entry.deleted ? reply(200, params.reveal ? entry : masked(entry)) : problem("NOT_FOUND", 404);
+    return entry && !entry.deleted ? reply(200, this.#shown(entry, request)) : problem("NOT_FOUND", 404);
   }
 
   #apply({ method, params, body }, namespace, key) {
@@ -257,7 +284,8 @@ export class Cluster {
     return method === "DELETE" ? reply(204) : reply(200, entry);
   }
 
-  #tenants(pattern, { env, reveal, after_revision: after }, withholds) {
+  #tenants(pattern, request, masks) {
+    const { env, after_revision: after } = request.params;
     if (Number(after) + 1 < this.oldestRevision) return problem("REVISION_COMPACTED", 410);
     const isServed = (entry) => {
       const layers = pattern.replace(/^[^,]+/, layerIn(pattern, entry) === 0 ? entry.namespace : "none");
@@ -266,11 +294,11 @@ export class Cluster {
     };
     const items = this.#latest(pattern, env)
       .filter((entry) => (after ? entry.revision > after : !entry.deleted))
-      .map((entry) => (reveal && (!withholds || isServed(entry)) ? entry : masked(entry)));
+      .map((entry) => (!masks || isServed(entry) ? this.#shown(entry, request) : masked(entry)));
     return reply(200, { items, next_cursor: null, revision: this.revision });
   }
 
-  resolve(namespace, environment = "base", reveal = false, listsOverridden = false) {
+  resolve(namespace, environment = "base", request = undefined, listsOverridden = false) {
     const layers = namespace.split(",");
     const environments = environmentsOf(environment);
     const resolved = new Map();
@@ -283,7 +311,9 @@ export class Cluster {
     const visible = [...resolved].filter(([key, entry]) => {
       return layerOf(resolved.get(key.replace(/^rollout\//, "")) ?? entry) >= layerOf(entry);
     });
-    const shown = visible.map(([, entry]) => (reveal ? entry : masked(entry)));
+    const shown = visible.map(([, entry]) => this.#shown(entry, request));
+    const secretKeys = shown.filter(({ secret }) => secret).map(({ key }) => key);
+    const listsSecrets = this.withholdsSecrets && request?.headers["x-config-secrets"] && secretKeys.length > 0;
     const column = (name) => Object.fromEntries(shown.map((entry) => [entry.key, entry[name]]));
     const overridden = this.#latest(namespace, environment)
       .filter((entry) => !entry.deleted && !visible.some(([, served]) => served === entry))
@@ -298,6 +328,7 @@ export class Cluster {
       ...(this.namesVersions && visible.some(([, entry]) => entry.rollout_id) && { rollout_ids: column("rollout_id") }),
       ...(visible.some(([, entry]) => entry.rollout_users) && { rollout_users: column("rollout_users") }),
       ...(listsOverridden && { overridden }),
+      ...(listsSecrets && { secret_keys: secretKeys }),
       revision: this.revision,
     };
   }

@@ -2,7 +2,8 @@
 
 import assert from "node:assert/strict";
 import { join } from "node:path";
-import { JsonText } from "../dist/index.js";
+import { JsonText, LiveConfig, LiveTenants } from "../dist/index.js";
+import { Cluster } from "./fake.js";
 import { RealCluster } from "./real.js";
 import { KEY, PYTHON, reaches, run, tempDir, test, text } from "./support.js";
 
@@ -46,4 +47,36 @@ test("each SDK can start from the other's cache files", async (t) => {
   }
   const head = (name) => text(home, name).split("\n", 2).join("\n").replace(/[\da-f]{64}|\d+\.\d+/g, "…");
   assert.equal(head("node"), head("python"));
+}, PYTHON);
+
+const START_WITH_SECRETS = `
+import sys
+from llm_config import Client, LiveConfig, LiveTenants
+endpoint, path, *secrets = sys.argv[1:]
+options = {"cache_key": bytes(range(32)), "secrets": secrets, "start_timeout": 60}
+with LiveConfig(Client(endpoint), "t/x,n", cache_file=path, **options) as live:
+    print(live.source, *live.values)
+with LiveTenants(Client(endpoint), "t/*,n", cache_file=f"{path}-tenants", **options) as live:
+    print(live.source, *live.value("x"))
+`;
+
+test("unlisted secrets stay withheld in the other SDK's cache files", async (t) => {
+  const nodes = await Cluster.start(t);
+  const home = tempDir(t);
+  const python = (name, secrets) => {
+    return run(process.env[PYTHON], ["-c", START_WITH_SECRETS, nodes.endpoints[0], join(home, name), ...secrets]);
+  };
+  const node = async (name, secrets) => {
+    const options = (file) => ({ cacheFile: join(home, file), cacheKey: KEY, secrets, logger: nodes.logger });
+    const live = await LiveConfig.start(nodes.connect(), "t/x,n", options(name));
+    const tenants = await LiveTenants.start(nodes.connect(), "t/*,n", options(`${name}-tenants`));
+    await Promise.all([live.close(), tenants.close()]);
+    return [live.values, tenants.value("x")];
+  };
+  nodes.putTogether("n", { b: "lower", c: "lower" });
+  for (const key of "abc") nodes.change({ namespace: "t/x", key, value: "revealed", secret: true });
+  await Promise.all([python("python", ["a", "b"]), node("node", ["a", "b"])]);
+  nodes.stop();
+  assert.equal((await python("node", ["a"])).stdout, "cache a\ncache a\n");
+  assert.deepEqual(await node("python", ["a"]), [{ a: "revealed" }, { a: "revealed" }]);
 }, PYTHON);

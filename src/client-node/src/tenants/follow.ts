@@ -6,7 +6,7 @@ import type { CacheFile } from "../cache.js";
 import { numberIn } from "../core.js";
 import { decode, entry, page } from "../decode.js";
 import { Engine, OVERRIDDEN } from "../engine.js";
-import { isSet, type Item, MASK } from "../entries.js";
+import { isSet, isWithheld, type Item, MASK } from "../entries.js";
 import { NotSent, RevisionCompacted } from "../errors.js";
 import type { ReadLimits } from "../follow.js";
 import type { HttpResponse } from "../http.js";
@@ -37,18 +37,23 @@ function asPage({ body, headers }: HttpResponse) {
   return { ...decode(page(entry), body), cluster, ageMs };
 }
 
+function withheldIn({ items }: { items: readonly Entry[] }) {
+  return items.filter((item) => !item.deleted && isWithheld(item)).map((item) => ({ ...item, layer: item.namespace }));
+}
+
 export class TenantSyncer<T> extends Engine<TenantView<T>> {
   protected readonly saveIntervalMs = SAVE_INTERVAL_MS;
 
   protected async loadInitial(startTimeoutMs: number | undefined): Promise<void> {
     const { view, view: { table } } = this;
-    const reading = this.cache?.read((body, cluster) => decodeSaved(body, cluster, table.pattern.empty));
+    const reading = this.cache?.read((body, cluster) => decodeSaved(body, cluster, table.pattern.empty, view.secrets));
     const cached = await reading?.catch((error) => void view.failed("cache", error));
     if (cached) {
       table.restore(cached.state);
       view.confirm(table.revision, now() - cached.ageMs);
     }
     await this.firstRead((limits) => this.load(undefined, limits), startTimeoutMs, cached?.state);
+    if (table.source === "cache") view.updateWithheld(table.tenants.keys());
     if (table.isEmpty && table.cluster) view.warnAboutEmpty();
     await this.#sweep();
     view.retireFallback();
@@ -96,7 +101,9 @@ export class TenantSyncer<T> extends Engine<TenantView<T>> {
   }
 
   protected async catchUp(revision: number): Promise<void> {
-    if (!(await this.#loadChanges(revision))) await this.load(revision);
+    // A list of changes would leave out a withheld secret that can now be revealed.
+    const isCurrent = !this.view.secrets.isMissingAny && (await this.#loadChanges(revision));
+    if (!isCurrent) await this.load(revision);
   }
 
   /** Loads the changes up to at least `revision`. Returns false if a reload is required instead. */
@@ -140,8 +147,8 @@ export class TenantSyncer<T> extends Engine<TenantView<T>> {
     for (let position = firstPage; ; ) {
       const options = { env: view.env, reveal: view.reveal, limit: PAGE_ENTRIES, timeoutMs, ...position };
       const request = { ...readRequest(core, ["tenants", view.namespace], options, asPage), headers: OVERRIDDEN };
-      const { items, nextCursor, ...metadata } = await this.read({ ...request, failFast });
-      for (const item of items) view.table.pattern.collect(changes, item);
+      const { items, nextCursor, ...metadata } = await this.read({ ...request, failFast }, withheldIn);
+      for (const item of items) view.table.pattern.collect(changes, view.secrets.withholdUnwanted(item));
       if (nextCursor === null) return { changes, ...metadata };
       position = { cursor: nextCursor };
     }
@@ -172,7 +179,7 @@ export class TenantSyncer<T> extends Engine<TenantView<T>> {
       const entries = entriesOf({ own, shared });
       return exposing.flatMap(({ key }) => entries.get(key) ?? []);
     });
-    return [...new Set(exposed)].filter(({ value }) => value === MASK);
+    return [...new Set(exposed)].filter(({ secret, value }) => secret && value === MASK);
   }
 
   async #sweep(): Promise<void> {

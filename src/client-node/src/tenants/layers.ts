@@ -1,6 +1,6 @@
 // The raw entries of tenants and shared layers, in a compact form for tenants.
 
-import { type Change, Entries, environmentsOf, itemOf, withUsers } from "../entries.js";
+import { type Change, Entries, environmentsOf, itemOf, secretItem, withUsers } from "../entries.js";
 import { InvalidOption } from "../errors.js";
 import { kindOf, members, read } from "../json.js";
 import type { Entry } from "../models.js";
@@ -10,6 +10,9 @@ import type { Position } from "../uptake.js";
 /** The name of the tenant that has only the shared layers. Unknown tenants get its values. */
 export const SHARED = "";
 
+/** Marks the row of a secret. A rollout is never a secret, so the mark takes the place of its users. */
+export const SECRET = "secret";
+
 /** An entry. In `Changes`, an empty `json` marks a deletion. */
 export type Row = [
   namespace: string,
@@ -18,7 +21,7 @@ export type Row = [
   json: string,
   version: number,
   rolloutId: number,
-  rolloutUsers?: readonly string[],
+  usersOrSecret?: readonly string[] | typeof SECRET,
 ];
 /**
  * The rows of one tenant, as a sorted JSON array. A string needs much less memory than the parsed entries,
@@ -27,8 +30,8 @@ export type Row = [
 export type Layer = string;
 /** The JSON of each changed row, in order, by tenant. */
 export type Changes = Map<string, string[]>;
-type RolloutFields = Pick<Entry, "rolloutId" | "rolloutUsers">;
-type RawEntry = Pick<Entry, "namespace" | "env" | "key" | "text" | "version" | "deleted"> & RolloutFields;
+type OptionalFields = Partial<Pick<Entry, "rolloutId" | "rolloutUsers" | "secret">>;
+type RawEntry = Pick<Entry, "namespace" | "env" | "key" | "text" | "version" | "deleted"> & OptionalFields;
 
 export const EMPTY: Layer = "[]";
 
@@ -41,6 +44,7 @@ export interface TenantState extends Position {
 function rowOf(namespace: string, json: string, entry: Omit<RawEntry, "namespace" | "deleted">): Row {
   const row: Row = [namespace, entry.env, entry.key, json, entry.version, entry.rolloutId ?? 0];
   if (entry.rolloutUsers?.length) row[6] = entry.rolloutUsers;
+  if (entry.secret) row[6] = SECRET;
   return row;
 }
 
@@ -69,14 +73,22 @@ export function compact(entries: Entries): Layer {
 /** Parses a layer, or a tenant's changed rows. */
 export function parseRows(rows: Layer | readonly string[] = []): Change[] {
   const parsed: Row[] = JSON.parse(typeof rows === "string" ? rows : `[${rows}]`);
-  return parsed.map(([layer, env, key, text, version, rolloutId, users]) => {
-    return text ? withUsers(itemOf({ layer, env, key }, text, version, rolloutId), users) : { layer, env, key };
+  return parsed.map(([layer, env, key, text, version, rolloutId, usersOrSecret]) => {
+    const address = { layer, env, key };
+    if (!text) return address;
+    if (usersOrSecret === SECRET) return secretItem(address, text, version);
+    return withUsers(itemOf(address, text, version, rolloutId), usersOrSecret);
   });
 }
 
 /** Returns false if no key of a layer starts with `prefix`. This is much faster than parsing the layer. */
 export function mayHaveKey(layer: Layer, prefix: string): boolean {
   return layer.includes(JSON.stringify(prefix).slice(0, -1));
+}
+
+/** Returns false if a layer has no withheld secret. */
+export function mayHaveWithheld(layer: Layer): boolean {
+  return layer.includes('"null"');
 }
 
 export function entriesOf({ own, shared }: Pick<TenantState, "own" | "shared">): Entries {

@@ -1,10 +1,12 @@
 // The body of a multi-tenant cache file. The Python SDK uses the same format. Each distinct layer is
 // stored once, and is referenced by its index.
 
+import type { CacheBody } from "../cache.js";
 import { Malformed } from "../decode.js";
 import type { Entries } from "../entries.js";
+import type { Secrets } from "../secrets.js";
 import type { Position } from "../uptake.js";
-import { compact, EMPTY, Layer, layerOf, parseRows, Row, SHARED, TenantState } from "./layers.js";
+import { compact, EMPTY, Layer, layerOf, parseRows, Row, SECRET, SHARED, TenantState } from "./layers.js";
 
 /** The current entries, and each tenant's last valid state. */
 export interface Saved extends Position {
@@ -21,9 +23,10 @@ interface Document {
   tenants: [name: string, own: number, valid: SavedState | null][];
   /** Separate from the rows, because older releases reject a longer row. */
   rollout_users?: [layer: number, row: number, users: readonly string[]][];
+  secrets?: [layer: number, row: number][];
 }
 
-export function encodeSaved({ revision, shared, tenants }: Saved): string {
+export function encodeSaved({ revision, shared, tenants }: Saved): CacheBody {
   const indexes = new Map<Layer | Entries, number>();
   const index = (layer: Layer | Entries) => indexes.get(layer) ?? indexes.set(layer, indexes.size).size - 1;
   const document: Omit<Document, "layers"> = { revision, shared: index(shared), tenants: [] };
@@ -34,24 +37,31 @@ export function encodeSaved({ revision, shared, tenants }: Saved): string {
       valid ? [index(valid.own), index(valid.shared), valid.revision, valid.cluster] : null,
     ]);
   }
+  let hasWithheldSecret = false;
   const layers = [...indexes.keys()].map((each, at) => {
     const layer = typeof each === "string" ? each : compact(each);
-    // Avoid parsing the layers in which no row ends with a list of users.
-    if (!layer.includes('"]]')) return layer;
+    // Avoid parsing the layers in which no row ends with a list of users or the mark of a secret.
+    if (!layer.includes('"]')) return layer;
     const rows: Row[] = JSON.parse(layer);
     rows.forEach((row, position) => {
-      if (row[6]) (document.rollout_users ??= []).push([at, position, row[6]]);
+      if (row[6] === SECRET) {
+        (document.secrets ??= []).push([at, position]);
+        hasWithheldSecret ||= row[3] === "null";
+      } else if (row[6]) {
+        (document.rollout_users ??= []).push([at, position, row[6]]);
+      }
       row.length = 6;
     });
     return layerOf(rows);
   });
-  return `{"layers":[${layers}],${JSON.stringify(document).slice(1)}`;
+  return { text: `{"layers":[${layers}],${JSON.stringify(document).slice(1)}`, hasWithheldSecret };
 }
 
-export function decodeSaved(body: string, cluster: string, empty: Entries): Saved {
+export function decodeSaved(body: string, cluster: string, empty: Entries, secrets: Secrets): Saved {
   try {
     const document: Document = JSON.parse(body);
     for (const [layer, row, users] of document.rollout_users ?? []) document.layers[layer]![row]![6] = users;
+    for (const [layer, row] of document.secrets ?? []) restoreSecret(document.layers[layer]![row]!, secrets);
     const layers = document.layers.map(layerOf);
     // Fail now instead of on a later read.
     layers.forEach(parseRows);
@@ -67,8 +77,17 @@ export function decodeSaved(body: string, cluster: string, empty: Entries): Save
       tenants.set(name, { own: at(own), valid: state ?? undefined });
     }
     return { shared: sharedAt(document.shared), tenants, revision: document.revision, cluster };
-  } catch {
+  } catch (error) {
+    if (error instanceof Malformed) throw error;
     // Discard the error, because its message may quote the file.
     throw new Malformed("file is corrupt: invalid tenant list");
   }
+}
+
+/** Adapts a secret's row to the `secrets` option, which may have changed since the file was written. */
+function restoreSecret(row: Row, secrets: Secrets): void {
+  const [, , key, json] = row;
+  if (json === "null") secrets.checkWithheldInCache(key);
+  if (!secrets.wants(key)) row[3] = "null";
+  row[6] = SECRET;
 }

@@ -7,7 +7,7 @@ import type { Report } from "../schedule.js";
 import { PREFIX } from "../share.js";
 import type { RejectedRollout, RejectedUpdate } from "../snapshot.js";
 import { Status } from "../status.js";
-import { Changes, entriesOf, mayHaveKey, Pattern, Row, SHARED } from "./layers.js";
+import { Changes, entriesOf, mayHaveKey, mayHaveWithheld, Pattern, Row, SHARED } from "./layers.js";
 import { Table, UpdateKind } from "./table.js";
 
 /** Maximum number of tenants to list in a client report. */
@@ -54,9 +54,13 @@ export class TenantView<T> extends Status<T> {
     return this.table.invalidRollouts(tenant);
   }
 
+  override tenantOf(layer: string): string {
+    return this.table.pattern.tenantOf(layer) ?? SHARED;
+  }
+
   override tenantsWithRolloutOf({ layer, key }: Address): string[] {
     const { table } = this;
-    if (table.pattern.tenantOf(layer) !== SHARED) return [];
+    if (this.tenantOf(layer) !== SHARED) return [];
     return [...table.tenants.keys()].filter((name) => mayHaveKey(table.own(name), PREFIX + key));
   }
 
@@ -90,10 +94,25 @@ export class TenantView<T> extends Status<T> {
   apply(changes: Changes, revision: number, cluster: string, kind: UpdateKind): void {
     const rows = [...changes.values()].flat().filter((row) => row.includes(MASK)).map((row): Row => JSON.parse(row));
     this.warnAboutMasked(rows.flatMap(([, , key, json]) => (json === `"${MASK}"` ? key : [])));
+    const affected = new Set([...changes.keys(), ...(kind === "all" ? this.table.tenants.keys() : [])]);
     this.table.apply(changes, revision, cluster, kind);
+    this.updateWithheld(affected);
     this.lost = undefined;
     this.retireFallback();
     if (!this.fallback) this.clear("state");
+  }
+
+  /** Tracks the withheld secrets of the tenants whose own entries have changed. */
+  updateWithheld(tenants: Iterable<string>): void {
+    const { table } = this;
+    const { empty } = table.pattern;
+    for (const name of tenants) {
+      const own = table.own(name);
+      let entries = empty;
+      if (name === SHARED) entries = table.shared;
+      else if (mayHaveWithheld(own)) entries = entriesOf({ own, shared: empty });
+      this.trackWithheld(name, entries.withheld.values());
+    }
   }
 
   /** Reports all new rejections as one error, because a shared value can affect every tenant. */
