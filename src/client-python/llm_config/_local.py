@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import contextlib
 import os
+import threading
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 import anyio
 from anyio.lowlevel import current_token
+
+from . import _gevent
 
 T = TypeVar("T")
 
@@ -37,6 +40,16 @@ class PerProcess(Generic[T]):
             # `setdefault` handles the race between two threads.
             self._instances.setdefault(process, self._factory())
         return self._instances[process]
+
+
+def new_lock() -> contextlib.AbstractContextManager[object]:
+    """Returns a reentrant lock that the application can share with a background thread."""
+    return _gevent.Lock() if _gevent.is_active() else threading.RLock()
+
+
+def new_condition() -> threading.Condition:
+    """Returns a condition variable that the application can share with a background thread."""
+    return _gevent.Condition() if _gevent.is_active() else threading.Condition()
 
 
 @dataclass(frozen=True)

@@ -18,9 +18,10 @@ from typing import TYPE_CHECKING, Any
 
 import anyio
 
+from . import _gevent
 from ._follow import Updater
-from ._local import spawn
-from ._report import DEREGISTER_TIMEOUT
+from ._local import PerProcess, new_condition, spawn
+from ._report import FLUSH_TIMEOUT
 from ._snapshot import T
 from ._status import Status
 from .aio import AsyncClient
@@ -35,6 +36,8 @@ logger = logging.getLogger("llm_config")
 
 #: How long to wait for the background thread or task to stop and deregister.
 CLOSE_TIMEOUT = 10.0
+#: How long interpreter exit waits for all threads. A flush only starts once the watch has stopped.
+EXIT_TIMEOUT = FLUSH_TIMEOUT + 0.5
 #: Delay before a forked process starts watching, because many children exec or exit immediately.
 FORK_PAUSE = 0.1
 
@@ -128,7 +131,7 @@ class ThreadRunner(Status[Client, T]):
     _updater: Updater[Any] | None = None
     #: ID of the process that owns the thread.
     _process = 0
-    _thread: threading.Thread | None = None
+    _thread: threading.Thread | _gevent.Thread | None = None
 
     def _new_updater(self, client: AsyncClient) -> Updater[Any]:
         raise NotImplementedError
@@ -145,10 +148,10 @@ class ThreadRunner(Status[Client, T]):
         client = AsyncClient(self._client.options)
         client._core.inherit(self._client._core)
         self._updater = self._new_updater(client)
-        started: Future[None] = Future()
-        self._start_thread(self._updater, started)
+        startup = _Startup()
+        self._start_thread(self._updater, startup)
         try:
-            started.result()
+            startup.wait()
         except BaseException:
             self.close()
             raise
@@ -161,7 +164,7 @@ class ThreadRunner(Status[Client, T]):
         if thread is not None and thread is not threading.current_thread():
             thread.join(CLOSE_TIMEOUT)
 
-    def _stop(self) -> threading.Thread | None:
+    def _stop(self) -> threading.Thread | _gevent.Thread | None:
         """Signals the thread to stop, and returns it if it belongs to this process."""
         self._end()
         if self._updater is None or self._process != os.getpid():
@@ -197,18 +200,24 @@ class ThreadRunner(Status[Client, T]):
                 self._changed().wait_for(lambda: result() is not None, timeout)
         return bool(result())
 
+    def _notify(self, callback: Callable[[Any], object] | None, argument: object) -> str | None:
+        notify = partial(super()._notify, callback, argument)
+        if callback is not None and isinstance(self._thread, _gevent.Thread):
+            return self._thread.run_callback(notify)
+        return notify()
+
     def _start_thread(
-        self, updater: Updater[Any], started: Future[None] | None = None, pause: float = 0.0
+        self, updater: Updater[Any], startup: _Startup | None = None, pause: float = 0.0
     ) -> None:
         self._process = os.getpid()
-        self._thread = threading.Thread(
-            target=_follow,
-            args=(updater, started, pause),
-            name=f"llm-config {self._namespace}",
-            daemon=True,
-        )
+        follow = partial(_follow, updater, startup, pause)
+        if _gevent.is_active():
+            self._thread = _gevent.Thread(follow)
+        else:
+            name = f"llm-config {self._namespace}"
+            self._thread = threading.Thread(target=follow, name=name, daemon=True)
         self._thread.start()
-        _threads.add(self._thread)
+        _threads().add(self._thread)
 
     def _ensure_watching(self, pause: float = 0.0) -> None:
         updater = self._updater
@@ -232,23 +241,24 @@ class ThreadRunner(Status[Client, T]):
 _started: weakref.WeakSet[ThreadRunner[Any]] = weakref.WeakSet()
 #: Includes threads that are still deregistering after their live config was dropped, e.g. by
 #: `sys.exit`.
-_threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
+_threads: PerProcess[weakref.WeakSet[threading.Thread | _gevent.Thread]] = PerProcess(
+    weakref.WeakSet
+)
 
 
 @atexit.register
 def _close_at_exit() -> None:
-    deadline = time.monotonic() + DEREGISTER_TIMEOUT
+    deadline = time.monotonic() + EXIT_TIMEOUT
     for live in list(_started):
         live._stop()
-    for thread in threading.enumerate():
-        if thread in _threads:
-            thread.join(max(0.0, deadline - time.monotonic()))
+    for thread in list(_threads()):
+        thread.join(max(0.0, deadline - time.monotonic()))
 
 
 def _follow_after_fork() -> None:
-    # If threads are monkey-patched to greenlets, they cannot run during the fork. In that case the
-    # first read starts the watch.
-    if isinstance(_thread.start_new_thread, types.BuiltinFunctionType):
+    # If another library, such as eventlet, patches threads to greenlets, they cannot run during the
+    # fork. In that case the first read starts the watch.
+    if _gevent.is_active() or isinstance(_thread.start_new_thread, types.BuiltinFunctionType):
         for live in list(_started):
             live._ensure_watching(FORK_PAUSE)
 
@@ -272,23 +282,49 @@ class _DnsExecutor(ThreadPoolExecutor):
             return done
 
 
-def _follow(updater: Updater[Any], started: Future[None] | None, pause: float) -> None:
+class _Startup:
+    """The outcome of the initial load. Unlike a `Future`, it can cross OS threads under gevent."""
+
+    def __init__(self) -> None:
+        self.is_done = False
+        self._error: BaseException | None = None
+        self._changed = new_condition()
+
+    def finish(self, error: BaseException | None = None) -> None:
+        with self._changed:
+            self._error = error
+            self.is_done = True
+            self._changed.notify_all()
+
+    def wait(self) -> None:
+        with self._changed:
+            self._changed.wait_for(lambda: self.is_done)
+        if self._error is not None:
+            raise self._error
+
+
+def _follow(updater: Updater[Any], startup: _Startup | None, pause: float) -> None:
     """Thread entry point. Must not reference the live config, or it could never be collected."""
-    time.sleep(pause)
+    if pause:
+        sleep = _gevent.pause_after_fork if _gevent.is_active() else time.sleep
+        sleep(pause)
 
     async def follow() -> None:
         asyncio.get_running_loop().set_default_executor(_DnsExecutor())
         async with updater.client:
-            await updater.run(None if started is None else partial(started.set_result, None))
+            await updater.run(None if startup is None else startup.finish)
 
     try:
-        anyio.run(follow, backend="asyncio")
+        if _gevent.is_active():
+            _gevent.run_event_loop(follow)
+        else:
+            anyio.run(follow, backend="asyncio")
     except BaseException as error:
-        if started is not None and not started.done():
-            started.set_exception(error)
+        if startup is not None and not startup.is_done:
+            startup.finish(error)
         # Loop shutdown needs a new thread, which Python 3.12 cannot start at interpreter exit.
         elif threading.main_thread().is_alive() or not isinstance(error, RuntimeError):
             logger.exception("live config thread stopped unexpectedly")
     finally:
-        if started is not None and not started.done():
-            started.set_exception(Closed("live config was closed"))
+        if startup is not None and not startup.is_done:
+            startup.finish(Closed("live config was closed"))

@@ -1,0 +1,239 @@
+"""Threads and locks for processes that gevent monkey-patches.
+
+A patched `threading.Thread` is a greenlet, but asyncio allows one running loop per OS thread. A loop
+in a greenlet would appear to run in every request, which breaks Django and `asyncio.run`. So each
+live config gets an OS thread with its own gevent hub.
+
+gevent's locks can lose a wakeup between OS threads, and native locks block all greenlets. So the
+classes here wait by polling, with the patched `time.sleep`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import importlib
+import math
+import socket
+import sys
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, TypeVar
+
+import anyio
+import anyio.to_thread
+
+T = TypeVar("T")
+
+POLL_INTERVAL_MIN = 0.001
+POLL_INTERVAL_MAX = 0.05
+#: How long a child of Gunicorn waits to be patched. Only workers are patched.
+PATCH_TIMEOUT = 2.0
+#: Modules that the background thread would otherwise import on first use.
+LAZY_IMPORTS = (
+    "anyio._backends._asyncio",
+    "encodings.idna",
+    "gevent.selectors",
+    "httpcore",
+    "sniffio",
+)
+
+
+def is_active() -> bool:
+    """Returns whether threads are patched, or Gunicorn is going to patch them after it forks."""
+    return _is_patched() or "gunicorn.workers.ggevent" in sys.modules
+
+
+def _is_patched() -> bool:
+    check = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
+    return check is not None and bool(check("threading"))
+
+
+def _gevent() -> Any:
+    """Returns the application's gevent package, which is not a dependency of the SDK."""
+    return sys.modules["gevent"]
+
+
+def _original(module: str, name: str) -> Any:
+    return _gevent().monkey.get_original(module, name)
+
+
+def _poll(predicate: Callable[[], T], timeout: float | None = None) -> T:
+    """Lets other greenlets run until `predicate` is true or the timeout expires."""
+    deadline = math.inf if timeout is None else time.monotonic() + timeout
+    interval = POLL_INTERVAL_MIN
+    while not (result := predicate()):
+        remaining = deadline - time.monotonic()
+        if remaining <= 0:
+            break
+        time.sleep(min(interval, remaining))
+        interval = min(interval * 1.2, POLL_INTERVAL_MAX)
+    return result
+
+
+class Lock:
+    """A reentrant lock for greenlets in any OS thread."""
+
+    def __init__(self) -> None:
+        self._lock = _original("_thread", "allocate_lock")()
+        self._owner: object = None
+        self._depth = 0
+
+    def __enter__(self) -> None:
+        current = _gevent().getcurrent()
+        if self._owner is not current:
+            # Block briefly, or a thread that keeps reacquiring the lock could starve this one.
+            _poll(partial(self._lock.acquire, timeout=POLL_INTERVAL_MIN))
+            self._owner = current
+        self._depth += 1
+
+    def __exit__(self, *_: object) -> None:
+        self._depth -= 1
+        if self._depth == 0:
+            self._owner = None
+            self._lock.release()
+
+
+class Condition(threading.Condition):
+    """A condition variable with a native lock. Its holder must only block in `wait_for`."""
+
+    def __init__(self) -> None:
+        super().__init__(_original("_thread", "RLock")())
+
+    def wait_for(self, predicate: Callable[[], T], timeout: float | None = None) -> T:
+        self.release()
+        try:
+            return _poll(predicate, timeout)
+        finally:
+            self.acquire()
+
+
+class Thread:
+    """A daemon OS thread that can run callbacks in the application's thread."""
+
+    def __init__(self, target: Callable[[], None]) -> None:
+        self._target = target
+        self._application_hub = _gevent().get_hub()
+        self._greenlet: object = None
+        self._callback_greenlet: object = None
+        self._finished = False
+
+    def start(self) -> None:
+        _preload_modules()
+        _original("_thread", "start_new_thread")(self._run, ())
+
+    def join(self, timeout: float) -> None:
+        """Waits for the thread to finish, unless the thread is waiting for the caller."""
+        is_own_call = _gevent().getcurrent() in (self._greenlet, self._callback_greenlet)
+        if not is_own_call:
+            _poll(lambda: self._finished, timeout)
+
+    def run_callback(self, callback: Callable[[], T]) -> T:
+        """Runs a callback in the application's thread, because gevent sockets only work there."""
+        is_background = _gevent().getcurrent() is self._greenlet
+        # Only the main thread of a patched process is certain to keep running its hub.
+        is_hub_running = _is_patched() and self._application_hub.main_hub
+        if not is_background or not is_hub_running:
+            return callback()
+        outcomes = _original("queue", "SimpleQueue")()
+
+        def run() -> None:
+            self._callback_greenlet = _gevent().getcurrent()
+            try:
+                outcomes.put((callback(), None))
+            except BaseException as error:  # noqa: BLE001
+                outcomes.put((None, error))
+            finally:
+                self._callback_greenlet = None
+
+        self._application_hub.loop.run_callback_threadsafe(_gevent().spawn, run)
+        result: T
+        result, error = outcomes.get()
+        if error is not None:
+            raise error
+        return result
+
+    def _run(self) -> None:
+        self._greenlet = _gevent().getcurrent()
+        try:
+            self._target()
+        finally:
+            # A hub's file descriptors would outlive its thread.
+            _gevent().get_hub().destroy()
+            self._finished = True
+
+
+def _preload_modules() -> None:
+    """Imports modules early. Under gevent, two OS threads that import the same module can hang."""
+    for name in LAZY_IMPORTS:
+        with contextlib.suppress(ImportError):
+            importlib.import_module(name)
+    # If sniffio isn't installed, httpcore searches for it on every request. None caches the failure.
+    sys.modules.setdefault("sniffio", None)  # type: ignore[arg-type]
+
+
+def pause_after_fork(seconds: float) -> None:
+    """Waits until the process is patched, and then for `seconds`."""
+    _poll(_is_patched, PATCH_TIMEOUT)
+    # The patched `sleep` opens file descriptors, which a child may close before it calls exec.
+    _original("time", "sleep")(seconds)
+
+
+def run_event_loop(main: Callable[[], Awaitable[None]]) -> None:
+    """Runs `main` on a new event loop in the current `Thread`."""
+
+    async def run() -> None:
+        # If anyio was imported before the patch, its workers overwrite each other's thread-locals.
+        anyio.to_thread.current_default_thread_limiter().total_tokens = 1
+        await main()
+
+    anyio.run(run, backend_options={"loop_factory": _EventLoop})
+
+
+class _EventLoop(asyncio.SelectorEventLoop):
+    """An event loop that runs its thread's greenlets, such as anyio's workers, while it waits."""
+
+    def __init__(self) -> None:
+        super().__init__(_gevent().selectors.GeventSelector())
+
+    async def create_connection(
+        self, protocol_factory: Any, host: Any = None, port: Any = None, **options: Any
+    ) -> Any:
+        """Connects to an IP address with a native socket.
+
+        A canceled TLS handshake leaves its socket to the garbage collector, which can run in any
+        thread. A gevent socket can only be closed in its own thread, while the hub exists.
+        """
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        sock = _original("socket", "socket")(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+        try:
+            sock.setblocking(False)
+            await self.sock_connect(sock, (host, port))
+        except BaseException:
+            sock.close()
+            raise
+        return await super().create_connection(protocol_factory, sock=sock, **options)
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        """Resolves a name without gevent's thread pool, which can't grow at interpreter exit."""
+        lookup = partial(_original("socket", "getaddrinfo"), host, port, **options)
+        outcomes: asyncio.Queue[Any] = asyncio.Queue()
+
+        def run() -> None:
+            try:
+                outcome = lookup()
+            except Exception as error:  # noqa: BLE001
+                outcome = error
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                self.call_soon_threadsafe(outcomes.put_nowait, outcome)
+
+        try:
+            _original("_thread", "start_new_thread")(run, ())
+        except RuntimeError:
+            run()
+        outcome = await outcomes.get()
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
