@@ -44,6 +44,8 @@ REJECTED_PAUSE = 1.0
 OUTAGE = 6
 #: A full reload is delayed by up to one second per this many bytes of namespace size.
 SPREAD_BYTES = 2_000_000
+#: How long to wait for a garbage-collected live config's finalizer.
+FINALIZER_TIMEOUT = 0.5
 
 
 def pause_after(error: Exception, failures: int) -> float:
@@ -71,6 +73,8 @@ class Updater(Generic[V]):
         view._on_drop = self._close_dropped
         view._on_new_error = self._report_problem
         self._client_id = PerProcess(lambda: os.urandom(8).hex())
+        self._reports = view._reports
+        self._names = view._name, view._namespace, view._env
         self._has_warned = False
         self._cache = view._cache
         self._scope: anyio.CancelScope | None = None
@@ -104,17 +108,20 @@ class Updater(Generic[V]):
         with anyio.CancelScope() as self._scope:
             self._attempt, self._loop = None, current_loop()
             try:
-                if started is not None and not self._view._closed:
+                if started is not None:
+                    # The live config may have been closed before the cancel scope existed.
+                    if self._view._closed:
+                        return
                     await self.start()
                     started()
-                if self._view._has_values():
-                    await self._follow_and_report()
+                await self._follow_and_report()
             except Dropped:
                 return
             finally:
                 view = self._reference()
                 if view is not None:
                     view._end()
+                    view._on_drop = None
                     self._reference = weakref.ref(view)
 
     def _close_dropped(self, view: V) -> None:
@@ -205,19 +212,14 @@ class Updater(Generic[V]):
         return result, age
 
     def _identity(self) -> dict[str, str]:
-        view = self._view
-        if not view._reports:
-            return {}
-        return identity(self._client_id(), view._name, view._namespace, view._env)
+        return identity(self._client_id(), *self._names) if self._reports else {}
 
     async def _follow_and_report(self) -> None:
         """Runs the watch with a new reporter, because a forked process can't use its parent's."""
         reporter = None
-        if self._view._reports:
-            names = self._view._name, self._view._namespace, self._view._env
-            reporter = self._reporter = Reporter(
-                self.client, self._client_id(), *names, self._report
-            )
+        if self._reports:
+            reporter = Reporter(self.client, self._client_id(), *self._names, self._report)
+        self._reporter = reporter
         try:
             # A short job can close its live config before this task starts.
             if not self._view._closed:
@@ -226,7 +228,14 @@ class Updater(Generic[V]):
                 await self._follow()
         finally:
             if reporter is not None:
+                await self._wait_for_finalizer()
                 await reporter.aclose()
+
+    async def _wait_for_finalizer(self) -> None:
+        """The cycle collector clears the weak reference before it calls `_close_dropped`."""
+        with anyio.move_on_after(FINALIZER_TIMEOUT, shield=True):
+            while self._reference() is None:  # noqa: ASYNC110 (it runs in another thread)
+                await anyio.sleep(0.001)
 
     def _report_problem(self) -> None:
         """Wakes the reporter. Safe to call from any thread."""

@@ -202,6 +202,62 @@ def test_close_deregisters_after_in_flight_report(nodes: Cluster) -> None:
     assert (delete.node, delete.path, delete.params) == (put.node, put.path, put.params)
 
 
+JOB = """
+import asyncio, gc, sys, trio
+from llm_config import AsyncClient, AsyncLiveConfig, Client, LiveConfig
+
+def render(live):
+    try:
+        live.prompt("p").text()
+    except Exception:
+        return live
+
+def job():
+    return render(LiveConfig(Client(sys.argv[1]), "n").start())
+
+async def async_job():
+    return render(await AsyncLiveConfig(AsyncClient(sys.argv[1]), "n").start())
+
+async def closing_job():
+    async with AsyncClient(sys.argv[1]) as client, AsyncLiveConfig(client, "n") as live:
+        render(live)
+"""
+
+
+@pytest.mark.parametrize(
+    "main",
+    [
+        "live = job()",
+        "job(); gc.collect()",
+        "asyncio.run(async_job())",
+        "asyncio.run(closing_job())",
+        "trio.run(async_job)",
+    ],
+)
+def test_short_job_reports_its_problem_before_exit(cluster: Cluster, main: str) -> None:
+    cluster.put("n", "p", "{{missing}}")
+    command = [sys.executable, "-c", JOB + main, cluster.endpoints[0]]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
+    assert (done.returncode, done.stderr) == (0, "")
+    *_, last, delete = cluster.reports
+    assert [failure["key"] for failure in last.json()["render_failures"]] == ["p"]
+    assert delete.method == "DELETE"
+
+
+@pytest.mark.parametrize("candidate", [7, "{{missing}}"])
+def test_rejected_rollout_skips_the_change_delay(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, candidate: object
+) -> None:
+    monkeypatch.setattr("llm_config._schedule.CHANGE_DELAY", (600.0, 600.0))
+    cluster.report_script = lambda _: Reply(200, {"interval_ms": 600_000})
+    cluster.put("n", "k", "old")
+    with Client(cluster.endpoints) as client, LiveConfig(client, "n", parse=model(str)) as live:
+        live.prompt("k").text()
+        reported(cluster)
+        revision = cluster.put("n", "rollout/k", {"value": candidate, "from": 1, "share": 1})
+        assert reported(cluster, refused_revision=revision)["rejected_rollouts"][0]["key"] == "k"
+
+
 EXITS = """
 import sys
 from llm_config import Client, LiveConfig
