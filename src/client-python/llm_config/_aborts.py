@@ -5,7 +5,7 @@ Tenants are parsed lazily, so each abort is remembered until all tenants have be
 
 from __future__ import annotations
 
-from ._layers import SHARED, Address, Changes, Layer, Layout, State, Unknown
+from ._layers import SHARED, UNKNOWN, Address, Changes, Layer, Layout, State
 from ._share import PREFIX, Candidate, is_rollout
 
 
@@ -41,7 +41,7 @@ class Aborts:
             if address[2].startswith(PREFIX) and is_rollout(old.value):
                 new = after.get(address)
                 if new is None or not (
-                    type(new.value) is Unknown or new.is_step_of(old.rollout_id, old.value["value"])
+                    new.value is UNKNOWN or new.is_step_of(old.rollout_id, old.value["value"])
                 ):
                     self._missed[address] = revision
 

@@ -32,6 +32,9 @@ HEADER_BYTES_MAX = 256
 FILE_BYTES_MAX = 256 << 20
 KEY_BYTES = 32
 NONCE_BYTES = 12
+#: Replaces `true` as the metadata's `reveal` if a secret is withheld. Older releases then ignore the
+#: file, instead of serving null for that secret.
+PARTIAL = "partial"
 
 
 @dataclass(frozen=True)
@@ -40,6 +43,13 @@ class Cached(Generic[S]):
 
     state: S
     age: float
+
+
+@dataclass(frozen=True)
+class ResolvedSecrets(Resolved):
+    """A resolved namespace that identifies its secrets. A withheld secret's value is None."""
+
+    secret_keys: tuple[str, ...] = ()
 
 
 class CacheFile:
@@ -66,19 +76,24 @@ class CacheFile:
 
     def save(self, resolved: Resolved, age: float = 0.0) -> None:
         """Writes a resolved namespace."""
-        self.write(resolved.text or _text(resolved), resolved.cluster, age)
+        secret_keys = resolved.secret_keys if isinstance(resolved, ResolvedSecrets) else ()
+        is_partial = any(resolved.values[key] is None for key in secret_keys)
+        self.write(resolved.text or _text(resolved, secret_keys), resolved.cluster, age, is_partial)
 
-    def load(self, parse_float: ParseFloat | None) -> Cached[Resolved] | None:
+    def load(self, parse_float: ParseFloat | None) -> Cached[ResolvedSecrets] | None:
         """Reads a resolved namespace."""
 
-        def decode(text: bytes, cluster: str) -> Resolved:
-            return replace(of(Resolved)(_json.loads(text, parse_float)), text=text, cluster=cluster)
+        def decode(text: bytes, cluster: str) -> ResolvedSecrets:
+            resolved = of(ResolvedSecrets)(_json.loads(text, parse_float))
+            return replace(resolved, text=text, cluster=cluster)
 
         return self.read(decode)
 
-    def write(self, text: bytes, cluster: str, age: float) -> None:
+    def write(self, text: bytes, cluster: str, age: float, is_partial: bool) -> None:
         """Atomically replaces the file. Raises `CacheError` on failure."""
         metadata = {**self._identity, "saved_at": time.time() - age, "cluster": cluster}
+        if is_partial:
+            metadata["reveal"] = PARTIAL
         body = json.dumps(metadata).encode() + b"\n" + text
         if self._key is not None:
             nonce = secrets.token_bytes(NONCE_BYTES)
@@ -134,6 +149,8 @@ class CacheFile:
         metadata = _json.load_object(metadata_line)
         if not isinstance(metadata.get("saved_at"), float):
             raise ValueError("file is corrupt: missing timestamp")
+        if metadata.get("reveal") == PARTIAL:
+            metadata["reveal"] = True
         for name, value in self._identity.items():
             if metadata.get(name) != value:
                 raise ValueError(
@@ -159,7 +176,7 @@ class CacheFile:
         return json.dumps([MAGIC, FORMAT, self._cipher, self._identity]).encode()
 
 
-def _text(resolved: Resolved) -> bytes:
+def _text(resolved: Resolved, secret_keys: tuple[str, ...]) -> bytes:
     """Serializes a state that was built from watch events in the server's response format.
 
     Raises `TypeError` or `ValueError` if a value is not JSON serializable.
@@ -167,7 +184,10 @@ def _text(resolved: Resolved) -> bytes:
     by_key = ("values", "sources", "versions", "namespaces", "rollout_ids")
     users = ["rollout_users"] if resolved.rollout_users else []
     names = ("namespace", "environment", *by_key, *users, "revision")
-    return _json.dumps({name: getattr(resolved, name) for name in names})
+    document = {name: getattr(resolved, name) for name in names}
+    if secret_keys:
+        document["secret_keys"] = secret_keys
+    return _json.dumps(document)
 
 
 def _aead(key: bytes) -> Any:

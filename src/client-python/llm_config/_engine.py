@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import contextlib
 import math
+import random
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any, TypeVar
 
@@ -19,17 +20,19 @@ from ._api import with_headers
 from ._cache import CacheFile
 from ._core import Request
 from ._follow import Dropped, Updater
-from ._frozen import freeze
-from ._layers import Changes, Item, Unknown
+from ._layers import UNKNOWN, Address, Changes, Item, merge
 from ._status import LOST
 from ._store import Store
 from .errors import CacheError, LlmConfigError
+from .models import Entry
 
 R = TypeVar("R")
 V = TypeVar("V", bound=Store[Any, Any])
 
 #: A revision that exposes more unknown values than this causes a reload.
 FETCHES_MAX = 16
+#: Minimum time between checks of whether withheld secrets can be revealed.
+RECHECK_INTERVAL = 30.0
 
 
 def with_overridden(request: Request[R]) -> Request[R]:
@@ -43,6 +46,7 @@ class Engine(Updater[V]):
     #: Minimum time between writes of the cache file.
     _save_interval = 0.0
     _saved_at = -math.inf
+    _rechecked_at = -math.inf
     #: The pending write of the cache file.
     _write: Callable[[], None] | None = None
     #: Wakes the background tasks. None if no task is waiting.
@@ -119,7 +123,9 @@ class Engine(Updater[V]):
             async for event in watch:
                 entry = event.entry
                 if not is_synced:
-                    await self._catch_up(event.revision)
+                    # Catching up would skip a withheld secret that hasn't changed.
+                    read = self._load if self._missing_secrets() else self._catch_up
+                    await read(event.revision)
                     is_synced = True
                 elif self._view._lost_revision is not None:
                     if entry is not None:
@@ -128,7 +134,7 @@ class Engine(Updater[V]):
                     self._publish(False)
                 else:
                     if entry is not None:
-                        self._view._table.layout.collect(changes, [entry], self._view._reveal)
+                        merge(changes, self._changes_of([entry]))
                     if entry is None or event._complete:
                         await self._change(changes, event.revision)
                     elif event._complete is False:
@@ -138,6 +144,15 @@ class Engine(Updater[V]):
                         await self._reload(event.revision)
                     changes = {}
                 self._event_handled(event)
+                if entry is None:
+                    await self._recheck_secrets(event.revision)
+
+    def _changes_of(self, entries: Iterable[Entry]) -> Changes:
+        changes: Changes = {}
+        self._view._table.layout.collect(changes, entries, self._view._reveal)
+        for layer in changes.values():
+            self._view._secrets.withhold_unwanted(layer)
+        return changes
 
     async def _change(self, changes: Changes, revision: int) -> None:
         self._view._table.observe(changes, revision)
@@ -161,22 +176,70 @@ class Engine(Updater[V]):
     async def _fetch_unknown(self, changes: Changes, revision: int, replace: bool) -> None:
         """Adds the values that must be known before `changes` can be served."""
         served = self._view._table.served(changes, replace)
-        unknown = [entry for entry in served if type(entry[2].value) is Unknown]
+        unknown = [entry for entry in served if entry[2].value is UNKNOWN]
         if len(unknown) > FETCHES_MAX and not replace:
             raise LlmConfigError("too many values to fetch")
         cluster = self.client._core.cluster
-        for name, (namespace, env, key), item in unknown:
-            # A caller that inherits a secret may not be allowed to reveal other entries.
-            reveal = self._view._reveal and item.value.secret
-            read = self._read_options(revision, None)
-            entry = await self.client.get(
-                namespace, key, env=env, version=item.version, reveal=reveal, **read
-            )
+        for name, address, item in unknown:
+            fetched = await self._get(address, item, revision)
             # A version is masked once its entry becomes a secret, and a restore reuses versions.
-            if entry.secret != item.value.secret or cluster != self.client._core.cluster:
-                raise LlmConfigError(f"{key}: the entry changed while it was being read")
-            fetched = Item.of(entry, freeze(entry.value))
-            changes.setdefault(name, {})[namespace, env, key] = fetched
+            if fetched.secret != item.secret or cluster != self.client._core.cluster:
+                raise LlmConfigError(f"{address[2]}: the entry changed while it was being read")
+            changes.setdefault(name, {})[address] = fetched
+
+    async def _get(self, address: Address, item: Item, revision: int) -> Item:
+        """Reads an item's version again."""
+        namespace, env, key = address
+        # A caller that inherits a secret may not be allowed to reveal other entries.
+        params = {"env": env, "version": item.version, "reveal": self._view._reveal and item.secret}
+        read = self._read_options(revision, None)
+        request = self.client._api.read(Entry, ("configs", namespace, key), params, read)
+        entry, _, _ = await self._read(request, lambda entry: self._changes_of([entry]))
+        return Item.of(entry)
+
+    async def _read(
+        self, request: Request[R], changes_of: Callable[[R], Changes]
+    ) -> tuple[R, Changes, float]:
+        """Returns a response with its entries and its age.
+
+        After the first load, a secret that can't be revealed is withheld. If that secret is in use,
+        the read fails instead, so that a mistake in a role never takes a working key away.
+        """
+        secrets = self._view._secrets
+        if "reveal" in request.params:
+            request = with_headers(request, {"x-config-secrets": secrets.header})
+            if self._view._table.is_from_cluster():
+                response, age = await self._send(
+                    with_headers(request, {"x-config-withhold": "true"})
+                )
+                changes = changes_of(response)
+                withheld = (at for layer in changes.values() for at in secrets.withheld_in(layer))
+                if not any(map(self._view._table.serves_secret, withheld)):
+                    return response, changes, age
+        response, age = await self._send(request)
+        return response, changes_of(response), age
+
+    def _missing_secrets(self) -> list[Address]:
+        return self._view._secrets.missing(self._view._table)
+
+    async def _recheck_secrets(self, revision: int) -> None:
+        """Reloads if a withheld secret can now be revealed. A role change causes no watch event."""
+        if time.monotonic() < self._rechecked_at + RECHECK_INTERVAL:
+            return
+        # Permissions apply to a whole namespace and environment.
+        samples = list({address[:2]: address for address in self._missing_secrets()}.values())
+        for address in random.sample(samples, min(len(samples), FETCHES_MAX)):
+            self._rechecked_at = time.monotonic()
+            item = self._view._table.served_item(address)
+            assert item is not None
+            try:
+                fetched = await self._get(address, item, revision)
+            except LlmConfigError:
+                # Updates wait for this check, so leave the other secrets for the next one.
+                return
+            if not fetched.is_withheld:
+                await self._load(revision)
+                return
 
     def _replace(self, changes: Changes, revision: int, cluster: str, age: float) -> None:
         """Replaces all entries, unless the cluster was replaced by an empty one."""

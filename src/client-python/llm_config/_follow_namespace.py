@@ -10,15 +10,14 @@ from typing import Any
 import anyio.to_thread
 
 from ._api import if_none_match
-from ._cache import CacheFile
+from ._cache import CacheFile, ResolvedSecrets
 from ._engine import Engine, with_overridden
 from ._frozen import freeze
-from ._layers import EMPTY, SHARED, Address, Changes, Item, Resolution, Unknown
+from ._layers import EMPTY, SHARED, UNKNOWN, Address, Changes, Item, Resolution
 from ._share import PREFIX
 from ._table import HISTORY_MAX
 from ._view import View
 from .errors import CacheError
-from .models import Resolved
 
 
 @dataclass(frozen=True)
@@ -31,9 +30,13 @@ class _Overridden:
 
 
 @dataclass(frozen=True)
-class _Response(Resolved):
+class _Response(ResolvedSecrets):
     #: None if the node is too old to list overridden entries.
     overridden: tuple[_Overridden, ...] | None = None
+
+    def __post_init__(self) -> None:
+        # The table shares frozen values, instead of keeping a second copy.
+        object.__setattr__(self, "values", freeze(self.values))
 
 
 class NamespaceUpdater(Engine[View[Any, Any]]):
@@ -54,7 +57,9 @@ class NamespaceUpdater(Engine[View[Any, Any]]):
         cached = await anyio.to_thread.run_sync(cache.load, self.client.options.parse_float)
         if cached is not None:
             state = cached.state
-            view._apply(_changes_of(state), state.revision, state.cluster, True, "cache")
+            changes = _entries_of(state)
+            view._secrets.restore(changes.get(SHARED, {}), cache.path)
+            view._apply(changes, state.revision, state.cluster, True, "cache")
             view._loaded_at = time.monotonic() - cached.age
             snapshots, error = view._table.current()
             self._saved = snapshots and snapshots.state
@@ -67,14 +72,19 @@ class NamespaceUpdater(Engine[View[Any, Any]]):
         read = self._read_options(min_revision, timeout)
         params = {"env": self._view._env, "reveal": self._view._reveal}
         request = self.client._api.read(_Response, ("resolve", self._view._namespace), params, read)
-        response, age = await self._send(with_overridden(if_none_match(request, self._response)))
+        request = with_overridden(if_none_match(request, self._response))
+        response, changes, age = await self._read(request, self._response_entries)
         self._size = len(response.text) or self._size
         self._is_complete = response.overridden is not None
-        self._response = response = replace(response, values=freeze(response.values))
-        changes = _changes_of(response, response.overridden or ())
+        self._response = response
         self._replace(changes, response.revision, response.cluster, age)
         # The raw response is only needed for the cache file.
         self._response = replace(response, text=b"")
+
+    def _response_entries(self, response: _Response) -> Changes:
+        changes = _entries_of(response, response.overridden or ())
+        self._view._secrets.withhold_unwanted(changes.get(SHARED, {}))
+        return changes
 
     def _needs_reload(self, changes: Changes) -> bool:
         if self._is_complete:
@@ -89,7 +99,7 @@ class NamespaceUpdater(Engine[View[Any, Any]]):
                 return True
             # A higher layer may have a hidden rollout that in turn hides this entry.
             may_be_hidden = rank[0] > 0 and address[2].startswith(2 * PREFIX)
-            if item and (may_be_hidden or type(item.value) is Unknown):
+            if item and (may_be_hidden or item.value is UNKNOWN):
                 return True
         return False
 
@@ -130,13 +140,13 @@ class NamespaceUpdater(Engine[View[Any, Any]]):
             is_loaded = loaded_at is not None and "state" not in view._errors
             text = self._response.text if is_loaded and self._response else b""
             _, _, revision, cluster, _ = self._saved = current.state
-            head = Resolved(view._namespace, view._env, {}, {}, revision, "", text, cluster)
+            head = ResolvedSecrets(view._namespace, view._env, {}, {}, revision, "", text, cluster)
             age = time.monotonic() - (view._confirmed_at or 0.0)
             self._write = partial(self._write_state, self._cache, head, view._resolution, age)
             self._wake()
 
     def _write_state(
-        self, cache: CacheFile, head: Resolved, resolution: Resolution, age: float
+        self, cache: CacheFile, head: ResolvedSecrets, resolution: Resolution, age: float
     ) -> None:
         served = sorted(resolution.served.items())
         resolved = replace(
@@ -147,6 +157,7 @@ class NamespaceUpdater(Engine[View[Any, Any]]):
             namespaces={key: address[0] for key, (address, _) in served if "," in head.namespace},
             rollout_ids={key: item.rollout_id for key, (_, item) in served if item.rollout_id},
             rollout_users={key: it.rollout_users for key, (_, it) in served if it.rollout_users},
+            secret_keys=tuple(key for key, (_, item) in served if item.secret),
         )
         try:
             cache.save(resolved, age)
@@ -157,14 +168,18 @@ class NamespaceUpdater(Engine[View[Any, Any]]):
                 self._loop.call(self._attempt.cancel)
 
 
-def _changes_of(resolved: Resolved, overridden: tuple[_Overridden, ...] = ()) -> Changes:
+def _entries_of(resolved: ResolvedSecrets, overridden: tuple[_Overridden, ...] = ()) -> Changes:
     entries: dict[Address, Item | None] = {
-        (each.namespace, each.environment, each.key): Item(Unknown(each.secret), each.version)
+        (each.namespace, each.environment, each.key): Item(
+            UNKNOWN, each.version, secret=each.secret
+        )
         for each in overridden
     }
+    secret_keys = set(resolved.secret_keys)
     first_layer = resolved.namespace.partition(",")[0]
     for key, value in resolved.values.items():
         address = resolved.namespaces.get(key, first_layer), resolved.sources[key], key
         numbers = resolved.versions.get(key, 0), resolved.rollout_ids.get(key, 0)
-        entries[address] = Item(freeze(value), *numbers, resolved.rollout_users.get(key, ()))
+        users = resolved.rollout_users.get(key, ())
+        entries[address] = Item(freeze(value), *numbers, users, key in secret_keys)
     return {SHARED: entries} if entries else {}

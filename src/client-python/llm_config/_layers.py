@@ -20,11 +20,8 @@ SHARED = ""
 
 Source = Literal["cluster", "cache", "fallback"]
 
-
-class Unknown(NamedTuple):
-    """Stands for a value that must be fetched before its entry is served."""
-
-    secret: bool
+#: Stands for a value that must be fetched before its entry is served.
+UNKNOWN = object()
 
 
 @dataclass(slots=True, eq=False)
@@ -36,11 +33,23 @@ class Item:
     version: int
     rollout_id: int = 0
     rollout_users: tuple[str, ...] = ()
+    #: A plain live config's load only sets this for revealed, withheld and overridden secrets.
+    secret: bool = False
     _text: str | None = None
 
     @classmethod
-    def of(cls, entry: Entry, value: Any) -> Item:
-        return cls(value, entry.version, entry.rollout_id or 0, entry.rollout_users)
+    def of(cls, entry: Entry) -> Item:
+        value = freeze(entry.value)
+        return cls(value, entry.version, entry.rollout_id or 0, entry.rollout_users, entry.secret)
+
+    @property
+    def is_withheld(self) -> bool:
+        """Whether this is a secret without its value. A revealed secret is always a string."""
+        return self.secret and self.value is None
+
+    def withhold(self) -> None:
+        """Drops a secret's value. The item must not be in a table yet."""
+        self.value = self._text = None
 
     @property
     def text(self) -> str:
@@ -58,6 +67,8 @@ class Item:
             and (self.version, self.rollout_id) == (other.version, other.rollout_id)
             # A cache file from an older release has no users.
             and self.rollout_users == other.rollout_users
+            # A load doesn't say whether a mask is a secret.
+            and (self.secret == other.secret or self.value == _json.MASK)
             and is_same(self.value, other.value)
         )
 
@@ -98,11 +109,16 @@ class Resolution(NamedTuple):
     sources: dict[str, str]
     versions: dict[str, int]
     namespaces: dict[str, str]
+    #: Withheld secrets, which only appear here and in `served`.
+    withheld: dict[str, Address]
 
     def has_same_values(self, other: Resolution) -> bool:
         """Returns whether only the versions differ."""
         for key, _ in self.served.items() ^ other.served.items():
-            old, new = self.served.get(key), other.served.get(key)
+            old = None if key in self.withheld else self.served.get(key)
+            new = None if key in other.withheld else other.served.get(key)
+            if old is None and new is None:
+                continue
             if not (old and new and old[0] == new[0] and is_same(old[1].value, new[1].value)):
                 return False
         return True
@@ -119,6 +135,12 @@ def changed(layer: Layer, changes: Mapping[Address, Item | None], replace: bool)
     return layer if result == layer else result
 
 
+def merge(changes: Changes, later: Changes) -> None:
+    """Adds later changes to `changes`."""
+    for tenant, entries in later.items():
+        changes.setdefault(tenant, {}).update(entries)
+
+
 class Layout:
     """The namespaces and environments that a live config reads, highest priority first."""
 
@@ -132,7 +154,7 @@ class Layout:
         self.order: Mapping[str, int] = {}
         self._is_layered = bool(prefix) or len(layers) > 1
         self._environments = environments
-        self._last_shared = EMPTY, Resolution({}, {}, {}, {}, {}, {})
+        self._last_shared = EMPTY, Resolution({}, {}, {}, {}, {}, {}, {})
 
     def tenant_of(self, namespace: str) -> str | None:
         """Returns the tenant that a namespace belongs to, or None if the layout excludes it."""
@@ -148,9 +170,9 @@ class Layout:
         for entry in entries:
             tenant = self.tenant_of(entry.namespace)
             if tenant is not None and entry.env in self._environments:
-                is_masked = reveal and entry.secret and entry.value == _json.MASK
-                value = Unknown(secret=True) if is_masked else freeze(entry.value)
-                item = None if entry.deleted else Item.of(entry, value)
+                item = None if entry.deleted else Item.of(entry)
+                if reveal and item is not None and item.secret and item.value == _json.MASK:
+                    item.value = UNKNOWN
                 address = entry.namespace, sys.intern(entry.env), entry.key
                 changes.setdefault(tenant, {})[address] = item
 
@@ -179,6 +201,8 @@ class Layout:
         """Returns the candidate of a rollout's entry, if it applies to the stable entry."""
         if rollout is None or stable is None or not is_rollout(rollout[1].value):
             return None
+        if stable[1].is_withheld:
+            return None
         # A rollout does not override a value from a higher-priority environment.
         if self.rank(rollout[0]) > self.rank(stable[0]):
             return None
@@ -197,17 +221,20 @@ class Layout:
         self, before: Resolution, own: Layer, shared: Layer, addresses: Iterable[Address]
     ) -> Resolution:
         after = Resolution._make([part.copy() for part in before])
-        served, candidates, values, sources, versions, namespaces = after
+        served, candidates, values, sources, versions, namespaces, withheld = after
         keys, needs_sort = set(affected_keys(addresses)), bool(self.order)
         for key in keys:
             if entry := self.lookup(own, shared, key):
                 served[key] = (namespace, env, _), item = entry
             else:
                 served.pop(key, None)
-            if not entry or (key.startswith(PREFIX) and is_rollout(item.value)):
+            if not entry or item.is_withheld or (key.startswith(PREFIX) and is_rollout(item.value)):
                 for part in after[2:]:
                     part.pop(key, None)
+                if entry and item.is_withheld:
+                    withheld[key] = entry[0]
                 continue
+            withheld.pop(key, None)
             if type(item.value) is FrozenDict:
                 item.value.entry = key
             needs_sort |= key not in values
@@ -224,7 +251,7 @@ class Layout:
                 part and {key: part[key] for key in order} for part in (values, sources, namespaces)
             )
         candidates = dict(sorted(candidates.items()))
-        return Resolution(served, candidates, values, sources, versions, namespaces)
+        return Resolution(served, candidates, values, sources, versions, namespaces, withheld)
 
 
 def affected_keys(addresses: Iterable[Address]) -> Iterator[str]:

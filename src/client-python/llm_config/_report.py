@@ -23,6 +23,7 @@ import anyio
 from . import _json, _schedule
 from ._api import path_of
 from ._core import Response, Send
+from ._layers import Address
 from ._local import spawn
 from ._nodes import Node
 from ._snapshot import RejectedRollout
@@ -35,6 +36,7 @@ logger = logging.getLogger("llm_config")
 NAME_BYTES_MAX = 128
 PROBLEM_BYTES_MAX = 256
 REJECTED_ROLLOUTS_MAX = 64
+WITHHELD_SECRETS_MAX = 8
 TIMEOUT = 2.0
 #: Total time at shutdown for an in-flight report and the deregistration request.
 DEREGISTER_TIMEOUT = 1.0
@@ -69,7 +71,9 @@ def report_of(
 
 
 def problem_lists(
-    rejections: Iterable[RejectedRollout], render_failures: list[dict[str, Any]]
+    rejections: Iterable[RejectedRollout],
+    render_failures: list[dict[str, Any]],
+    withheld: Iterable[Address],
 ) -> dict[str, Any]:
     """Builds the optional lists of a report."""
     unique = sorted({each.candidate.rollout: each for each in rejections}.items())
@@ -85,7 +89,13 @@ def problem_lists(
     ]
     for item in (*rollouts, *render_failures):
         item["problem"] = truncate(item["problem"], PROBLEM_BYTES_MAX)
-    lists = {"rejected_rollouts": rollouts, "render_failures": render_failures}
+    names = sorted((namespace, key) for namespace, _, key in withheld)[:WITHHELD_SECRETS_MAX]
+    secrets = [{"namespace": namespace, "key": key} for namespace, key in names]
+    lists = {
+        "rejected_rollouts": rollouts,
+        "render_failures": render_failures,
+        "withheld_secrets": secrets,
+    }
     return {name: items for name, items in lists.items() if items}
 
 

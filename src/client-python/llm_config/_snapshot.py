@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Generic, Literal
 
@@ -44,6 +44,8 @@ class Snapshot(Generic[T]):
     _chosen: tuple[Candidate, ...] = field(default=(), repr=False, compare=False)
     #: The layer that each value comes from. Empty if layers are not used.
     namespaces: Mapping[str, str] = field(default_factory=dict)
+    #: The keys of the secrets that are left out of `values`.
+    _withheld: Container[str] = field(default=(), repr=False, compare=False)
 
     def variant(self, key: str) -> str | None:
         """Returns a value's source and version, such as `production@7`.
@@ -162,6 +164,7 @@ class Snapshots(Generic[T]):
             state.cluster,
             resolution.versions,
             namespaces=FrozenDict(resolution.namespaces),
+            _withheld=resolution.withheld,
         )
         self.state = state
         self.verdicts = verdicts

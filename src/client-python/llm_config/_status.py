@@ -17,6 +17,7 @@ from ._json import MASK
 from ._local import PerProcess
 from ._parse import Parse, takes
 from ._report import default_name
+from ._secrets import Secrets
 from ._snapshot import Parser, T
 from .aio import AsyncClient
 from .client import Client
@@ -57,6 +58,7 @@ class Status(Generic[C, T]):
         env: str = "base",
         parse: type[T] | Parse[T] | None = None,
         reveal: bool = False,
+        secrets: Iterable[str] | None = None,
         cache_file: str | os.PathLike[str] | None = None,
         cache_key: bytes | None = None,
         fallback: Mapping[str, Any] | None = None,
@@ -73,6 +75,8 @@ class Status(Generic[C, T]):
         if self._fixed_values is not None:
             check_environment(env)
         self._environments = environments_of(env)
+        self._secrets = Secrets(secrets)
+        reveal = reveal or secrets is not None
         self._parser = Parser(parse, secret=reveal)
         self._uses_key = partial(takes, parse)
         self._reveal = reveal
@@ -111,7 +115,7 @@ class Status(Generic[C, T]):
 
     def __del__(self) -> None:
         # A weak reference's callback would come too late to build the last report.
-        if self._on_drop is not None and not self._closed:
+        if self._on_drop is not None:
             self._closed = True
             self._on_drop(self)
 

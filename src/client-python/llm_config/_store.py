@@ -14,7 +14,7 @@ from ._layers import SHARED, Address, Changes, Layout, Source
 from ._renders import Renders
 from ._report import PROBLEM_BYTES_MAX, problem_lists, truncate
 from ._snapshot import RejectedRollout, Snapshot, T
-from ._status import C, Status
+from ._status import C, Status, logger
 from ._table import Table
 from .errors import ParseError
 from .prompt import Prompt
@@ -102,11 +102,25 @@ class Store(Status[C, T]):
     ) -> None:
         self._table.apply(changes, revision, cluster, replace, source)
         self._lost_revision = None
+        if self._reveal:
+            self._track_secrets(changes, replace)
         items = (item for entries in changes.values() for item in entries.values())
         # A deletion can expose a secret.
         if not self._reveal and any(item is None or item.value == MASK for item in items):
             served = self._table.served(changes)
             self._warn_masked(key for _, (*_, key), item in served if item.value == MASK)
+
+    def _track_secrets(self, changes: Changes, replace: bool) -> None:
+        self._secrets.track(changes, replace)
+        for namespace, env, key in self._secrets.take_newly_missing(self._table):
+            logger.warning(
+                "%s: secret %s is withheld; grant `reveal` on %s in %s, "
+                "or list only the secrets that the application needs in `secrets`",
+                self._namespace,
+                key,
+                namespace,
+                env,
+            )
 
     def _prompt(self, tenant: str, key: str, user: str | None) -> Prompt:
         stable, snapshot = self._prompt_snapshots(tenant, key, user)
@@ -116,7 +130,8 @@ class Store(Status[C, T]):
         self, tenant: str, key: str, user: str | None
     ) -> tuple[Snapshot[T], Snapshot[T]]:
         snapshots = self._snapshots_of(tenant, user)
-        if key not in snapshots[0].values and self._fallback_table is not None:
+        exists = key in snapshots[0].values or key in snapshots[0]._withheld
+        if not exists and self._fallback_table is not None:
             with contextlib.suppress(ParseError):
                 fallback = self._fallback_table.snapshots(tenant, None)
                 if key in fallback[0].values:
@@ -142,7 +157,9 @@ class Store(Status[C, T]):
             return None
 
         rejections = (*self._table.rejected_rollouts(), *self._render_rejections())
-        details = problem_lists(rejections, self._renders.failures(variant_of))
+        details = problem_lists(
+            rejections, self._renders.failures(variant_of), self._secrets.missing(self._table)
+        )
         if error := self._errors.get("link"):
             details["sync_error"] = truncate(str(error), PROBLEM_BYTES_MAX)
         return details

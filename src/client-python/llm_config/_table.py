@@ -61,6 +61,13 @@ class Saved(NamedTuple):
     revision: int
     cluster: str
 
+    def layers(self) -> list[Layer]:
+        """Returns each distinct layer once."""
+        layers = [self.shared]
+        for own, valid in self.tenants.values():
+            layers += [own, valid.own, valid.shared] if valid else [own]
+        return list({id(layer): layer for layer in layers}.values())
+
 
 @dataclass(slots=True)
 class _Tenant:
@@ -132,6 +139,9 @@ class Table(Generic[T]):
     def is_loaded(self) -> bool:
         return SHARED in self._tenants
 
+    def is_from_cluster(self) -> bool:
+        return self.is_loaded() and self.source == "cluster"
+
     def has_no_values(self) -> bool:
         """Returns whether the table isn't loaded, or no tenant's values have parsed."""
         with self._lock():
@@ -202,6 +212,24 @@ class Table(Generic[T]):
             for key in set(affected_keys(entries)):
                 if entry := self.layout.lookup(own, shared, key):
                     yield name, *entry
+
+    def served_item(self, address: Address) -> Item | None:
+        """Returns the current entry at an address, unless it is overridden."""
+        tenant = self._tenants.get(self.layout.tenant_of(address[0]) or SHARED)
+        return self._item_in(self._state(tenant.own), address) if tenant else None
+
+    def serves_secret(self, address: Address) -> bool:
+        """Returns whether the current or the last valid state serves a revealed secret."""
+        tenant = self._tenants.get(self.layout.tenant_of(address[0]) or SHARED)
+        items = [self.served_item(address)]
+        # Without an error, `valid` may only be waiting for its next check.
+        if tenant and tenant.error and (valid := tenant.valid):
+            items.append(self._item_in(valid, address))
+        return any(item and item.secret and not item.is_withheld for item in items)
+
+    def _item_in(self, state: State, address: Address) -> Item | None:
+        served = self.layout.lookup(state.own, state.shared, address[2])
+        return served[1] if served and served[0] == address else None
 
     def observe(self, changes: Changes, revision: int) -> None:
         """Records the changes of a single revision, before they are applied or reloaded."""

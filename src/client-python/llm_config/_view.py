@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Literal
 
 from ._frozen import freeze
@@ -37,6 +37,7 @@ class View(Store[C, T]):
         env: str = "base",
         parse: type[T] | Parse[T] | None = None,
         reveal: bool = False,
+        secrets: Iterable[str] | None = None,
         cache_file: str | os.PathLike[str] | None = None,
         cache_key: bytes | None = None,
         fallback: Mapping[str, Any] | None = None,
@@ -56,9 +57,12 @@ class View(Store[C, T]):
             env: The environment to read.
             parse: A dataclass, pydantic model or callable that converts the values to `value`.
                 If omitted, `value` is the same as `values`.
-            reveal: Whether to read secrets in plaintext.
+            reveal: Whether to read all secrets in plaintext. Startup fails if the token is not
+                allowed to reveal one of them.
+            secrets: The keys of the secrets to read in plaintext. Other secrets are left out of the
+                values, and need no permission.
             cache_file: A file that lets the application start when the cluster is unreachable.
-            cache_key: A 32-byte key that encrypts `cache_file`. Required to cache with `reveal`.
+            cache_key: A 32-byte key that encrypts `cache_file`. Required to cache revealed secrets.
             fallback: Values to start with if neither the cluster nor `cache_file` has valid values.
                 `prompt` also uses them for an entry that doesn't exist.
             on_change: Called with each new snapshot from the background thread or task. Must not
@@ -76,6 +80,7 @@ class View(Store[C, T]):
             env=env,
             parse=parse,
             reveal=reveal,
+            secrets=secrets,
             cache_file=cache_file,
             cache_key=cache_key,
             fallback=fallback,
@@ -124,7 +129,7 @@ class View(Store[C, T]):
 
     @property
     def values(self) -> Mapping[str, Any]:
-        """The current values by key. Secrets are masked unless `reveal` is set."""
+        """The current values by key. Secrets are masked unless `reveal` or `secrets` is set."""
         return self.snapshot.values
 
     def value_for(self, target: Target) -> T:

@@ -13,7 +13,7 @@ import anyio.to_thread
 
 from .._cache import CacheFile
 from .._engine import Engine, with_overridden
-from .._layers import Changes
+from .._layers import SHARED, Changes, merge
 from ..errors import RevisionCompacted
 from ..models import Entry
 from ..options import Read
@@ -47,7 +47,13 @@ class TenantUpdater(Engine[TenantView[Any, Any]]):
     async def _restore(self, cache: CacheFile) -> None:
         decode = partial(_saved.decode, self.client.options.parse_float)
         if cached := await anyio.to_thread.run_sync(cache.read, decode):
-            self._view._table.restore(cached.state)
+            saved = cached.state
+            for layer in saved.layers():
+                self._view._secrets.restore(layer, cache.path)
+            self._view._table.restore(saved)
+            entries: Changes = {name: dict(own) for name, (own, _) in saved.tenants.items()}
+            entries[SHARED] = dict(saved.shared)
+            self._view._track_secrets(entries, replace=True)
             self._view._loaded_at = time.monotonic() - cached.age
 
     async def _finish_start(self) -> None:
@@ -59,8 +65,7 @@ class TenantUpdater(Engine[TenantView[Any, Any]]):
     async def _catch_up(self, revision: int) -> None:
         """Loads the changes up to at least `revision`, or all entries if that isn't possible."""
         cluster, known_revision = self._view._table.cluster, self._view._table.revision
-        is_from_cluster = self._view._table.is_loaded() and self._view._table.source == "cluster"
-        if is_from_cluster and cluster == self.client._core.cluster:
+        if self._view._table.is_from_cluster() and cluster == self.client._core.cluster:
             with contextlib.suppress(RevisionCompacted):
                 changes, page = await self._fetch(
                     self._read_options(revision, None), known_revision
@@ -89,9 +94,11 @@ class TenantUpdater(Engine[TenantView[Any, Any]]):
         position: dict[str, Any] = {"after_revision": after_revision}
         changes: Changes = {}
         while True:
-            request = self.client._api.read(_Page, at, params | position, read)
-            page, age = await self._send(with_overridden(request))
-            self._view._table.layout.collect(changes, page.items, self._view._reveal)
+            request = with_overridden(self.client._api.read(_Page, at, params | position, read))
+            page, entries, age = await self._read(
+                request, lambda page: self._changes_of(page.items)
+            )
+            merge(changes, entries)
             if page.next_cursor is None:
                 self._clear_link_error()
                 return changes, dataclasses.replace(page, age=age)
@@ -127,4 +134,5 @@ class TenantUpdater(Engine[TenantView[Any, Any]]):
     def _write_table(self, cache: CacheFile) -> None:
         age = time.monotonic() - (self._view._confirmed_at or self._view._loaded_at)
         saved = self._view._table.save()
-        cache.write(_saved.encode(saved), saved.cluster, age)
+        is_partial = any(item.is_withheld for layer in saved.layers() for item in layer.values())
+        cache.write(_saved.encode(saved), saved.cluster, age, is_partial)

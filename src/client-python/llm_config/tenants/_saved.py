@@ -5,10 +5,11 @@ Each distinct layer is stored once, and is referenced by its index:
     {"revision": N, "shared": LAYER,
      "layers": [[[NAMESPACE, ENV, KEY, JSON_TEXT, VERSION, ROLLOUT_ID], ...], ...],
      "tenants": [[NAME, LAYER, null | [LAYER, SHARED_LAYER, REVISION, CLUSTER]], ...],
-     "rollout_users": [[LAYER, ROW, [USER, ...]], ...]}
+     "rollout_users": [[LAYER, ROW, [USER, ...]], ...],
+     "secrets": [[LAYER, ROW], ...]}
 
-The last item of a tenant is its last valid state. `rollout_users` is optional. It is separate from
-the rows, because older releases reject a longer row.
+The last item of a tenant is its last valid state. `rollout_users` and `secrets` are optional. They
+are separate from the rows, because older releases reject a longer row. A withheld secret is `null`.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from typing import Any
 
 from .. import _json
 from .._frozen import freeze
-from .._layers import EMPTY, SHARED, Item, Layer, State, Unknown
+from .._layers import EMPTY, SHARED, UNKNOWN, Item, Layer, State
 from .._table import Saved
 from ..errors import CacheError
 
@@ -28,11 +29,12 @@ def encode(saved: Saved) -> bytes:
     indexes: dict[int, int] = {}
     layers: list[Any] = []
     users: list[Any] = []
+    secrets: list[tuple[int, int]] = []
 
     def index(layer: Layer) -> int:
         if id(layer) not in indexes:
             # An unknown value is overridden, and a restored table is reloaded before it changes.
-            known = [(at, item) for at, item in layer.items() if type(item.value) is not Unknown]
+            known = [(at, item) for at, item in layer.items() if item.value is not UNKNOWN]
             if not all(item.text for _, item in known):
                 raise CacheError(
                     "failed to write cache file: a number is not JSON serializable; "
@@ -42,6 +44,8 @@ def encode(saved: Saved) -> bytes:
             for row, (_, item) in enumerate(known):
                 if item.rollout_users:
                     users.append((len(layers), row, item.rollout_users))
+                if item.secret:
+                    secrets.append((len(layers), row))
             layers.append([(*at, item.text, item.version, item.rollout_id) for at, item in known])
         return indexes[id(layer)]
 
@@ -52,6 +56,8 @@ def encode(saved: Saved) -> bytes:
     document = {"revision": saved.revision, "shared": index(saved.shared), "layers": layers}
     if users:
         document["rollout_users"] = users
+    if secrets:
+        document["secrets"] = secrets
     return json.dumps({**document, "tenants": tenants}, separators=(",", ":")).encode()
 
 
@@ -71,6 +77,9 @@ def decode(parse_float: _json.ParseFloat | None, body: bytes, cluster: str) -> S
         for layer, row, users in document.get("rollout_users", ()):
             namespace, env, key, *_ = document["layers"][layer][row]
             layers[layer][namespace, env, key].rollout_users = tuple(users)
+        for layer, row in document.get("secrets", ()):
+            namespace, env, key, *_ = document["layers"][layer][row]
+            layers[layer][namespace, env, key].secret = True
         tenants: dict[str, tuple[Layer, State | None]] = {SHARED: (EMPTY, None)}
         for name, own, valid in document["tenants"]:
             state = valid and State(layers[valid[0]], layers[valid[1]], *valid[2:])
