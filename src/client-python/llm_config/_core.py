@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import math
 import random
-import threading
 import time
 from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass, field
@@ -22,7 +21,7 @@ from typing import Any, Generic, TypeVar, Union
 from urllib.parse import urlencode
 
 from . import _json
-from ._local import PerProcess
+from ._local import PerProcess, new_lock
 from ._nodes import Node, Nodes
 from ._token import Bearer, Token
 from ._version import __version__
@@ -243,7 +242,7 @@ class Core:
         self.nodes = Nodes(options.endpoints, options.tls is not None, options.discovery_interval)
         has_token = options.token is not None or options.token_file is not None
         self.bearer = Bearer(options.token, options.token_file) if has_token else None
-        self._lock = PerProcess(threading.Lock)
+        self._lock = PerProcess(new_lock)
         self.closed = False
         self._revision = 0
         self._cluster = ""

@@ -15,8 +15,10 @@ from urllib.parse import urlsplit
 import anyio
 import httpx
 
+from . import _gevent
 from ._core import Calling, Fault, Reply, Response, Send, Sleep
 from ._local import LoopHandle, PerProcess, current_loop, spawn
+from ._tls import FileContext
 from ._watch import Open, Opened, Spawn, WatchEffect, WatchReply
 from .options import Options
 
@@ -325,6 +327,9 @@ def _settings(options: Options, tls: bool) -> dict[str, Any]:
     """Returns the constructor arguments for httpx clients."""
     if options.tls is not None:
         verify = options.tls.context()
+    elif tls and _gevent.is_active():
+        # The context must be recreated after Gunicorn patches its worker.
+        verify = FileContext(lambda: httpx.create_ssl_context(trust_env=False), [])
     elif tls:
         # Load the CA bundle once and share it across processes and loops.
         verify = httpx.create_ssl_context(trust_env=False)

@@ -14,13 +14,12 @@ from __future__ import annotations
 import math
 import random
 import re
-import threading
 import time
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from ._local import PerProcess
+from ._local import PerProcess, new_lock
 from .errors import InvalidOption
 
 #: Maximum number of addresses to learn from the member list.
@@ -71,7 +70,7 @@ class Nodes:
                     "use https:// for all endpoints"
                 )
         self._scheme = "https" if self.tls else "http"
-        self._lock = PerProcess(threading.Lock)
+        self._lock = PerProcess(new_lock)
         self._nodes = [Node(address) for address in dict.fromkeys(a for _, a in parsed)]
         # Start at a random node to spread load across clients that share an endpoint list.
         self._cursor = random.randrange(len(self._nodes))

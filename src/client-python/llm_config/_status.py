@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 import logging
 import os
-import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
@@ -14,7 +13,7 @@ from typing import Any, Generic, TypeVar, cast
 from ._cache import CacheFile
 from ._freshness import NEVER_READ
 from ._json import MASK
-from ._local import PerProcess
+from ._local import PerProcess, new_condition
 from ._parse import Parse, takes
 from ._report import default_name
 from ._secrets import Secrets
@@ -110,7 +109,7 @@ class Status(Generic[C, T]):
         self._refresh_result = 0, False
         # Current errors by component: state, rollout, render, link or cache.
         self._errors: dict[str, LlmConfigError] = {}
-        self._changed = PerProcess(threading.Condition)
+        self._changed = PerProcess(new_condition)
         self._closed = False
 
     def __del__(self) -> None:

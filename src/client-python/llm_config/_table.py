@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import math
-import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -31,7 +30,7 @@ from ._layers import (
     affected_keys,
     changed,
 )
-from ._local import PerProcess
+from ._local import PerProcess, new_lock
 from ._share import PREFIX, Candidate
 from ._snapshot import (
     Parser,
@@ -102,7 +101,7 @@ class Table(Generic[T]):
         self._parser = parser
         self._on_reject = on_reject
         self._aborts = Aborts(layout)
-        self._lock = PerProcess(threading.RLock)
+        self._lock = PerProcess(new_lock)
         self._tenants: dict[str, _Tenant] = {}
         # The keys that have a rollout in a tenant's own layer. Most tenants have none.
         self._rollout_keys: dict[str, set[str]] = {}

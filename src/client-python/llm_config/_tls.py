@@ -32,8 +32,10 @@ class FileContext(ssl.SSLContext):
         return self._refreshed().wrap_bio(*args, **kwargs)
 
     def _fingerprint(self) -> tuple[Any, ...]:
+        stamps = [file.exists() and stamp_of(file) for file in self._files]
         # Include the PID, because another thread may have been using the context during a fork.
-        return os.getpid(), *(file.exists() and stamp_of(file) for file in self._files)
+        # Include the class, because gevent's patch replaces it and breaks older contexts.
+        return os.getpid(), ssl.SSLContext, *stamps
 
     def _refreshed(self) -> ssl.SSLContext:
         try:

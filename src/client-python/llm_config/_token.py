@@ -6,13 +6,12 @@ The token is only used in the `Authorization` header. It never appears in errors
 from __future__ import annotations
 
 import os
-import threading
 import time
 from copy import copy
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ._local import PerProcess
+from ._local import PerProcess, new_lock
 from .errors import InvalidOption, Rejected
 
 #: Minimum interval between checks of the token file.
@@ -38,7 +37,7 @@ class Bearer:
     """Provides the client's token, and reloads it when the token file changes."""
 
     def __init__(self, token: str | None, token_file: str | os.PathLike[str] | None) -> None:
-        self._lock = PerProcess(threading.Lock)
+        self._lock = PerProcess(new_lock)
         self._path = None if token_file is None else Path(token_file)
         self._stamp: tuple[int, int] | None = None
         if self._path is not None:
