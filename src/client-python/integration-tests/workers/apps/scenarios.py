@@ -1,0 +1,174 @@
+"""Short programs that check themselves. The argument is the name of the function to run."""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import gevent
+import pytest
+from launcher import TIMEOUT, until
+
+from llm_config import Client, InvalidArgument, LiveConfig, LiveTenants, LlmConfigError
+
+NAMESPACE = os.environ["NAMESPACE"]
+NODE_PID = int(os.environ["NODE_PID"])
+
+# The default timeout would end a flush to a frozen node early, during the TLS handshake.
+client = Client(replace(Client().options, connect_timeout=TIMEOUT))
+
+
+def new_config(**options: Any) -> LiveConfig[Any]:
+    return LiveConfig(client, NAMESPACE, **options)
+
+
+def set_model(model: str) -> int:
+    return client.set(NAMESPACE, "model", model).revision
+
+
+def with_frozen_node(call: Callable[[], object]) -> object:
+    """Runs a call that needs the node. The node only resumes if other greenlets can run."""
+    os.kill(NODE_PID, signal.SIGSTOP)
+    resume = gevent.spawn(os.kill, NODE_PID, signal.SIGCONT)
+    result = call()
+    assert resume.dead
+    return result
+
+
+def waits_do_not_block_greenlets() -> None:
+    live = new_config()
+    with_frozen_node(live.start)
+    assert with_frozen_node(lambda: live.refresh(max_age=0, timeout=TIMEOUT))
+    assert not live.wait_for_revision(live.revision + 1000, 0.01)
+    with pytest.raises(gevent.Timeout), gevent.Timeout(0.01):
+        live.wait_for_revision(live.revision + 1000, TIMEOUT)
+    write = gevent.spawn(set_model, "large")
+    assert live.wait_for_revision(live.revision + 1, TIMEOUT)
+    write.get()
+    with_frozen_node(live.close)
+
+
+def slow_parse_does_not_block_greenlets() -> None:
+    steps = []
+
+    def parse(values: Any) -> Any:
+        if values["model"] == "large":
+            steps.append("parsing")
+            until(lambda: "resumed" in steps, "another greenlet runs")
+        return values["model"]
+
+    with LiveTenants(client, f"tenants/*,{NAMESPACE}", parse=parse) as tenants:
+        set_model("large")
+        until(lambda: steps, "the background thread holds the lock")
+        gevent.spawn(steps.append, "resumed")
+        assert tenants.value("acme") == "large"
+
+
+def callbacks_can_use_application_sockets() -> None:
+    seen = []
+
+    def read(_: object) -> None:
+        assert gevent.get_hub().main_hub
+        seen.append(client.get(NAMESPACE, "model").value)
+
+    set_model("1")
+    with new_config(parse=lambda values: int(values["model"]), on_change=read, on_error=read):
+        set_model("invalid")
+        until(lambda: seen == ["1", "invalid"], "both callbacks")
+
+
+def callback_can_close_config() -> None:
+    closed: list[bool] = []
+
+    def close(snapshot: Any) -> None:
+        if snapshot.values["model"] == "large":
+            live.close()
+            closed.append(True)
+
+    live = new_config(on_change=close).start()
+    set_model("large")
+    until(lambda: closed, "`close` returns before its timeout", timeout=8)
+
+
+def start_raises_errors() -> None:
+    with pytest.raises(InvalidArgument):
+        LiveConfig(client, "not a namespace").start()
+
+
+def starts_from_cache_file() -> None:
+    with new_config(cache_file="cache"):
+        set_model("large")
+        until(lambda: "large" in Path("cache").read_text(), "the cache file is written")
+    os.kill(NODE_PID, signal.SIGSTOP)
+    with new_config(cache_file="cache", start_timeout=0.1) as live:
+        assert live.values["model"] == "large"
+        os.kill(NODE_PID, signal.SIGCONT)
+        assert live.wait_for_revision(set_model("medium"), TIMEOUT)
+
+
+def subprocess_does_not_disturb_config() -> None:
+    # gevent's `subprocess` runs Python's fork hooks.
+    with new_config() as live:
+        subprocess.run(["true"], check=True)
+        assert live.wait_for_revision(set_model("large"), TIMEOUT)
+
+
+def background_threads_import_nothing() -> None:
+    imported = set()
+
+    class Finder:
+        def find_spec(self, name: str, *_: object) -> None:
+            if not gevent.get_hub().main_hub:
+                imported.add(name)
+
+    sys.meta_path.insert(0, Finder())
+    configs = [new_config(cache_file=f"cache-{number}") for number in range(4)]
+    gevent.joinall([gevent.spawn(live.start) for live in configs], raise_error=True)
+    revision = set_model("large")
+    for live in configs:
+        assert live.wait_for_revision(revision, TIMEOUT)
+        live.close()
+    assert not imported, imported
+
+
+def close_releases_resources() -> None:
+    def count() -> int:
+        gc.collect()
+        return len(os.listdir("/proc/self/fd")) + len(os.listdir("/proc/self/task"))
+
+    new_config().start().close()
+    before = count()
+    for _ in range(5):
+        new_config(cache_file="cache").start().close()
+    until(lambda: count() <= before, "files are closed and threads have exited", timeout=10)
+
+
+def fail_to_render(freeze_node: bool = False) -> LiveConfig[Any]:
+    prompt = {"model": "small", "messages": [{"role": "user", "content": "{{question}}"}]}
+    client.set(NAMESPACE, "prompt/support", prompt)
+    live = new_config().start()
+    # After a round trip, the first report is already built and cannot include the failure.
+    assert live.refresh(max_age=0, timeout=TIMEOUT)
+    if freeze_node:
+        os.kill(NODE_PID, signal.SIGSTOP)
+    with pytest.raises(LlmConfigError):
+        live.prompt("prompt/support").request()
+    return live
+
+
+def fail_to_render_with_frozen_node() -> LiveConfig[Any]:
+    live = fail_to_render(freeze_node=True)
+    Path("finished-at").write_text(str(time.monotonic()))
+    return live
+
+
+# A returned live config stays open until the interpreter exits.
+returned = globals()[sys.argv[1]]()

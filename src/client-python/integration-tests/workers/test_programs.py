@@ -1,0 +1,48 @@
+"""Tests for programs that patch themselves with gevent, and for interpreter exit."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+from deployment import Deployment
+
+WITH_THREADS = ["scenarios"]
+WITH_GEVENT = ["gevent.monkey", "--module", "scenarios"]
+
+both_modes = pytest.mark.parametrize(
+    "command", [WITH_THREADS, WITH_GEVENT], ids=["threads", "gevent"]
+)
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        "waits_do_not_block_greenlets",
+        "slow_parse_does_not_block_greenlets",
+        "callbacks_can_use_application_sockets",
+        "callback_can_close_config",
+        "start_raises_errors",
+        "starts_from_cache_file",
+        "subprocess_does_not_disturb_config",
+        "background_threads_import_nothing",
+        "close_releases_resources",
+    ],
+)
+def test_gevent(deployment: Deployment, scenario: str) -> None:
+    assert "Traceback" not in deployment.run(*WITH_GEVENT, scenario)
+
+
+@both_modes
+def test_exit_sends_last_report(deployment: Deployment, command: list[str]) -> None:
+    assert "Traceback" not in deployment.run(*command, "fail_to_render")
+    assert deployment.client_states() == []
+    (departed,) = deployment.client_list()["departed"]
+    assert [failure["key"] for failure in departed["render_failures"]] == ["prompt/support"]
+
+
+@both_modes
+def test_exit_waits_for_flush_timeout(deployment: Deployment, command: list[str]) -> None:
+    assert "Traceback" not in deployment.run(*command, "fail_to_render_with_frozen_node")
+    finished_at = float((deployment.directory / "finished-at").read_text())
+    assert 1.9 < time.monotonic() - finished_at < 9
