@@ -4,6 +4,7 @@
 //! `prompts.json` ensure that all SDKs render the same requests.
 
 mod parts;
+mod required;
 mod text;
 mod unfilled;
 
@@ -15,6 +16,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 pub use self::parts::Parts;
+pub use self::required::{Required, required_by_text};
 pub use self::text::{has_front_matter, render_text, text_problem};
 
 /// An error in a prompt or in the values used to render it.
@@ -53,8 +55,7 @@ struct Stored {
     #[serde(default)]
     variables: Value,
     model: Option<String>,
-    #[serde(default)]
-    params: Map<String, Value>,
+    params: Option<Map<String, Value>>,
 }
 
 impl From<Stored> for Prompt {
@@ -76,7 +77,7 @@ impl From<Stored> for Prompt {
                 fill(content, &mut escape).ok();
             }
         }
-        Self { messages, model, params }
+        Self { messages, model, params: params.unwrap_or_default() }
     }
 }
 
@@ -108,9 +109,7 @@ impl Prompt {
     }
 
     fn messages_with(&self, values: &BTreeMap<String, Value>) -> Result<Vec<Value>, Problem> {
-        let value = |name: &str| {
-            values.get(name).ok_or_else(|| format!("missing value for variable {name}"))
-        };
+        let value = |name: &str| values.get(name).ok_or_else(|| missing(name));
         let mut messages = Vec::new();
         for (index, message) in self.messages.iter().enumerate() {
             let to_problem = |message| Problem { path: format!("/messages/{index}"), message };
@@ -211,6 +210,10 @@ pub fn names(text: &str, is_variable: impl Fn(&str) -> bool) -> Vec<(Range<usize
 #[must_use]
 pub fn placeholder(message: &Value) -> Option<&str> {
     (message.get("type")? == "placeholder").then(|| message.get("name")?.as_str()).flatten()
+}
+
+fn missing(name: &str) -> String {
+    format!("missing value for variable {name}")
 }
 
 fn list<'v>(name: &str, value: &'v Value) -> Result<&'v [Value], String> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::{Problem, locate, substitute, substitute_with, text};
+use super::{Problem, locate, missing, substitute, substitute_with, text};
 
 const GUIDE: &str = "docs/guides/prompt-files.md";
 
@@ -48,7 +48,7 @@ pub fn render_text(template: &str, values: &BTreeMap<String, Value>) -> Result<S
     text_problem(template).map_or(Ok(()), Err)?;
     let value = |name: &str| match values.get(name) {
         Some(value) => text(name, value),
-        None => Err(format!("missing value for variable {name}")),
+        None => Err(missing(name)),
     };
     let is_variable = |name: &str| values.contains_key(name);
     substitute(template, &mut |_, braces| braces.render(is_variable, value)).map_err(problem)
