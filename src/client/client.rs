@@ -12,6 +12,7 @@ use crate::cache_fallback::CacheFallback;
 use crate::connect_error::describe_hangup;
 use crate::discovery::Discovery;
 use crate::error::{Error, Rejection};
+use crate::headers;
 use crate::link::Link;
 use crate::newer_calls::newer_calls;
 use crate::nodes::Nodes;
@@ -48,8 +49,8 @@ pub struct Client {
     /// Disables retries, for callers that implement their own.
     once: bool,
     fail_fast: bool,
-    force: bool,
-    overridden: bool,
+    /// Sent with every request.
+    headers: Arc<[(&'static str, AsciiMetadataValue)]>,
     bypass: Option<Arc<str>>,
     cache_fallback: Option<Arc<CacheFallback>>,
 }
@@ -211,8 +212,7 @@ impl Client {
             }),
             once: false,
             fail_fast: false,
-            force: false,
-            overridden: false,
+            headers: Arc::default(),
             bypass: None,
             cache_fallback: None,
         })
@@ -228,19 +228,28 @@ impl Client {
         Self { fail_fast: true, ..self.clone() }
     }
 
+    pub(crate) fn with_header(&self, name: &'static str, value: AsciiMetadataValue) -> Self {
+        let others = self.headers.iter().filter(|(other, _)| *other != name).cloned();
+        Self { headers: others.chain([(name, value)]).collect(), ..self.clone() }
+    }
+
+    pub(crate) fn with_flag(&self, name: &'static str) -> Self {
+        self.with_header(name, AsciiMetadataValue::from_static("true"))
+    }
+
     /// Returns a clone of this client that asks nodes to list overridden entries, without revealing
     /// the secrets among them.
     #[doc(hidden)] // for `export --follow`
     #[must_use]
     pub fn with_overridden(&self) -> Self {
-        Self { overridden: true, ..self.clone() }
+        self.with_flag("x-config-overridden")
     }
 
     /// Returns a clone of this client that forces writes that would otherwise be rejected with
     /// `ACCESS_AT_RISK`.
     #[must_use]
     pub fn force(&self) -> Self {
-        Self { force: true, ..self.clone() }
+        self.with_flag("x-config-force")
     }
 
     /// Returns a clone of this client whose writes bypass approval policies. This requires the
@@ -267,8 +276,8 @@ impl Client {
                 ClusterServiceClient::new(link).status(request).await
             };
             let call =
-                self.call_out_of_band(Some(&address), None, timeout, v1::StatusRequest {}, attempt);
-            match call.await.1 {
+                self.call_out_of_band(Some(&address), timeout, v1::StatusRequest {}, attempt);
+            match call.await {
                 Ok(status) if status.leader_id.is_some() => return false,
                 Ok(_) => {
                     has_response = true;
@@ -318,6 +327,18 @@ impl Client {
         /// Returns the effective values of a namespace in an environment, including inherited
         /// values. Secrets are masked unless [`v1::ResolveRequest::reveal`] is set.
         resolve(ResolveRequest) -> ResolveResponse;
+    }
+
+    /// Like [`Client::resolve`], but also returns the node's warning, if any.
+    #[doc(hidden)] // for the CLI
+    pub async fn resolve_with_warning(
+        &self,
+        request: v1::ResolveRequest,
+    ) -> Result<(v1::ResolveResponse, Option<String>), Error> {
+        let attempt = |channel, request| async move { config(channel).resolve(request).await };
+        let (metadata, response, _) =
+            self.read(&Effect::Read, request, attempt).await?.into_parts();
+        Ok((response, headers::warning(&metadata).map(str::to_owned)))
     }
 
     /// Writes an entry. As with all writes, an idempotency key is generated if the request doesn't
@@ -499,10 +520,13 @@ impl Client {
             let mut node_error = None;
             let mut rejecting_nodes = 0;
             let mut failed_connections = 0;
+            let mut overloaded = Vec::new();
             loop {
                 let started_at = Instant::now();
                 let token = self.credential();
-                let result = self.attempt(effect, next(), &attempt, deadline, token.as_ref()).await;
+                let result = self
+                    .attempt(effect, next(), &attempt, deadline, token.as_ref(), &mut overloaded)
+                    .await;
                 let failure = match result {
                     Ok(response) => return Ok(response),
                     Err(failure) => failure,
@@ -524,6 +548,14 @@ impl Client {
                     }
                 }
                 let mut wait = failure.wait();
+                if failure.is_node_overload() {
+                    // The requested delay only applies to that node.
+                    if self.nodes().pick_other(&overloaded).is_some() {
+                        wait = Duration::ZERO;
+                    } else {
+                        overloaded.clear();
+                    }
+                }
                 if let Failure::Rejected(rejection) = failure {
                     let is_node_specific = rejection.is_node_specific() && !self.once;
                     rejecting_nodes += usize::from(is_node_specific);
@@ -562,7 +594,7 @@ impl Client {
         attempts.instrument(span).await
     }
 
-    /// Makes a single attempt against a single node.
+    /// Makes a single attempt against a single node. `overloaded` collects the nodes to avoid.
     async fn attempt<Req, Resp, F, Fut>(
         &self,
         effect: &Effect,
@@ -570,6 +602,7 @@ impl Client {
         attempt: &F,
         deadline: Instant,
         credential: Option<&Credential>,
+        overloaded: &mut Vec<Arc<str>>,
     ) -> Result<Response<Resp>, Failure>
     where
         F: Fn(Link, Request<Req>) -> Fut,
@@ -578,7 +611,8 @@ impl Client {
         let nodes = &self.shared.nodes;
         let to_leader =
             !matches!(effect, Effect::Read | Effect::Stream) && self.shared.options.follow_leader;
-        let Some(node) = nodes.pick(to_leader) else {
+        let other = if overloaded.is_empty() { None } else { nodes.pick_other(overloaded) };
+        let Some(node) = other.or_else(|| nodes.pick(to_leader)) else {
             return Err(Failure::Unreachable("no endpoints available".to_owned()));
         };
         let now = Instant::now();
@@ -586,23 +620,13 @@ impl Client {
         // deadline.
         let idle_timeout =
             deadline.saturating_duration_since(now).min(self.shared.options.attempt_timeout);
-        let mut request = Request::new(request);
+        let mut request = self.request(request, credential);
         if !matches!(effect, Effect::Stream) {
             request.set_timeout(idle_timeout);
-        }
-        if let Some(credential) = credential {
-            request.metadata_mut().insert("authorization", credential.value.clone());
         }
         if let Some(reason) = &self.bypass {
             let reason = BinaryMetadataValue::from_bytes(reason.as_bytes());
             request.metadata_mut().insert_bin("x-config-bypass-bin", reason);
-        }
-        for (name, is_set) in
-            [("x-config-force", self.force), ("x-config-overridden", self.overridden)]
-        {
-            if is_set {
-                request.metadata_mut().insert(name, AsciiMetadataValue::from_static("true"));
-            }
         }
         tracing::trace!(node = %node.address, "sending request");
         let link = Link::new(node.channel);
@@ -672,6 +696,9 @@ impl Client {
         if !matches!(failure, Failure::Rejected(_)) && !failure.is_overload() {
             self.mark_members_outdated();
         }
+        if failure.is_node_overload() {
+            overloaded.push(Arc::clone(&node.address));
+        }
         Err(failure.at(&node.address))
     }
 
@@ -680,29 +707,34 @@ impl Client {
     pub(crate) async fn call_out_of_band<Req, Resp, Fut>(
         &self,
         preferred: Option<&str>,
-        failed: Option<&str>,
         timeout: Duration,
         request: Req,
         attempt: impl FnOnce(Link, Request<Req>) -> Fut,
-    ) -> (Option<Arc<str>>, Result<Resp, Failure>)
+    ) -> Result<Resp, Failure>
     where
         Fut: Future<Output = Result<Response<Resp>, Status>>,
     {
-        let Some(node) = self.shared.nodes.pick_out_of_band(preferred, failed) else {
-            return (None, Err(Failure::Unreachable("no endpoints available".to_owned())));
+        let Some(node) = self.shared.nodes.pick_out_of_band(preferred, None) else {
+            return Err(Failure::Unreachable("no endpoints available".to_owned()));
         };
-        let mut request = Request::new(request);
-        if let Some(credential) = self.credential() {
-            request.metadata_mut().insert("authorization", credential.value);
+        let request = self.request(request, self.credential().as_ref());
+        match tokio::time::timeout(timeout, attempt(Link::new(node.channel), request)).await {
+            Ok(result) => {
+                result.map(Response::into_inner).map_err(|status| classify(&status, &node.address))
+            }
+            Err(_) => Err(Failure::Lost(format!("no response within {timeout:?}"))),
         }
-        let result =
-            match tokio::time::timeout(timeout, attempt(Link::new(node.channel), request)).await {
-                Ok(result) => result
-                    .map(Response::into_inner)
-                    .map_err(|status| classify(&status, &node.address)),
-                Err(_) => Err(Failure::Lost(format!("no response within {timeout:?}"))),
-            };
-        (Some(node.address), result)
+    }
+
+    fn request<Req>(&self, message: Req, credential: Option<&Credential>) -> Request<Req> {
+        let mut request = Request::new(message);
+        if let Some(credential) = credential {
+            request.metadata_mut().insert("authorization", credential.value.clone());
+        }
+        for (name, value) in self.headers.iter() {
+            request.metadata_mut().insert(*name, value.clone());
+        }
+        request
     }
 
     pub(crate) fn nodes(&self) -> &Nodes {

@@ -51,6 +51,7 @@ mod error;
 mod export;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
+mod headers;
 mod identity;
 mod link;
 mod live;
@@ -68,6 +69,7 @@ mod report;
 mod retry;
 mod rollouts;
 mod schemas;
+mod secrets;
 mod security;
 mod services;
 mod tls;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use rand::seq::IteratorRandom as _;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::connections::{ConnectionSettings, Connections};
@@ -139,6 +140,15 @@ impl Nodes {
             (suspect_until, !node.serves, (index + count - first) % count)
         };
         state.nodes.iter_mut().enumerate().min_by_key(rank).map(|(_, node)| node.pick())
+    }
+
+    /// Picks a random healthy node that isn't in `excluded`.
+    pub(crate) fn pick_other(&self, excluded: &[Arc<str>]) -> Option<Picked> {
+        let now = Instant::now();
+        let is_usable = |node: &&mut Node| {
+            node.serves && !node.suspect(now) && !excluded.contains(&node.address)
+        };
+        self.lock().nodes.iter_mut().filter(is_usable).choose(&mut rand::rng()).map(Node::pick)
     }
 
     /// Picks a node without advancing the round-robin cursor. Returns `preferred` if it is known, and

@@ -66,6 +66,11 @@ impl Failure {
         matches!(self, Self::Retryable { load: true, .. })
     }
 
+    /// Returns whether only this node is overloaded. A rate limit applies to the client instead.
+    pub(crate) fn is_node_overload(&self) -> bool {
+        matches!(self, Self::Retryable { code, .. } if code == "OVERLOADED")
+    }
+
     pub(crate) fn reason(&self) -> String {
         match self {
             Self::Unreachable(reason) | Self::Lost(reason) => reason.clone(),

@@ -80,6 +80,13 @@ impl Watch {
     pub async fn next(&mut self) -> Option<Result<WatchResponse, Error>> {
         std::future::poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
+
+    /// Returns whether the response that was just returned is the first one after a reconnect.
+    #[doc(hidden)] // for `export --follow`
+    #[must_use]
+    pub fn has_reconnected(&self) -> bool {
+        matches!(&self.state, State::Idle(feed) if feed.has_reconnected)
+    }
 }
 
 impl Stream for Watch {
@@ -151,6 +158,7 @@ struct Feed {
     outage: bool,
     /// The number of stream failures since the last delivered item.
     failures: u32,
+    has_reconnected: bool,
     reopen_at: Option<Instant>,
 }
 
@@ -169,6 +177,7 @@ impl Feed {
             is_live: false,
             outage: false,
             failures: 0,
+            has_reconnected: false,
             reopen_at: None,
         }
     }
@@ -327,6 +336,7 @@ impl Feed {
         if !(new || (response.events.is_empty() && response.revision == last_revision)) {
             return None;
         }
+        self.has_reconnected = self.failures > 0;
         self.failures = 0;
         self.delivered = Some(response.revision);
         self.client.seen(response.revision);

@@ -14,7 +14,11 @@
 //! nonce, the ciphertext and a 16-byte tag. Everything before the body length is used as associated
 //! data. The *revealed* flag indicates that the body contains unmasked secrets, and requires
 //! *sealed*.
+//!
+//! A file with withheld secrets has format 2, because older releases would serve them as `null`. Field
+//! 1001 of its body has the keys that are withheld because the application didn't list them.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -24,12 +28,15 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use prost::Message as _;
 
+use super::Values;
 use super::state::Resolution;
 use crate::client::RESPONSE_BYTES_MAX;
-use crate::v1::ResolveResponse;
+use crate::secrets::{Secrets, is_withheld};
+use crate::v1::{ResolveResponse, ResolvedValue};
 
 const MAGIC: &[u8; 8] = b"LCMCACHE";
 const FORMAT: u32 = 1;
+const FORMAT_WITHHELD: u32 = 2;
 const SEALED: u8 = 1;
 const REVEALED: u8 = 2;
 /// The maximum response size, plus room for the header.
@@ -41,8 +48,7 @@ pub(super) struct CacheFile {
     pub(super) path: PathBuf,
     pub(super) namespace: String,
     pub(super) environment: String,
-    /// Whether the file contains unmasked secrets.
-    pub(super) revealed: bool,
+    pub(super) secrets: Secrets,
     pub(super) key: Option<CacheKey>,
 }
 
@@ -69,9 +75,17 @@ struct Origin {
     cluster: String,
 }
 
+/// An extra field appended to every kind of body.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Unlisted {
+    #[prost(string, repeated, tag = "1001")]
+    keys: Vec<String>,
+}
+
 /// The values that a cache file stores.
 pub(super) trait Body: Sized + Send + Sync + 'static {
     fn revision(&self) -> u64;
+    fn entries(&self) -> impl Iterator<Item = &ResolvedValue>;
     fn to_bytes(&self) -> Vec<u8>;
     fn from_bytes(bytes: &[u8], file: &CacheFile) -> Option<Self>;
 }
@@ -79,6 +93,10 @@ pub(super) trait Body: Sized + Send + Sync + 'static {
 impl Body for Resolution {
     fn revision(&self) -> u64 {
         self.resolved.revision
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &ResolvedValue> {
+        self.resolved.values.iter().map(AsRef::as_ref)
     }
 
     fn to_bytes(&self) -> Vec<u8> {
@@ -90,9 +108,11 @@ impl Body for Resolution {
     fn from_bytes(bytes: &[u8], file: &CacheFile) -> Option<Self> {
         let resolved = ResolveResponse::decode(bytes).ok()?;
         let Origin { cluster } = Origin::decode(bytes).ok()?;
-        (resolved.namespace == file.namespace && resolved.environment == file.environment).then(
-            || Self { resolved: resolved.into(), cluster, revealed: file.revealed, etag: None },
-        )
+        if resolved.namespace != file.namespace || resolved.environment != file.environment {
+            return None;
+        }
+        let resolved = Values::from(resolved).restricted_to(&file.secrets);
+        Some(Self { resolved, cluster, revealed: file.secrets.are_revealed(), etag: None })
     }
 }
 
@@ -140,17 +160,20 @@ impl CacheFile {
 
     fn flags(&self) -> u8 {
         let encryption_flag = if self.key.is_some() { SEALED } else { 0 };
-        let reveal_flag = if self.revealed { REVEALED } else { 0 };
+        let reveal_flag = if self.secrets.are_revealed() { REVEALED } else { 0 };
         encryption_flag | reveal_flag
     }
 
     fn encode(&self, values: &impl Body, now: SystemTime) -> Result<Vec<u8>, String> {
-        if self.revealed && self.key.is_none() {
+        if self.secrets.are_revealed() && self.key.is_none() {
             return Err("caching revealed secrets requires an encryption key".to_owned());
         }
         let since = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let withheld = values.entries().filter(|entry| is_withheld(entry));
+        let withheld: BTreeSet<_> = withheld.map(|entry| &entry.key).collect();
+        let format = if withheld.is_empty() { FORMAT } else { FORMAT_WITHHELD };
         let mut bytes = MAGIC.to_vec();
-        bytes.extend(FORMAT.to_be_bytes());
+        bytes.extend(format.to_be_bytes());
         bytes.push(self.flags());
         bytes.extend(u64::try_from(since).unwrap_or(u64::MAX).to_be_bytes());
         bytes.extend(values.revision().to_be_bytes());
@@ -160,6 +183,8 @@ impl CacheFile {
             bytes.extend(text.as_bytes());
         }
         let mut body = values.to_bytes();
+        let keys = withheld.into_iter().filter(|key| self.secrets.excludes(key)).cloned().collect();
+        body.extend(Unlisted { keys }.encode_to_vec());
         if let Some(key) = &self.key {
             let failure = |_| "failed to encrypt values".to_owned();
             let key = RandomizedNonceKey::new(&AES_256_GCM, &key.0).map_err(failure)?;
@@ -192,10 +217,10 @@ impl CacheFile {
         }
         let mut rest = Reader(content);
         let header = rest.header().ok_or_else(|| corrupt("file is truncated"))?;
-        if header.format != FORMAT {
+        if !matches!(header.format, FORMAT | FORMAT_WITHHELD) {
             let format = header.format;
             return Err(Unusable::Corrupt(format!(
-                "unsupported format {format}; this release supports format {FORMAT}"
+                "unsupported format {format}; this release supports format {FORMAT} and {FORMAT_WITHHELD}"
             )));
         }
         if header.namespace != self.namespace || header.environment != self.environment {
@@ -225,6 +250,10 @@ impl CacheFile {
         };
         let values = B::from_bytes(body, self)
             .ok_or_else(|| corrupt("file is corrupt: failed to decode values"))?;
+        let unlisted = Unlisted::decode(body).unwrap_or_default();
+        if unlisted.keys.iter().any(|key| !self.secrets.excludes(key)) {
+            return Err(corrupt("file was written with a different list of secrets"));
+        }
         let saved_at = UNIX_EPOCH.checked_add(Duration::from_millis(header.saved_at_ms));
         Ok(Saved { values, saved_at: saved_at.unwrap_or(UNIX_EPOCH) })
     }
@@ -301,14 +330,13 @@ fn parent_directory(path: &Path) -> &Path {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::v1::ResolvedValue;
 
     fn file(directory: &tempfile::TempDir, key: Option<[u8; 32]>) -> CacheFile {
         CacheFile {
             path: directory.path().join("cache"),
             namespace: "shop/assistant".to_owned(),
             environment: "production".into(),
-            revealed: key.is_some(),
+            secrets: if key.is_some() { Secrets::All } else { Secrets::Masked },
             key: key.map(CacheKey),
         }
     }
@@ -355,6 +383,18 @@ mod tests {
         assert_eq!(Origin::decode(&old[..]).unwrap().cluster, "");
         let new = [old, Origin { cluster: "c".into() }.encode_to_vec()].concat();
         assert_eq!(ResolveResponse::decode(&new[..]).unwrap(), (&values.resolved).into());
+    }
+
+    #[test]
+    fn only_a_withheld_secret_requires_the_newer_format() {
+        let directory = tempfile::tempdir().unwrap();
+        for (listed, format) in [("password", 1), ("other", 2)] {
+            let secrets = Secrets::listed([listed]);
+            let resolved = values().resolved.restricted_to(&secrets);
+            let file = CacheFile { secrets, ..file(&directory, Some([7; 32])) };
+            let bytes = file.encode(&Resolution { resolved, ..values() }, UNIX_EPOCH).unwrap();
+            assert_eq!(Reader(&bytes).header().unwrap().format, format);
+        }
     }
 
     #[test]
@@ -406,7 +446,7 @@ mod tests {
         let files = [
             CacheFile { key: Some(CacheKey([8; 32])), ..cache.clone() },
             CacheFile { key: None, ..cache.clone() },
-            CacheFile { revealed: false, ..cache.clone() },
+            CacheFile { secrets: Secrets::Masked, ..cache.clone() },
         ];
         for file in files {
             assert!(matches!(decode_error(file), Unusable::Corrupt(_)));
@@ -421,11 +461,11 @@ mod tests {
         let file = file(&directory, None);
         let mut bytes = file.encode(&values(), SystemTime::now()).unwrap();
         bytes.truncate(bytes.len() - SHA256_OUTPUT_LEN);
-        bytes[11] = 2;
+        bytes[11] = 3;
         bytes.extend(digest(&SHA256, &bytes.clone()).as_ref());
         let Err(Unusable::Corrupt(reason)) = file.decode::<Resolution>(&bytes) else {
             panic!("expected an error")
         };
-        assert!(reason.contains("format 2"), "{reason}");
+        assert!(reason.contains("format 3"), "{reason}");
     }
 }

@@ -7,9 +7,11 @@ use llm_config_values::rollout::{PREFIX, Rollout};
 use serde_json::Number;
 
 use super::entries::address;
+use super::prediction::Requirements;
 use super::{FALLBACK, Problem, Values};
 use crate::environment::Environment;
 use crate::error::Error;
+use crate::secrets::is_withheld;
 use crate::v1::ResolvedValue;
 use crate::value::public_reason;
 
@@ -22,6 +24,7 @@ pub(super) struct Candidate<T> {
     pub(super) share: Number,
     /// The config with only this candidate applied.
     pub(super) config: OnceLock<Result<Arc<T>, Error>>,
+    pub(super) requirements: OnceLock<Requirements>,
 }
 
 /// A rollout whose candidate failed to deserialize or render.
@@ -33,6 +36,21 @@ pub(super) struct Rejected {
     pub(super) problem: Problem,
     /// The problem as it is reported to the cluster.
     pub(super) text: String,
+}
+
+impl Rejected {
+    pub(super) fn unrenderable(
+        entry: &Arc<ResolvedValue>,
+        layers: &str,
+        revision: u64,
+        reason: String,
+    ) -> Self {
+        let text = format!("{}: {reason}", entry.key);
+        let key = entry.key.clone();
+        let error = Error::Deserialize { namespace: layers.into(), key, path: ".".into(), reason };
+        let problem = Problem { error, revision };
+        Self { entry: Arc::clone(entry), layers: layers.to_owned(), problem, text }
+    }
 }
 
 impl<T> Candidate<T> {
@@ -56,6 +74,7 @@ impl<T> Candidate<T> {
             value: entry.value.slice_ref(rollout.value.get().as_bytes()),
             share: rollout.share,
             config: OnceLock::new(),
+            requirements: OnceLock::new(),
         })
     }
 
@@ -76,10 +95,11 @@ impl<T> Candidate<T> {
     }
 }
 
-/// Returns a namespace's stable values and the candidates that apply to them.
+/// Returns a namespace's stable values and the candidates that apply to them, without the withheld
+/// secrets.
 pub(super) fn split<T>(resolved: &Values) -> (Vec<Arc<ResolvedValue>>, Vec<Candidate<T>>) {
     let (mut values, mut rollouts) = (Vec::with_capacity(resolved.values.len()), Vec::new());
-    for entry in &resolved.values {
+    for entry in resolved.values.iter().filter(|entry| !is_withheld(entry)) {
         match entry.key.strip_prefix(PREFIX).and_then(|_| Rollout::read(&entry.value)) {
             Some(rollout) => rollouts.push((entry, rollout)),
             None => values.push(Arc::clone(entry)),

@@ -11,6 +11,7 @@ use llm_config_values::rollout::PREFIX;
 use super::entries::{Entries, FETCHES_MAX, Priority, address, changed, fetch, put, with_key};
 use crate::client::Client;
 use crate::retry::LONG_BACKOFF_MAX;
+use crate::secrets::{Secrets, is_withheld};
 use crate::v1::{Entry, ResolveResponse, ResolvedValue, WatchResponse};
 
 /// A resolved namespace. Clones share their values, so applying a change only allocates memory for
@@ -67,7 +68,20 @@ impl Values {
         environments: &[impl AsRef<str> + Sync],
         reveal: bool,
     ) -> Option<Self> {
-        let mut next = self.with_events(response, environments, reveal)?;
+        let secrets = if reveal { Secrets::All } else { Secrets::Masked };
+        self.advance(client, response, environments, &secrets).await
+    }
+
+    /// Like [`Values::after`], but can select secrets.
+    pub(super) async fn advance(
+        &self,
+        client: &Client,
+        response: &WatchResponse,
+        environments: &[impl AsRef<str> + Sync],
+        secrets: &Secrets,
+    ) -> Option<Self> {
+        let reveal = secrets.are_revealed();
+        let mut next = self.with_events(response, environments, secrets)?;
         for value in next.values.iter_mut().filter(|value| value.value.is_empty()) {
             // A reload has its own retries.
             let entry = fetch(&client.once(), &self.namespace, value, next.revision, reveal).await;
@@ -81,7 +95,7 @@ impl Values {
         &self,
         response: &WatchResponse,
         environments: &[impl AsRef<str> + Sync],
-        reveal: bool,
+        secrets: &Secrets,
     ) -> Option<Self> {
         let environments = Vec::from_iter(environments.iter().map(AsRef::as_ref));
         let priority = Priority { layers: &self.namespace, environments };
@@ -90,13 +104,13 @@ impl Values {
             if !self.namespace.contains(',') {
                 entry.namespace.clear();
             }
-            if reveal && entry.secret {
+            if secrets.are_revealed() && entry.secret {
                 entry.value.clear();
             }
             if !self.is_complete && depends_on_overridden(&priority, &entries, &entry) {
                 return None;
             }
-            put(&mut entries, &entry);
+            put(&mut entries, &secrets.restrict_entry(entry));
         }
         let values = priority.resolve(entries.iter());
         let unknown = values.iter().filter(|value| value.value.is_empty()).count();
@@ -107,6 +121,20 @@ impl Values {
             entries,
             is_complete: self.is_complete,
             revision: response.revision,
+        })
+    }
+
+    pub(super) fn restricted_to(mut self, secrets: &Secrets) -> Self {
+        secrets.restrict(&mut self.values);
+        secrets.restrict(Arc::make_mut(&mut self.entries).as_mut_slice());
+        self
+    }
+
+    /// Returns whether these values withhold a secret that is revealed in `served`.
+    pub(super) fn takes_secret_from(&self, served: &Self) -> bool {
+        self.values.iter().filter(|new| is_withheld(new)).any(|new| {
+            let mut same_key = with_key(&served.values, &new.key).iter();
+            same_key.any(|old| address(old) == address(new) && old.secret && !is_withheld(old))
         })
     }
 
@@ -288,7 +316,7 @@ mod tests {
                     responses.push(WatchResponse { revision, events, report: false });
                 }
                 let expected = resolve(&store, count, environment, revision).resolved;
-                let apply = |state: Values, next| state.with_events(next, environment.fallback(), false);
+                let apply = |state: Values, next| state.with_events(next, environment.fallback(), &Secrets::Masked);
                 match responses.iter().try_fold(state, apply) {
                     Some(updated) => prop_assert_eq!(&updated.values, &expected.values),
                     None => prop_assert!(may_uncover, "unexpected full reload"),
@@ -313,7 +341,8 @@ mod tests {
         let before = resolve(&store, 1, Environment::Base, 1);
         let events = vec![change(&mut store, (0, "a", 0), Some(2), 2)];
         let response = WatchResponse { revision: 2, events, report: false };
-        let after = before.resolved.with_events(&response, &[Environment::Base], false).unwrap();
+        let after =
+            before.resolved.with_events(&response, &[Environment::Base], &Secrets::Masked).unwrap();
         let is_shared = |at: usize| Arc::ptr_eq(&before.resolved.values[at], &after.values[at]);
         assert_eq!([0, 1].map(is_shared), [false, true]);
     }
@@ -325,7 +354,7 @@ mod tests {
         for (value, is_incremental) in [(5, false), (6, true)] {
             let events = vec![change(&mut store, (0, "a", 0), Some(value), 1)];
             let response = WatchResponse { revision: 1, events, report: false };
-            let updated = values.with_events(&response, &[Environment::Base], true);
+            let updated = values.with_events(&response, &[Environment::Base], &Secrets::All);
             assert_eq!(updated.is_some(), is_incremental);
         }
     }

@@ -2,7 +2,7 @@
 //! and candidates that are invalid in combination. They outlive unrelated updates.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use llm_config_values::rollout::PREFIX;
@@ -13,12 +13,12 @@ use super::FALLBACK;
 use super::candidate::{Rejected, is_same_rollout};
 use super::entries::layer_of;
 use super::rollouts::Rollouts;
+use crate::report::{Report, truncate};
 use crate::v1::{self, ResolvedValue};
 
 /// The limits that nodes apply to a report.
 const ROLLOUTS_MAX: usize = 64;
 const RENDER_FAILURES_MAX: usize = 8;
-const PROBLEM_BYTES_MAX: usize = 256;
 /// How long a render failure is reported after it last occurred.
 const RENDER_FAILURE_LIFETIME: Duration = Duration::from_secs(300);
 
@@ -28,6 +28,8 @@ pub(super) struct Failures {
     /// Set when a rollout is rejected, until the application has been notified.
     pub(super) has_news: AtomicBool,
     needs_check: Notify,
+    /// The predicted rejections that have been logged.
+    predicted: Mutex<Vec<Rejected>>,
 }
 
 #[derive(Default, Clone)]
@@ -62,6 +64,23 @@ impl Failures {
         self.request_check();
     }
 
+    /// Logs the predicted rejections that are new, and notifies the application of any change.
+    pub(super) fn announce(&self, predicted: Vec<Rejected>) {
+        let mut known = self.predicted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut has_changed = known.len() != predicted.len();
+        for new in &predicted {
+            if !known.iter().any(|old| is_same_rollout(&old.entry, &new.entry)) {
+                tracing::warn!(reason = %new.problem.error, "rejecting rollout");
+                has_changed = true;
+            }
+        }
+        *known = predicted;
+        if has_changed {
+            self.has_news.store(true, Ordering::Release);
+            self.request_check();
+        }
+    }
+
     /// Records that a stable prompt failed. Repeated failures keep the first text, so that they don't
     /// cause more reports.
     pub(super) fn fail(&self, entry: &Arc<ResolvedValue>, layers: &str, text: String) {
@@ -91,8 +110,10 @@ impl Failures {
         rollouts
             .retain(|group| served(&group[0].layers).is_none_or(|now| !now.still_rejects(group)));
         renders.retain(|old| {
-            served(&old.layers)
-                .is_none_or(|now| now.stable_prompt(&old.entry.key) != Some(&old.entry))
+            let is_own_layer = |layer: &str| layer == old.entry.namespace;
+            served(&old.layers).is_none_or(|now| {
+                now.stable_prompt(&old.entry.key, is_own_layer) != Some(&old.entry)
+            })
         });
         let mut lists = self.write();
         lists.rollouts.retain(|group| !rollouts.iter().any(|ended| Arc::ptr_eq(ended, group)));
@@ -102,11 +123,8 @@ impl Failures {
         });
     }
 
-    /// Returns the lists for a report.
-    pub(super) fn report<'r>(
-        &self,
-        rejected: impl Iterator<Item = &'r Rejected>,
-    ) -> v1::ReportProblemsRequest {
+    /// Returns a report that has only the rejected rollouts and the render failures.
+    pub(super) fn report<'r>(&self, rejected: impl Iterator<Item = &'r Rejected>) -> Report {
         let mut seen = std::collections::HashSet::new();
         let rejected = rejected.filter(|item| {
             let ResolvedValue { namespace, source, key, rollout_id, .. } = &*item.entry;
@@ -124,7 +142,7 @@ impl Failures {
             key: item.entry.key.clone(),
             problem: truncate(&item.text),
         };
-        v1::ReportProblemsRequest {
+        Report {
             rejected_rollouts: rollouts.collect(),
             render_failures: self.read().renders.iter().map(render_failure).collect(),
             ..Default::default()
@@ -162,8 +180,4 @@ impl Lists {
             groups.filter(|group| (group.len() > 1).then_some(&*group[0].layers) == combined_in);
         groups.flat_map(|group| group.iter()).any(|item| is_same_rollout(&item.entry, rollout))
     }
-}
-
-pub(super) fn truncate(problem: &str) -> String {
-    problem[..problem.floor_char_boundary(PROBLEM_BYTES_MAX)].to_owned()
 }

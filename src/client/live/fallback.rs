@@ -4,22 +4,52 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::state::Resolution;
-use super::{Live, in_memory};
+use super::entries::Priority;
+use super::state::{Resolution, State};
+use super::{Context, FALLBACK, Live, Source, in_memory};
 use crate::Prompt;
 use crate::error::Error;
 use crate::v1::ResolvedValue;
 
-pub(super) struct Fallback(pub(super) Arc<Resolution>);
+pub(super) struct Fallback {
+    pub(super) resolution: Resolution,
+    /// Whether each value has a namespace, as set by [`Live::tenant_fallback`].
+    pub(super) is_grouped: bool,
+}
 
 impl Fallback {
+    fn new(mut resolution: Resolution, layers: &str, is_grouped: bool) -> Self {
+        layers.clone_into(&mut resolution.resolved.namespace);
+        for value in &mut resolution.resolved.values {
+            FALLBACK.clone_into(&mut Arc::make_mut(value).source);
+        }
+        Self { resolution, is_grouped }
+    }
+
+    /// Returns the text and chat prompts, sorted by key and then by priority.
     pub(super) fn prompts(&self) -> Vec<Arc<ResolvedValue>> {
-        let values = self.0.resolved.values.iter();
-        values
-            .filter(|value| serde_json::from_slice::<Prompt>(&value.value).is_ok())
-            .cloned()
-            .collect()
+        let resolved = &self.resolution.resolved;
+        let mut prompts = resolved.values.clone();
+        prompts.retain(|entry| {
+            entry.value.starts_with(b"\"") || serde_json::from_slice::<Prompt>(&entry.value).is_ok()
+        });
+        let priority = Priority { layers: &resolved.namespace, environments: Vec::new() };
+        prompts.sort_by_cached_key(|entry| (entry.key.clone(), priority.layer(&entry.namespace)));
+        prompts
+    }
+
+    /// Deserializes the values as a single config.
+    pub(super) fn into_state<T: DeserializeOwned>(
+        self,
+        context: &Arc<Context>,
+    ) -> Result<State<T>, Error> {
+        if self.is_grouped {
+            let reason = "requires a multi-tenant config; use `fallback` instead".to_owned();
+            return Err(Error::InvalidArgument { field: "tenant_fallback", reason });
+        }
+        State::of(Arc::new(self.resolution), Source::Fallback, context).map_err(invalid)
     }
 }
 
@@ -40,14 +70,18 @@ impl<T> Live<T> {
     /// Every start validates these values. They are never written to the cache file. With
     /// [`Live::tenants`], all tenants share them.
     pub fn fallback<V: Serialize + ?Sized>(mut self, values: &V) -> Self {
-        self.fallback = Some(in_memory::resolution(values, 0).map(|mut resolution| {
-            self.namespace.name().clone_into(&mut resolution.resolved.namespace);
-            resolution.revealed = self.reveal;
-            for value in &mut resolution.resolved.values {
-                super::FALLBACK.clone_into(&mut Arc::make_mut(value).source);
-            }
-            Fallback(Arc::new(resolution))
-        }));
+        let values = in_memory::resolution(values, 0);
+        self.fallback =
+            Some(values.map(|values| Fallback::new(values, self.namespace.name(), false)));
+        self
+    }
+
+    /// Like [`Live::fallback`], but for [`Live::tenants`] only, with the values grouped by namespace:
+    /// `{"shop": {"model": "small"}, "tenants/acme": {"model": "large"}}`.
+    pub fn tenant_fallback<V: Serialize + ?Sized>(mut self, namespaces: &V) -> Self {
+        let values = in_memory::grouped(namespaces, 0);
+        self.fallback =
+            Some(values.map(|values| Fallback::new(values, self.namespace.name(), true)));
         self
     }
 }

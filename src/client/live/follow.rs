@@ -18,11 +18,12 @@ use super::entries::changed;
 use super::reader::Reader;
 use super::refresh::Moment;
 use super::saver::Saver;
-use super::state::{Resolution, State, report};
-use super::{Context, Problem};
+use super::state::{Resolution, State, clear, report};
+use super::withheld::Withheld;
+use super::{Context, Problem, Source};
 use crate::error::{Error, Rejection};
 use crate::namespace::Freshness;
-use crate::report::Reporter;
+use crate::report::{Report, Reporter};
 use crate::retry::{LONG_BACKOFF_MAX, backoff_within};
 use crate::v1::WatchResponse;
 use crate::watch::Watch;
@@ -43,6 +44,7 @@ pub(super) struct Updater<T> {
     pub(super) reporter: Option<Reporter>,
     pub(super) saver: Arc<Saver>,
     pub(super) context: Arc<Context>,
+    pub(super) withheld: Withheld,
 }
 
 /// The task's next step.
@@ -77,14 +79,20 @@ pub(super) trait Subscriber: Send + Sync + 'static {
         values: Option<Arc<Resolution>>,
     ) -> impl Future<Output = Next> + Send;
 
-    /// Validates what updates have left unchecked, and updates the report. Runs alongside the watch.
+    /// Validates what updates have left unchecked. Runs alongside the watch.
     fn check(&self) -> impl Future<Output = ()> + Send;
+
+    /// Collects the current problems, and logs the new ones.
+    fn report(&self) -> Report;
 }
 
 impl<T: DeserializeOwned> Updater<T> {
     pub(super) async fn run<S: Subscriber>(&self, subscriber: &S, next: Next) {
         let report = async {
             if let Some(reporter) = &self.reporter {
+                if let Some(problem) = &self.state.borrow().link_problem {
+                    reporter.set_sync_error(&problem.error.to_string());
+                }
                 reporter.run().await;
             }
         };
@@ -96,6 +104,10 @@ impl<T: DeserializeOwned> Updater<T> {
                 tokio::task::yield_now().await;
                 self.state.send_if_modified(|_| failures.has_news.swap(false, Ordering::AcqRel));
                 subscriber.check().await;
+                let report = subscriber.report();
+                if let Some(reporter) = &self.reporter {
+                    reporter.set_report(report);
+                }
             }
         };
         let save = async {
@@ -107,7 +119,22 @@ impl<T: DeserializeOwned> Updater<T> {
                 }
             }
         };
-        tokio::join!(self.follow(subscriber, next), report, check, save);
+        let recover_secrets = async {
+            let client = self.reader.withholding().namespace.client.once();
+            loop {
+                self.withheld.granted(&client).await;
+                self.reader.clock.refresh.requested.notify_one();
+            }
+        };
+        tokio::join!(self.follow(subscriber, next), report, check, save, recover_secrets);
+    }
+
+    /// Returns the reader for a reload. Until the first load from the cluster, a secret that can't
+    /// be revealed is an error.
+    pub(super) fn reloader(&self) -> Reader {
+        let state = self.state.borrow();
+        let has_loaded = state.source == Source::Node || state.blocked.is_some();
+        if has_loaded { self.reader.withholding() } else { self.reader.clone() }
     }
 
     /// Performs the pending write of the cache file. Returns `false` if there is none.
@@ -127,6 +154,7 @@ impl<T: DeserializeOwned> Updater<T> {
         let mut failures: u32 = 0;
         let mut failed_at = Instant::now();
         loop {
+            self.record_if_current();
             self.context.failures.request_check();
             // Reset the backoff based on time rather than on success, because some requests may
             // keep failing while others succeed.
@@ -226,6 +254,9 @@ impl<T: DeserializeOwned> Updater<T> {
             };
             match item {
                 Some(Ok(response)) => {
+                    if watch.has_reconnected() {
+                        self.on_reconnect();
+                    }
                     self.on_response(&response);
                     let environments = self.reader.namespace.fallback();
                     if response.revision > after
@@ -243,17 +274,37 @@ impl<T: DeserializeOwned> Updater<T> {
         Ok(changes)
     }
 
+    fn on_reconnect(&self) {
+        if let Some(reporter) = &self.reporter {
+            reporter.reconnected();
+        }
+        self.withheld.on_reconnect();
+    }
+
     /// Records that a node has responded.
     fn on_response(&self, response: &WatchResponse) {
         if let Some(reporter) = &self.reporter {
             reporter.hear(response);
         }
+        if response.events.is_empty() {
+            self.withheld.on_bookmark();
+        }
         self.reader.clock.record_contact(0);
+        self.record_if_current();
         self.reader.clock.refresh.record_watch_message();
-        self.state.send_if_modified(|state| state.link_problem.take().is_some());
+        self.state.send_if_modified(|state| clear(&mut state.link_problem));
+    }
+
+    fn record_if_current(&self) {
+        if self.state.borrow().is_current() {
+            self.reader.clock.record_current();
+        }
     }
 
     fn report_link(&self, error: Error) {
+        if let Some(reporter) = &self.reporter {
+            reporter.set_sync_error(&error.to_string());
+        }
         report(&self.state, |state| &mut state.link_problem, Problem { error, revision: 0 });
     }
 }

@@ -56,9 +56,7 @@ impl<T: DeserializeOwned> Config<T> {
     /// Returns [`Error::InvalidArgument`] if the values are not an object, or if the config is
     /// backed by a cluster.
     pub fn replace_values<V: Serialize + ?Sized>(&self, values: &V) -> Result<(), Error> {
-        let Origin::InMemory(state) = &*self.origin else {
-            return Err(invalid("config is backed by a cluster; write to the cluster instead"));
-        };
+        let state = self.in_memory_state()?;
         let revision = {
             let state = state.borrow();
             let rejected = state.problem.as_ref().map_or(0, |problem| problem.revision);
@@ -77,38 +75,66 @@ impl<T: DeserializeOwned> Config<T> {
         }
         Ok(())
     }
+
+    pub(super) fn in_memory_state(&self) -> Result<&watch::Sender<State<T>>, Error> {
+        match &*self.origin {
+            Origin::InMemory(state) => Ok(state),
+            Origin::Task(_) => {
+                Err(invalid("config is backed by a cluster; write to the cluster instead"))
+            }
+        }
+    }
 }
 
 pub(super) fn resolution<V: Serialize + ?Sized>(
     values: &V,
     revision: u64,
 ) -> Result<Resolution, Error> {
+    Ok(from_namespaces([(String::new(), convert(values, "keys to values")?)].into(), revision))
+}
+
+/// Like [`resolution`], but for values that are grouped by namespace. A key can occur repeatedly.
+pub(super) fn grouped<V: Serialize + ?Sized>(
+    namespaces: &V,
+    revision: u64,
+) -> Result<Resolution, Error> {
+    Ok(from_namespaces(convert(namespaces, "namespaces to objects")?, revision))
+}
+
+fn convert<V: DeserializeOwned>(
+    values: &(impl Serialize + ?Sized),
+    shape: &str,
+) -> Result<BTreeMap<String, V>, Error> {
     let json = serde_json::to_string(values).map_err(|error| invalid(&error.to_string()))?;
-    let values: BTreeMap<String, Box<RawValue>> = serde_json::from_str(&json)
-        .map_err(|_| invalid("must be an object that maps keys to values"))?;
+    serde_json::from_str(&json)
+        .map_err(|_| invalid(&format!("must be an object that maps {shape}")))
+}
+
+fn from_namespaces(
+    namespaces: BTreeMap<String, BTreeMap<String, Box<RawValue>>>,
+    revision: u64,
+) -> Resolution {
     let environment = Environment::default().as_str();
-    let value = |(key, value): (String, Box<RawValue>)| ResolvedValue {
-        key,
-        value: value.get().to_owned().into(),
-        source: environment.to_owned(),
-        version: revision,
-        ..Default::default()
-    };
+    let values = namespaces.into_iter().flat_map(|(namespace, values)| {
+        values.into_iter().map(move |(key, value)| ResolvedValue {
+            namespace: namespace.clone(),
+            key,
+            value: value.get().to_owned().into(),
+            source: environment.to_owned(),
+            version: revision,
+            ..Default::default()
+        })
+    });
     let resolved = ResolveResponse {
         namespace: "test".to_owned(),
         environment: environment.to_owned(),
-        values: values.into_iter().map(value).collect(),
+        values: values.collect(),
         revision,
         overridden: None,
     };
-    Ok(Resolution {
-        resolved: resolved.into(),
-        cluster: String::new(),
-        revealed: false,
-        etag: None,
-    })
+    Resolution { resolved: resolved.into(), cluster: String::new(), revealed: false, etag: None }
 }
 
-fn invalid(reason: &str) -> Error {
+pub(super) fn invalid(reason: &str) -> Error {
     Error::InvalidArgument { field: "values", reason: reason.to_owned() }
 }

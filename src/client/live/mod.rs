@@ -10,6 +10,7 @@ mod failures;
 mod fallback;
 mod follow;
 mod in_memory;
+mod prediction;
 mod prompt;
 mod reader;
 mod refresh;
@@ -22,6 +23,7 @@ mod tenants;
 #[cfg(test)]
 mod tests;
 mod update;
+mod withheld;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -39,6 +41,7 @@ use self::cache_file::CacheKey;
 pub use self::changes::Values;
 use self::failures::Failures;
 use self::fallback::Fallback;
+use self::prediction::Predictor;
 pub use self::prompt::LivePrompt;
 use self::refresh::Refresh;
 use self::rollouts::Rollouts;
@@ -48,6 +51,7 @@ pub use self::tenants::Tenants;
 use crate::error::Error;
 use crate::namespace::Namespace;
 use crate::reads::CallFuture;
+use crate::secrets::Secrets;
 use crate::v1::ResolvedValue;
 
 /// The source and the variant of a fallback value.
@@ -58,7 +62,7 @@ const FALLBACK: &str = "fallback";
 #[must_use = "live configs do not start unless you `.await` them"]
 pub struct Live<T> {
     namespace: Namespace,
-    reveal: bool,
+    secrets: Secrets,
     start_timeout: Option<Duration>,
     cache_file: Option<PathBuf>,
     cache_key: Option<CacheKey>,
@@ -73,6 +77,9 @@ pub struct Live<T> {
 ///
 /// Updates run on the runtime that started the config. If that runtime shuts down, they resume on
 /// the next runtime that reads the config.
+///
+/// If the config has rejected a value or has failed to render a prompt, dropping the last clone
+/// blocks for up to 2 seconds to report the failure and deregister.
 pub struct Config<T> {
     state: watch::Receiver<State<T>>,
     clock: Arc<Clock>,
@@ -128,6 +135,8 @@ pub struct LiveStatus {
     /// Time since the cluster last confirmed that the values are up to date. Responses from a node
     /// without a quorum don't count.
     pub last_contact_age: Duration,
+    /// Like `last_contact_age`, but keeps growing while an update is rejected.
+    pub age: Duration,
     /// The reason the values may be stale, if any.
     pub problem: Option<Problem>,
     /// The error from reading or writing the cache file, if any.
@@ -150,7 +159,8 @@ pub struct Problem {
 #[derive(Default)]
 struct Context {
     failures: Failures,
-    /// The prompts in [`Live::fallback`], sorted by key.
+    predictor: Predictor,
+    /// The fallback prompts, sorted by key and then by priority.
     fallback_prompts: Vec<Arc<ResolvedValue>>,
 }
 
@@ -159,6 +169,8 @@ struct Context {
 struct Clock {
     epoch: Instant,
     last_contact_ms: AtomicI64,
+    /// The last contact at which the config served the cluster's values.
+    last_current_ms: AtomicI64,
     refresh: Refresh,
 }
 
@@ -191,7 +203,7 @@ impl Namespace {
     pub fn live<T: DeserializeOwned + Send + Sync + 'static>(&self) -> Live<T> {
         Live {
             namespace: self.clone(),
-            reveal: false,
+            secrets: Secrets::Masked,
             start_timeout: None,
             cache_file: None,
             cache_key: None,
@@ -206,8 +218,21 @@ impl Namespace {
 impl<T> Live<T> {
     /// Returns secrets unmasked. This requires the reveal permission in every environment in the
     /// fallback chain, and each read is audited.
+    ///
+    /// A secret that can't be revealed fails the start. If it is created later, it is left out of the
+    /// values and reported. Prefer [`Live::secrets`], which ignores the secrets that you don't use.
     pub fn reveal(mut self) -> Self {
-        self.reveal = true;
+        if !self.secrets.are_revealed() {
+            self.secrets = Secrets::All;
+        }
+        self
+    }
+
+    /// Like [`Live::reveal`], but only for these keys. Other secrets are left out of the values, and
+    /// need no permission. The start fails with [`Error::InvalidArgument`] if the list or a key is
+    /// empty, or if the keys exceed 4 KiB.
+    pub fn secrets<K: Into<String>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
+        self.secrets = Secrets::listed(keys);
         self
     }
 
@@ -253,7 +278,7 @@ impl<T> Live<T> {
 
     fn check(&self) -> Result<(), Error> {
         match (&self.cache_file, &self.cache_key) {
-            (Some(_), None) if self.reveal => Err(Error::InvalidArgument {
+            (Some(_), None) if self.secrets.are_revealed() => Err(Error::InvalidArgument {
                 field: "cache_key",
                 reason: "required to cache revealed secrets; set a 32-byte key".to_owned(),
             }),
@@ -311,6 +336,7 @@ impl<T> Config<T> {
             revision: state.resolution.resolved.revision,
             source: state.source,
             last_contact_age: self.clock.age(),
+            age: if state.is_current() { self.clock.age() } else { self.clock.outdated_for() },
             problem: state.problem.or_else(rollout).or(state.link_problem).or(stop),
             cache_problem: state.cache_problem,
         }
@@ -347,12 +373,13 @@ impl Clock {
         Self {
             epoch: Instant::now(),
             last_contact_ms: AtomicI64::new(0),
+            last_current_ms: AtomicI64::new(0),
             refresh: Refresh::default(),
         }
     }
 
     fn unconfirmed() -> Self {
-        Self { last_contact_ms: AtomicI64::new(i64::MIN), ..Self::new() }
+        Self { last_contact_ms: i64::MIN.into(), last_current_ms: i64::MIN.into(), ..Self::new() }
     }
 
     /// Records a message from a node whose state was up to date `staleness_ms` ago.
@@ -365,11 +392,25 @@ impl Clock {
         let age = SystemTime::now().duration_since(time).unwrap_or_default();
         let ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
         self.last_contact_ms.store(ms.saturating_neg(), Ordering::Release);
+        self.record_current();
+    }
+
+    /// Records that the served values were the cluster's values at the last contact.
+    fn record_current(&self) {
+        self.last_current_ms.store(self.last_contact_ms.load(Ordering::Acquire), Ordering::Release);
     }
 
     fn age(&self) -> Duration {
+        self.since(&self.last_contact_ms)
+    }
+
+    fn outdated_for(&self) -> Duration {
+        self.since(&self.last_current_ms)
+    }
+
+    fn since(&self, time_ms: &AtomicI64) -> Duration {
         let now = i64::try_from(self.epoch.elapsed().as_millis()).unwrap_or(i64::MAX);
-        let age = now.saturating_sub(self.last_contact_ms.load(Ordering::Acquire));
+        let age = now.saturating_sub(time_ms.load(Ordering::Acquire));
         Duration::from_millis(u64::try_from(age).unwrap_or(0))
     }
 }

@@ -12,13 +12,15 @@ use serde_json::Value;
 
 use super::Context;
 use super::candidate::{Candidate, Rejected, variant};
-use super::entries::with_key;
+use super::entries::{layer_of, with_key};
 use super::rollouts::Rollouts;
 use crate::error::{Error, Rejection};
+use crate::secrets::is_withheld;
 use crate::v1::ResolvedValue;
 use crate::value::decode;
 
-const NOT_A_PROMPT: &str = "the value is not a prompt";
+pub(super) const NOT_A_PROMPT: &str = "the value is not a prompt";
+pub(super) const NOT_TEXT: &str = "this is a chat prompt; use `request` or `parts`";
 
 /// The version of a prompt that one user gets. Dereferences to [`Prompt`], which has no messages for a
 /// text prompt.
@@ -48,11 +50,12 @@ pub(super) enum Order {
     StableFirst,
 }
 
-/// Records the failures of one stable prompt or candidate.
+/// Records the renders of one stable prompt or candidate.
 struct Recorder {
     context: Arc<Context>,
     /// For a candidate, this is the rollout's entry.
     entry: Arc<ResolvedValue>,
+    stable: Arc<ResolvedValue>,
     layers: String,
     revision: u64,
     is_candidate: bool,
@@ -108,7 +111,7 @@ impl LivePrompt {
     ) -> Result<(String, &Self), Problem> {
         self.attempt(values, |own, values| match &own.text {
             Some(template) => render_text(template, values),
-            None => Err(wrong_kind("this is a chat prompt; use `request` or `parts`")),
+            None => Err(wrong_kind(NOT_TEXT)),
         })
     }
 
@@ -135,7 +138,10 @@ impl LivePrompt {
     ) -> Result<(R, &Self), Problem> {
         let values = values.into_iter().map(|(name, value)| (name.into(), value)).collect();
         let problem = match render(self, &values) {
-            Ok(request) => return Ok((request, self)),
+            Ok(request) => {
+                self.recorder.record_success(&values);
+                return Ok((request, self));
+            }
             Err(problem) => problem,
         };
         let is_candidate = self.recorder.is_candidate;
@@ -144,6 +150,7 @@ impl LivePrompt {
                 if is_candidate {
                     self.recorder.record(describe(&problem));
                 }
+                backup.recorder.record_success(&values);
                 return Ok((request, backup));
             }
             // The stable prompt fails too, so the rollout isn't the cause.
@@ -173,23 +180,25 @@ fn wrong_kind(message: &str) -> Problem {
 }
 
 /// Describes a problem for a report, without the quoted excerpt of an invalid template.
-fn describe(problem: &Problem) -> String {
+pub(super) fn describe(problem: &Problem) -> String {
     problem.to_string().split(" \"").next().unwrap_or_default().to_owned()
 }
 
 impl Recorder {
+    fn record_success(&self, values: &BTreeMap<String, Value>) {
+        let Self { context, stable, layers, .. } = self;
+        if context.predictor.record(&stable.key, layer_of(stable, layers), values) {
+            context.failures.request_check();
+        }
+    }
+
     fn record(&self, reason: String) {
         let Self { context, entry, layers, revision, .. } = self;
         if !self.is_candidate {
             let reason = if entry.secret { "failed to render a secret".to_owned() } else { reason };
             context.failures.fail(entry, layers, reason);
         } else if !self.has_rejected.swap(true, Ordering::AcqRel) {
-            let (key, text) = (entry.key.clone(), format!("{}: {reason}", entry.key));
-            let error =
-                Error::Deserialize { namespace: layers.clone(), key, path: ".".into(), reason };
-            let problem = super::Problem { error, revision: *revision };
-            let (entry, layers) = (Arc::clone(entry), layers.clone());
-            context.failures.reject(vec![Rejected { entry, layers, problem, text }]);
+            context.failures.reject(vec![Rejected::unrenderable(entry, layers, *revision, reason)]);
         }
     }
 }
@@ -201,8 +210,14 @@ impl fmt::Debug for Recorder {
 }
 
 impl<T> Rollouts<T> {
-    pub(super) fn prompt(&self, key: &str, user: Option<&str>) -> Result<Arc<LivePrompt>, Error> {
-        let stable = self.stable_prompt(key).ok_or_else(|| Rejection {
+    /// `is_own_layer` selects the layers whose fallback prompts apply.
+    pub(super) fn prompt(
+        &self,
+        key: &str,
+        user: Option<&str>,
+        is_own_layer: impl Fn(&str) -> bool,
+    ) -> Result<Arc<LivePrompt>, Error> {
+        let stable = self.stable_prompt(key, is_own_layer).ok_or_else(|| Rejection {
             code: "NOT_FOUND".to_owned(),
             message: format!(
                 "{key} not found in {}; pass the full key, such as prompt/support",
@@ -214,12 +229,10 @@ impl<T> Rollouts<T> {
         let candidate = user.and_then(|user| self.candidate_for(user, key));
         let order = match candidate {
             None => Order::StableOnly,
-            Some(new) if self.context.failures.has_failed_to_render(&new.entry) => {
-                Order::StableFirst
-            }
+            Some(new) if self.is_unrenderable(stable, new) => Order::StableFirst,
             Some(_) => Order::CandidateFirst,
         };
-        let cache_key = (key.to_owned(), order);
+        let cache_key = (Arc::as_ptr(stable).addr(), order);
         if let Some(prompt) = self.cache().prompts.get(&cache_key) {
             return Ok(Arc::clone(prompt));
         }
@@ -247,9 +260,26 @@ impl<T> Rollouts<T> {
     }
 
     /// Returns the entry at `key`, or the application's fallback prompt if there is no such entry.
-    pub(super) fn stable_prompt(&self, key: &str) -> Option<&Arc<ResolvedValue>> {
-        let lists = [&self.values, &self.context.fallback_prompts];
-        lists.into_iter().find_map(|values| with_key(values, key).first())
+    pub(super) fn stable_prompt(
+        &self,
+        key: &str,
+        is_own_layer: impl Fn(&str) -> bool,
+    ) -> Option<&Arc<ResolvedValue>> {
+        if let Some(stored) = with_key(&self.values, key).first() {
+            return Some(stored);
+        }
+        if with_key(&self.resolution.resolved.values, key).iter().any(|value| is_withheld(value)) {
+            return None;
+        }
+        let fallbacks = with_key(&self.context.fallback_prompts, key);
+        fallbacks.iter().find(|prompt| is_own_layer(&prompt.namespace))
+    }
+
+    fn is_unrenderable(&self, stable: &ResolvedValue, candidate: &Candidate<T>) -> bool {
+        let Context { failures, predictor, .. } = &*self.context;
+        let layers = &self.resolution.resolved.namespace;
+        failures.has_failed_to_render(&candidate.entry)
+            || !self.is_outdated && predictor.verdict(stable, candidate, layers).is_some()
     }
 
     fn parse_prompt(
@@ -284,6 +314,7 @@ impl<T> Rollouts<T> {
         Recorder {
             context: Arc::clone(&self.context),
             entry: Arc::clone(candidate.map_or(stable, |candidate| &candidate.entry)),
+            stable: Arc::clone(stable),
             layers: self.resolution.resolved.namespace.clone(),
             revision: self.resolution.resolved.revision,
             is_candidate: candidate.is_some(),

@@ -1,6 +1,6 @@
 //! Loads and watches a live config's namespace.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
@@ -9,14 +9,17 @@ use super::state::Resolution;
 use super::{Clock, Values};
 use crate::client::cluster;
 use crate::error::Error;
+use crate::headers;
 use crate::namespace::{Freshness, Namespace};
+use crate::secrets::Secrets;
 use crate::v1::WatchRequest;
 use crate::watch::Watch;
 
 #[derive(Clone)]
 pub(super) struct Reader {
     pub(super) namespace: Namespace,
-    pub(super) reveal: bool,
+    pub(super) secrets: Secrets,
+    pub(super) warning: Arc<Once>,
     pub(super) clock: Arc<Clock>,
     /// The cluster of the latest load. A watch of any other cluster must cause a reload.
     pub(super) cluster: watch::Sender<Option<String>>,
@@ -33,6 +36,15 @@ impl Reader {
         reader
     }
 
+    /// Returns a reader for which nodes withhold the secrets that it can't reveal, instead of failing.
+    pub(super) fn withholding(&self) -> Self {
+        let mut reader = self.clone();
+        if self.secrets.are_revealed() {
+            reader.namespace.client = reader.namespace.client.with_flag("x-config-withhold");
+        }
+        reader
+    }
+
     /// Resolves the namespace, without retries if `once` is set. The node omits the values if they
     /// match the ETag in `known`.
     pub(super) async fn resolve(
@@ -45,24 +57,29 @@ impl Reader {
         if once {
             namespace.client = namespace.client.once();
         }
+        let revealed = self.secrets.are_revealed();
         let if_none_match = known.and_then(|known| known.etag.as_ref());
-        let response = namespace.resolved(freshness, self.reveal, if_none_match).await?;
+        let response = namespace.resolved(freshness, revealed, if_none_match).await?;
         let cluster = self.record_contact(response.metadata());
         let etag = response.metadata().get("etag").cloned();
-        let mut resolved = Values::from(response.into_inner());
+        let mut resolved = Values::from(response.into_inner()).restricted_to(&self.secrets);
         if let Some(known) = known.filter(|known| etag.is_some() && known.etag == etag) {
             resolved = Values { revision: resolved.revision, ..known.resolved.clone() };
         }
-        let masked = resolved.values.iter().filter(|value| value.secret && !self.reveal);
+        let masked = resolved.values.iter().filter(|value| value.secret && !revealed);
         let masked: Vec<&str> = masked.map(|value| value.key.as_str()).collect();
         if !masked.is_empty() {
             tracing::warn!(keys = ?masked, "secrets are masked; use `reveal` to read their values");
         }
-        Ok(Resolution { resolved, cluster, revealed: self.reveal, etag })
+        Ok(Resolution { resolved, cluster, revealed, etag })
     }
 
-    /// Records how current a response is, and returns the ID of its cluster.
+    /// Records how current a response is, logs its warning, and returns the ID of its cluster.
     pub(super) fn record_contact(&self, metadata: &MetadataMap) -> String {
+        if let Some(warning) = headers::warning(metadata) {
+            self.warning
+                .call_once(|| tracing::warn!(namespace = %self.namespace.name(), "{warning}"));
+        }
         let staleness_ms = metadata.get("x-config-staleness-ms");
         self.clock.record_contact(
             staleness_ms.and_then(|ms| ms.to_str().ok()?.parse().ok()).unwrap_or(0),

@@ -40,6 +40,8 @@ pub(super) struct Rollouts<T> {
     pub(super) candidates: Vec<Candidate<T>>,
     /// Whether all candidates have been validated before, with the same values.
     pub(super) is_known_valid: bool,
+    /// Whether these are a blocked tenant's last valid values, whose rollouts may have ended.
+    pub(super) is_outdated: bool,
     has_logged: AtomicBool,
     cache: Mutex<Cache<T>>,
     /// [`Config::status`] validates candidates, but has no bound on `T`.
@@ -51,7 +53,8 @@ pub(super) struct Cache<T> {
     configs: HashMap<Vec<usize>, Option<Arc<T>>>,
     /// The keys of `configs`, oldest first.
     combinations: VecDeque<Vec<usize>>,
-    pub(super) prompts: HashMap<(String, Order), Arc<LivePrompt>>,
+    /// Keyed by the memory address of the stable entry, which outlives this cache.
+    pub(super) prompts: HashMap<(usize, Order), Arc<LivePrompt>>,
 }
 
 /// Omits the values.
@@ -73,6 +76,7 @@ impl<T: DeserializeOwned> Rollouts<T> {
             origins: OnceLock::new(),
             candidates,
             is_known_valid: false,
+            is_outdated: false,
             has_logged: AtomicBool::new(false),
             cache: Mutex::new(Cache { configs, combinations, prompts }),
             decode: decode_namespace,
@@ -116,7 +120,8 @@ impl<T> Rollouts<T> {
         self.parse(&self.values)
     }
 
-    /// Returns the invalid candidates, followed by the rollouts that requests have rejected.
+    /// Returns the invalid candidates, followed by the rollouts that requests have rejected or would
+    /// reject.
     pub(super) fn rejected(&self, blocked: Option<&Values>) -> Vec<Rejected> {
         let mut rejected = self.invalid(blocked);
         for group in self.context.failures.rollouts() {
@@ -124,7 +129,19 @@ impl<T> Rollouts<T> {
                 rejected.extend_from_slice(&group);
             }
         }
+        rejected.extend(self.predicted(blocked));
         rejected
+    }
+
+    /// Returns the newest candidates that would fail to render.
+    pub(super) fn predicted(&self, blocked: Option<&Values>) -> Vec<Rejected> {
+        if let Some(latest) = blocked {
+            return self.context.predict_all(latest);
+        }
+        let predict = |new: &Candidate<T>| {
+            self.context.predict(&self.values[new.index], new, &self.resolution.resolved)
+        };
+        self.candidates.iter().filter_map(predict).collect()
     }
 
     /// Validates all candidates. If newer values are `blocked`, validates their candidates instead,
@@ -313,7 +330,7 @@ impl<T: DeserializeOwned> Config<T> {
     /// an update instead, add the key to `T` as a [`Prompt`](crate::Prompt) field.
     pub fn prompt(&self, key: &str, user: Option<&str>) -> Result<Arc<LivePrompt>, Error> {
         let rollouts = Arc::clone(&self.state().rollouts);
-        rollouts.prompt(key, user)
+        rollouts.prompt(key, user, |_| true)
     }
 
     /// Like [`Config::get_for`], but also returns the revision, the sources and each value's

@@ -1,6 +1,6 @@
 //! Starts a live config from the cluster, falling back to the cache file or to fallback values.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::{Duration, SystemTime};
 
 use serde::de::DeserializeOwned;
@@ -14,6 +14,7 @@ use super::refresh::Moment;
 use super::saver::Saver;
 use super::state::{Resolution, State};
 use super::task::Task;
+use super::withheld::Withheld;
 use super::{Clock, Config, Context, Live, Origin, Problem, Source, Values};
 use crate::error::Error;
 use crate::namespace::Freshness;
@@ -27,28 +28,27 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 const FATAL_CODES: [&str; 3] = ["INVALID_ARGUMENT", "NOT_FOUND", "PERMISSION_DENIED"];
 
 /// The parts that every kind of live config starts from.
-pub(super) struct Setup<T, B> {
+pub(super) struct Setup<B> {
     pub(super) reader: Reader,
     pub(super) reporter: Option<Reporter>,
     pub(super) saver: Arc<Saver>,
     pub(super) context: Arc<Context>,
     pub(super) cache: Result<Option<Saved<B>>, Error>,
-    pub(super) fallback: Option<State<T>>,
+    pub(super) fallback: Option<Fallback>,
     /// How long to wait for a node.
     pub(super) timeout: Duration,
 }
 
-pub(super) async fn set_up<T: DeserializeOwned, B: Body>(
-    mut live: Live<T>,
-) -> Result<Setup<T, B>, Error> {
+pub(super) async fn set_up<T, B: Body>(mut live: Live<T>) -> Result<Setup<B>, Error> {
     live.check()?;
-    let fallback = live.fallback.take().transpose().map_err(fallback::invalid)?;
+    let mut fallback = live.fallback.take().transpose().map_err(fallback::invalid)?;
+    if let Some(fallback) = &mut fallback {
+        fallback.resolution.revealed = live.secrets.are_revealed();
+    }
     let fallback_prompts = fallback.as_ref().map(Fallback::prompts).unwrap_or_default();
     let context = Arc::new(Context { fallback_prompts, ..Context::default() });
-    let validate = |values: Fallback| State::of(values.0, Source::Fallback, &context);
-    let fallback = fallback.map(validate).transpose().map_err(fallback::invalid)?;
-    live.namespace.client = live.namespace.client.with_overridden();
-    let Live { namespace, reveal, start_timeout, cache_file, cache_key, name, report, .. } = live;
+    let Live { mut namespace, secrets, start_timeout, cache_file, cache_key, name, report, .. } =
+        live;
     let reporter = report.then(|| {
         let report = ReportRequest {
             namespace: namespace.name().to_owned(),
@@ -59,17 +59,25 @@ pub(super) async fn set_up<T: DeserializeOwned, B: Body>(
         };
         Reporter::new(namespace.client.clone(), report)
     });
+    let client = reporter.as_ref().map_or(&namespace.client, Reporter::client);
+    namespace.client = secrets.select(client)?.with_overridden();
     let file = cache_file.map(|path| CacheFile {
         path,
         namespace: namespace.name().to_owned(),
         environment: namespace.environment_name(),
-        revealed: reveal,
+        secrets: secrets.clone(),
         key: cache_key,
     });
     let clock = Arc::new(Clock::unconfirmed());
     let mut saver = Saver::new(file, Arc::clone(&clock));
     let cache = saver.load().await;
-    let reader = Reader { namespace, reveal, clock, cluster: watch::Sender::default() };
+    let reader = Reader {
+        namespace,
+        secrets,
+        warning: Arc::new(Once::new()),
+        clock,
+        cluster: watch::Sender::default(),
+    };
     let has_values = matches!(cache, Ok(Some(_))) || fallback.is_some();
     // Without other values to start from, rely on the client's own timeout.
     let timeout = start_timeout.or(has_values.then_some(START_TIMEOUT)).unwrap_or(Duration::MAX);
@@ -100,6 +108,7 @@ where
 {
     let Setup { reader, reporter, saver, context, cache, fallback, timeout } =
         set_up::<T, Resolution>(live).await?;
+    let fallback = fallback.map(|values| values.into_state(&context)).transpose()?;
     let clock = Arc::clone(&reader.clock);
     let last_values = cache.as_ref().ok().and_then(Option::as_ref);
     let open = |values| State::<T>::of(Arc::new(values), Source::File, &context);
@@ -138,7 +147,8 @@ where
     let link_error = error.clone().filter(|_| latest.is_none());
     let link_problem = link_error.map(|error| Problem { error, revision: 0 });
     let (state, mut receiver) = watch::channel(State { cache_problem, link_problem, ..state });
-    let updater = Updater { reader, state, reporter, saver, context };
+    let updater =
+        Updater { reader, state, reporter, saver, context, withheld: Withheld::default() };
     let mut next = Next::Resolve { at_least: revision, newest: true };
     match (latest, error) {
         (Some(latest), None) => {
@@ -204,10 +214,7 @@ pub(super) fn from_file<B, S>(
 }
 
 /// Returns the fallback values if they can be used after `error`.
-pub(super) fn from_fallback<T>(
-    error: Error,
-    fallback: Option<State<T>>,
-) -> Result<State<T>, Error> {
+pub(super) fn from_fallback<S>(error: Error, fallback: Option<S>) -> Result<S, Error> {
     let Some(state) = fallback.filter(|_| !is_fatal(&error)) else { return Err(error) };
     tracing::error!(reason = %error, "starting from fallback values");
     Ok(state)

@@ -122,6 +122,13 @@ impl<T: DeserializeOwned> State<T> {
     }
 }
 
+impl<T> State<T> {
+    /// Returns whether the served values are the latest ones that a node has sent.
+    pub(super) fn is_current(&self) -> bool {
+        self.source == Source::Node && self.problem.is_none()
+    }
+}
+
 impl<T> Clone for State<T> {
     fn clone(&self) -> Self {
         Self {
@@ -178,4 +185,11 @@ pub(super) fn report<T>(
         *slot = Some(problem);
         is_new
     });
+}
+
+/// Clears a problem, and returns whether there was one.
+pub(super) fn clear(slot: &mut Option<Problem>) -> bool {
+    let Some(problem) = slot.take() else { return false };
+    tracing::info!(from = %problem.error, "live config recovered");
+    true
 }

@@ -1,38 +1,45 @@
 //! A live config's background task. If its runtime shuts down, the task is restarted on the next
 //! runtime that reads the config.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::follow::{Next, Subscriber};
-use super::saver::Saver;
-use super::state::State;
 
-/// A task handle that aborts the task and flushes the cache file on drop.
+/// A task handle that aborts the task and flushes the cache file and the report on drop.
 pub(super) struct Task {
     start: Box<dyn Fn() -> Option<AbortHandle> + Send + Sync>,
     running: Mutex<AbortHandle>,
-    saver: Arc<Saver>,
+    flush: Box<dyn Fn() + Send + Sync>,
+    is_dropped: Arc<AtomicBool>,
 }
 
 /// A guard that notifies readers when the task stops.
-struct StopGuard<T>(watch::Sender<State<T>>, Arc<Saver>);
+struct StopGuard<S: Subscriber> {
+    subscriber: Arc<S>,
+    is_dropped: Arc<AtomicBool>,
+}
 
-impl<T> Drop for StopGuard<T> {
+impl<S: Subscriber> Drop for StopGuard<S> {
     fn drop(&mut self) {
-        self.0.send_modify(|state| state.stopped = true);
         // A config in a `static` is never dropped.
-        self.1.flush();
+        if !self.is_dropped.load(Ordering::Acquire) {
+            flush(&*self.subscriber);
+        }
+        self.subscriber.updater().state.send_modify(|state| state.stopped = true);
     }
 }
 
 impl Task {
     pub(super) fn new(subscriber: Arc<impl Subscriber>, first: Next) -> Self {
-        let running = Mutex::new(spawn(Arc::clone(&subscriber), first));
-        let saver = Arc::clone(&subscriber.updater().saver);
+        let is_dropped = Arc::default();
+        let running = Mutex::new(spawn(&subscriber, &is_dropped, first));
+        let flushed = Arc::clone(&subscriber);
+        let flush = Box::new(move || flush(&*flushed));
+        let flag = Arc::clone(&is_dropped);
         let start = Box::new(move || {
             Handle::try_current().ok()?;
             let mut was_stopped = false;
@@ -42,10 +49,10 @@ impl Task {
             });
             was_stopped.then(|| {
                 let at_least = subscriber.updater().state.borrow().resolution.resolved.revision;
-                spawn(Arc::clone(&subscriber), Next::Resolve { at_least, newest: true })
+                spawn(&subscriber, &flag, Next::Resolve { at_least, newest: true })
             })
         });
-        Self { start, running, saver }
+        Self { start, running, flush, is_dropped }
     }
 
     /// Restarts the task on the current runtime if it has stopped.
@@ -58,18 +65,32 @@ impl Task {
 
 impl Drop for Task {
     fn drop(&mut self) {
+        self.is_dropped.store(true, Ordering::Release);
         self.running.lock().unwrap_or_else(PoisonError::into_inner).abort();
-        // This blocks, because the process may be about to exit.
-        self.saver.flush();
+        (self.flush)();
     }
 }
 
-fn spawn(subscriber: Arc<impl Subscriber>, first: Next) -> AbortHandle {
+/// This blocks, because the process may be about to exit.
+fn flush(subscriber: &impl Subscriber) {
+    let updater = subscriber.updater();
+    updater.saver.flush();
+    if let Some(reporter) = &updater.reporter {
+        reporter.flush(subscriber.report());
+    }
+}
+
+fn spawn(
+    subscriber: &Arc<impl Subscriber>,
+    is_dropped: &Arc<AtomicBool>,
+    first: Next,
+) -> AbortHandle {
     let guard =
-        StopGuard(subscriber.updater().state.clone(), Arc::clone(&subscriber.updater().saver));
+        StopGuard { subscriber: Arc::clone(subscriber), is_dropped: Arc::clone(is_dropped) };
     let task = async move {
-        let _guard = guard;
-        subscriber.updater().run(&*subscriber, first).await;
+        let StopGuard { subscriber, .. } = &guard;
+        subscriber.updater().run(&**subscriber, first).await;
+        drop(guard);
     };
     tokio::spawn(task).abort_handle()
 }

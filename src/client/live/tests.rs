@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::{Config, in_memory};
-use crate::v1::ReportProblemsRequest;
+use crate::report::Report;
 
 fn prompt(content: &str) -> Value {
     json!({"messages": [{"role": "user", "content": content}]})
@@ -28,7 +28,7 @@ fn render(config: &Config<IgnoredAny>, variable: &str) -> String {
     variants.map(|source| source.unwrap_or("error")).join(" ")
 }
 
-fn report(config: &Config<IgnoredAny>) -> ReportProblemsRequest {
+fn report(config: &Config<IgnoredAny>) -> Report {
     let rollouts = Arc::clone(&config.state().rollouts);
     rollouts.context.failures.prune(|_| Some(Arc::clone(&rollouts)));
     rollouts.context.failures.report(rollouts.rejected(None).iter())

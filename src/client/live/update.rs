@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
+use super::candidate::Candidate;
 use super::entries::changed;
 use super::follow::{Next, Subscriber, Updater};
-use super::state::{Resolution, State, describe_rejection, report};
+use super::reader::Reader;
+use super::state::{Resolution, State, clear, describe_rejection, report};
 use super::{Problem, Source, Values};
 use crate::error::Error;
-use crate::namespace::{Freshness, Namespace};
+use crate::namespace::Freshness;
+use crate::report::Report;
 use crate::v1::WatchResponse;
 
 /// The time between an update and the validation of its candidates. A burst of updates shares one
@@ -30,7 +33,12 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Updater<T> {
         if !self.reader.clock.refresh.has_waiters() {
             tokio::time::sleep(current.resolved.spread()).await;
         }
-        let latest = Arc::new(self.reader.resolve(freshness, once, Some(&current)).await?);
+        let mut latest = self.reloader().resolve(freshness, once, Some(&current)).await?;
+        if latest.resolved.takes_secret_from(&current.resolved) {
+            // A role mistake must not take away a working secret, so let the node fail the request.
+            latest = self.reader.resolve(freshness, once, None).await?;
+        }
+        let latest = Arc::new(latest);
         let revision = latest.resolved.revision;
         if let Some(at_least) = freshness.min_revision.filter(|at_least| revision < *at_least) {
             return Err(Error::NotSent {
@@ -48,13 +56,18 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Updater<T> {
     }
 
     async fn apply(&self, changes: &[WatchResponse], values: Option<Arc<Resolution>>) -> Next {
-        let Namespace { client, .. } = &self.reader.namespace;
-        let (environments, revealed) = (self.reader.namespace.fallback(), self.reader.reveal);
+        let Reader { namespace, secrets, .. } = self.reader.withholding();
+        let environments = namespace.fallback();
+        let revealed = secrets.are_revealed();
+        let served = Arc::clone(&self.state.borrow().resolution);
         let mut states: Vec<Arc<Resolution>> = Vec::new();
         for change in changes {
             let Some(before) = states.last().or(values.as_ref()) else { break };
-            let after = before.resolved.after(client, change, &environments, revealed);
+            let after = before.resolved.advance(&namespace.client, change, &environments, &secrets);
             let Some(resolved) = after.await else { break };
+            if resolved.takes_secret_from(&served.resolved) {
+                break;
+            }
             let cluster = before.cluster.clone();
             states.push(Arc::new(Resolution { resolved, cluster, revealed, etag: None }));
         }
@@ -74,25 +87,38 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Updater<T> {
         Next::Watch { after: revision, values: states.pop() }
     }
 
-    /// Connection problems aren't reported, since the node can see that the client is behind.
     async fn check(&self) {
-        if !self.state.borrow().rollouts.candidates.is_empty() {
+        let is_unchecked = |candidate: &Candidate<T>| candidate.config.get().is_none();
+        if self.state.borrow().rollouts.candidates.iter().any(is_unchecked) {
             tokio::time::sleep(CHECK_DELAY).await;
         }
-        let State { rollouts, resolution, problem, blocked, .. } = self.state.borrow().clone();
-        self.context.failures.prune(|_| Some(Arc::clone(&rollouts)));
+        let rollouts = Arc::clone(&self.state.borrow().rollouts);
         for candidate in &rollouts.candidates {
             rollouts.with_candidate(candidate).ok();
             tokio::task::yield_now().await;
         }
+    }
+
+    fn report(&self) -> Report {
+        let State { rollouts, resolution, problem, blocked, .. } = self.state.borrow().clone();
+        let blocked = blocked.as_ref().map(|latest| &latest.resolved);
+        let failures = &self.context.failures;
+        failures.prune(|_| Some(Arc::clone(&rollouts)));
+        failures.announce(rollouts.predicted(blocked));
         rollouts.log_invalid();
-        let Some(reporter) = &self.reporter else { return };
-        let rejected = rollouts.rejected(blocked.as_ref().map(|latest| &latest.resolved));
+        let rejected = rollouts.rejected(blocked);
         let revision = resolution.resolved.revision;
         let text = describe_rejection(problem.as_ref(), &rejected);
         let rejected_revision = problem.map_or(0, |problem| problem.revision).max(revision);
-        let lists = self.context.failures.report(rejected.iter());
-        reporter.tell_all(&resolution.cluster, revision, text.zip(Some(rejected_revision)), lists);
+        let latest = blocked.unwrap_or(&resolution.resolved);
+        let denied = latest.values.iter().filter(|value| self.reader.secrets.is_denied(value));
+        Report {
+            cluster: resolution.cluster.clone(),
+            revision,
+            problem: text.zip(Some(rejected_revision)),
+            withheld_secrets: self.withheld.replace(denied, &latest.namespace),
+            ..failures.report(rejected.iter())
+        }
     }
 }
 
@@ -122,7 +148,9 @@ impl<T: DeserializeOwned> Updater<T> {
             (state.value, state.rollouts) = (value, Arc::clone(&rollouts));
             (state.resolution, state.source, state.blocked) =
                 (Arc::clone(latest), Source::Node, None);
-            is_new | state.problem.take().is_some() | state.link_problem.take().is_some()
+            let was_blocked = clear(&mut state.problem);
+            let was_disconnected = clear(&mut state.link_problem);
+            is_new || was_blocked || was_disconnected
         });
         self.context.failures.prune(|_| Some(Arc::clone(&rollouts)));
         if is_new {

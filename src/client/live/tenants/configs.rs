@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
+use llm_config_values::rollout::PREFIX;
 use serde::de::DeserializeOwned;
 
 use super::store::{DEFAULT, Deletion, Scope, Store, Version};
@@ -11,7 +12,7 @@ use crate::error::Error;
 use crate::live::aborts::deletes_rollout;
 use crate::live::candidate::Rejected;
 use crate::live::rollouts::Rollouts;
-use crate::live::state::describe_rejection;
+use crate::live::state::{Resolution, describe_rejection};
 use crate::live::{Context, LivePrompt, Problem, Snapshot, Source};
 use crate::v1::Entry;
 
@@ -35,11 +36,28 @@ pub(super) struct State<T> {
     pub(super) rejections: BTreeMap<String, Rejection>,
     /// Whether a problem has appeared, changed or been cleared since the last sweep.
     pub(super) has_news: bool,
+    /// The cluster and the revision up to which all tenants have been checked.
+    pub(super) swept: (String, u64),
     /// The result of each tenant's last check, if it is still cached.
     cache: HashMap<String, Parsed<T>>,
     /// The tenant and size of each addition to the cache, oldest first.
     additions: VecDeque<(String, usize)>,
     cached_bytes: usize,
+}
+
+/// The tenants to check, and the state of the store when the sweep started.
+struct Sweep {
+    tenants: Vec<String>,
+    position: (String, u64),
+    clock: u64,
+}
+
+/// What is known about a version before it is deserialized.
+#[derive(Clone, Copy, PartialEq)]
+enum Standing {
+    Unchecked,
+    Valid,
+    Outdated,
 }
 
 #[derive(Clone, Default)]
@@ -120,6 +138,7 @@ impl<T> Configs<T> {
             store: Store::new(String::new()),
             rejections: BTreeMap::new(),
             has_news: false,
+            swept: (String::new(), 0),
             cache: HashMap::new(),
             additions: VecDeque::new(),
             cached_bytes: 0,
@@ -135,14 +154,42 @@ impl<T> Configs<T> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns each tenant's problems, including the rollouts that its requests have rejected.
+    /// Returns a resolution that has the store's revision but no values.
+    pub(super) fn position(&self) -> Arc<Resolution> {
+        let version = Version { revision: self.read().store.revision, ..Version::default() };
+        Arc::new(self.scope.resolve(DEFAULT, &version))
+    }
+
+    /// Returns each tenant's problems, including the rollouts that its requests have rejected or
+    /// would reject.
     pub(super) fn rejections(&self) -> BTreeMap<String, Rejection> {
         let mut all = self.read().rejections.clone();
-        for group in self.context.failures.rollouts() {
-            let tenant = self.read().store.name(self.scope.tenant_of(&group[0].layers));
-            all.entry(tenant.to_owned()).or_default().rollouts.extend_from_slice(&group);
+        for rollout in self.context.failures.rollouts().concat().into_iter().chain(self.predicted())
+        {
+            let tenant = self.read().store.name(self.scope.tenant_of(&rollout.layers));
+            all.entry(tenant.to_owned()).or_default().rollouts.push(rollout);
         }
         all
+    }
+
+    /// Returns the newest candidates that would fail to render. A shared rollout is listed once, for
+    /// the tenants without entries.
+    pub(super) fn predicted(&self) -> Vec<Rejected> {
+        let store = &self.read().store;
+        let owners = store.with_rollouts.iter().map(|name| Some(name.as_str()));
+        let mut predicted = Vec::new();
+        for owner in [None].into_iter().chain(owners) {
+            let owned = store.entries_of(owner);
+            let mut keys = owned.iter().filter_map(|entry| entry.key.strip_prefix(PREFIX));
+            if !keys.any(|key| self.context.predictor.has_rendered(key)) {
+                continue;
+            }
+            let name = owner.unwrap_or(DEFAULT);
+            let latest = self.scope.resolve(name, &store.current(&store.tenants[name]));
+            let rollouts = self.context.predict_all(&latest.resolved).into_iter();
+            predicted.extend(rollouts.filter(|rollout| owned.contains(&rollout.entry)));
+        }
+        predicted
     }
 
     /// Switches to a freshly loaded store.
@@ -171,7 +218,17 @@ impl<T: DeserializeOwned> Configs<T> {
         key: &str,
         user: Option<&str>,
     ) -> Result<Arc<LivePrompt>, Error> {
-        self.inspect(tenant, true, |rollouts| rollouts.prompt(key, user))?.1
+        let is_own_layer = |layer: &str| self.scope.is_layer_of(tenant, layer);
+        self.inspect(tenant, true, |rollouts| rollouts.prompt(key, user, is_own_layer))?.1
+    }
+
+    /// Fails if the last sweep found no tenant with valid values.
+    pub(super) fn require_valid_tenant(&self) -> Result<(), Error> {
+        if self.read().store.tenants.values().all(|tenant| tenant.last_valid.is_none()) {
+            let first = self.read().rejections.keys().next().cloned().unwrap_or_default();
+            self.get(&first, None)?;
+        }
+        Ok(())
     }
 
     /// Calls `read` with the tenant's config, and accounts for the candidates that it deserializes.
@@ -215,21 +272,34 @@ impl<T: DeserializeOwned> Configs<T> {
         }
     }
 
-    /// Checks the tenants that changes have affected. Returns the cluster and the revision up to
-    /// which all tenants are now checked.
-    pub(super) async fn sweep(&self) -> (String, u64) {
-        let (tenants, cluster, revision, clock) = {
-            let store = &mut self.write().store;
-            (store.take_pending(), store.cluster.clone(), store.revision, store.clock)
-        };
-        in_time_slices(&tenants, |tenant| self.check_candidates(tenant)).await;
+    /// Checks the tenants that changes have affected.
+    pub(super) async fn sweep(&self) {
+        let sweep = self.start_sweep();
+        in_time_slices(&sweep.tenants, |tenant| self.check_candidates(tenant)).await;
+        self.finish_sweep(sweep);
+    }
+
+    /// Like [`Configs::sweep`], but doesn't need a runtime.
+    pub(super) fn sweep_now(&self) {
+        let sweep = self.start_sweep();
+        sweep.tenants.iter().for_each(|tenant| self.check_candidates(tenant));
+        self.finish_sweep(sweep);
+    }
+
+    fn start_sweep(&self) -> Sweep {
+        let store = &mut self.write().store;
+        let position = (store.cluster.clone(), store.revision);
+        Sweep { tenants: store.take_pending(), position, clock: store.clock }
+    }
+
+    fn finish_sweep(&self, sweep: Sweep) {
         let served =
             |layers: &str| Some(self.get(self.scope.tenant_of(layers), None).ok()?.rollouts);
         self.context.failures.prune(served);
-        let store = &mut self.write().store;
-        store.deletions.retain(|deletion| deletion.applied_at > clock);
-        store.is_sweeping = false;
-        (cluster, revision)
+        let mut state = self.write();
+        state.store.deletions.retain(|deletion| deletion.applied_at > sweep.clock);
+        state.store.is_sweeping = false;
+        state.swept = sweep.position;
     }
 
     /// Validates the tenants' stable values.
@@ -272,14 +342,15 @@ impl<T: DeserializeOwned> Configs<T> {
         let tenant = &store.tenants[name];
         let (current, fallbacks) = (store.current(tenant), store.fallbacks(tenant));
         let is_known_valid = store.is_swept(name) && !rejections.contains_key(name);
+        let standing = if is_known_valid { Standing::Valid } else { Standing::Unchecked };
         let reloaded = (tenant.checked_at < Some(store.loaded_at)).then_some(&current);
         drop(state);
 
         let mut blocked = None;
-        let served = self.parse(name, current.clone(), is_known_valid).or_else(|error| {
+        let served = self.parse(name, current.clone(), standing).or_else(|error| {
             let served = fallbacks.into_iter().find_map(|mut old| {
                 old.aborted.extend(self.aborted(name, &old, &deletions, reloaded));
-                self.parse(name, old, false).ok()
+                self.parse(name, old, Standing::Outdated).ok()
             });
             // The shared layers can be incomplete by design, if every tenant sets some key.
             if name != DEFAULT || served.is_some() {
@@ -330,11 +401,12 @@ impl<T: DeserializeOwned> Configs<T> {
         &self,
         name: &str,
         version: Version,
-        is_known_valid: bool,
+        standing: Standing,
     ) -> Result<(Version, Parsed<T>), Error> {
         let mut rollouts =
             Rollouts::new(Arc::new(self.scope.resolve(name, &version)), &self.context);
-        rollouts.is_known_valid = is_known_valid;
+        rollouts.is_known_valid = standing == Standing::Valid;
+        rollouts.is_outdated = standing == Standing::Outdated;
         let value = rollouts.stable()?;
         let (rollouts, revision) = (Arc::new(rollouts), version.revision);
         Ok((version, Parsed { value, rollouts, revision, selected: Vec::new() }))

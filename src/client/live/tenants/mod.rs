@@ -6,6 +6,7 @@
 //! cluster also learns about rejections by tenants that no one is reading.
 
 mod configs;
+mod in_memory;
 mod saved;
 mod store;
 #[cfg(test)]

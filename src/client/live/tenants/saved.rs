@@ -1,7 +1,7 @@
 //! Encodes all tenants as the body of a cache file. Lists of entries that tenants share in memory
 //! are stored once.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use prost::Message;
@@ -59,6 +59,15 @@ impl Body for Store {
         self.revision
     }
 
+    fn entries(&self) -> impl Iterator<Item = &ResolvedValue> {
+        let current = self.tenants.values().map(|tenant| &tenant.own).chain([&self.shared]);
+        let last_valid = self.tenants.values().flat_map(|tenant| &tenant.last_valid);
+        let lists = current.chain(last_valid.flat_map(|version| [&version.own, &version.shared]));
+        let mut seen = HashSet::new();
+        let distinct = lists.filter(move |list| seen.insert(Arc::as_ptr(list)));
+        distinct.flat_map(|list| list.iter().map(AsRef::as_ref))
+    }
+
     fn to_bytes(&self) -> Vec<u8> {
         let (mut lists, mut indices) = (Vec::new(), HashMap::new());
         let mut index = |entries: &Entries| {
@@ -75,7 +84,7 @@ impl Body for Store {
             last_valid: tenant
                 .last_valid
                 .as_ref()
-                .filter(|version| !is_fallback(&version.shared))
+                .filter(|version| !is_fallback(&version.shared) && !is_fallback(&version.own))
                 .map(|version| SavedVersion {
                     own: index(&version.own),
                     shared: index(&version.shared),
@@ -87,20 +96,25 @@ impl Body for Store {
         SavedStore { cluster, revision: self.revision, lists, tenants }.encode_to_vec()
     }
 
-    fn from_bytes(bytes: &[u8], _: &CacheFile) -> Option<Self> {
+    fn from_bytes(bytes: &[u8], file: &CacheFile) -> Option<Self> {
         let SavedStore { cluster, revision, lists, tenants } = SavedStore::decode(bytes).ok()?;
-        let share = |list: SavedEntries| Arc::new(list.values.into_iter().map(Arc::new).collect());
+        let share = |list: SavedEntries| {
+            let mut entries: Vec<_> = list.values.into_iter().map(Arc::new).collect();
+            file.secrets.restrict(&mut entries);
+            Arc::new(entries)
+        };
         let lists: Vec<Entries> = lists.into_iter().map(share).collect();
         let list = |index: u64| lists.get(usize::try_from(index).ok()?).cloned();
         let mut store = Self::new(cluster);
         (store.revision, store.shared) = (revision, list(0)?);
         for saved in tenants {
-            let tenant = store.tenants.entry(saved.name).or_default();
+            let tenant = store.tenants.entry(saved.name.clone()).or_default();
             tenant.own = list(saved.own)?;
             if let Some(SavedVersion { own, shared, revision, aborted }) = saved.last_valid {
                 tenant.last_valid =
                     Some(Version { own: list(own)?, shared: list(shared)?, revision, aborted });
             }
+            store.index(&saved.name, &file.secrets);
         }
         Some(store)
     }

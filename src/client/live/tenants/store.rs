@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use llm_config_values::json::MASK;
+use llm_config_values::rollout::PREFIX;
 
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::live::entries::{Entries, Priority, put, with_key};
 use crate::live::state::Resolution;
 use crate::live::{FALLBACK, Values};
+use crate::secrets::{Secrets, is_withheld, is_withheld_entry};
 use crate::v1::{Entry, ResolvedValue};
 
 /// The name that stands for all tenants without entries.
@@ -19,12 +21,13 @@ const PROPOSALS_SUFFIX: &str = "/.changes";
 const REPLACED_MAX: usize = 16;
 
 /// The namespaces and environments that a multi-tenant config reads.
+#[derive(Clone)]
 pub(super) struct Scope {
     /// The prefix of the tenants' namespaces, including the slash.
     prefix: String,
     shared: String,
     environment: String,
-    revealed: bool,
+    secrets: Secrets,
 }
 
 /// The entries that one tenant's config is built from.
@@ -63,6 +66,10 @@ pub(super) struct Store {
     pub(super) shared: Entries,
     /// Always includes [`DEFAULT`].
     pub(super) tenants: BTreeMap<String, Tenant>,
+    /// The tenants that have their own rollouts, so that a report doesn't have to visit all tenants.
+    pub(super) with_rollouts: BTreeSet<String>,
+    /// The tenants that have their own denied secrets.
+    with_denied_secrets: BTreeSet<String>,
     /// Counts updates. Unlike the revision, it never decreases.
     pub(super) clock: u64,
     shared_changed_at: u64,
@@ -80,14 +87,26 @@ impl Scope {
     pub(super) fn new(
         pattern: &str,
         environment: impl AsRef<str>,
-        revealed: bool,
+        secrets: Secrets,
     ) -> Result<Self, Error> {
         let (parent, shared) = pattern.split_once("/*,").ok_or_else(|| Error::InvalidArgument {
             field: "namespace",
             reason: "expected a tenant pattern, for example \"tenants/*,shop\"".to_owned(),
         })?;
         let environment = environment.as_ref().to_owned();
-        Ok(Self { prefix: format!("{parent}/"), shared: shared.to_owned(), environment, revealed })
+        Ok(Self { prefix: format!("{parent}/"), shared: shared.to_owned(), environment, secrets })
+    }
+
+    pub(super) fn contains(&self, entry: &Entry) -> bool {
+        match self.tenant(entry) {
+            Some(name) => name != DEFAULT,
+            None => self.priority().layer(&entry.namespace).is_some(),
+        }
+    }
+
+    /// Returns whether a namespace is a shared layer or belongs to `tenant`.
+    pub(super) fn is_layer_of(&self, tenant: &str, namespace: &str) -> bool {
+        namespace.strip_prefix(&self.prefix).is_none_or(|owner| owner == tenant)
     }
 
     pub(super) fn is_proposal(&self, entry: &Entry) -> bool {
@@ -121,7 +140,12 @@ impl Scope {
             revision: version.revision,
         };
         let resolved = resolved.without(&version.aborted);
-        Resolution { resolved, cluster: String::new(), revealed: self.revealed, etag: None }
+        Resolution {
+            resolved,
+            cluster: String::new(),
+            revealed: self.secrets.are_revealed(),
+            etag: None,
+        }
     }
 }
 
@@ -132,6 +156,8 @@ impl Store {
             revision: 0,
             shared: Entries::default(),
             tenants: [(DEFAULT.to_owned(), Tenant::default())].into(),
+            with_rollouts: BTreeSet::new(),
+            with_denied_secrets: BTreeSet::new(),
             clock: 0,
             shared_changed_at: 0,
             loaded_at: 0,
@@ -166,9 +192,9 @@ impl Store {
         changed: impl Iterator<Item = &'e Entry>,
     ) -> Vec<Arc<ResolvedValue>> {
         let mut keys = BTreeMap::new();
-        for entry in changed.filter(|_| scope.revealed) {
+        for entry in changed.filter(|_| scope.secrets.are_revealed()) {
             let tenant = scope.tenant(entry);
-            let stored = tenant.map_or(&self.shared, |name| &self.tenants[self.name(name)].own);
+            let stored = self.entries_of(tenant);
             keys.insert((tenant, &entry.key), Arc::new(with_key(stored, &entry.key).to_vec()));
         }
         for entry in update {
@@ -178,6 +204,47 @@ impl Store {
         }
         let served = keys.values().flat_map(|entries| scope.priority().resolve(entries.iter()));
         served.filter(|value| value.secret && value.value == MASK).collect()
+    }
+
+    /// Returns the withheld secrets that the application wants and would be served.
+    pub(super) fn denied(&self, scope: &Scope) -> Vec<Arc<ResolvedValue>> {
+        let own = self.with_denied_secrets.iter().map(|name| self.entries_of(Some(name)));
+        let lists = own.chain([&self.shared]);
+        let served = lists.flat_map(|entries| scope.priority().resolve(entries.iter()));
+        served.filter(|value| scope.secrets.is_denied(value)).collect()
+    }
+
+    /// Returns whether `update` withholds a secret that is currently revealed and served.
+    pub(super) fn loses_secret_in(&self, scope: &Scope, update: &[Entry]) -> bool {
+        update.iter().filter(|new| is_withheld_entry(new)).any(|new| {
+            let stored = with_key(self.entries_of(scope.tenant(new)), &new.key);
+            scope.priority().resolve(stored.iter()).iter().any(|old| {
+                let is_same_entry = old.namespace == new.namespace && old.source == new.environment;
+                is_same_entry && old.secret && !is_withheld(old)
+            })
+        })
+    }
+
+    /// Returns a tenant's own entries, or the shared entries for `None`.
+    pub(super) fn entries_of(&self, tenant: Option<&str>) -> &Entries {
+        tenant.map_or(&self.shared, |name| &self.tenants[self.name(name)].own)
+    }
+
+    /// Updates the indexes after a tenant's own entries have changed.
+    pub(super) fn index(&mut self, name: &str, secrets: &Secrets) {
+        let own = self.entries_of(Some(name));
+        let has_rollout = own.iter().any(|entry| entry.key.starts_with(PREFIX));
+        let has_denied_secret = own.iter().any(|entry| secrets.is_denied(entry));
+        for (index, is_member) in [
+            (&mut self.with_rollouts, has_rollout),
+            (&mut self.with_denied_secrets, has_denied_secret),
+        ] {
+            if is_member {
+                index.insert(name.to_owned());
+            } else {
+                index.remove(name);
+            }
+        }
     }
 
     pub(super) fn current(&self, tenant: &Tenant) -> Version {
@@ -221,7 +288,8 @@ impl Store {
                 pending.insert(name.to_owned());
             }
         }
-        for name in entries.iter().filter_map(|entry| scope.tenant(entry)) {
+        for name in BTreeSet::from_iter(entries.iter().filter_map(|entry| scope.tenant(entry))) {
+            self.index(name, &scope.secrets);
             if name != DEFAULT && self.tenants.get(name).is_some_and(|tenant| tenant.own.is_empty())
             {
                 self.tenants.remove(name);
@@ -237,6 +305,7 @@ impl Store {
             && is_empty(latest)
             && !is_empty(self)
             && !is_fallback(&self.shared)
+            && !self.tenants.values().any(|tenant| is_fallback(&tenant.own))
     }
 
     /// Prepares a freshly loaded store to replace `before`, keeping each tenant's last valid values.
@@ -280,7 +349,7 @@ impl Store {
     }
 }
 
-/// Returns whether shared entries are the application's fallback values.
-pub(super) fn is_fallback(shared: &Entries) -> bool {
-    shared.first().is_some_and(|value| value.source == FALLBACK)
+/// Returns whether entries are the application's fallback values.
+pub(super) fn is_fallback(entries: &Entries) -> bool {
+    entries.first().is_some_and(|value| value.source == FALLBACK)
 }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::configs::{CACHED_BYTES_MAX, Configs};
 use super::store::Scope;
 use crate::live::cache_file::Body as _;
+use crate::secrets::Secrets;
 use crate::v1::Entry;
 use crate::{Config, Environment};
 
@@ -26,7 +27,10 @@ fn counted<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> 
 }
 
 fn configs() -> Configs<Settings> {
-    Configs::new(Scope::new("t/*,shop", Environment::Base, false).unwrap(), Arc::default())
+    Configs::new(
+        Scope::new("t/*,shop", Environment::Base, Secrets::Masked).unwrap(),
+        Arc::default(),
+    )
 }
 
 /// Applies a change without sweeping. Null deletes the entry.

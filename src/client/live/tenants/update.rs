@@ -8,20 +8,22 @@ use tokio::sync::watch;
 
 use super::Tenants;
 use super::configs::{Configs, Rejection};
-use super::store::{DEFAULT, Scope, Store, Version};
+use super::in_memory::fallback_store;
+use super::store::{Scope, Store};
 use crate::client::{Effect, RESPONSE_BYTES_MAX};
 use crate::error::Error;
 use crate::live::entries::{FETCHES_MAX, changed, fetch};
-use crate::live::failures::truncate;
 use crate::live::follow::{Next, Subscriber, Updater, is_gap};
 use crate::live::reader::Reader;
 use crate::live::refresh::Moment;
 use crate::live::start::{Setup, catch_up, from_fallback, from_file, set_up, within};
-use crate::live::state::{Resolution, State, describe_rejection, report};
+use crate::live::state::{Resolution, State, clear, describe_rejection, report};
 use crate::live::task::Task;
+use crate::live::withheld::Withheld;
 use crate::live::{Config, Live, Origin, Problem, Source};
 use crate::namespace::Freshness;
 use crate::newer_calls::explain_unimplemented;
+use crate::report::{Report, truncate};
 use crate::v1::tenant_service_client::TenantServiceClient;
 use crate::v1::{Entry, ListTenantEntriesRequest, TenantRejection, WatchResponse};
 
@@ -50,7 +52,7 @@ struct Load<'a> {
 impl Load<'_> {
     /// Returns the entries and tombstones of all pages, with their cluster and revision.
     async fn entries(&self, reader: &Reader) -> Result<(Vec<Entry>, String, u64), Error> {
-        let Reader { namespace, reveal, .. } = reader;
+        let Reader { namespace, secrets, .. } = reader;
         let client = if self.once { namespace.client.once() } else { namespace.client.clone() };
         let (mut entries, mut cursor, mut restarts) = (Vec::new(), String::new(), 0);
         loop {
@@ -58,7 +60,7 @@ impl Load<'_> {
                 namespace: namespace.name().to_owned(),
                 environment: namespace.environment_name(),
                 read: self.freshness.options().filter(|_| cursor.is_empty()),
-                reveal: *reveal,
+                reveal: secrets.are_revealed(),
                 limit: PAGE_SIZE,
                 cursor: std::mem::take(&mut cursor),
                 after_revision: None,
@@ -78,7 +80,7 @@ impl Load<'_> {
                     }
                     response => response?.into_parts(),
                 };
-            entries.extend(page.items);
+            entries.extend(page.items.into_iter().map(|entry| secrets.restrict_entry(entry)));
             cursor = page.next_cursor;
             if cursor.is_empty() {
                 client.seen(page.revision);
@@ -87,19 +89,19 @@ impl Load<'_> {
         }
     }
 
-    /// Replaces all entries. If the cluster has lost them, keeps them and returns a problem.
-    async fn replace<T>(
+    /// Returns a new store, and whether it withholds a secret that `configs` currently serves.
+    async fn store<T>(
         &self,
         reader: &Reader,
         configs: &Configs<T>,
-    ) -> Result<(u64, Option<Problem>), Error> {
+    ) -> Result<(Store, bool), Error> {
         let (mut entries, mut cluster, mut revision) = self.entries(reader).await?;
         if let Some(freshness) =
             self.cached.and_then(|cached| catch_up((&cluster, revision), cached))
         {
             (entries, cluster, revision) = Self { freshness, ..*self }.entries(reader).await?;
         }
-        if !reader.reveal && entries.iter().any(|entry| entry.secret) {
+        if !reader.secrets.are_revealed() && entries.iter().any(|entry| entry.secret) {
             tracing::warn!("secrets are masked; use `reveal` to read their values");
         }
         let mut store = Store::new(cluster);
@@ -109,36 +111,28 @@ impl Load<'_> {
             entries.push(fetch(&reader.namespace.client, "", &secret, revision, true).await?);
         }
         store.apply(&configs.scope, &entries, revision);
-        if configs.read().store.is_lost_in(&store) {
-            return Ok((revision, Some(Problem { error: position(configs).lost(), revision: 0 })));
-        }
-        configs.replace(store);
-        Ok((revision, None))
+        Ok((store, configs.read().store.loses_secret_in(&configs.scope, &entries)))
     }
 }
 
-/// Returns a resolution that has the store's revision but no values.
-fn position<T>(configs: &Configs<T>) -> Arc<Resolution> {
-    let version = Version { revision: configs.read().store.revision, ..Version::default() };
-    Arc::new(configs.scope.resolve(DEFAULT, &version))
-}
-
-/// Fails if the last sweep found no tenant with valid values.
-fn require_valid_tenant<T: DeserializeOwned>(configs: &Configs<T>) -> Result<(), Error> {
-    if configs.read().store.tenants.values().all(|tenant| tenant.last_valid.is_none()) {
-        let first = configs.read().rejections.keys().next().cloned().unwrap_or_default();
-        configs.get(&first, None)?;
+/// Replaces all entries. If the cluster has lost them, keeps them and returns a problem.
+fn replace<T>(configs: &Configs<T>, store: Store) -> Option<Problem> {
+    if configs.read().store.is_lost_in(&store) {
+        return Some(Problem { error: configs.position().lost(), revision: 0 });
     }
-    Ok(())
+    configs.replace(store);
+    None
 }
 
 pub(super) async fn start<T>(live: Live<T>) -> Result<Tenants<T>, Error>
 where
     T: DeserializeOwned + Send + Sync + 'static,
 {
-    let scope = Scope::new(live.namespace.name(), &live.namespace.environment, live.reveal)?;
+    let scope =
+        Scope::new(live.namespace.name(), &live.namespace.environment, live.secrets.clone())?;
     let Setup { reader, reporter, saver, context, cache, fallback, timeout } =
         set_up::<T, Store>(live).await?;
+    let fallback = fallback.map(|values| fallback_store::<T>(&scope, values)).transpose()?;
     let configs = Arc::new(Configs::<T>::new(scope, Arc::clone(&context)));
     if let Ok(Some(saved)) = &cache {
         configs.write().store = saved.values.clone();
@@ -151,11 +145,11 @@ where
     let cached = saved.map(|saved| (&*saved.values.cluster, saved.values.revision));
     let load = Load { cached, freshness, once: false, page_timeout: Some(timeout) };
     let first = reader.for_start(matches!(cache, Ok(Some(_))) || fallback.is_some());
-    let result = load.replace(&first, &configs).await;
-    let mut state = State::of(position(&configs), Source::Node, &Arc::default())?;
+    let result = load.store(&first, &configs).await.map(|(store, _)| replace(&configs, store));
+    let mut state = State::of(configs.position(), Source::Node, &Arc::default())?;
     let revision = state.resolution.resolved.revision;
     match result {
-        Ok((_, problem)) => state.problem = problem,
+        Ok(problem) => state.problem = problem,
         Err(error) => state.link_problem = Some(Problem { error, revision: 0 }),
     }
     let next = match state.problem.as_ref().or(state.link_problem.as_ref()) {
@@ -164,19 +158,15 @@ where
             if matches!(cache, Ok(Some(_))) {
                 configs.sweep().await;
             }
-            state.source = match from_file(error, cache, |_| require_valid_tenant(&configs)) {
+            state.source = match from_file(error, cache, |_| configs.require_valid_tenant()) {
                 Ok(((), saved_at)) => {
                     tracing::warn!(revision, reason = %error, "starting from cache file");
                     reader.clock.begin_at(saved_at);
                     Source::File
                 }
                 Err(error) => {
-                    let mut store = Store::new(String::new());
-                    store.shared = Arc::new(
-                        from_fallback(error, fallback)?.resolution.resolved.values.clone(),
-                    );
-                    configs.replace(store);
-                    state.resolution = position(&configs);
+                    configs.replace(from_fallback(error, fallback)?);
+                    state.resolution = configs.position();
                     Source::Fallback
                 }
             };
@@ -190,10 +180,11 @@ where
     };
 
     configs.sweep().await;
-    require_valid_tenant(&configs)?;
+    configs.require_valid_tenant()?;
     let (clock, source) = (Arc::clone(&reader.clock), state.source);
     let (state, receiver) = watch::channel(state);
-    let updater = Updater { reader, state, reporter, saver, context };
+    let updater =
+        Updater { reader, state, reporter, saver, context, withheld: Withheld::default() };
     let subscription = Subscription { updater, configs: Arc::clone(&configs) };
     if source == Source::Node {
         subscription.schedule_save();
@@ -214,8 +205,13 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Subscription<T>
 
     async fn reload(&self, freshness: Freshness, once: bool) -> Result<Next, Error> {
         let load = Load { freshness, once, ..Load::default() };
-        let (revision, problem) = load.replace(&self.updater.reader, &self.configs).await?;
-        match problem {
+        let (mut store, loses_secret) = load.store(&self.updater.reloader(), &self.configs).await?;
+        if loses_secret {
+            // A role mistake must not take away a working secret, so let the node fail the request.
+            (store, _) = load.store(&self.updater.reader, &self.configs).await?;
+        }
+        let revision = store.revision;
+        match replace(&self.configs, store) {
             Some(problem) => report(&self.updater.state, |state| &mut state.problem, problem),
             None => self.publish(),
         }
@@ -232,7 +228,8 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Subscription<T>
         }
         for change in changes {
             let environments = reader.namespace.fallback();
-            let entries = changed(change, &environments);
+            let entries =
+                changed(change, &environments).map(|entry| reader.secrets.restrict_entry(entry));
             let entries = entries.filter(|entry| !self.configs.scope.is_proposal(entry)).collect();
             let Some(entries) = self.reveal(entries, change.revision).await else { return reload };
             if !entries.is_empty() {
@@ -245,13 +242,41 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Subscriber for Subscription<T>
 
     async fn check(&self) {
         let has_deletions = !self.configs.read().store.deletions.is_empty();
-        let (cluster, revision) = self.configs.sweep().await;
+        self.configs.sweep().await;
         if has_deletions && !self.configs.read().rejections.is_empty() {
             // The sweep may have removed aborted rollouts from the last valid versions.
             self.schedule_save();
         }
         self.announce_problems();
-        self.report(&cluster, revision);
+    }
+
+    fn report(&self) -> Report {
+        let Updater { context, withheld, reader, .. } = &self.updater;
+        context.failures.announce(self.configs.predicted());
+        let (cluster, revision) = self.configs.read().swept.clone();
+        let lost = describe_rejection(self.updater.state.borrow().problem.as_ref(), &[]);
+        let mut all = Vec::from_iter(self.configs.rejections());
+        all.sort_by_key(|(_, rejection)| rejection.rollouts.is_empty());
+        let (listed, omitted) = all.split_at(all.len().min(REJECTIONS_MAX));
+        let listed = listed.iter().map(|(tenant, rejection)| TenantRejection {
+            tenant: tenant.clone(),
+            problem: truncate(&rejection.text().unwrap_or_default()),
+            revision: rejection.stuck_at().unwrap_or(revision),
+        });
+        // Nodes assume the worst of the omitted rejections for every tenant that isn't listed.
+        let oldest =
+            omitted.iter().filter_map(|(_, item)| item.stuck_at()).fold(revision, u64::min);
+        let problem = lost.or_else(|| omitted.first()?.1.text());
+        let rollouts = all.iter().flat_map(|(_, rejection)| &rejection.rollouts);
+        let denied = self.configs.read().store.denied(&self.configs.scope);
+        Report {
+            cluster,
+            revision: oldest,
+            problem: problem.zip(Some(revision)),
+            rejections: listed.collect(),
+            withheld_secrets: withheld.replace(denied, reader.namespace.name()),
+            ..context.failures.report(rollouts)
+        }
     }
 }
 
@@ -263,18 +288,22 @@ impl<T: Send + Sync + 'static> Subscription<T> {
             return None;
         }
         for secret in masked {
-            let client = &self.updater.reader.namespace.client.once();
+            let client = &self.updater.reader.withholding().namespace.client.once();
             update.push(fetch(client, "", &secret, revision, true).await.ok()?);
+        }
+        if self.configs.read().store.loses_secret_in(&self.configs.scope, &update) {
+            return None;
         }
         Some(update)
     }
 
     fn publish(&self) {
         self.schedule_save();
-        let resolution = position(&self.configs);
+        let resolution = self.configs.position();
         self.updater.state.send_modify(|state| {
             (state.resolution, state.source) = (resolution, Source::Node);
-            (state.problem, state.link_problem) = (None, None);
+            clear(&mut state.problem);
+            clear(&mut state.link_problem);
         });
     }
 
@@ -294,27 +323,5 @@ impl<T: Send + Sync + 'static> Subscription<T> {
             let (tenants, reason) = (state.rejections.len(), &newest.error);
             tracing::warn!(tenants, %reason, "some tenants have invalid values; keeping their last valid values");
         }
-    }
-
-    /// Reports the result of a sweep that checked all tenants up to `revision`.
-    fn report(&self, cluster: &str, revision: u64) {
-        let Some(reporter) = &self.updater.reporter else { return };
-        let lost = describe_rejection(self.updater.state.borrow().problem.as_ref(), &[]);
-        let mut all = Vec::from_iter(self.configs.rejections());
-        all.sort_by_key(|(_, rejection)| rejection.rollouts.is_empty());
-        let (listed, omitted) = all.split_at(all.len().min(REJECTIONS_MAX));
-        let listed = listed.iter().map(|(tenant, rejection)| TenantRejection {
-            tenant: tenant.clone(),
-            problem: truncate(&rejection.text().unwrap_or_default()),
-            revision: rejection.stuck_at().unwrap_or(revision),
-        });
-        // Nodes assume the worst of the omitted rejections for every tenant that isn't listed.
-        let oldest =
-            omitted.iter().filter_map(|(_, item)| item.stuck_at()).fold(revision, u64::min);
-        let problem = lost.or_else(|| omitted.first()?.1.text());
-        let rollouts = all.iter().flat_map(|(_, rejection)| &rejection.rollouts);
-        let mut lists = self.updater.context.failures.report(rollouts);
-        lists.rejections = listed.collect();
-        reporter.tell_all(cluster, oldest, problem.zip(Some(revision)), lists);
     }
 }

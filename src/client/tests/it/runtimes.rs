@@ -1,8 +1,10 @@
-//! Tests that a client can be shared across multiple Tokio runtimes.
+//! Tests that a client can be shared across multiple Tokio runtimes, and what a live config does
+//! when its runtime shuts down.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use llm_config_client::Client;
+use llm_config_client::{Client, Config};
+use serde::de::IgnoredAny;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::fake::{Fake, change};
@@ -71,5 +73,43 @@ fn live_config_resumes_on_new_runtime() {
             }
             assert!(config.status().problem.is_none());
         });
+    }
+}
+
+/// Starts a live config, and renders a prompt that has a rollout with this candidate.
+async fn short_job(node: &Fake, candidate: &str) -> Config<IgnoredAny> {
+    let rollout = format!(r#"{{"value":"{candidate}","from":1,"share":100}}"#);
+    node.store(5, "p", "\"old\"").store(5, "rollout/p", &rollout);
+    let config = client(node).namespace("n").live().await.unwrap();
+    config.prompt("p", Some("ada")).unwrap().text::<&str>([]).unwrap();
+    config
+}
+
+#[test]
+fn rejection_arrives_before_main_returns() {
+    for is_static in [false, true] {
+        for main in [runtime(), Runtime::new().unwrap()] {
+            let (_node_runtime, node) = node();
+            let _kept =
+                main.block_on(async { is_static.then_some(short_job(&node, "{{new}}").await) });
+            drop(main);
+            let reports = node.script(|script| script.reports.clone());
+            assert!(
+                reports.iter().any(|report| report.problem.starts_with("rollout/p")),
+                "{reports:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_a_failing_config_waits_for_an_unresponsive_node() {
+    for (candidate, seconds) in [("healthy", 0..1), ("{{new}}", 1..4)] {
+        // The node runs on this thread, so it can't respond during the drop.
+        let node = Fake::start().await;
+        let config = short_job(&node, candidate).await;
+        let started_at = Instant::now();
+        drop(config);
+        assert!(seconds.contains(&started_at.elapsed().as_secs()), "{candidate}");
     }
 }

@@ -1,0 +1,55 @@
+//! Sends a report with the oldest call that can carry it, and drops the fields that a node doesn't
+//! support.
+
+use tonic::{Code, Extensions, Request, Response, Status};
+
+use super::{Report, truncate};
+use crate::link::Link;
+use crate::services::{clients, reports};
+use crate::v1;
+use crate::v1::tenant_service_client::TenantServiceClient;
+
+pub(super) async fn send(
+    link: Link,
+    identity: &v1::ReportRequest,
+    request: Request<Report>,
+) -> Result<Response<v1::ReportResponse>, Status> {
+    let (metadata, _, report) = request.into_parts();
+    let request = || Request::from_parts(metadata.clone(), Extensions::new(), ());
+    let (problem, refused_revision) = report.problem.unwrap_or_default();
+    let basic = v1::ReportRequest {
+        cluster: report.cluster,
+        revision: report.revision,
+        problem: truncate(&problem),
+        refused_revision,
+        ..identity.clone()
+    };
+    let problems = v1::ReportProblemsRequest {
+        report: Some(basic.clone()),
+        rejections: report.rejections.clone(),
+        rejected_rollouts: report.rejected_rollouts,
+        render_failures: report.render_failures,
+    };
+    if report.sync_error.is_some() || !report.withheld_secrets.is_empty() {
+        let mut message = v1::ReportStatusRequest::default();
+        message.problems = Some(problems.clone());
+        message.withheld_secrets = report.withheld_secrets;
+        message.sync_error = report.sync_error.unwrap_or_default();
+        match reports(link.clone()).report_status(request().map(|()| message)).await {
+            Err(status) if status.code() == Code::Unimplemented => {}
+            result => return result,
+        }
+    }
+    if !problems.rejected_rollouts.is_empty() || !problems.render_failures.is_empty() {
+        match reports(link.clone()).report_problems(request().map(|()| problems)).await {
+            // An older node finds the rejected rollout in the problem's text.
+            Err(status) if status.code() == Code::Unimplemented => {}
+            result => return result,
+        }
+    }
+    if report.rejections.is_empty() {
+        return clients(link).report(request().map(|()| basic)).await;
+    }
+    let message = v1::ReportTenantsRequest { report: Some(basic), rejections: report.rejections };
+    TenantServiceClient::new(link).report_tenants(request().map(|()| message)).await
+}

@@ -1,0 +1,96 @@
+//! Deregisters a client, after delivering the failures that no node has accepted yet.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Handle};
+use tokio::time::{Instant, timeout};
+
+use super::{Report, Reporter};
+use crate::retry::Failure;
+use crate::services::clients;
+use crate::v1;
+
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The total time for the last report and the deregistration.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Reporter {
+    /// Deregisters the client, giving up after one second.
+    pub fn leave(&self) -> impl Future<Output = ()> + use<> {
+        let node = self.state().node.take();
+        self.leave_node(node)
+    }
+
+    /// If `report` has failures, blocks until a node has accepted it and has deregistered the
+    /// client. A failing client that stays registered would block `rollout resume` and `--wait`.
+    pub(crate) fn flush(&self, report: Report) {
+        if report.has_same_failures(&Report::default()) {
+            return;
+        }
+        // The caller's runtime may have only this thread, or may be shutting down.
+        let depart = || {
+            let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
+            runtime.block_on(async { timeout(FLUSH_TIMEOUT, self.depart(report)).await.ok() });
+            // Don't wait for a DNS lookup that has timed out.
+            runtime.shutdown_background();
+        };
+        thread::scope(|scope| {
+            if let Err(error) = thread::Builder::new().spawn_scoped(scope, depart) {
+                tracing::warn!(reason = %error, "failed to send the last client report");
+            }
+        });
+    }
+
+    async fn depart(&self, report: Report) {
+        // A config and its runtime can both stop, but only the first of them may wait.
+        let delivered = std::mem::replace(&mut self.state().delivered, report.clone());
+        let previous = self.state().node.take();
+        let mut current = None;
+        if !report.has_same_failures(&delivered) {
+            current = self.deliver(&report, previous.clone()).await;
+        }
+        let current = current.filter(|node| previous.as_ref() != Some(node));
+        tokio::join!(self.leave_node(previous), self.leave_node(current));
+    }
+
+    /// Tries each node once, starting with `first`. Returns the node that accepted the report.
+    async fn deliver(&self, report: &Report, first: Option<Arc<str>>) -> Option<Arc<str>> {
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
+        let first = first.or_else(|| self.pick_node(None));
+        let mut nodes = self.client.nodes().addresses();
+        nodes.sort_by_key(|node| first.as_ref() == Some(node));
+        while let Some(node) = nodes.pop() {
+            // A node that hangs must leave time for the others.
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let timeout = if nodes.is_empty() { remaining } else { remaining / 2 };
+            match self.send(Some(&node), timeout, report).await {
+                Ok(_) => return Some(node),
+                // The other nodes would reject the report too.
+                Err(Failure::Rejected(_)) => break,
+                Err(_) => {}
+            }
+        }
+        None
+    }
+
+    fn leave_node(&self, node: Option<Arc<str>>) -> impl Future<Output = ()> + use<> {
+        let client = self.client.clone();
+        let request = v1::LeaveRequest { id: self.identity.id.clone() };
+        async move {
+            let Some(node) = node else { return };
+            let attempt = |link, request| async move { clients(link).leave(request).await };
+            let _best_effort =
+                client.call_out_of_band(Some(&node), LEAVE_TIMEOUT, request, attempt).await;
+        }
+    }
+}
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        if let Ok(runtime) = Handle::try_current() {
+            runtime.spawn(self.leave());
+        }
+    }
+}
