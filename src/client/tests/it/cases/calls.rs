@@ -4,7 +4,7 @@ use bytes::Bytes;
 use llm_config_client::{Client, Error, v1};
 use serde_json::{Value, json};
 
-use super::responses::{client_report, decoded, entry, page, resolved, rollout, schema};
+use super::responses::{decoded, entry, page, resolved, rollout, schema};
 use super::syntax::Arguments;
 
 /// Builds a request from positional arguments, named arguments and explicit fields, in that order.
@@ -40,7 +40,7 @@ pub(super) async fn call(
         }
         "set" => {
             let request = request!(args, SetRequest(namespace, key)
-                [environment, description, tags, comment, expected_version, idempotency_key],
+                [environment, description, tags, comment, expected_version, idempotency_key, secret],
                 value: encoded(args));
             entry(&client.set(request).await?.entry.unwrap())
         }
@@ -81,6 +81,15 @@ pub(super) async fn call(
                 &response.next_cursor,
                 |item| json!({"namespace": item.namespace, "entries": item.entries}),
             )
+        }
+        "changes" => {
+            let request = request!(args, ListChangesRequest(namespace)[environment]);
+            let response = if args.flag("include_inherited") {
+                client.list_changes_with_inherited(request).await?
+            } else {
+                client.list_changes(request).await?
+            };
+            page(&response.items, &response.next_cursor, |item| json!({"comment": item.comment}))
         }
         _ if method.contains("schema") => Box::pin(schema_call(client, method, args)).await?,
         _ => Box::pin(rollout_call(client, method, args)).await?,
@@ -134,10 +143,20 @@ async fn rollout_call(client: &Client, method: &str, args: &mut Arguments) -> Re
         "start_rollout" => {
             let alerts: Vec<_> = args.option("abort_on").unwrap_or_default();
             let request = request!(args, StartRolloutRequest(namespace, key)
-                [environment, steps, every_seconds, bake_seconds, comment, idempotency_key],
+                [environment, steps, every_seconds, bake_seconds, comment, idempotency_key, propose],
                 value: encoded(args),
                 abort_on: alerts.into_iter().map(|labels| v1::AlertLabels { labels }).collect());
-            client.start_rollout(request).await?
+            match args.option("users") {
+                Some(users) => {
+                    let request = v1::StartRolloutWithDetailsRequest {
+                        rollout: Some(request),
+                        users,
+                        ..Default::default()
+                    };
+                    client.start_rollout_with_details(request).await?
+                }
+                None => client.start_rollout(request).await?,
+            }
         }
         "advance_rollout" => client.advance_rollout(update(args)).await?,
         "pause_rollout" => client.pause_rollout(update(args)).await?,
@@ -147,15 +166,6 @@ async fn rollout_call(client: &Client, method: &str, args: &mut Arguments) -> Re
         _ => panic!("unknown command: client.{method}"),
     };
     Ok(json!({"rollout": response.rollout.as_ref().map(rollout), "revision": response.revision}))
-}
-
-pub(super) async fn clients(client: &Client, namespace: Option<String>) -> Result<Value, Error> {
-    let request = v1::ListClientsRequest {
-        namespace: namespace.unwrap_or_else(|| "n".to_owned()),
-        environment: "production".into(),
-        ..Default::default()
-    };
-    Ok(client.list_clients(request).await?.items.iter().map(client_report).collect())
 }
 
 pub(super) fn watch_request(args: &mut Arguments) -> v1::WatchRequest {

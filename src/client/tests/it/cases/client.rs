@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use llm_config_client::{
-    Client, Compare, Error, Operation, OperationResult, Options, Transaction, Watch, v1,
+    Client, Compare, Error, Operation, OperationResult, Options, Pages, Transaction, Versioned,
+    Watch, v1,
 };
 use serde_json::{Value, json};
 
@@ -20,6 +21,7 @@ pub(super) struct Session {
     operations: Vec<Operation>,
     watch: Option<Watch>,
     shows_bookmarks: bool,
+    pages: Option<Pages<Versioned<Value>>>,
 }
 
 impl Session {
@@ -30,9 +32,11 @@ impl Session {
 
     pub(super) fn connect_to(endpoints: Vec<String>, args: &mut Arguments) -> Self {
         let mut options = Options::default();
-        for (name, field) in
-            [("timeout", &mut options.timeout), ("attempt_timeout", &mut options.attempt_timeout)]
-        {
+        for (name, field) in [
+            ("timeout", &mut options.timeout),
+            ("attempt_timeout", &mut options.attempt_timeout),
+            ("discovery_interval", &mut options.members_interval),
+        ] {
             *field = args.seconds(name).unwrap_or(*field);
         }
         options.session = args.option("session").unwrap_or(options.session);
@@ -52,6 +56,7 @@ impl Session {
             operations: Vec::new(),
             watch: None,
             shows_bookmarks: false,
+            pages: None,
         }
     }
 
@@ -98,6 +103,22 @@ impl Session {
     pub(super) fn watch(&mut self, args: &mut Arguments) {
         self.watch = Some(self.client.watch(calls::watch_request(args)));
         self.shows_bookmarks = args.flag("bookmarks");
+    }
+
+    pub(super) fn paginate(&mut self, args: &mut Arguments) {
+        let environment: String = args.option("env").unwrap();
+        let namespace = self.client.namespace(args.text()).environment_named(&environment);
+        self.pages = Some(namespace.list().page_size(args.option("limit").unwrap()).stream());
+    }
+
+    pub(super) async fn next_items(&mut self, count: usize) -> Result<Value, Error> {
+        let mut items = Vec::new();
+        while items.len() < count
+            && let Some(item) = self.pages.as_mut().unwrap().next().await
+        {
+            items.push(json!({"key": item?.key}));
+        }
+        Ok(items.into())
     }
 
     /// Reads whole revisions until there are `count` events or the watch has ended.

@@ -9,17 +9,19 @@ use std::time::{Duration, Instant};
 use bytes::Buf as _;
 use llm_config_client::{Error, LivePrompt, v1};
 use prost::Message as _;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tempfile::{NamedTempFile, TempDir};
-use tokio::task::{JoinHandle, yield_now};
+use tokio::task::{JoinHandle, spawn_blocking, yield_now};
 use tokio::time::{sleep, timeout};
 
-use super::calls;
 use super::client::Session;
 use super::cluster::{Cluster, Scope};
 use super::expected::Captures;
 use super::live::{self, Callbacks, Live, Origin};
+use super::real_node::RealNode;
 use super::responses::{exception, resolved};
+use super::schedule::Simulation;
+use super::skips;
 use super::syntax::{Arguments, Step};
 
 /// Shorter than the report interval, so that a periodic report cannot satisfy a step.
@@ -28,7 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) struct Runner {
     cluster: Cluster,
-    real_node: Option<llm_config_tests::Cluster>,
+    real_node: Option<RealNode>,
+    schedule: Simulation,
     session: Session,
     /// Commands apply to the last live config, but the earlier ones keep running.
     followed: Vec<Followed>,
@@ -56,6 +59,7 @@ impl Runner {
             session: Session::connect(&cluster, &mut Arguments::parse("")),
             cluster,
             real_node: None,
+            schedule: Simulation::new(),
             followed: Vec::new(),
             callbacks: Arc::default(),
             needs_callbacks: commands.any(|command| matches!(command, "changes" | "errors")),
@@ -68,6 +72,7 @@ impl Runner {
 
     pub(super) async fn run(&mut self, line: &str) {
         let step = Step::parse(line);
+        assert!(step.command != "skip", "{line}\nis not allowed; {}", skips::RULE);
         let expected = Arguments::parse(step.expected);
         for number in 1..=step.repeat {
             let text = self.captures.substitute(step.arguments).replace("$i", &number.to_string());
@@ -102,7 +107,7 @@ impl Runner {
     async fn attempt(&mut self, command: &str, args: &mut Arguments) -> Result<Value, Value> {
         match command {
             "render" | "render_text" | "render_parts" => {
-                live::render(command, self.prompt.as_ref().unwrap(), args.take())
+                live::render(command, self.prompt.as_mut().unwrap(), args.take())
             }
             _ => self.execute(command, args).await.map_err(|error| exception(&error)),
         }
@@ -112,19 +117,19 @@ impl Runner {
         match command.split_once('.').unwrap_or((command, "")) {
             ("connect", "") => self.session = Session::connect(&self.cluster, args),
             ("real_node", "") => {
-                let node = self.real_node.insert(llm_config_tests::Cluster::started(1));
-                let mut options = Arguments::parse("timeout: 60");
-                self.session = Session::connect_to(vec![node.grpc_addresses()], &mut options);
+                self.session = self.real_node.insert(RealNode::start(args.flag("auth"))).connect();
             }
-            ("clients", "") => return calls::clients(&self.session.client, args.take()).await,
+            ("connect_as", "") => self.session = self.real_node().connect_as(&args.text()),
+            ("clients" | "locked_out", "") => {
+                return self.real_node().list(command, args.take()).await;
+            }
+            ("schedule", method) => self.schedule.call(method, args),
+            ("ask_for_revision", "") => self.schedule.request_revision(args.take()),
+            ("paginate", "") => self.session.paginate(args),
             ("client", method) => return self.session.call(method, args).await,
             ("txn", method) => self.session.add_operation(method, args),
             ("watch", "") => self.session.watch(args),
             ("live", "") => return Ok(self.live().view()),
-            ("live", "replace_values") if self.scope().namespace.contains('*') => {
-                self.cluster.state().replace(self.scope(), &args.take());
-                self.sync().await;
-            }
             ("live", method) => return self.live().call(method, args).await,
             ("saved", "") => Box::pin(self.prepare_cache_file()).await,
             _ => return self.evaluate(command, args).await,
@@ -135,6 +140,7 @@ impl Runner {
     async fn evaluate(&mut self, command: &str, args: &mut Arguments) -> Result<Value, Error> {
         Ok(match command {
             "next" => self.session.next_events(args.take()).await?,
+            "next_items" => self.session.next_items(args.take()).await?,
             "follow" | "follow_values" | "follow_tenants" | "follow_tenant_values" => {
                 self.follow(command, args).await?
             }
@@ -152,15 +158,16 @@ impl Runner {
                 self.prompt = Some(Arc::clone(&prompt));
                 json!({"variant": prompt.variant, "model": prompt.model})
             }
-            "cli" => {
-                let mut cli = self.real_node.as_ref().unwrap().cli();
-                json!({"exit_code": cli.args(args.rest::<String>()).output().unwrap().status.code()})
-            }
+            "cli" => self.real_node().cli(&args.rest::<String>()),
+            "due" => self.schedule.due(),
             "changes" => json!(self.callbacks.lock().unwrap().changes),
             "errors" => json!(self.callbacks.lock().unwrap().errors),
             "log" => {
                 let log = fs::read_to_string(&self.log).unwrap();
-                log.lines().filter(|line| !line.contains(" INFO ")).collect()
+                // Recovery is the only informational message that all SDKs log.
+                log.lines()
+                    .filter(|line| !line.contains(" INFO ") || line.contains("recovered"))
+                    .collect()
             }
             "cached" => fs::read(self.path("cache")).map_or(Value::Null, |file| cached(&file)),
             "read_file" => {
@@ -182,15 +189,23 @@ impl Runner {
         let is_real = self.real_node.is_some();
         let environment = if is_real { "base" } else { &environment }.parse()?;
         let scope = Scope { namespace: name, environment };
+        // Fixed values can't have a fallback, so the fake cluster stores them instead.
+        let has_fallback = args.named.contains_key("fallback");
         let origin = match command {
             "follow" => Origin::Plain(namespace),
-            "follow_values" => Origin::Values(args.take()),
             "follow_tenants" => Origin::Tenants(namespace),
-            // `Tenants` has no in-memory constructor, so the fake cluster stores the values.
-            _ => {
-                self.cluster.state().replace(&scope, &args.take());
+            "follow_values" if has_fallback => {
+                self.cluster.state().put("n", &args.take());
+                Origin::Plain(namespace)
+            }
+            "follow_values" => Origin::Values(args.take()),
+            _ if has_fallback => {
+                for (name, values) in args.take::<Map<_, _>>() {
+                    self.cluster.state().put(&name, &values);
+                }
                 Origin::Tenants(namespace)
             }
+            _ => Origin::TenantValues(args.take()),
         };
         let live = live::start(origin, args).await?;
         let observer = self.needs_callbacks.then(|| live.observe(Arc::clone(&self.callbacks)));
@@ -218,7 +233,19 @@ impl Runner {
             observer.abort();
             assert!(observer.await.unwrap_err().is_cancelled());
         }
-        live.view()
+        let view = live.view();
+        // Dropping can wait for the fake nodes, which run on this thread.
+        let log = tracing::dispatcher::get_default(Clone::clone);
+        spawn_blocking(move || tracing::dispatcher::with_default(&log, || drop(live)))
+            .await
+            .unwrap();
+        view
+    }
+
+    pub(super) async fn close_all(&mut self) {
+        while !self.followed.is_empty() {
+            self.close().await;
+        }
     }
 
     async fn prepare_cache_file(&mut self) {
@@ -231,6 +258,10 @@ impl Runner {
 
     fn live(&self) -> &dyn Live {
         &*self.followed.last().unwrap().live
+    }
+
+    fn real_node(&self) -> &RealNode {
+        self.real_node.as_ref().unwrap()
     }
 
     fn scope(&self) -> &Scope {

@@ -1,5 +1,6 @@
 //! The commands that start and read a live config, whether plain or multi-tenant.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -44,8 +45,13 @@ impl TryFrom<Value> for Exclusive {
     }
 }
 
+/// A value that never deserializes.
+#[derive(Serialize, Deserialize)]
+enum Never {}
+
 pub(super) enum Origin {
     Values(Value),
+    TenantValues(Value),
     Plain(Namespace),
     Tenants(Namespace),
 }
@@ -74,6 +80,7 @@ pub(super) async fn start(origin: Origin, args: &mut Arguments) -> Result<Box<dy
         None => start_as::<Value>(origin, args).await,
         Some("settings" | "tuned") => start_as::<Settings>(origin, args).await,
         Some("exclusive") => start_as::<Exclusive>(origin, args).await,
+        Some("empty") => start_as::<BTreeMap<String, Never>>(origin, args).await,
         Some(other) => panic!("unknown parser: {other}"),
     }
 }
@@ -81,10 +88,14 @@ pub(super) async fn start(origin: Origin, args: &mut Arguments) -> Result<Box<dy
 async fn start_as<T: Parsed>(origin: Origin, args: &mut Arguments) -> Result<Box<dyn Live>, Error> {
     let mut live = match &origin {
         Origin::Values(values) => return Ok(Box::new(Config::<T>::of(values)?)),
+        Origin::TenantValues(values) => return Ok(Box::new(Tenants::<T>::of("t/*,n", values)?)),
         Origin::Plain(namespace) | Origin::Tenants(namespace) => namespace.live::<T>(),
     };
     if args.flag("reveal") {
         live = live.reveal();
+    }
+    if let Some(keys) = args.option::<Vec<String>>("secrets") {
+        live = live.secrets(keys);
     }
     if let Some(report) = args.option("report") {
         live = live.report(report);
@@ -102,6 +113,12 @@ async fn start_as<T: Parsed>(origin: Origin, args: &mut Arguments) -> Result<Box
         live = live.cache_key(key.as_bytes().try_into().unwrap());
     }
     if let Some(values) = args.option::<Value>("fallback") {
+        live = match origin {
+            Origin::Tenants(_) => live.tenant_fallback(&values),
+            _ => live.fallback(&values),
+        };
+    }
+    if let Some(values) = args.option::<Value>("shared_fallback") {
         live = live.fallback(&values);
     }
     Ok(match origin {
@@ -196,6 +213,7 @@ impl<T: Parsed> Live for Tenants<T> {
                 (tenant, None) => json!(*self.get(&tenant)?),
             },
             "snapshot" => snapshot(&self.snapshot(&args.text())?),
+            "replace_values" => json!(self.replace_values(&args.take::<Value>())?),
             "last_error" => self.view()[method].take(),
             "rejected_tenants" => self.problems().into_keys().collect(),
             _ => panic!("unknown command: live.{method}"),
@@ -226,7 +244,7 @@ fn user(args: &mut Arguments) -> Option<String> {
 
 pub(super) fn render(
     command: &str,
-    prompt: &LivePrompt,
+    prompt: &mut Arc<LivePrompt>,
     variables: Map<String, Value>,
 ) -> Result<Value, Value> {
     let result = match command {
@@ -245,6 +263,8 @@ pub(super) fn render(
         used.attributes.contains(&("feature_flag.result.variant", used.variant.clone().unwrap()))
     );
     fields["variant"] = json!(used.variant);
+    // In the other SDKs, a prompt that falls back becomes the prompt that was rendered.
+    *prompt = Arc::new(used.clone());
     Ok(fields)
 }
 
@@ -258,7 +278,7 @@ fn status(status: &LiveStatus) -> Value {
     json!({
         "source": source,
         "revision": status.revision,
-        "age": status.last_contact_age.as_secs_f64(),
+        "age": status.age.as_secs_f64(),
         "last_error": status.problem.as_ref().map(problem).or(cache_error),
     })
 }

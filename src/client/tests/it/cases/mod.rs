@@ -11,7 +11,10 @@ mod cluster;
 mod commands;
 mod expected;
 mod live;
+mod real_node;
 mod responses;
+mod schedule;
+mod skips;
 mod syntax;
 
 use std::sync::Mutex;
@@ -65,6 +68,7 @@ fn passes(case: Case) -> bool {
             for step in &case.steps {
                 runner.run(step).await;
             }
+            runner.close_all().await;
         });
     });
     thread.unwrap().join().is_ok()
@@ -83,6 +87,9 @@ fn mistakes_in_a_case_fail() {
         ("python,node: unknown_command", true),
         ("node,rust: unknown_command", false),
         ("rust: skip", false),
+        ("rust: skip not implemented", false),
+        ("rust: skip documented: There are no prompts", false),
+        ("rust: skip documented: ", false),
     ] {
         let case = syntax::cases("example", &format!("\n## case\n{steps}")).remove(0);
         assert_eq!(passes(case), expected, "{steps}");

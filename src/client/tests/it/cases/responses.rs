@@ -44,6 +44,7 @@ pub(super) fn rollout(rollout: &v1::Rollout) -> Value {
         "reason": rollout.reason,
         "value": decoded(&rollout.value),
         "percent": rollout.percent,
+        "users": rollout.users,
         "steps": rollout.steps,
         "bake_seconds": rollout.bake_seconds,
         "abort_on": Vec::from_iter(rollout.abort_on.iter().map(|alert| &alert.labels)),
@@ -57,18 +58,30 @@ pub(super) fn rollout(rollout: &v1::Rollout) -> Value {
 pub(super) fn client_report(client: &v1::ReportedClient) -> Value {
     let report = client.report.as_ref().unwrap();
     json!({
+        "id": report.id,
         "name": report.name,
         "state": client.state,
         "problem": optional(&report.problem),
         "refused_revision": report.refused_revision,
+        "sync_error": optional(&client.sync_error),
+        "withheld_secrets": withheld_secrets(&client.withheld_secrets),
     })
+}
+
+pub(super) fn withheld_secrets(secrets: &[v1::WithheldSecret]) -> Value {
+    secrets.iter().map(|item| json!({"namespace": item.namespace, "key": item.key})).collect()
+}
+
+pub(super) fn locked_out_client(client: &v1::LockedOutClient) -> Value {
+    let v1::LockedOutClient { id, name, principal, reason, .. } = client;
+    json!({"id": id, "name": name, "principal": principal, "reason": reason})
 }
 
 pub(super) fn resolved(response: &v1::ResolveResponse) -> Value {
     let by_key = |field: fn(&v1::ResolvedValue) -> Option<Value>| -> Map<_, _> {
         response.values.iter().filter_map(|item| Some((item.key.clone(), field(item)?))).collect()
     };
-    json!({
+    let mut fields = json!({
         "namespace": response.namespace,
         "environment": response.environment,
         "revision": response.revision,
@@ -77,7 +90,12 @@ pub(super) fn resolved(response: &v1::ResolveResponse) -> Value {
         "sources": by_key(|item| Some(json!(item.source))),
         "namespaces": by_key(|item| (!item.namespace.is_empty()).then(|| json!(item.namespace))),
         "rollout_ids": by_key(|item| (item.rollout_id > 0).then(|| json!(item.rollout_id))),
-    })
+    });
+    let users = by_key(|item| (!item.rollout_users.is_empty()).then(|| json!(item.rollout_users)));
+    if !users.is_empty() {
+        fields["rollout_users"] = users.into();
+    }
+    fields
 }
 
 /// Describes an error with the class and the fields that the other SDKs use.

@@ -8,6 +8,8 @@ use fancy_regex::Regex;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+use super::skips;
+
 #[derive(Clone)]
 pub(super) struct Case {
     pub name: String,
@@ -18,12 +20,12 @@ pub(super) struct Case {
 pub(super) fn cases(file: &str, text: &str) -> Vec<Case> {
     let text = text.split("\n ").map(|part| part.trim_start_matches(' '));
     let text = text.collect::<Vec<_>>().join(" ");
-    let is_skipped = |section: &str| lines(section).any(|line| line.starts_with("skip "));
+    let is_skipped = |section: &str| lines(section).any(skips::is_allowed);
     let mut sections = text.split("\n## ");
-    let is_file_skipped = is_skipped(sections.next().unwrap());
+    assert_eq!(lines(sections.next().unwrap()).next(), None, "{file}: line outside a case");
 
     let mut cases = Vec::new();
-    for section in sections.filter(|section| !is_file_skipped && !is_skipped(section)) {
+    for section in sections.filter(|section| !is_skipped(section)) {
         let (title, body) = section.split_once('\n').unwrap();
         let (rows, steps): (Vec<_>, Vec<_>) =
             lines(body).map(str::to_owned).partition(|line| line.starts_with("with "));

@@ -19,6 +19,8 @@ pub(super) enum Action {
     Serve,
     Hang,
     Fail(Status),
+    /// The body of the equivalent HTTP response. Only reads of entries support this.
+    Reply(Value),
     Stream(Vec<v1::WatchResponse>, End),
 }
 
@@ -49,6 +51,10 @@ impl Fault {
                 let headers = args.named.get("headers");
                 let delay = headers.and_then(|all| all["retry-after"].as_str()?.parse().ok());
                 Action::Fail(problem(&args.text(), args.take(), fields, delay))
+            }
+            "reply" => {
+                assert_eq!(args.take::<u16>(), 200, "use `reject` for an error");
+                Action::Reply(args.take())
             }
             "stream" => stream(args),
             _ => return None,

@@ -4,13 +4,14 @@
 mod faults;
 mod listener;
 mod node;
+mod secrets;
 mod store;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use llm_config_client::v1::Entry;
+use llm_config_client::v1::{Entry, ListResponse};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
@@ -50,12 +51,15 @@ struct Settings {
     oldest_revision: u64,
     bookmark_seconds: f64,
     report_seconds: u64,
+    /// The scopes, as `NAMESPACE[:ENV]`, in which clients are not allowed to reveal secrets.
+    unrevealable: Vec<String>,
     // Older nodes don't have the following features.
     names_itself: bool,
     names_versions: bool,
     has_rollout_ids: bool,
     lists_overridden: bool,
     has_report_service: bool,
+    withholds_secrets: bool,
 }
 
 impl Default for Settings {
@@ -66,11 +70,13 @@ impl Default for Settings {
             oldest_revision: 0,
             bookmark_seconds: 0.1,
             report_seconds: 30,
+            unrevealable: Vec::new(),
             names_itself: true,
             names_versions: true,
             has_rollout_ids: true,
             lists_overridden: true,
             has_report_service: true,
+            withholds_secrets: true,
         }
     }
 }
@@ -101,6 +107,13 @@ impl Cluster {
                 let scope = args.text();
                 args.rest().iter().for_each(|values| state.put(&scope, values));
             }
+            "put_secrets" => {
+                let scope = args.text();
+                for values in args.rest() {
+                    let entries = entries(&scope, &values).into_iter();
+                    state.commit(entries.map(|entry| Entry { secret: true, ..entry }).collect());
+                }
+            }
             "change" => drop(state.commit(args.rest().iter().map(operation).collect())),
             "burst" => {
                 for value in args.take::<u64>()..=args.take() {
@@ -126,6 +139,10 @@ impl Cluster {
                 let mut reports = state.received("reports", "").into_iter().rev();
                 return json!(reports.find_map(|report| report.get("json")));
             }
+            "is_discovered" => {
+                let id: usize = args.take();
+                return state.requests.iter().any(|request| request["node"] == id).into();
+            }
             "forget_requests" => state.requests.retain(is_report),
             "write_file" => std::fs::write(state.directory.join(args.text()), args.text()).unwrap(),
             "heal" => state.faults.clear(),
@@ -143,20 +160,7 @@ impl State {
         self.listeners[id - 1].address.to_string()
     }
 
-    /// Replaces all entries in a scope with `{NAMESPACE: {KEY: VALUE}}`, in one revision.
-    pub(super) fn replace(&mut self, scope: &Scope, namespaces: &Map<String, Value>) {
-        let old = self.store.entries(scope);
-        let mut changes: Vec<_> =
-            namespaces.iter().flat_map(|(name, values)| entries(name, values)).collect();
-        for old in old {
-            if changes.iter().all(|new| address(new) != address(old)) {
-                changes.push(operation(&json!({"namespace": old.namespace, "key": old.key})));
-            }
-        }
-        self.commit(changes);
-    }
-
-    fn put(&mut self, scope: &str, values: &Value) {
+    pub(super) fn put(&mut self, scope: &str, values: &Value) {
         self.commit(entries(scope, values));
     }
 
@@ -206,15 +210,19 @@ fn is_report(request: &Value) -> bool {
 /// Converts the arguments of `put`.
 fn entries(scope: &str, values: &Value) -> Vec<Entry> {
     let (namespace, env) = scope.split_once(':').unwrap_or((scope, "base"));
-    let entry = |(key, value)| {
-        operation(&json!({"namespace": namespace, "env": env, "key": key, "value": value}))
+    let entry = |(key, value): (_, &Value)| {
+        let mut fields = json!({"namespace": namespace, "env": env, "key": key});
+        if !value.is_null() {
+            fields["value"] = value.clone();
+        }
+        operation(&fields)
     };
     values.as_object().unwrap().iter().map(entry).collect()
 }
 
 /// Converts an argument of `change`. An operation without a value is a deletion.
 fn operation(operation: &Value) -> Entry {
-    let deleted = operation["value"].is_null();
+    let deleted = operation.get("value").is_none();
     Entry {
         namespace: unquoted(&operation["namespace"]),
         environment: operation["env"].as_str().unwrap_or("base").to_owned(),
@@ -225,5 +233,24 @@ fn operation(operation: &Value) -> Entry {
             .unwrap_or_default(),
         deleted,
         ..Default::default()
+    }
+}
+
+/// Converts an entry in the body of `reply`.
+fn scripted_entry(body: &Value) -> Entry {
+    Entry {
+        version: body["version"].as_u64().unwrap(),
+        revision: body["revision"].as_u64().unwrap(),
+        deleted: body["deleted"] == true,
+        value: body["value"].to_string().into(),
+        ..operation(body)
+    }
+}
+
+fn scripted_page(body: &Value) -> ListResponse {
+    ListResponse {
+        items: body["items"].as_array().unwrap().iter().map(scripted_entry).collect(),
+        next_cursor: body["next_cursor"].as_str().unwrap_or_default().to_owned(),
+        revision: body["revision"].as_u64().unwrap_or(0),
     }
 }

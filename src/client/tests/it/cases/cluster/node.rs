@@ -21,9 +21,9 @@ use tonic::transport::server::{Router, Server};
 use tonic::{Request, Response, Status};
 
 use super::faults::{Action, Fault, problem};
-use super::store::masked;
-use super::{Cluster, Scope, State};
+use super::{Cluster, Scope, State, scripted_entry, scripted_page};
 use crate::cases::expected::unquoted;
+use crate::cases::responses::withheld_secrets;
 use crate::cases::syntax::{Arguments, Step};
 use crate::fake::{bookmark, scripted_stream, unknown_call};
 
@@ -189,6 +189,14 @@ impl Node {
         &self,
         request: Request<v1::ReportProblemsRequest>,
     ) -> Reply<v1::ReportResponse> {
+        self.accept_status(request, &v1::ReportStatusRequest::default()).await
+    }
+
+    async fn accept_status(
+        &self,
+        request: Request<v1::ReportProblemsRequest>,
+        status: &v1::ReportStatusRequest,
+    ) -> Reply<v1::ReportResponse> {
         /// Converts a list of messages to JSON objects with the listed fields.
         macro_rules! objects {
             ($list:ident: $($field:ident),*) => {
@@ -204,6 +212,8 @@ impl Node {
             "cluster": report.cluster,
             "problem": report.problem,
             "refused_revision": report.refused_revision,
+            "sync_error": status.sync_error,
+            "withheld_secrets": withheld_secrets(&status.withheld_secrets),
             "rejections": objects!(rejections: tenant, problem, revision),
             "rejected_rollouts": objects!(rejected_rollouts: namespace, environment, key, id, problem),
             "render_failures": objects!(render_failures: namespace, key, problem),
@@ -249,19 +259,28 @@ impl ConfigService for Node {
             request.get_ref();
         let call = Call::new(&request, "GET", &["configs", namespace, key]);
         let call = call.read(*read, environment, *reveal).params(json!({"version": version}));
-        self.serve(call, |state, _| {
+        self.serve(call, |state, action| {
+            if let Action::Reply(body) = action {
+                return Ok(v1::GetResponse { entry: Some(scripted_entry(&body)) });
+            }
             let entry = state.store.get([namespace, or_base(environment), key], *version);
             let entry =
                 entry.filter(|entry| !entry.deleted).ok_or_else(|| error("NOT_FOUND", 404))?;
-            Ok(v1::GetResponse { entry: Some(masked(entry, *reveal)) })
+            Ok(v1::GetResponse { entry: Some(state.disclose(entry, *reveal, request.metadata())?) })
         })
         .await
     }
 
     /// A watch sends this request to learn the cluster's revision.
     async fn list(&self, request: Request<v1::ListRequest>) -> Reply<v1::ListResponse> {
-        let call = Call::new(&request, "GET", &["configs", &request.get_ref().namespace]);
-        self.serve(call, |_, _| Ok(v1::ListResponse::default())).await
+        let v1::ListRequest { namespace, environment, limit, cursor, .. } = request.get_ref();
+        let params = json!({"env": environment, "limit": limit, "cursor": cursor});
+        let call = Call::new(&request, "GET", &["configs", namespace]).params(params);
+        self.serve(call, |_, action| match action {
+            Action::Reply(body) => Ok(scripted_page(&body)),
+            _ => Ok(v1::ListResponse::default()),
+        })
+        .await
     }
 
     async fn set(&self, request: Request<v1::SetRequest>) -> Reply<v1::SetResponse> {
@@ -302,7 +321,7 @@ impl ConfigService for Node {
         let v1::ResolveRequest { namespace, environment, read, reveal } = request.get_ref();
         let call =
             Call::new(&request, "GET", &["resolve", namespace]).read(*read, environment, *reveal);
-        let mut response = self.serve(call, |state, _| Ok(resolve(state, &request))).await?;
+        let mut response = self.serve(call, |state, _| resolve(state, &request)).await?;
         let body = response.get_mut();
         let mut hasher = DefaultHasher::new();
         hasher.write(&v1::ResolveResponse { revision: 0, ..body.clone() }.encode_to_vec());
@@ -336,13 +355,18 @@ fn lists_overridden<T>(state: &State, request: &Request<T>) -> bool {
     state.settings.lists_overridden && request.metadata().contains_key("x-config-overridden")
 }
 
-fn resolve(state: &State, request: &Request<v1::ResolveRequest>) -> v1::ResolveResponse {
+fn resolve(
+    state: &State,
+    request: &Request<v1::ResolveRequest>,
+) -> Result<v1::ResolveResponse, Status> {
     let v1::ResolveRequest { namespace, environment, reveal, .. } = request.get_ref().clone();
     let (served, overridden) = state.store.resolve(&scope(&namespace, &environment));
+    let disclose = |entry| state.disclose(entry, reveal, request.metadata());
+    let served = served.into_iter().map(disclose).collect::<Result<Vec<_>, _>>()?;
     let values = served.into_iter().map(|entry| v1::ResolvedValue {
         rollout_users: entry.rollout_users.clone(),
         key: entry.key.clone(),
-        value: masked(entry, reveal).value,
+        value: entry.value,
         source: entry.environment.clone(),
         secret: entry.secret,
         namespace: if namespace.contains(',') { entry.namespace.clone() } else { String::new() },
@@ -354,13 +378,13 @@ fn resolve(state: &State, request: &Request<v1::ResolveRequest>) -> v1::ResolveR
         v1::OverriddenEntry { namespace, environment, key, version, secret }
     });
     let overridden = v1::OverriddenEntries { items: items.collect() };
-    v1::ResolveResponse {
+    Ok(v1::ResolveResponse {
         values: values.collect(),
         overridden: lists_overridden(state, request).then_some(overridden),
         revision: state.store.revision,
         namespace,
         environment,
-    }
+    })
 }
 
 #[tonic::async_trait]
@@ -372,7 +396,10 @@ impl TenantService for Node {
         let list = request.get_ref();
         let scope = scope(&list.namespace, &list.environment);
         let call = Call::new(&request, "GET", &["tenants", &list.namespace]);
-        self.serve(call.read(list.read, &list.environment, list.reveal), |state, _| {
+        self.serve(call.read(list.read, &list.environment, list.reveal), |state, action| {
+            if let Action::Reply(body) = action {
+                return Ok(scripted_page(&body));
+            }
             let store = &state.store;
             let entries = match list.after_revision {
                 Some(after) => store.log.iter().filter(|entry| entry.revision > after).collect(),
@@ -383,10 +410,10 @@ impl TenantService for Node {
                     let is_hidden = entry.secret
                         && lists_overridden(state, &request)
                         && store.is_unused(&scope, entry);
-                    masked(entry, list.reveal && !is_hidden)
+                    state.disclose(entry, list.reveal && !is_hidden, request.metadata())
                 });
             Ok(v1::ListResponse {
-                items: items.collect(),
+                items: items.collect::<Result<_, _>>()?,
                 revision: store.revision,
                 ..Default::default()
             })
@@ -409,6 +436,11 @@ impl TenantService for Node {
 
 #[tonic::async_trait]
 impl ClientService for Node {
+    async fn leave(&self, request: Request<v1::LeaveRequest>) -> Reply<v1::LeaveResponse> {
+        let call = Call::new(&request, "DELETE", &["clients", &request.get_ref().id]);
+        self.serve(call, |_, _| Ok(v1::LeaveResponse::default())).await
+    }
+
     async fn report(&self, request: Request<v1::ReportRequest>) -> Reply<v1::ReportResponse> {
         let convert =
             |report| v1::ReportProblemsRequest { report: Some(report), ..Default::default() };
@@ -418,6 +450,17 @@ impl ClientService for Node {
 
 #[tonic::async_trait]
 impl ReportService for Node {
+    async fn report_status(
+        &self,
+        request: Request<v1::ReportStatusRequest>,
+    ) -> Reply<v1::ReportResponse> {
+        if !self.cluster.state().settings.has_report_service {
+            return Err(unknown_call());
+        }
+        let status = request.get_ref().clone();
+        self.accept_status(request.map(|status| status.problems.unwrap()), &status).await
+    }
+
     async fn report_problems(
         &self,
         request: Request<v1::ReportProblemsRequest>,

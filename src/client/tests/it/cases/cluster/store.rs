@@ -40,8 +40,8 @@ pub(crate) fn address(entry: &Entry) -> [&str; 3] {
     [&entry.namespace, &entry.environment, &entry.key]
 }
 
-pub(super) fn masked(entry: &Entry, reveal: bool) -> Entry {
-    let is_masked = entry.secret && !entry.deleted && !reveal;
+pub(super) fn masked(entry: &Entry) -> Entry {
+    let is_masked = entry.secret && !entry.deleted;
     let value = if is_masked { "\"********\"".into() } else { entry.value.clone() };
     Entry { value, ..entry.clone() }
 }
@@ -103,7 +103,7 @@ impl Store {
         let event = |entry: &Entry| {
             let kind = if entry.deleted { Kind::Delete } else { Kind::Set };
             layer(layers, entry)?;
-            Some(v1::WatchEvent { kind: kind.into(), entry: Some(masked(entry, false)) })
+            Some(v1::WatchEvent { kind: kind.into(), entry: Some(masked(entry)) })
         };
         let log = &self.log[self.log.partition_point(|entry| entry.revision <= after)..];
         let responses = log.chunk_by(|a, b| a.revision == b.revision).map(|entries| {

@@ -1,0 +1,75 @@
+//! The commands that use a real node as its administrator.
+
+use llm_config_client::{Error, v1};
+use llm_config_tests::{Cluster, finish, wait_until, write_master_key};
+use serde_json::{Value, json};
+
+use super::client::Session;
+use super::responses::{client_report, locked_out_client};
+use super::syntax::Arguments;
+
+const ROOT_TOKEN: &str = "root-token-0123456789-abcdefghijklmnopqrst";
+
+pub(super) struct RealNode {
+    cluster: Cluster,
+    root_token: Option<&'static str>,
+}
+
+impl RealNode {
+    pub(super) fn start(auth: bool) -> Self {
+        let mut cluster = Cluster::new(1);
+        if auth {
+            let [token, key] = ["token", "key"].map(|name| cluster.dir.path().join(name));
+            std::fs::write(&token, ROOT_TOKEN).unwrap();
+            write_master_key(&key, 1);
+            cluster.nodes[0].auth = true;
+            cluster.nodes[0].extra_args = vec![
+                format!("--bootstrap-token-file={}", token.display()),
+                format!("--master-key-file={}", key.display()),
+                "--limit-exempt=127.0.0.0/8".to_owned(),
+            ];
+        }
+        cluster.serve();
+        let node = Self { cluster, root_token: auth.then_some(ROOT_TOKEN) };
+        if auth {
+            wait_until("the root token is accepted", || node.cli(&["whoami"])["exit_code"] == 0);
+        }
+        node
+    }
+
+    pub(super) fn connect(&self) -> Session {
+        self.connect_with(self.root_token)
+    }
+
+    /// Connects with a new token, which is named after its role.
+    pub(super) fn connect_as(&self, role: &str) -> Session {
+        let created = self.cli(&["token", "create", role, "--role", role]);
+        self.connect_with(created["stdout"].as_str().map(str::trim))
+    }
+
+    fn connect_with(&self, token: Option<&str>) -> Session {
+        let mut options = Arguments::parse("timeout: 60");
+        options.named.extend(token.map(|token| ("token".to_owned(), token.into())));
+        Session::connect_to(vec![self.cluster.grpc_addresses()], &mut options)
+    }
+
+    pub(super) fn cli(&self, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Value {
+        let token = self.root_token.map(|token| ("LLM_CONFIG_TOKEN", token));
+        let (exit_code, stdout, stderr) = finish(self.cluster.cli().envs(token).args(arguments));
+        json!({"exit_code": exit_code, "stdout": stdout, "stderr": stderr})
+    }
+
+    /// Returns the list `clients` or `locked_out`.
+    pub(super) async fn list(&self, name: &str, namespace: Option<String>) -> Result<Value, Error> {
+        let request = v1::ListClientsRequest {
+            namespace: namespace.unwrap_or_else(|| "n".to_owned()),
+            environment: "production".into(),
+            ..Default::default()
+        };
+        let response = self.connect().client.list_clients(request).await?;
+        Ok(match name {
+            "clients" => response.items.iter().map(client_report).collect(),
+            _ => response.locked_out.iter().map(locked_out_client).collect(),
+        })
+    }
+}
