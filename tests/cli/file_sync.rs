@@ -126,3 +126,22 @@ fn sighup_rewrites_file() {
     running.signal("HUP");
     wait_for_file(&cli, "f.json", ONE);
 }
+
+#[test]
+fn is_listed_while_locked_out_and_reports_when_it_recovers() {
+    let cli = Cli::secured();
+    cli.ok("set n a 1");
+    cli.add_token("old", "--service --role viewer");
+    cli.add_token("new", "--service --role viewer");
+    let _running =
+        cli.spawn(&mut cli.command("export n --follow f.json --name sidecar --token-file old"));
+    let first = |list: &str| cli.json("clients")[list][0].clone();
+    wait_until("the file sync reports", || first("items")["name"] == "sidecar");
+
+    cli.ok("token revoke old");
+    wait_until("the file sync is locked out", || first("locked_out")["name"] == "sidecar");
+
+    cli.write("old", cli.read("new"));
+    wait_until("the file sync reports again", || first("items")["principal"] == "new");
+    assert!(first("locked_out").is_null());
+}

@@ -80,15 +80,19 @@ impl Entries {
                 Ok(response) => {
                     let response = response.context("the watch was closed")??;
                     reporter.hear(&response);
+                    if self.watch.has_reconnected() {
+                        reporter.reconnected();
+                    }
                     (self.pending, outage_logged) = (Some(response), false);
                 }
                 Err(_) if changes > 0 => break,
                 Err(_) if outage_logged => {}
                 Err(_) => {
-                    say!(
-                        "{error_context}: no response from a node with quorum for {} seconds",
-                        OUTAGE_LOG_DELAY.as_secs()
-                    );
+                    let seconds = OUTAGE_LOG_DELAY.as_secs();
+                    let outage =
+                        format!("no response from a node with quorum for {seconds} seconds");
+                    say!("{error_context}: {outage}");
+                    reporter.set_sync_error(&outage);
                     outage_logged = true;
                 }
             }
@@ -211,6 +215,11 @@ impl FileSync<'_> {
         self.reporter.tell(&self.applied.0, self.applied.1, problem);
     }
 
+    /// Reports why a read or the watch has failed. These errors never contain values.
+    fn report_sync_error(&self, error: &anyhow::Error) {
+        self.reporter.set_sync_error(&error.to_string());
+    }
+
     fn error_context(&self) -> String {
         format!("{} was not updated", self.file.display())
     }
@@ -218,12 +227,12 @@ impl FileSync<'_> {
     async fn read(&self) -> anyhow::Result<Entries> {
         // Read the cluster ID first, so that the entries are never attributed to an earlier
         // cluster.
-        let cluster = self.session.client.status().await?.cluster_id;
-        let client = self.session.client.with_overridden();
+        let cluster = self.reporter.client().status().await?.cluster_id;
+        let client = self.reporter.client().with_overridden();
         let values = Values::from(export::read(self.session, &client, self.export).await?);
         let environment = self.session.global.environment_name();
         let without_fallback = !self.export.resolve;
-        let watch = self.session.client.watch(v1::WatchRequest {
+        let watch = self.reporter.client().watch(v1::WatchRequest {
             namespace: self.export.namespace.name().to_owned(),
             environment: if without_fallback { environment.clone() } else { String::new() },
             from_revision: values.revision + 1,
@@ -242,7 +251,7 @@ impl FileSync<'_> {
     async fn write(&mut self) -> anyhow::Result<()> {
         let entries = match self.entries.take() {
             Some(entries) => entries,
-            None => self.read().await?,
+            None => self.read().await.inspect_err(|error| self.report_sync_error(error))?,
         };
         let entries = self.entries.insert(entries);
         let document = export::document(self.session, self.export, &(&entries.values).into())?;
@@ -292,7 +301,10 @@ impl FileSync<'_> {
             self.entries = None;
             sleep(pause).await;
         }
-        is_applied.map(drop).context(error_context)
+        is_applied
+            .map(drop)
+            .inspect_err(|error| self.report_sync_error(error))
+            .context(error_context)
     }
 
     /// Waits for the backoff to elapse, or until the next change arrives.
