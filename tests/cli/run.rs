@@ -69,3 +69,26 @@ fn program_does_not_start_without_its_values() {
     cli.fails("run n --token-file viewer -- true", 1, "cannot reveal the secrets");
     cli.ok("run n --token-file viewer --only MODEL -- printenv MODEL").prints_only("1\n");
 }
+
+#[test]
+fn secret_that_is_not_selected_needs_no_permission() {
+    let cli = Cli::secured();
+    cli.ok("role put app --grant read,reveal@shop --grant read@shared");
+    cli.add_token("app", "--service --role app");
+    cli.ok("set shop API_KEY sk-live --string --secret");
+    cli.ok("set shared OTHER_KEY sk-other --string --secret");
+    cli.ok("run shop,shared --token-file app --only API_* -- env")
+        .prints("API_KEY=sk-live")
+        .omits("OTHER_KEY");
+    cli.fails("run shop,shared --token-file app --only *_KEY -- true", 1, "cannot reveal");
+}
+
+#[test]
+fn warns_if_a_production_token_resolves_base() {
+    let cli = Cli::secured();
+    cli.ok("set shop MODEL 1");
+    cli.add_token("app", "--app shop --env production");
+    for command in ["run shop -- true", "resolve shop", "export shop --resolve"] {
+        cli.ok(&format!("--token-file app {command}")).says("warning: ").says("production");
+    }
+}

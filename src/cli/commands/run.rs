@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use llm_config_client::v1;
 use llm_config_values::json;
 
@@ -36,13 +36,23 @@ pub(crate) async fn run(session: &Session, args: Run) -> anyhow::Result<()> {
     };
     let mut values = layers::resolve(&session.client, request.clone(), None).await?.values;
     // Revealing needs a permission and a quorum, so do it only when the program gets a secret.
-    if values.iter().any(|value| value.secret && is_selected(&args, value)) {
+    let secrets = selected_secrets(&args, &values);
+    if !secrets.is_empty() {
         request.reveal = true;
-        let revealed = session.client.resolve(request).await;
+        let mut client = session.client.clone();
+        if !args.only.is_empty() {
+            // If the list is too long for a header, reveal all secrets.
+            client = client.with_secrets(&secrets).unwrap_or(client);
+        }
+        let revealed = client.resolve(request).await;
         values =
             revealed.context("cannot reveal the secrets; use --only to leave them out")?.values;
     }
     values.retain(|value| is_selected(&args, value));
+    // A secret that was created between the two reads is withheld, and must not be passed as `null`.
+    if let Some(new) = values.iter().find(|value| value.secret && value.value == "null") {
+        bail!("{:?} has just become a secret; the program was not started, so try again", new.key);
+    }
     let source = format!("{} ({})", args.namespace, session.global.environment_name());
     for pattern in &args.only {
         let is_found = values.iter().any(|value| matches(pattern, &value.key));
@@ -66,6 +76,11 @@ pub(crate) async fn run(session: &Session, args: Run) -> anyhow::Result<()> {
     let (program, arguments) = args.command.split_first().context("no program to run")?;
     let error = Command::new(program).args(arguments).envs(variables).exec();
     Err(anyhow::Error::new(CannotRun(error)).context(format!("cannot run {}", program.display())))
+}
+
+fn selected_secrets<'v>(args: &Run, values: &'v [v1::ResolvedValue]) -> Vec<&'v str> {
+    let secrets = values.iter().filter(|value| value.secret && is_selected(args, value));
+    secrets.map(|value| value.key.as_str()).collect()
 }
 
 fn is_selected(args: &Run, value: &v1::ResolvedValue) -> bool {

@@ -1,5 +1,7 @@
 //! Resolves a namespace or list of layers, optionally with a proposal applied.
 
+use std::sync::Once;
+
 use llm_config_client::{Client, v1};
 
 use crate::args::Consistency;
@@ -18,7 +20,15 @@ pub(crate) async fn resolve(
             let resolve = Some(v1::ResolveRequest { read, ..request });
             client.preview(v1::PreviewRequest { resolve, change }).await?
         }
-        None => client.resolve(request).await?,
+        None => {
+            let (response, warning) = client.resolve_with_warning(request).await?;
+            if let Some(warning) = warning {
+                // A file sync resolves the same request repeatedly.
+                static WARNING: Once = Once::new();
+                WARNING.call_once(|| say!("warning: {warning}"));
+            }
+            response
+        }
     };
     for layer in response.namespace.split(',').filter(|layer| *layer != response.namespace) {
         // A higher layer can override all of a layer's values.
