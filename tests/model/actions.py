@@ -1,7 +1,7 @@
 """What users ask for. `model.py` says what each action means, and `interfaces.py` how to perform it."""
 
 from dataclasses import KW_ONLY, dataclass, fields
-from typing import Any
+from typing import Any, Literal
 
 from world import Place
 
@@ -221,6 +221,46 @@ class Browse(Action):
     """Reads an entry in several ways without `reveal`."""
 
     place: Place
+
+
+class ClientAction(Action):
+    """Concerns the jobs or the worker, which the binaries up to 0.4 don't support."""
+
+
+@dataclass
+class Job(ClientAction):
+    """Opens a live config with a new application token, serves one request, and closes it immediately."""
+
+    scope: tuple[str, str]
+    user: str
+
+
+@dataclass
+class IssueToken(ClientAction):
+    """Starts the worker with a new token, or replaces its revoked token."""
+
+    name: str
+
+
+class RevokeToken(ClientAction):
+    """Locks out the worker."""
+
+
+class LateReport(ClientAction):
+    """Reports with the revoked token that the worker rejects every rollout. Succeeds if the node responds with 401."""
+
+
+@dataclass(kw_only=True)
+class AwaitClients(ClientAction):
+    """Runs `clients --wait`."""
+
+    fail_on_locked_out: bool = False
+    # What to pass to `--ignore-token`: the name or ID of the worker's token, or the name of another token.
+    ignore: Literal["name", "id", "other"] | None = None
+
+    @property
+    def ignores_worker(self) -> bool:
+        return self.ignore in ("name", "id")
 
 
 class Wait(Action):

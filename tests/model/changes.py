@@ -9,6 +9,8 @@ from state import Changes, Proposal, State, Value, is_secret
 from undo import identity, restore, revert, revert_to, serve_again
 from world import API_KEY, KEYS, LOOKUP_ORDER, MASK, Place
 
+from features import has_origins
+
 
 def changes_of(state: State, write: a.EntryWrite | a.BulkWrite, require: Callable[..., bool]) -> Changes:
     """`require` is `Expectation.require`."""
@@ -91,11 +93,18 @@ def file_of(state: State, write: a.Import) -> dict[str, Any]:
     return state.export(write.scope[0], write.source) if isinstance(write.source, str) else write.source
 
 
-def supersedes(state: State, write: a.Write, earlier: Proposal) -> bool:
-    """A proposed import withdraws its author's earlier ones, unless they are about unrelated keys."""
+def supersedes(state: State, write: a.EntryWrite | a.BulkWrite, earlier: Proposal) -> bool:
+    """A proposed import or routine promotion withdraws its author's earlier ones, unless their keys are unrelated."""
     old = earlier.write
-    if not (write.propose and isinstance(write, a.Import) and isinstance(old, a.Import)):
+    if not write.propose or (write.by, write.scope) != (old.by, old.scope):
         return False
-    keys = {*file_of(earlier.basis, old), *(place.key for place in earlier.changes.edits)}
-    is_related = write.replace or not keys.isdisjoint(file_of(state, write))
-    return is_related and (write.by, write.scope) == (old.by, old.scope)
+    edited = {place.key for place in earlier.changes.edits}
+    if isinstance(write, a.Import) and isinstance(old, a.Import):
+        keys = edited.union(file_of(earlier.basis, old))
+        return write.replace or not keys.isdisjoint(file_of(state, write))
+    if isinstance(write, a.PromoteFrom) and isinstance(old, a.PromoteFrom) and has_origins():
+        # The console always accepts routine replacements.
+        is_routine = write.accept_routine or write.via == "console"
+        selected = set(write.keys or KEYS).difference(write.exclude)
+        return is_routine and write.source == old.source and not selected.isdisjoint(edited)
+    return False

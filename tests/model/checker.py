@@ -11,6 +11,7 @@ from typing import Any
 from urllib.error import HTTPError
 
 import actions as a
+import clients
 import observe
 import previews
 from changes import file_of
@@ -18,9 +19,9 @@ from deployment import Deployment
 from interfaces import can_plan, commands, numbered, plan, review
 from properties import Attempt, Properties, check_false_conflicts, may_conflict
 from state import State
-from world import API_KEY, ENVIRONMENTS, PRODUCTION
+from world import API_KEY, ENVIRONMENTS, PRODUCTION, TOO_NEW
 
-from features import has_plans
+from features import has_plans, tracks_silent_clients
 from model import Expectation, declares_secrets
 
 # Counts each kind of action by interface and by whether it succeeded.
@@ -80,8 +81,21 @@ class Checker(ExitStack):
                 return self.state.stored(place) is not None
             case a.Restore():
                 return self.state.backup is not None
-            case a.Wait():
-                # After a restart, timed steps wait for client reports for 30 seconds of real time.
+            case a.ClientAction() if not tracks_silent_clients():
+                return False
+            case a.Job(view):
+                # A user who ships a value that the jobs have rejected has no guarantees.
+                return all(value.data not in TOO_NEW.values() for value in self.state.layered(*view, None).values())
+            case a.IssueToken():
+                return not self.state.worker_token or self.state.lockout is not None
+            case a.RevokeToken():
+                return bool(self.state.worker_token) and self.state.lockout is None
+            case a.LateReport():
+                return self.state.lockout is not None
+            case a.AwaitClients() if action.ignore and not self.state.worker_token:
+                return False
+            case a.Wait() | a.AwaitClients():
+                # After a restart, both wait for client reports for 30 seconds of real time.
                 return not self.has_performed(a.Restart, a.Restore)
         return True
 
@@ -206,6 +220,8 @@ class Checker(ExitStack):
         if succeeded:
             self.state = expected.after
             self.proposal_scopes |= {title: proposal.write.scope for title, proposal in self.state.proposals.items()}
+            if self.may_trigger_pause(action):
+                self.deployment.await_scheduler()
         if not self.has_diverged:
             yield from self.check_store(self.state, "left the wrong" if succeeded else "failed, but changed")
         if self.has_diverged:
@@ -214,10 +230,13 @@ class Checker(ExitStack):
         for check, output in shown.items() if "OUTCOME_UNKNOWN" not in self.output else ():
             document = None if output.returncode else json.loads(output.stdout)
             yield from (self.violation(4, *fault) for fault in check(document, expected, succeeded))
+        if isinstance(action, a.AwaitClients):
+            yield from (self.violation(*fault) for fault in clients.check_wait(self.deployment, expected, response))
         if succeeded:
             # These actions only read.
-            if not isinstance(action, a.Reveal | a.Browse | a.Backup | a.Plan | a.History):
+            if not isinstance(action, a.Reveal | a.Browse | a.Backup | a.Plan | a.History | a.AwaitClients):
                 yield from self.check_served()
+                yield from self.check_workloads(action)
                 if found := observe.list_differences(self.deployment, self.state):
                     yield self.violation(10, f"an environment lists the wrong {next(iter(found))[0]}", str(found))
             if expected.needs_bypass and not expected.objections and self.bypass_records() == bypasses:
@@ -228,6 +247,26 @@ class Checker(ExitStack):
                 result = self.resolved(action.title)
                 if reviewed != result:
                     yield self.violation(4, "the review showed something else", f"showed {reviewed}, found {result}")
+
+    def may_trigger_pause(self, action: a.Action) -> bool:
+        """Returns whether the scheduler could react to an action by pausing a rollout, rightly or wrongly."""
+        before = self.expected.before
+        match action:
+            case a.Job() | a.RevokeToken() | a.LateReport():
+                return any(map(before.is_running, before.rollouts))
+            case a.Resume(place) if place in before.rollouts:
+                return before.rollouts[place].candidate in TOO_NEW.values()
+        return before.departures != self.state.departures
+
+    def check_workloads(self, action: a.Action) -> Iterator[Violation]:
+        faults = list(clients.check_worker(self.deployment, self.state))
+        faults += clients.check_partner(self.deployment, self.state, self.has_performed(a.Restore))
+        if isinstance(action, a.Job):
+            faults += clients.check_job(self.deployment, self.state, action)
+        if isinstance(action, a.IssueToken | a.RevokeToken | a.LateReport):
+            faults += clients.check_lockouts(self.deployment, self.state)
+        self.has_diverged |= bool(faults)
+        yield from (self.violation(*fault) for fault in faults)
 
     def check_jump(self, last_revision: int) -> Iterator[Violation]:
         """The jump depends on the clock, so the model checks it and then predicts all later versions from it."""
@@ -257,6 +296,10 @@ class Checker(ExitStack):
                 guarantee = 5
             case a.Alert() | a.Wait():
                 guarantee = 6
+            case a.RevokeToken() | a.LateReport():
+                guarantee = 16
+            case a.Job() | a.Resume() if kinds == {"pause"} and self.has_performed(a.Job):
+                guarantee = 15
             case _:
                 guarantee = 4
         kind = next((kind for kind in ("proposal", "value", "rollout") if kind in kinds), min(kinds))

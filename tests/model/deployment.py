@@ -8,6 +8,7 @@ import subprocess
 import threading
 from collections.abc import Mapping
 from contextlib import ExitStack, closing
+from http import HTTPStatus
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -20,7 +21,10 @@ from interfaces import STEP_MINUTES
 from issuer import issuer_options, jwt
 from launcher import private_file, until
 from llm_config import Client, LiveConfig, Options
-from world import APPLICATIONS, CUSTOM, ENVIRONMENTS, GRANTS, LAYERS, LIMIT, PEOPLE, Place
+from workloads import Workloads
+from world import APPLICATIONS, CUSTOM, ENVIRONMENTS, GRANTS, LAYERS, LIMIT, PEOPLE, WORKER, Place
+
+from features import tracks_silent_clients
 
 SHELL = Path(__file__).with_name("shell.sh")
 logging.getLogger("llm_config").setLevel(logging.CRITICAL)
@@ -33,7 +37,7 @@ def parse(values: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def has_seen_latest(client: dict[str, Any]) -> bool:
-    return bool(max(client["revision"], client["refused_revision"]) >= client["wanted_revision"])
+    return bool(max(client["revision"], client["refused_revision"] or 0) >= client["wanted_revision"])
 
 
 class Deployment:
@@ -45,6 +49,7 @@ class Deployment:
         self.proposal_ids: dict[str, str] = {}
         self.rejections: dict[str, set[Place]] = {}
         self.minutes_ahead = 0
+        self.worker_id = ""
         operator = self.serve(stack)
         options = [
             *issuer_options(directory),
@@ -81,6 +86,11 @@ class Deployment:
             )
             for namespace, environment in APPLICATIONS
         }
+        self.workloads = Workloads(stack, directory, self.cluster.endpoints)
+        if tracks_silent_clients():
+            self.run("cli admin role put partner --grant read,reveal@acme --grant read@shop").check_returncode()
+            self.run("cli admin token create partner --service --role partner >partner.token").check_returncode()
+            self.workloads.start_partner()
 
     def provision(self) -> None:
         def create(method: str, path: str, **body: Any) -> Any:
@@ -133,9 +143,21 @@ class Deployment:
             return self.proposal_ids.get(arguments[0])
         if operation == "revision":
             return self.revision(*arguments)
+        if operation == "token-id":
+            return self.workloads.worker_token_id
+        if operation == "late-report":
+            return "" if self.send_late_report() == HTTPStatus.UNAUTHORIZED else None
         if operation == "wait":
             self.wait()
+        elif operation == "job":
+            self.workloads.run_job(*arguments)
+        elif operation == "deploy-token":
+            self.deploy_token()
+        elif operation == "reports":
+            until(lambda: all(has_seen_latest(c) or c["name"] == "worker" for c in self.items("clients")), "reports")
         elif operation in ("restart", "restore"):
+            if operation == "restore":
+                self.workloads.stop_worker()
             self.node.kill()
             if operation == "restore":
                 self.node.restore(self.directory / "backup")
@@ -175,6 +197,52 @@ class Deployment:
             clock.write(struct.pack("q", self.minutes_ahead * 60 * 10**9))
         # The scheduler visits the namespaces in alphabetical order.
         until(lambda: self.call("GET", "configs/timer/tick")["value"], "the timer's promotion")
+
+    def await_scheduler(self) -> None:
+        """Returns after the scheduler has acted on all earlier reports, by making it pause a rollout of its own."""
+        self.call("PUT", "configs/timer/round", {"value": 0})
+        self.call("POST", "rollouts/timer/round/start", {"value": 1, "steps": [100]})
+        rollout = self.call("GET", "rollouts/timer/round")
+        self.call("PUT", "clients/timer/probe", self.rejection_report("probe", [rollout]))
+        # The scheduler visits the namespaces in alphabetical order.
+        until(lambda: self.call("GET", "rollouts/timer/round")["state"] == "paused", "the scheduler's next round")
+        self.call("POST", "rollouts/timer/round/abort", {})
+        self.cluster.call("DELETE", "clients/timer/probe")
+
+    def rejection_report(self, name: str, rollouts: list[Any]) -> dict[str, Any]:
+        # Without a filter, the node would wait for the clients that are behind.
+        listing = self.call("GET", "clients?namespace=timer")
+        problem = {"problem": "not supported"}
+        fields = ("namespace", "environment", "key", "id")
+        return problem | {
+            "name": name,
+            "sdk": "model",
+            "cluster": listing["cluster"],
+            "revision": listing["revision"],
+            "refused_revision": listing["revision"],
+            "rejected_rollouts": [problem | {field: rollout[field] for field in fields} for rollout in rollouts],
+        }
+
+    def deploy_token(self) -> None:
+        is_starting = self.workloads.worker is None
+        self.workloads.deploy_token()
+        if is_starting:
+            reports = until(lambda: [item for item in self.items("clients") if item["name"] == "worker"], "the worker")
+            self.worker_id = reports[0]["id"]
+
+    def send_late_report(self) -> int:
+        """Returns the HTTP status. The SDK itself would wait for 30 seconds before it used the token again."""
+        namespace, environment = WORKER
+        report = self.rejection_report("worker", self.items(f"rollouts?env={environment}&include_inherited=true"))
+        headers = {
+            "Authorization": f"Bearer {(self.directory / 'worker.token').read_text()}",
+            "Content-Type": "application/json",
+            "X-Config-Client": f"id={self.worker_id}&name=worker&namespace={namespace}&env={environment}",
+        }
+        with closing(self.connection) as connection:
+            path = f"/api/v1/clients/{namespace}/{self.worker_id}?env={environment}"
+            connection.request("PUT", path, json.dumps(report), headers)
+            return connection.getresponse().status
 
     def await_reports(self, rejections: dict[str, set[Place]]) -> bool:
         """Waits until each application reports exactly these rollouts, and returns whether they have changed."""

@@ -25,3 +25,8 @@ def lists_inherited_on_request() -> bool:
 def has_origins() -> bool:
     """Returns whether plans know where a value came from, and can import files. False for the binaries up to 0.4."""
     return "--accept-routine" in usage("promote")
+
+
+def tracks_silent_clients() -> bool:
+    """Returns whether departed and locked-out clients are listed. False for the binaries up to 0.4."""
+    return "--fail-on-locked-out" in usage("clients")

@@ -9,12 +9,13 @@ from typing import Any
 
 import actions as a
 from state import State
-from world import LIMIT, Place
+from world import LAYERS, LIMIT, WORKER, Place
 
 from features import has_origins, has_plans
 
 STEP_MINUTES = 10
 REASON = "incident"
+WORKER_TOKEN_ID = '"$(operate token-id)"'
 
 
 def numbered(action: Any, state: State) -> Any:
@@ -37,6 +38,8 @@ def commands(action: a.Action, state: State, scopes: dict[str, tuple[str, str]])
     match action:
         case a.Wait() | a.Restart() | a.Restore():
             return {"operator": f"operate {verb(action)}"}
+        case a.LateReport():
+            return {"operator": "operate late-report"}
         case a.Approve(title) | a.Decline(title):
             (namespace, environment), identifier = scopes[title], f"$(operate proposal/{title})"
             path = f'{namespace}/"{identifier}?env={environment}"'
@@ -136,7 +139,26 @@ def cli(action: a.Action, state: State) -> str | None:
             return " && ".join(f"{run} {read} --env {environment}" for read in reads)
         case a.Backup():
             return f"{run} backup create backup"
+        case a.Job(view, user):
+            return f"{run} {create_token('job', *view)} >job.token && operate job/{'/'.join(view)}/{user}"
+        case a.IssueToken(name):
+            return f"{run} {create_token(name, *WORKER)} --output json >worker.json && operate deploy-token"
+        case a.RevokeToken():
+            return f"{run} token revoke {WORKER_TOKEN_ID}"
+        case a.AwaitClients():
+            options = " --fail-on-locked-out" * action.fail_on_locked_out
+            if action.ignore:
+                tokens = {"name": state.worker_token, "id": WORKER_TOKEN_ID, "other": "ci"}
+                options += f" --ignore-token {tokens[action.ignore]}"
+            if state.lockout:
+                # The worker may never catch up, so wait for the others first and use a short timeout.
+                return f"operate reports && {run} clients shop --wait=1s --output json{options}"
+            return f"{run} clients shop --wait=20s --output json{options}"
     return None
+
+
+def create_token(name: str, namespace: str, environment: str) -> str:
+    return f"token create {name} --app {','.join(LAYERS[namespace])} --env {environment}"
 
 
 def cli_write(write: a.EntryWrite | a.BulkWrite, run: str) -> str:

@@ -9,6 +9,7 @@ from checker import Checker, Violation
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from interfaces import can_plan
+from observe import VIEWS
 from state import State
 from world import (
     API_KEY,
@@ -23,13 +24,15 @@ from world import (
     PLACES,
     PROMPT,
     PROTECTS,
+    TOO_NEW,
     UNUSABLE,
     USERS,
+    WORKER,
     Place,
     prompt,
 )
 
-from features import has_origins, has_plans
+from features import has_origins, has_plans, tracks_silent_clients
 from model import Expectation
 
 T = TypeVar("T")
@@ -83,7 +86,7 @@ class Machine(RuleBasedStateMachine):
         earlier += [
             start.value for start in self.checker.actions if isinstance(start, a.Start) and start.place.key == key
         ]
-        earlier = [data for data in earlier if data not in ("", MASK, *UNUSABLE.values())]
+        earlier = [data for data in earlier if data not in ("", MASK, *UNUSABLE.values(), *TOO_NEW.values())]
         return self.pick(earlier) if earlier and self.one_in(4) else self.value(key)
 
     def run(self, action: a.Action) -> None:
@@ -159,6 +162,8 @@ class Machine(RuleBasedStateMachine):
         options += [self.import_dotenv, self.import_dotenv, *[self.incident] * 3] * has_plans()
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
+        options += [self.rerun_pipeline] * has_origins()
+        options += [self.run_job, self.canary_with_jobs, self.lock_out] * tracks_silent_clients()
         self.pick(options)()
         self.steps += 1
         # Hypothesis counts `set_up` as a step.
@@ -203,6 +208,27 @@ class Machine(RuleBasedStateMachine):
             write.accept_routine = self.one_in(2)
             write.exclude = (self.pick(KEYS),) * self.one_in(4)
         self.write(write)
+
+    def rerun_pipeline(self) -> None:
+        """Proposes a promotion, changes its source, and then proposes it again or reviews the stale proposal."""
+        source = Place("shop", "staging", self.pick([LIMIT, PROMPT]))
+        write = a.PromoteFrom(("shop", "production"), "staging", by="ci", accept_routine=True, force=True)
+        title = self.title()
+        self.run(a.Set(source, self.value(source.key)))
+        self.run(replace(write, propose=title, accept_routine=not self.one_in(4)))
+        self.run(self.pick([a.Set(source, self.value(source.key)), a.Rollback(source, None)]))
+        if self.one_in(3):
+            self.run(a.Approve(title, by=self.pick(["ada", "ben"])))
+            return
+        variations = [
+            replace(write, by="ada"),
+            replace(write, source="development"),
+            replace(write, accept_routine=False),
+            replace(write, exclude=(source.key,)),
+            replace(write, keys=(LIMIT,)),
+        ]
+        rerun = self.pick(variations) if self.one_in(2) else write
+        self.run(replace(rerun, propose=self.title(), via=self.pick(INTERFACES)))
 
     def revert(self) -> None:
         state = self.state
@@ -344,6 +370,42 @@ class Machine(RuleBasedStateMachine):
         else:
             alert = a.Alert(self.scope(), self.pick(["Errors", "Errors", "Other"]))
             self.perform(alert, callers=["oncall", *MONITORS])
+
+    def run_job(self) -> None:
+        self.run(a.Job(self.scope(), self.pick(NAMED_USERS)))
+
+    def canary_with_jobs(self) -> None:
+        """Rolls out a value that only the jobs reject, and runs them between pauses and resumptions."""
+        place = self.place([LIMIT, PROMPT])
+        self.push_through(a.Start(place, TOO_NEW[place.key], timed=self.one_in(2)))
+        views = [view for view in VIEWS if place in self.state.received_by(*view)]
+        if not views:
+            return
+        resume = a.Resume(place, force=True, bypass=True)
+        if self.one_in(3):
+            self.run(a.Pause(place))
+        self.run(a.Job(self.pick(views), self.pick(NAMED_USERS)))
+        if self.one_in(2):
+            job = a.Job(self.pick(views), self.pick(NAMED_USERS))
+            self.run(self.pick([job, job, resume, a.Pause(place), a.Wait(), a.AwaitClients()]))
+        if not self.one_in(4):
+            self.run(replace(resume, via=self.pick(INTERFACES)))
+
+    def lock_out(self) -> None:
+        """Revokes the worker's token, and replaces it now or the next time."""
+        if not self.state.lockout:
+            self.run(a.IssueToken("worker"))
+            self.run(a.RevokeToken())
+        if self.one_in(2):
+            self.change(Place(*WORKER, self.pick(KEYS)))
+        if self.one_in(2):
+            self.run(a.LateReport())
+        if self.one_in(2):
+            strict = a.AwaitClients(fail_on_locked_out=True)
+            ignoring = [replace(strict, ignore="name"), replace(strict, ignore="id"), replace(strict, ignore="other")]
+            self.run(self.pick([strict, a.AwaitClients(), *ignoring]))
+        if not self.one_in(3):
+            self.run(a.IssueToken(self.pick(["worker", "replacement"])))
 
     def decide(self) -> None:
         title = self.pick(list(self.checker.proposal_scopes if self.one_in(10) else self.state.proposals))

@@ -24,7 +24,7 @@ from hypothesis.stateful import run_state_machine_as_test
 from known import KNOWN, KnownFailure
 from machine import STEPS, Machine
 
-from features import has_plans
+from features import has_plans, tracks_silent_clients
 
 # Each attempt starts a node, so the default of five minutes is mostly waiting.
 engine.MAX_SHRINKING_SECONDS = 60  # type: ignore[misc, unused-ignore]
@@ -137,6 +137,8 @@ def check_known_failures() -> list[str]:
 def print_counts(counts: Counts) -> list[str]:
     """Prints the results of each action, and returns the actions that never succeeded."""
     kinds = [kind for kind in vars(a).values() if isinstance(kind, type) and issubclass(kind, a.Action)]
+    if not tracks_silent_clients():
+        kinds = [kind for kind in kinds if not issubclass(kind, a.ClientAction)]
     print(f"\n{'ACTION':12} SUCCEEDED  REJECTED  SUCCEEDED BY INTERFACE")
     idle = []
     for name in (kind.__name__ for kind in kinds if not kind.__subclasses__()):

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import actions as a
 from changes import changes_of, supersedes
-from state import Changes, Edits, Origin, Proposal, Rollout, State, Value, is_secret
-from world import ENVIRONMENTS, GRANTS, KEYS, PROTECTS, Place
+from state import Changes, Departure, Edits, Lockout, Origin, Proposal, Rollout, State, Value, is_secret
+from world import APPLICATIONS, ENVIRONMENTS, GRANTS, KEYS, PROTECTS, TOO_NEW, Place
 
 ROLLOUT_ACTIONS = (a.Start, a.Advance, a.Pause, a.Resume, a.Promote, a.Abort)
 
@@ -29,6 +29,7 @@ class Expectation:
         self.needs_bypass = False
         self.require(action.by not in before.blocked, "the caller is blocked")
         self.perform(action)
+        self.pause_for_departures()
 
     def require(self, condition: object, objection: str, guarantee: int = 4) -> bool:
         if not condition:
@@ -115,6 +116,50 @@ class Expectation:
                 self.after = replace(before.backup.copy(), backup=before.backup, plan=None)
                 for rollout in self.after.rollouts.values():
                     rollout.is_paused = True
+                self.after.departures.clear()
+                # The operator stops the worker, because the backup may not have its token.
+                self.after.worker_token = self.after.lockout = None
+            case a.Restart():
+                after.departures.clear()
+                if before.lockout:
+                    after.lockout = Lockout(before.lockout.basis, may_be_forgotten=True)
+            case a.ClientAction():
+                self.perform_client_action(action)
+
+    def perform_client_action(self, action: a.ClientAction) -> None:
+        before, after = self.before, self.after
+        match action:
+            case a.Job(view):
+                for place in before.received_by(*view):
+                    rollout = before.rollouts[place]
+                    if rollout.candidate == TOO_NEW[place.key]:
+                        after.departures.add(Departure(view, place, rollout.number))
+            case a.IssueToken(name):
+                after.worker_token = name
+                after.lockout = None
+            case a.RevokeToken():
+                after.lockout = Lockout(before)
+            case a.LateReport() if before.lockout:
+                after.lockout = Lockout(before.lockout.basis, may_be_forgotten=False)
+            case a.AwaitClients():
+                self.require(not any(before.rejected_by(*view) for view in APPLICATIONS), "a candidate is rejected", 6)
+                if action.fail_on_locked_out and not action.ignores_worker:
+                    self.require(not before.lockout, "the worker is locked out", 16)
+                # `check_wait` decides whether any other failure is justified.
+                self.may_fail = True
+
+    def pause_for_departures(self) -> None:
+        """Applies guarantee 15. Any action can resume a rejected rollout, or expose it to the job's environment."""
+        state = self.after
+        pending = set()
+        for place, rollout in state.rollouts.items():
+            own = {each for each in state.departures if (each.place, each.rollout_number) == (place, rollout.number)}
+            if not rollout.is_paused and any(place in state.received_by(*each.view) for each in own):
+                self.apply(a.Pause(place), Changes())
+                rollout.is_paused_by_job = True
+            if not rollout.is_paused_by_job:
+                pending |= own
+        state.departures = pending
 
     def write(self, write: a.EntryWrite | a.BulkWrite) -> None:
         before, (namespace, environment) = self.before, write.scope
@@ -210,11 +255,12 @@ class Expectation:
                 rollout.percent = 100
             case a.Pause():
                 rollout.is_paused = True
+                rollout.is_paused_by_job = False
             case a.Resume():
                 self.require(rollout.is_paused, "the rollout is running")
                 self.require(stable, "there is no stable value")
                 self.require(write.force or not rollout.is_outdated, "the promotion would overwrite a hotfix")
-                rollout.is_paused = rollout.is_outdated = False
+                rollout.is_paused = rollout.is_paused_by_job = rollout.is_outdated = False
             case a.Promote():
                 self.require(write.force or not rollout.is_paused, "the rollout is paused", 6)
                 state.put(place, Value(state.rollouts.pop(place).candidate), Origin.CANARY)
@@ -317,7 +363,7 @@ class Expectation:
 
 
 def declares_secrets(write: a.Import) -> bool:
-    """The CLI only proposes a secret with `--detect-secrets`. This is the one rule that depends on the interface."""
+    """The CLI only proposes a secret with `--detect-secrets`."""
     return write.detect_secrets or write.via != "cli"
 
 

@@ -1,7 +1,7 @@
 """Describes the model's state and the product's state as facts that can be compared."""
 
-import json
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from itertools import product
 from typing import Any
@@ -11,7 +11,21 @@ from deployment import Deployment
 from llm_config import LlmConfigError, Prompt
 from state import State, Value
 from timeline import Observed, Snapshot, encode
-from world import ENVIRONMENTS, LAYERS, LIMIT, LOOKUP_ORDER, MASK, NAMESPACES, PLACES, PROMPT, UNUSABLE, USERS, Place
+from workloads import values_for
+from world import (
+    ENVIRONMENTS,
+    LAYERS,
+    LIMIT,
+    LOOKUP_ORDER,
+    MASK,
+    NAMESPACES,
+    PLACES,
+    PROMPT,
+    UNUSABLE,
+    USERS,
+    VARIABLES,
+    Place,
+)
 
 from features import lists_inherited_on_request
 
@@ -139,10 +153,18 @@ def differences(expected: Facts, actual: Facts) -> Differences:
     return {fact: pair for fact, pair in pairs.items() if pair[0] != pair[1]}
 
 
+def eventually(compare: Callable[[], Differences], timeout: float = DELIVERY_TIMEOUT) -> Differences:
+    """Waits until nothing differs, and returns the differences that remain after the timeout."""
+    deadline = time.monotonic() + timeout
+    while (found := compare()) and time.monotonic() < deadline:
+        time.sleep(0.01)
+    return found
+
+
 def application_differences(deployment: Deployment, state: State, was_restored: bool) -> Differences:
     """Waits for the applications to serve the expected values, and lets each user make a request."""
-    deadline = time.monotonic() + DELIVERY_TIMEOUT
-    while True:
+
+    def compare() -> Differences:
         expected: Facts = {}
         actual: Facts = {}
         for view, live in deployment.applications.items():
@@ -152,14 +174,14 @@ def application_differences(deployment: Deployment, state: State, was_restored: 
                 for key, value in state.layered(*view, user).items():
                     is_rejected = value == Value(UNUSABLE[LIMIT])
                     expected[("application", *view, key, user)] = (stable[key] if is_rejected else value).data
-                values = json.loads(json.dumps(live.snapshot_for(user).values, default=dict))
+                values = values_for(live, user)
                 actual |= {("application", *view, key, user): value for key, value in values.items()}
                 if served := state.layered(*view, user).get(PROMPT):
                     usable = stable.get(PROMPT) if served == Value(UNUSABLE[PROMPT]) else served
                     with suppress(LlmConfigError):
-                        expected[("request", *view, user)] = usable and Prompt(usable.data).request(question="Hi")
+                        expected[("request", *view, user)] = usable and Prompt(usable.data).request(**VARIABLES)
                     with suppress(LlmConfigError):
-                        actual[("request", *view, user)] = live.prompt(PROMPT, user).request(question="Hi")
-        if not (found := differences(expected, actual)) or time.monotonic() > deadline:
-            return found
-        time.sleep(0.01)
+                        actual[("request", *view, user)] = live.prompt(PROMPT, user).request(**VARIABLES)
+        return differences(expected, actual)
+
+    return eventually(compare)

@@ -5,10 +5,10 @@ from itertools import pairwise, repeat
 from typing import Any
 
 import actions as a
-from state import Effects, Served
+from state import Effects, Served, State
 from world import API_KEY, KEYS, MASK, PROTECTS, Place
 
-from features import has_plans
+from features import has_origins, has_plans
 from model import ROLLOUT_ACTIONS, Expectation
 
 # Each fault has a symptom and details.
@@ -73,6 +73,24 @@ def check_saved_plan(plan: Any, expected: Expectation, succeeded: bool) -> Fault
     """Checks the plan of a proposal, or a plan that is applied later."""
     if succeeded:
         yield from check_effects("plan", plan, expected) if plan else [("succeeded although its plan failed", "")]
+        if plan and isinstance(expected.action, a.Approve) and has_origins():
+            yield from check_promotion_source(plan, expected.before, expected.action)
+
+
+def check_promotion_source(plan: Any, state: State, approval: a.Approve) -> Faults:
+    """A promotion's review has a conflict at each key that the source has changed, if the reviewer can read it."""
+    proposal = state.proposals.get(approval.title)
+    if not (proposal and isinstance(proposal.write, a.PromoteFrom)):
+        return
+    source = proposal.write.source
+    stale = set()
+    if state.can(approval.by, "read", source):
+        edits = proposal.changes.edits.items()
+        stale = {place.key for place, value in edits if state.stable(place._replace(environment=source)) != value}
+    conflicts = (notice for notice in plan["notices"] if notice["kind"] == "conflict")
+    shown = {notice["key"] for notice in conflicts if "since this promotion was proposed" in notice["message"]}
+    if shown != stale:
+        yield "the review showed the wrong stale keys", f"expected {stale}, found {plan['notices']}"
 
 
 def check_plan(plan: Any, expected: Expectation, succeeded: bool) -> Faults:

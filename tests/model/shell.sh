@@ -31,7 +31,13 @@ save_fingerprint() {
     tee plan.json && grep -oP '"fingerprint":\K"[^"]*"' plan.json >fingerprint.new && mv fingerprint.new fingerprint
 }
 
-# Usage: operate restart | restore | wait | proposal/TITLE | revision/NAMESPACE/ENV/KEY/VERSION
-# The last two forms print the ID of a proposal, and the revision that wrote a version. The version `start` stands for
-# the start of the entry's rollout.
+# Usage: operate OPERATION
+#   restart, restore, wait, late-report   Performs the action of that name.
+#   job/NAMESPACE/ENV/USER                Runs a job with job.token.
+#   deploy-token                          Passes the token in worker.json to the worker.
+#   reports                               Waits until all applications but the worker have reported the latest change.
+#   token-id                              Prints the ID of the worker's token.
+#   proposal/TITLE                        Prints the ID of a proposal.
+#   revision/NAMESPACE/ENV/KEY/VERSION    Prints the revision that wrote a version. The version `start` stands for the
+#                                         start of the entry's rollout.
 operate() { curl -sS --noproxy '*' --fail "$OPERATOR/$1"; }

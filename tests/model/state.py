@@ -42,6 +42,8 @@ class Rollout:
     is_timed: bool
     users: tuple[str, ...]
     is_paused: bool = False
+    # Whether a job's rejection is the reason for the pause.
+    is_paused_by_job: bool = False
     # Whether the stable value has changed since the rollout was started or resumed.
     is_outdated: bool = False
     # Whether a proposal started the rollout.
@@ -102,6 +104,21 @@ class Proposal:
     approvers: set[str] = field(default_factory=set)
 
 
+class Departure(NamedTuple):
+    """A rejection by a job that has exited."""
+
+    view: tuple[str, str]
+    place: Place
+    rollout_number: int
+
+
+class Lockout(NamedTuple):
+    # The last state that the worker received.
+    basis: "State"
+    # A node that has restarted only learns of the lockout from the worker's next request.
+    may_be_forgotten: bool = False
+
+
 @dataclass
 class State:
     history: dict[Place, list[Value | None]] = field(default_factory=dict)
@@ -115,6 +132,11 @@ class State:
     policies: dict[tuple[str, str], int] = field(default_factory=dict)
     maximums: dict[str, int] = field(default_factory=dict)
     blocked: set[str] = field(default_factory=set)
+    # The rejections that have yet to pause their rollout.
+    departures: set[Departure] = field(default_factory=set)
+    # The name of the worker's token, if the worker is running.
+    worker_token: str | None = None
+    lockout: Lockout | None = None
     backup: "State | None" = None
     plan: Proposal | None = None
     # The entries and rollouts after each transaction.
@@ -126,7 +148,8 @@ class State:
 
     def copy(self) -> "State":
         # Earlier states never change, so copies can share them.
-        earlier = [self.backup, self.plan, self.revisions, *(proposal.basis for proposal in self.proposals.values())]
+        bases = (proposal.basis for proposal in self.proposals.values())
+        earlier = [self.backup, self.plan, self.lockout, self.revisions, *bases]
         return deepcopy(self, {id(state): state for state in earlier})
 
     def commit(self) -> None:
@@ -216,6 +239,19 @@ class State:
         """Returns the values that a user receives from all layers."""
         values = {key: self.served(Place(namespace, environment, key), user, LAYERS[namespace]) for key in KEYS}
         return {key: value for key, value in values.items() if value}
+
+    def received_by(self, namespace: str, environment: str) -> set[Place]:
+        """Returns the rollouts that an application receives through all layers."""
+        received: set[Place] = set()
+        for key in KEYS:
+            rollouts = []
+            for layer in LAYERS[namespace]:
+                place = Place(layer, environment, key)
+                rollouts += self.rollouts_at(place)
+                if self.stable(place):
+                    received.update(rollouts[:1])
+                    break
+        return received
 
     def rejected_by(self, namespace: str, environment: str) -> set[Place]:
         """Returns the rollouts that an application receives but can't use."""

@@ -32,6 +32,10 @@ APPLICATIONS: tuple[tuple[str, str], ...] = (
     ("acme", "edge"),
 )
 APPLICATIONS += tuple(("shop", name) for name in CUSTOM)
+# The worker is an application whose token gets revoked. It accepts every value.
+WORKER = ("shop", "production")
+# The partner is an application that can read both of its layers, but only reveal the secrets in `acme`.
+PARTNER = ("acme", "production")
 MASK = "********"
 
 EDIT = "read write delete rollback propose approve abort"
@@ -80,3 +84,7 @@ def prompt(text: str) -> dict[str, Any]:
 
 # The applications fail to parse this limit, and fail to render this prompt.
 UNUSABLE: dict[str, Any] = {LIMIT: -1, PROMPT: prompt("{{qestion}}")}
+# Jobs run an older version of the application, so they also reject these values.
+TOO_NEW: dict[str, Any] = {LIMIT: 999, PROMPT: prompt("{{question}} {{tone}}")}
+# What the long-lived applications pass to a prompt.
+VARIABLES: dict[str, Any] = {"question": "Hi", "tone": "polite"}
