@@ -35,6 +35,7 @@ mod rollouts;
 mod round_trips;
 mod run;
 mod set;
+mod silent_clients;
 mod wait;
 mod wording;
 mod workflows;

@@ -28,6 +28,9 @@ impl<S: Subscriber> Drop for StopGuard<S> {
         // A config in a `static` is never dropped.
         if !self.is_dropped.load(Ordering::Acquire) {
             flush(&*self.subscriber);
+            if let Some(reporter) = &self.subscriber.updater().reporter {
+                reporter.leave_now();
+            }
         }
         self.subscriber.updater().state.send_modify(|state| state.stopped = true);
     }

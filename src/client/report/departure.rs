@@ -8,6 +8,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, timeout};
 
 use super::{Report, Reporter};
+use crate::client::Client;
 use crate::retry::Failure;
 use crate::services::clients;
 use crate::v1;
@@ -19,8 +20,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 impl Reporter {
     /// Deregisters the client, giving up after one second.
     pub fn leave(&self) -> impl Future<Output = ()> + use<> {
-        let node = self.state().node.take();
-        self.leave_node(node)
+        let mut registration = self.registration();
+        async move { registration.end().await }
     }
 
     /// If `report` has failures, blocks until a node has accepted it and has deregistered the
@@ -29,18 +30,17 @@ impl Reporter {
         if report.has_same_failures(&Report::default()) {
             return;
         }
-        // The caller's runtime may have only this thread, or may be shutting down.
-        let depart = || {
-            let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
-            runtime.block_on(async { timeout(FLUSH_TIMEOUT, self.depart(report)).await.ok() });
-            // Don't wait for a DNS lookup that has timed out.
-            runtime.shutdown_background();
-        };
-        thread::scope(|scope| {
-            if let Err(error) = thread::Builder::new().spawn_scoped(scope, depart) {
-                tracing::warn!(reason = %error, "failed to send the last client report");
-            }
-        });
+        block_on(self.depart(report));
+    }
+
+    /// Blocks until the client is deregistered.
+    pub(crate) fn leave_now(&self) {
+        drop(self.registration());
+    }
+
+    fn registration(&self) -> Registration {
+        let node = self.state().node.take();
+        Registration { client: self.client.clone(), id: self.identity.id.clone(), node }
     }
 
     async fn depart(&self, report: Report) {
@@ -52,7 +52,8 @@ impl Reporter {
             current = self.deliver(&report, previous.clone()).await;
         }
         let current = current.filter(|node| previous.as_ref() != Some(node));
-        tokio::join!(self.leave_node(previous), self.leave_node(current));
+        let id = &self.identity.id;
+        tokio::join!(leave_node(&self.client, id, previous), leave_node(&self.client, id, current));
     }
 
     /// Tries each node once, starting with `first`. Returns the node that accepted the report.
@@ -74,23 +75,59 @@ impl Reporter {
         }
         None
     }
+}
 
-    fn leave_node(&self, node: Option<Arc<str>>) -> impl Future<Output = ()> + use<> {
-        let client = self.client.clone();
-        let request = v1::LeaveRequest { id: self.identity.id.clone() };
-        async move {
-            let Some(node) = node else { return };
-            let attempt = |link, request| async move { clients(link).leave(request).await };
-            let _best_effort =
-                client.call_out_of_band(Some(&node), LEAVE_TIMEOUT, request, attempt).await;
+/// A report that a node still lists. At the end of `main`, the runtime drops the task that should
+/// remove it, so the drop finishes the job. Otherwise, `--wait` would wait for a process that is gone.
+struct Registration {
+    client: Client,
+    id: String,
+    node: Option<Arc<str>>,
+}
+
+impl Registration {
+    async fn end(&mut self) {
+        leave_node(&self.client, &self.id, self.node.clone()).await;
+        self.node = None;
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        if self.node.is_some() {
+            block_on(self.end());
         }
     }
+}
+
+async fn leave_node(client: &Client, id: &str, node: Option<Arc<str>>) {
+    let Some(node) = node else { return };
+    let request = v1::LeaveRequest { id: id.to_owned() };
+    let attempt = |link, request| async move { clients(link).leave(request).await };
+    let _best_effort = client.call_out_of_band(Some(&node), LEAVE_TIMEOUT, request, attempt).await;
+}
+
+/// Uses a new thread, because the caller's runtime may have only this one, or may be shutting down.
+fn block_on(work: impl Future<Output = ()> + Send) {
+    let run = || {
+        let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
+        runtime.block_on(async { timeout(FLUSH_TIMEOUT, work).await.ok() });
+        // Don't wait for a DNS lookup that has timed out.
+        runtime.shutdown_background();
+    };
+    thread::scope(|scope| {
+        if let Err(error) = thread::Builder::new().spawn_scoped(scope, run) {
+            tracing::warn!(reason = %error, "failed to send the last client report");
+        }
+    });
 }
 
 impl Drop for Reporter {
     fn drop(&mut self) {
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(self.leave());
+        } else {
+            self.leave_now();
         }
     }
 }
