@@ -43,8 +43,7 @@ impl Client {
     }
 }
 
-/// Sends reports while [`Reporter::run`] is polled. Deregisters the client when dropped inside a
-/// runtime.
+/// Sends reports while [`Reporter::run`] is polled. Deregisters the client when dropped.
 #[derive(Debug)]
 pub struct Reporter {
     client: Client,
@@ -136,7 +135,7 @@ impl Reporter {
         });
     }
 
-    /// Records that the watch has reconnected, so that a failed report is retried immediately.
+    /// Records that the watch has reconnected, so that the client reports immediately.
     pub fn reconnected(&self) {
         self.update(|state| state.schedule.recovered(Instant::now()));
     }

@@ -45,8 +45,6 @@ export class Schedule {
   #sent: Report = { revision: 0 };
   #accepted: Report = { revision: 0 };
   #hasFailed = false;
-  /** Whether the client has regained access since it sent the last report. */
-  #hasRecovered = false;
   #pauseMs = PAUSE_FIRST_MS;
 
   /** The time of the next report. Only a rejected rollout or a recovery shortens the backoff after a failure. */
@@ -72,10 +70,9 @@ export class Schedule {
     this.#changeDue = Math.max(now + between(...CHANGE_DELAY_MS), this.#lastChangeReport + CHANGE_GAP_MS);
   }
 
-  /** Records that the watch works again or the token has changed, so a report is likely to succeed. */
+  /** Records that the watch works again or the token has changed. A node may list the client as locked out. */
   recovered(now: number): void {
-    this.#hasRecovered = true;
-    if (this.#hasFailed || this.#sent.sync_error) this.#urgentDue = Math.min(this.#urgentDue, now);
+    this.#urgentDue = Math.min(this.#urgentDue, now);
   }
 
   /** Returns true if a report has a problem that the last accepted report didn't have. */
@@ -88,7 +85,6 @@ export class Schedule {
   sending(now: number, report: Report): void {
     if (this.#changeDue <= now) this.#lastChangeReport = now;
     this.#sent = report;
-    this.#hasRecovered = false;
     this.#changeDue = this.#urgentDue = Infinity;
   }
 
@@ -103,8 +99,6 @@ export class Schedule {
   /** Records a failed report. `status` is undefined if there was no response. */
   failed(now: number, status: number | undefined): void {
     this.#hasFailed = true;
-    // The report was sent before the recovery, so its failure is out of date.
-    if (this.#hasRecovered) this.#urgentDue = now;
     if (status === undefined || status === 429 || status >= 500) {
       this.#planned = now + this.#pauseMs;
       this.#pauseMs = Math.min(2 * this.#pauseMs, PAUSE_MAX_MS);

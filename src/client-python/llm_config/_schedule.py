@@ -79,9 +79,8 @@ class Schedule:
             self._for_change = max(soon, self._last_for_change + CHANGE_GAP)
 
     def recovered(self, now: float) -> None:
-        """Schedules a report immediately if the cluster doesn't know that the client is working."""
-        if self._has_failed or "sync_error" in self._sent:
-            self._planned = now
+        """Schedules a report immediately, because a node may list the client as locked out."""
+        self._planned = now
 
     def sending(self, now: float, report: Mapping[str, Any]) -> None:
         """Records that `report` is being sent."""

@@ -66,8 +66,6 @@ pub(super) struct Schedule {
     urgent: Option<Instant>,
     sent: Report,
     has_failed: bool,
-    /// Whether the watch has recovered since the last report was sent.
-    has_recovered: bool,
     backoff: Duration,
 }
 
@@ -82,7 +80,6 @@ impl Schedule {
             urgent: None,
             sent: Report::default(),
             has_failed: false,
-            has_recovered: false,
             backoff: BACKOFF_MIN,
         }
     }
@@ -113,12 +110,10 @@ impl Schedule {
         }
     }
 
-    /// Records that the watch works again, or that the token has changed.
+    /// Records that the watch works again, or that the token has changed. A node may list the client
+    /// as locked out until it reports.
     pub(super) fn recovered(&mut self, now: Instant) {
-        self.has_recovered = true;
-        if self.has_failed || self.sent.sync_error.is_some() {
-            self.urgent.get_or_insert(now);
-        }
+        self.urgent.get_or_insert(now);
     }
 
     pub(super) fn sending(&mut self, now: Instant, report: Report) {
@@ -128,7 +123,6 @@ impl Schedule {
         self.sent = report;
         self.early = None;
         self.urgent = None;
-        self.has_recovered = false;
     }
 
     /// Schedules the next regular report. The node has already added jitter to `interval`.
@@ -142,9 +136,5 @@ impl Schedule {
         self.planned = now + if is_rejected { REJECTED_BACKOFF } else { self.backoff };
         self.has_failed = true;
         self.backoff = BACKOFF_MAX.min(self.backoff * 2);
-        // The cause may have been fixed while the report was in flight.
-        if self.has_recovered {
-            self.urgent.get_or_insert(now);
-        }
     }
 }
