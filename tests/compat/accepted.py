@@ -85,6 +85,10 @@ ACCEPTED: dict[str, list[str]] = {
         "3cb22cb2 released node: *rollouts are listed across namespaces*",
         "3cb22cb2 current rust: *rollouts are listed across namespaces*",
     ],
+    "A restarted rollout served a candidate that needs a variable that the application never passes.": [
+        f"3cb22cb2 current {sdk}: *a rejection lasts until the rollout ends or its candidate changes*"
+        for sdk in ("python", "node", "rust")
+    ],
     "A restore reused the versions of lost writes, so a stale compare-and-set succeeded. Versions now jump.": [
         "9e52a908 examples on a restored cluster: quick_start.py: *a new entry has version 1",
         "9a9eae1d examples on a restored cluster: quick_start.py: *a new entry has version 1",
