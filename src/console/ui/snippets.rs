@@ -40,8 +40,8 @@ impl Usage<'_> {
         Some(if lines.is_empty() { lines } else { format!("\n{lines}") })
     }
 
-    fn if_secret(&self, code: &'static str) -> &'static str {
-        if self.is_secret { code } else { "" }
+    fn if_secret(&self, code: &str) -> String {
+        if self.is_secret { code.to_owned() } else { String::new() }
     }
 }
 
@@ -75,7 +75,8 @@ pub(crate) fn render(address: &Address, entry: &Entry, language: &str) -> Markup
 }
 
 fn python(usage: &Usage<'_>) -> String {
-    let ([namespace, env, key], reveal) = (usage.literals(), usage.if_secret(", reveal=True"));
+    let [namespace, env, key] = usage.literals();
+    let secrets = usage.if_secret(&format!(", secrets=[{key}]"));
     let read = match usage.arguments(|name, sample| format!("{name}: {sample}")) {
         // Variable names don't have to be valid keyword arguments.
         Some(arguments) => {
@@ -88,13 +89,14 @@ fn python(usage: &Usage<'_>) -> String {
     };
     format!(
         "from llm_config import Client, LiveConfig\n\n\
-         live = LiveConfig(Client(), {namespace}, env={env}{reveal}).start()\n\n\
+         live = LiveConfig(Client(), {namespace}, env={env}{secrets}).start()\n\n\
          # For each request:\n{read}"
     )
 }
 
 fn node(usage: &Usage<'_>) -> String {
-    let ([namespace, env, key], reveal) = (usage.literals(), usage.if_secret(", reveal: true"));
+    let [namespace, env, key] = usage.literals();
+    let secrets = usage.if_secret(&format!(", secrets: [{key}]"));
     let read = match usage.arguments(|name, sample| format!("{name}: {sample}")) {
         Some(arguments) => {
             format!("{0} = live.prompt({key}, \"user-1\").{0}({{{arguments}}})", usage.method)
@@ -103,13 +105,14 @@ fn node(usage: &Usage<'_>) -> String {
     };
     format!(
         "import {{ Client, LiveConfig }} from \"llm-config-client\";\n\n\
-         const live = await LiveConfig.start(new Client(), {namespace}, {{ env: {env}{reveal} }});\n\n\
+         const live = await LiveConfig.start(new Client(), {namespace}, {{ env: {env}{secrets} }});\n\n\
          // For each request:\nconst {read};"
     )
 }
 
 fn rust(usage: &Usage<'_>) -> String {
-    let ([namespace, name, key], reveal) = (usage.literals(), usage.if_secret(".reveal()"));
+    let [namespace, name, key] = usage.literals();
+    let secrets = usage.if_secret(&format!(".secrets([{key}])"));
     let read =
         match usage.arguments(|name, sample| format!("({name}, serde_json::json!({sample}))")) {
             Some(arguments) if usage.method == "text" => format!(
@@ -127,7 +130,7 @@ fn rust(usage: &Usage<'_>) -> String {
     format!(
         "use llm_config_client::{imports};\n\n\
          let app = Client::from_env()?.namespace({namespace}).{environment};\n\
-         let live = app.live::<serde_json::Value>(){reveal}.await?;\n\n\
+         let live = app.live::<serde_json::Value>(){secrets}.await?;\n\n\
          // For each request:\nlet {read};"
     )
 }
