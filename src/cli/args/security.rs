@@ -52,7 +52,7 @@ pub(crate) struct CreateToken {
     /// secrets, including inherited ones. Accepts a list of layers or a tenant pattern. Requires --env.
     #[arg(long, value_name = "NS[,NS…]", value_delimiter = ',', value_parser = app_namespace)]
     #[arg(conflicts_with_all = ["roles", "namespaces", "environments", "subject"])]
-    pub(crate) app: Vec<String>,
+    pub(crate) app: Vec<llm_config_domain::Namespace>,
     /// Role to assign. Can be repeated. Required unless you pass --app.
     #[arg(long = "role", value_name = "ROLE", required_unless_present = "app")]
     pub(crate) roles: Vec<String>,
@@ -82,12 +82,9 @@ pub(crate) struct CreateToken {
 
 /// Returns the namespace that covers a layer, which is `tenants` for `tenants/*`. Rejects `*`, which
 /// the server would accept as every namespace.
-fn app_namespace(layer: &str) -> Result<String, String> {
+fn app_namespace(layer: &str) -> Result<llm_config_domain::Namespace, String> {
     let name = layer.strip_suffix("/*").unwrap_or(layer);
-    match llm_config_domain::Namespace::parse(name) {
-        Ok(namespace) => Ok(namespace.to_string()),
-        Err(error) => Err(error.to_string()),
-    }
+    llm_config_domain::Namespace::parse(name).map_err(|error| error.to_string())
 }
 
 #[derive(Debug, Subcommand)]
