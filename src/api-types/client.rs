@@ -162,6 +162,8 @@ pub struct ClientView {
     pub warning: Option<String>,
     /// The node's revision when it received the report.
     pub received_revision: u64,
+    /// The ID of the client's token, if the cluster issued it.
+    pub token_id: Option<String>,
 }
 
 impl From<v1::ReportedClient> for ClientView {
@@ -193,6 +195,7 @@ impl From<v1::ReportedClient> for ClientView {
             sync_error: non_empty(client.sync_error),
             warning: non_empty(client.warning),
             received_revision: client.received_revision,
+            token_id: client.token_id,
         }
     }
 }

@@ -55,8 +55,6 @@ struct Client {
     address: Option<IpAddr>,
     since: Instant,
     rejected_at: Instant,
-    /// Whether the client has opened a watch with another token since.
-    has_new_token: bool,
 }
 
 impl Client {
@@ -121,8 +119,7 @@ impl Lockouts {
         now: Instant,
     ) {
         let description = application.description();
-        let mut client =
-            Client { description, address, since: now, rejected_at: now, has_new_token: false };
+        let mut client = Client { description, address, since: now, rejected_at: now };
         if !client.has(&former.permissions, None, None) {
             return;
         }
@@ -148,33 +145,12 @@ impl Lockouts {
         table.tokens.insert(former.token_id.clone(), RejectedToken { former, clients });
     }
 
-    /// Stops listing a client that only had to switch tokens. In a routine rotation, revoking the old
-    /// token ends the watch that was opened with it.
-    pub(crate) fn watch_opened(&self, caller: &Caller) {
-        let Some(description) = caller.application.as_ref().and_then(Application::description)
-        else {
-            return;
-        };
-        let key = ClientKey::Id(description.id);
-        for (token_id, token) in &mut self.0.lock().tokens {
-            if **token_id != *caller.principal
-                && let Some(client) = token.clients.get_mut(&key)
-            {
-                client.has_new_token = true;
-            }
-        }
-    }
-
-    /// Forgets a client that has reported again, and returns the IDs of its rejected tokens.
-    pub(crate) fn recovered(&self, id: &str) -> Vec<String> {
+    /// Forgets a client that has reported again, possibly with a new token.
+    pub(crate) fn recovered(&self, id: &str) {
         let key = ClientKey::Id(id.to_owned());
-        let mut token_ids = Vec::new();
-        for (token_id, token) in &mut self.0.lock().tokens {
-            if token.clients.remove(&key).is_some() {
-                token_ids.push(token_id.clone());
-            }
+        for token in self.0.lock().tokens.values_mut() {
+            token.clients.remove(&key);
         }
-        token_ids
     }
 
     pub(crate) fn restarted(&self, now: Instant) {
@@ -201,8 +177,7 @@ impl Lockouts {
         let mut items = Vec::new();
         for RejectedToken { former, clients } in table.tokens.values() {
             for client in clients.values() {
-                if client.has_new_token || !client.has(&former.permissions, namespace, environment)
-                {
+                if !client.has(&former.permissions, namespace, environment) {
                     continue;
                 }
                 let mut item = LockedOutClient {

@@ -110,10 +110,7 @@ impl Service {
             is_rejecting = has_problem,
             "received client report"
         );
-        for token_id in self.access.lockouts().recovered(&report.id) {
-            // The last report with the old token would make the client appear to be behind.
-            self.inner.shared.clients.remove(&token_id, &report.id);
-        }
+        self.access.lockouts().recovered(&report.id);
         let mut withheld_secrets = request.withheld_secrets;
         withheld_secrets.retain(|secret| is_in_scope(&secret.namespace, &secret.key, &scope));
         withheld_secrets.truncate(WITHHELD_SECRETS_MAX);
@@ -132,6 +129,7 @@ impl Service {
             sync_error: single_line(&request.sync_error, PROBLEM_BYTES_MAX),
             warning: warning.unwrap_or_default(),
             received_revision: applied_revision,
+            token_id: context.caller.token_id().map(str::to_owned),
             is_personal: context.caller.user.is_some()
                 && context.caller.kind != CallerKind::Service,
             ..Default::default()

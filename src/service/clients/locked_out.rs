@@ -3,25 +3,37 @@
 use std::collections::HashMap;
 
 use llm_config_domain::{Action, Environment, Namespace, Permissions};
-use llm_config_proto::v1::{LockedOutClient, ReportRequest, ReportedClient};
+use llm_config_proto::v1::{ListClientsResponse, LockedOutClient, ReportRequest};
 
 use super::ClientScope;
 use super::reports::{HIDDEN_NAME, is_readable};
 use crate::error::Result;
 
-/// Keeps one item per client, and drops the clients that have reported since their last rejection.
-pub(super) fn merge(locked_out: &mut Vec<LockedOutClient>, reports: &[ReportedClient]) {
-    if locked_out.is_empty() {
-        return;
-    }
-    let mut silence = HashMap::new();
-    for client in reports {
+/// Keeps one lockout per client, and drops the lockouts and reports that a client's latest report
+/// outdates.
+pub(super) fn reconcile(list: &mut ListClientsResponse, is_valid_token: impl Fn(&str) -> bool) {
+    let ListClientsResponse { items, locked_out, .. } = list;
+    // The age and the token of each client's latest report.
+    let mut latest = HashMap::new();
+    for client in items.iter() {
         let Some(report) = &client.report else { continue };
-        // A client that has changed its token has a report for each token.
-        let shortest = silence.entry(report.id.as_str()).or_insert(client.silent_ms);
-        *shortest = client.silent_ms.min(*shortest);
+        if latest.get(&report.id).is_none_or(|(silent_ms, _)| client.silent_ms < *silent_ms) {
+            latest.insert(report.id.clone(), (client.silent_ms, client.token_id.clone()));
+        }
     }
-    locked_out.retain(|client| silence.get(&*client.id).is_none_or(|ms| *ms >= client.silent_ms));
+    // Clients choose their IDs, so only an invalid token's report can be replaced by another token.
+    items.retain(|client| {
+        let latest = client.report.as_ref().and_then(|report| latest.get(&report.id));
+        let is_latest = latest.is_none_or(|(_, token_id)| *token_id == client.token_id);
+        is_latest || client.token_id.as_deref().is_none_or(&is_valid_token)
+    });
+    locked_out.retain(|client| {
+        let Some((silent_ms, token_id)) = latest.get(&client.id) else { return true };
+        // In a routine rotation, the revocation ends a watch that was opened with the old token.
+        let has_new_token =
+            token_id.as_ref().is_some_and(|id| *id != client.token_id && is_valid_token(id));
+        !has_new_token && *silent_ms >= client.silent_ms
+    });
     locked_out.sort_by(|one, other| {
         (identity(one), one.silent_ms).cmp(&(identity(other), other.silent_ms))
     });

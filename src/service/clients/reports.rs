@@ -8,6 +8,7 @@ use llm_config_domain::{Action, Environment, Namespace, Need, Permissions};
 use llm_config_proto::v1::{
     self, ListClientsResponse, LockedOutClient, ReportedClient, Unanswered,
 };
+use llm_config_replica::wall_clock_ms;
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
 
@@ -183,7 +184,16 @@ impl Service {
             let decode = |bytes| ListClientsResponse::decode(bytes).map_err(|e| e.to_string());
             (node, reply.and_then(decode))
         });
-        merged(others.chain([(self.replica().node_id(), Ok(own))]))
+        let mut list = merged(others.chain([(self.replica().node_id(), Ok(own))]));
+        let now_ms = wall_clock_ms();
+        locked_out::reconcile(&mut list, |token_id| {
+            self.access
+                .policy()
+                .index
+                .token(token_id)
+                .is_some_and(|token| !token.is_expired(now_ms))
+        });
+        list
     }
 
     /// Returns the clients visible to the caller, sorted and with up-to-date states.
@@ -247,11 +257,7 @@ impl Service {
         self.metrics.clients(counts);
         shared.clients.prune_departed(&self.replica().view(), Instant::now());
         self.metrics.applications.set_failing(shared.clients.count_failing());
-        self.metrics.applications.set_locked_out(&self.access.lockouts().list(
-            Instant::now(),
-            None,
-            None,
-        ));
+        self.metrics.locked_out(&self.access.lockouts().list(Instant::now(), None, None));
         // Load unknown scopes without holding the client table lock. The next count will include
         // them.
         unknown.iter().try_for_each(|scope| self.last_change(scope).map(drop))?;
@@ -402,7 +408,6 @@ fn merged(
         let found = all.items.binary_search_by(|client| identity(client).cmp(&identity(departed)));
         !found.is_ok_and(|position| all.items[position].silent_ms <= departed.silent_ms)
     });
-    locked_out::merge(&mut all.locked_out, &all.items);
     // An older node has no window, which sorts first.
     all.locked_out_window_ms = windows.into_iter().min().flatten();
     all
@@ -413,6 +418,7 @@ fn merged(
 fn redact(client: &mut ReportedClient, namespace: &str) {
     (client.principal, client.address, client.render_failures) = Default::default();
     client.sync_error.clear();
+    client.token_id = None;
     client.withheld_secrets.retain(|secret| secret.namespace == namespace);
     client.rejected_rollouts.retain(|rollout| rollout.namespace == namespace);
     client.rejected_rollouts.iter_mut().for_each(|rollout| rollout.problem.clear());

@@ -93,6 +93,7 @@ fn narrow(client: &ReportedClient, report: ReportRequest) -> ReportedClient {
         withheld_secrets: secrets.cloned().collect(),
         // The error can mention another tenant.
         sync_error: String::new(),
+        token_id: client.token_id.clone(),
         warning: client.warning.clone(),
         report: Some(report),
         state: client.state.clone(),

@@ -28,7 +28,7 @@ impl ApplicationMetrics {
         self.failing.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    pub(crate) fn set_locked_out(&self, clients: &[LockedOutClient]) {
+    pub(super) fn set_locked_out(&self, clients: &[LockedOutClient]) {
         let mut counts = BTreeMap::new();
         for client in clients {
             *counts.entry((client.principal.clone(), client.reason.clone())).or_default() += 1;

@@ -446,6 +446,10 @@ impl Metrics {
         }
     }
 
+    pub fn locked_out(&self, clients: &[llm_config_proto::v1::LockedOutClient]) {
+        self.applications.set_locked_out(clients);
+    }
+
     pub(crate) fn rollouts(&self, running: usize, paused: usize) {
         for (state, count) in [("running", running), ("paused", paused)] {
             self.rollouts.with_label_values(&[state]).set(i64::try_from(count).unwrap_or(i64::MAX));

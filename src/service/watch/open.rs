@@ -87,7 +87,6 @@ impl Service {
                 let address = required.as_ref().map(|layers| layers[0].any_key(environment));
                 return Err(self.deny_at(&context.caller, Some(Action::Read), need, address).await);
             }
-            self.access.lockouts().watch_opened(&context.caller);
             self.check_not_paused()?;
             if !self.replica().recovered() {
                 return Err(ServiceError::starting());

@@ -10,6 +10,8 @@ use crate::output::{self, name, one_line};
 
 /// The time within which every locked-out SDK repeats its request.
 const RETRY_TIME: Duration = Duration::from_secs(75);
+/// The time that a client needs to switch to a token that it already has.
+const SWITCH_TIME: Duration = Duration::from_secs(3);
 
 pub(super) struct LockoutCheck {
     is_fatal: bool,
@@ -44,12 +46,13 @@ impl LockoutCheck {
     }
 
     /// Returns whether the wait fails, whatever the other clients do.
-    pub(super) fn has_failed(&self, list: &ClientList) -> bool {
-        self.is_fatal && (!list.locked_out.is_empty() || list.locked_out_window_ms.is_none())
+    pub(super) fn has_failed(&self, list: &ClientList, waited: Duration) -> bool {
+        let has_lockouts = !list.locked_out.is_empty() && waited >= SWITCH_TIME;
+        self.is_fatal && (has_lockouts || list.locked_out_window_ms.is_none())
     }
 
-    pub(super) fn needs_more_time(&self) -> bool {
-        self.is_fatal && !self.is_complete
+    pub(super) fn is_satisfied(&self, list: &ClientList) -> bool {
+        !self.is_fatal || self.is_complete && list.locked_out.is_empty()
     }
 
     /// Prints a warning, or returns the reason why the wait fails.
@@ -59,12 +62,13 @@ impl LockoutCheck {
                 format!("locked-out clients still use their old values: {}", describe(list));
             if self.is_fatal {
                 return Err(format!(
-                    "{problem}; restore their access, or pass --ignore-token to leave them locked out"
+                    "{problem}; restore their access and allow two minutes for the list to clear, or pass \
+                     --ignore-token to leave them locked out"
                 ));
             }
             say!("warning: {problem}; pass --fail-on-locked-out to make this an error");
         }
-        if !self.needs_more_time() {
+        if self.is_satisfied(list) {
             return Ok(());
         }
         let advice = match list.locked_out_window_ms {

@@ -157,8 +157,11 @@ impl WaitCondition {
             self.record(&list);
             let is_complete = list.unanswered.is_empty() || started.elapsed() >= FAILOVER_TIME;
             let has_all = is_complete && list.items.len() >= self.expected;
-            let is_done = self.late.is_empty() && has_all && !self.lockouts.needs_more_time();
-            if is_done || self.lockouts.has_failed(&list) || started.elapsed() >= self.limit {
+            let is_done = self.late.is_empty() && has_all && self.lockouts.is_satisfied(&list);
+            if is_done
+                || self.lockouts.has_failed(&list, started.elapsed())
+                || started.elapsed() >= self.limit
+            {
                 return Ok(list);
             }
             if !printed_progress && started.elapsed() > PROGRESS_DELAY {
@@ -251,8 +254,10 @@ impl WaitCondition {
                 "warning: some clients are not allowed to reveal {secrets}; see `llm-config clients`"
             );
         }
-        let failures =
-            list.items.iter().chain(&list.departed).flat_map(|client| &client.render_failures);
+        // A later write may have fixed the prompt of a client that has exited.
+        let departed =
+            list.departed.iter().filter(|client| client.revision >= client.wanted_revision);
+        let failures = list.items.iter().chain(departed).flat_map(|client| &client.render_failures);
         let prompts = BTreeSet::from_iter(failures.map(|failure| name(&failure.key)));
         if !prompts.is_empty() {
             let prompts = output::list(prompts.into_iter());

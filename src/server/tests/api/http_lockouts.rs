@@ -113,21 +113,25 @@ async fn reader_of_a_shared_layer_sees_no_details() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn revoked_watch_is_listed_until_it_reopens_with_another_token() {
-    let node = secured().await;
-    let watch = async |token: &str| {
+async fn revoked_watch_is_listed_unless_the_client_has_a_new_token() {
+    for (has_new_token, expected) in [(false, json!(["revoked"])), (true, json!([]))] {
+        let node = secured().await;
+        let (id, token) = node.make_token("viewer", json!({})).await;
         let bearer = format!("Bearer {token}");
         let headers =
             [("authorization", &*bearer), ("x-config-client", "id=1&name=web&namespace=shop")];
-        node.send(request(Method::GET, "/api/v1/watch?namespace=shop", &headers, ""))
-            .await
-            .into_body()
-    };
-    let (id, token) = node.make_token("viewer", json!({})).await;
-    let mut stream = watch(&token).await;
-    node.delete_as(ROOT, &format!("/api/v1/auth/tokens/{id}")).await.expect(204);
-    read_until(&mut stream, "UNAUTHENTICATED").await;
-    assert_eq!(locked_out(&node, "", "reason").await, json!(["revoked"]));
-    let _reopened = watch(ROOT).await;
-    assert_eq!(locked_out(&node, "", "reason").await, json!([]));
+        let watch = request(Method::GET, "/api/v1/watch?namespace=shop", &headers, "");
+        let mut stream = node.send(watch).await.into_body();
+        let report = json!({"name": "web", "cluster": "", "revision": 1});
+        node.put_as(&token, "/api/v1/clients/shop/1", &report).await.expect(200);
+        let is_older = async || list(&node, ROOT, "").await["items"][0]["silent_ms"] != 0;
+        wait_until("the reports can be told apart by age", is_older).await;
+        if has_new_token {
+            node.put_as(ROOT, "/api/v1/clients/shop/1", &report).await.expect(200);
+        }
+        node.delete_as(ROOT, &format!("/api/v1/auth/tokens/{id}")).await.expect(204);
+        read_until(&mut stream, "UNAUTHENTICATED").await;
+        assert_eq!(locked_out(&node, "", "reason").await, expected);
+        assert_eq!(column(&list(&node, ROOT, "").await["items"], "name"), ["web"]);
+    }
 }

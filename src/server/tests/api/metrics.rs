@@ -103,6 +103,11 @@ fn page(role: Role) -> String {
     let metrics = Metrics::new();
     metrics.sample_with(move || sample(role));
     metrics.known_listener("http", 100);
+    metrics.locked_out(&[llm_config_proto::v1::LockedOutClient {
+        principal: "web".into(),
+        reason: "revoked".into(),
+        ..Default::default()
+    }]);
     metrics.bans(vec![Ban {
         address: "192.0.2.7".to_owned(),
         reason: "failed_authentication".to_owned(),
