@@ -191,8 +191,11 @@ impl Store {
         update: &'e [Entry],
         changed: impl Iterator<Item = &'e Entry>,
     ) -> Vec<Arc<ResolvedValue>> {
+        if !scope.secrets.are_revealed() {
+            return Vec::new();
+        }
         let mut keys = BTreeMap::new();
-        for entry in changed.filter(|_| scope.secrets.are_revealed()) {
+        for entry in changed {
             let tenant = scope.tenant(entry);
             let stored = self.entries_of(tenant);
             keys.insert((tenant, &entry.key), Arc::new(with_key(stored, &entry.key).to_vec()));
