@@ -199,7 +199,7 @@ class Deployment:
         until(lambda: self.call("GET", "configs/timer/tick")["value"], "the timer's promotion")
 
     def await_scheduler(self) -> None:
-        """Returns after the scheduler has acted on all earlier reports, by making it pause a rollout of its own."""
+        """Returns after the scheduler has acted on all earlier reports, by making it pause a separate rollout."""
         self.call("PUT", "configs/timer/round", {"value": 0})
         self.call("POST", "rollouts/timer/round/start", {"value": 1, "steps": [100]})
         rollout = self.call("GET", "rollouts/timer/round")
