@@ -24,7 +24,8 @@ def s3_server(directory: Path) -> Iterator[dict[str, str]]:
     keys = {"AWS_ACCESS_KEY_ID": "drill", "AWS_SECRET_ACCESS_KEY": secret}
     names = [f"{part}.port{suffix}" for part in ("s3", "master", "volume", "filer") for suffix in ("", ".grpc")]
     ports = dict(zip(names, free_ports(len(names), host), strict=True))
-    command = [shutil.which("weed") or "weed", "server", "-s3", f"-dir={directory}", f"-ip={host}", f"-ip.bind={host}"]
+    weed = subprocess.check_output([ROOT / ".ci/seaweedfs"], text=True).strip()
+    command = [weed, "server", "-s3", f"-dir={directory}", f"-ip={host}", f"-ip.bind={host}"]
     command += ["-master.telemetry=false", "-master.volumeSizeLimitMB=64", "-volume.max=100", "-s3.port.iceberg=0"]
     command += [f"-{name}={port}" for name, port in ports.items()]
     endpoint = f"http://{host}:{ports['s3.port']}"
