@@ -1,8 +1,9 @@
 //! Recognizes the requests that keep an application's values up to date.
 
 use http::{HeaderMap, HeaderValue};
-use llm_config_domain::tenants::{TenantPattern, tenant};
-use llm_config_domain::{Environment, Layers, Namespace};
+use llm_config_proto::v1::ReportRequest;
+
+use crate::clients::ClientScope;
 
 /// Describes the client. A rejected request's body is never read, so this is a header.
 const CLIENT_HEADER: &str = "x-config-client";
@@ -29,9 +30,7 @@ pub(super) struct Description {
     pub(super) name: String,
     /// The layers or the tenant pattern, as the application wrote them.
     pub(super) namespace: String,
-    pub(super) environment: Environment,
-    parent: Option<Namespace>,
-    layers: Layers,
+    pub(super) scope: ClientScope,
 }
 
 impl Application {
@@ -49,27 +48,17 @@ impl Application {
             let mut fields = form_urlencoded::parse(header.as_bytes());
             fields.find(|(key, value)| key == name && !value.is_empty()).map(|(_, value)| value)
         };
-        let namespace = field("namespace")?.into_owned();
-        let (parent, layers) = TenantPattern::or_layers(&namespace).ok()?;
+        let report = ReportRequest {
+            namespace: field("namespace")?.into_owned(),
+            environment: field("env").unwrap_or_default().into_owned(),
+            ..Default::default()
+        };
         Some(Description {
             id: single_line(&field("id")?, ID_BYTES_MAX),
             name: single_line(&field("name")?, NAME_BYTES_MAX),
-            namespace,
-            environment: Environment::parse(field("env").as_deref().unwrap_or("base")).ok()?,
-            parent,
-            layers,
+            scope: ClientScope::of(&report).ok()?,
+            namespace: report.namespace,
         })
-    }
-}
-
-impl Description {
-    pub(super) fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
-        self.parent.iter().chain(self.layers.iter())
-    }
-
-    pub(super) fn reads(&self, namespace: &Namespace) -> bool {
-        self.layers.contains(namespace)
-            || self.parent.as_ref().is_some_and(|parent| tenant(parent, namespace).is_some())
     }
 }
 

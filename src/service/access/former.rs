@@ -66,6 +66,11 @@ impl Access {
         Some(policy.revoked_access(revoked))
     }
 
+    /// Returns what a token can or could read, or `None` if the cluster has no record of the token.
+    pub(crate) fn former_permissions(&self, token_id: &str, now_ms: u64) -> Option<Permissions> {
+        self.policy().denied_access(token_id, now_ms).map(|former| former.permissions)
+    }
+
     /// Identifies an authenticated caller that was denied. Returns `None` for an anonymous caller.
     pub(crate) fn former_access_of(&self, caller: &Caller, now_ms: u64) -> Option<FormerAccess> {
         let mut former = match &caller.proof {

@@ -49,6 +49,14 @@ enum ClientKey {
     Others,
 }
 
+/// What revealed that a client may be locked out.
+#[derive(Clone, Copy)]
+pub(crate) enum LockoutSign {
+    RejectedRequest,
+    /// This also happens to a client that has switched to a new token since it opened the watch.
+    EndedWatch,
+}
+
 struct Client {
     /// Without a description, the client may use anything that its token could read.
     description: Option<Description>,
@@ -66,7 +74,7 @@ impl Client {
         namespace: Option<&Namespace>,
         environment: Option<Environment>,
     ) -> bool {
-        let Some(description) = &self.description else {
+        let Some(Description { scope, .. }) = &self.description else {
             return match (namespace, environment) {
                 (Some(namespace), Some(environment)) => {
                     former.allow(Action::Read, namespace, environment)
@@ -76,12 +84,12 @@ impl Client {
             };
         };
         let could_read =
-            |namespace: &Namespace| former.allow(Action::Read, namespace, description.environment);
-        let has_namespace = match namespace {
-            Some(namespace) => description.reads(namespace) && could_read(namespace),
-            None => description.namespaces().any(could_read),
+            |namespace: &Namespace| former.allow(Action::Read, namespace, scope.environment());
+        let had_access = match namespace {
+            Some(namespace) => could_read(namespace),
+            None => scope.namespaces().any(could_read),
         };
-        has_namespace && environment.is_none_or(|at| description.environment.reads(at))
+        had_access && scope.has(namespace, environment)
     }
 }
 
@@ -91,7 +99,13 @@ impl Access {
     }
 
     /// Records that an authenticated application isn't allowed to read `denied`, or anything at all.
-    pub(crate) fn note_denied_read(&self, caller: &Caller, denied: Option<&Address>, now_ms: u64) {
+    pub(crate) fn note_denied_read(
+        &self,
+        caller: &Caller,
+        denied: Option<&Address>,
+        sign: LockoutSign,
+        now_ms: u64,
+    ) {
         let Some(application) = &caller.application else { return };
         let Some(former) = self.former_access_of(caller, now_ms) else { return };
         // A workload replaces its JWT routinely.
@@ -104,7 +118,7 @@ impl Access {
         // Any other request could come from a user who mistyped a namespace, or from an older SDK that
         // is about to switch to a new token.
         if has_lost_access || application.description().is_some() {
-            self.lockouts().record(former, application, caller.source, Instant::now());
+            self.lockouts().record(former, application, caller.source, sign, Instant::now());
         }
     }
 }
@@ -116,6 +130,7 @@ impl Lockouts {
         former: FormerAccess,
         application: &Application,
         address: Option<IpAddr>,
+        sign: LockoutSign,
         now: Instant,
     ) {
         let description = application.description();
@@ -135,6 +150,12 @@ impl Lockouts {
             None => ClientKey::Address(address),
         };
         if clients.len() >= TOKEN_CLIENTS_MAX && !clients.contains_key(&key) {
+            // The overflow item has no ID, so a report with a new token couldn't clear it. A client
+            // that really is locked out is recorded when it retries.
+            if matches!(sign, LockoutSign::EndedWatch) {
+                table.tokens.insert(former.token_id.clone(), RejectedToken { former, clients });
+                return;
+            }
             key = ClientKey::Others;
             client.description = None;
         }
@@ -195,7 +216,7 @@ impl Lockouts {
                     item.id.clone_from(&description.id);
                     item.name.clone_from(&description.name);
                     item.namespace.clone_from(&description.namespace);
-                    item.environment = description.environment.to_string();
+                    item.environment = description.scope.environment().to_string();
                 }
                 items.push(item);
             }
@@ -220,7 +241,8 @@ mod tests {
         let mut headers = http::HeaderMap::new();
         let header = format!("id={id}&name=web&namespace={namespace}&env=production");
         headers.insert("x-config-client", header.parse().unwrap());
-        lockouts.record(former, &Application::of(&headers, "/").unwrap(), None, now);
+        let application = Application::of(&headers, "/").unwrap();
+        lockouts.record(former, &application, None, LockoutSign::RejectedRequest, now);
     }
 
     #[test]

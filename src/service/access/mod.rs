@@ -36,6 +36,7 @@ use tokio::sync::watch;
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
 use caller::Proof;
+pub(crate) use lockouts::LockoutSign;
 use lockouts::Lockouts;
 use peer::ClientCertificate;
 use policy::{Policy, Principal};

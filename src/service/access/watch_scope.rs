@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::caller::Proof;
 use super::subscribers::Subscription;
-use super::{Access, Caller};
+use super::{Access, Caller, LockoutSign};
 use crate::error::Result;
 
 pub struct WatchScope {
@@ -92,7 +92,7 @@ impl WatchScope {
         let result = self.recheck(now_ms);
         if result.is_err() {
             // An SDK waits for up to a minute before it sends a rejected token again.
-            self.access.note_denied_read(&self.caller, None, now_ms);
+            self.access.note_denied_read(&self.caller, None, LockoutSign::EndedWatch, now_ms);
         }
         result
     }

@@ -23,7 +23,8 @@ use super::peer::ClientCertificate;
 use super::sessions::is_session_token;
 use crate::Service;
 use crate::access::{
-    Application, Caller, Credentials, Refusal, Verified, bearer, presents_token, read_token_file,
+    Application, Caller, Credentials, LockoutSign, Refusal, Verified, bearer, presents_token,
+    read_token_file,
 };
 use crate::error::{Result, ServiceError};
 use crate::request_log::{Stage, Wait, note_caller, note_source};
@@ -194,7 +195,8 @@ impl Service {
         if let Some(application) = Application::of(request.headers, request.path)
             && let Some(former) = self.access.former_access(&request.credentials(), now_ms)
         {
-            self.access.lockouts().record(former, &application, Some(client.ip()), now);
+            let sign = LockoutSign::RejectedRequest;
+            self.access.lockouts().record(former, &application, Some(client.ip()), sign, now);
         }
     }
 

@@ -4,9 +4,11 @@ use std::collections::HashMap;
 
 use llm_config_domain::{Action, Environment, Namespace, Permissions};
 use llm_config_proto::v1::{ListClientsResponse, LockedOutClient, ReportRequest};
+use llm_config_replica::wall_clock_ms;
 
 use super::ClientScope;
 use super::reports::{HIDDEN_NAME, is_readable};
+use crate::access::Access;
 use crate::error::Result;
 
 /// Keeps one lockout per client, and drops the lockouts and reports that a client's latest report
@@ -49,6 +51,18 @@ pub(super) fn reconcile(list: &mut ListClientsResponse, is_valid_token: impl Fn(
 fn identity(client: &LockedOutClient) -> [&str; 4] {
     let instance = if client.id.is_empty() { &client.address } else { &client.id };
     [&client.principal, &client.token_id, &client.name, instance]
+}
+
+/// Returns whether a client's token used to have access to a namespace that the client claims to read.
+/// An unfiltered list only guarantees this for one of the client's layers.
+pub(super) fn could_read(client: &LockedOutClient, namespace: &Namespace, access: &Access) -> bool {
+    let is_only_layer = client.namespace == namespace.as_str();
+    if is_only_layer {
+        return true;
+    }
+    let Ok(environment) = Environment::parse(&client.environment) else { return false };
+    let former = access.former_permissions(&client.token_id, wall_clock_ms());
+    former.is_some_and(|former| former.allow(Action::Read, namespace, environment))
 }
 
 /// Returns what the caller can see of a client, or `None` if it is hidden or doesn't match the

@@ -115,6 +115,11 @@ impl ClientScope {
         self.environments[0]
     }
 
+    /// Returns the namespaces that the client needs permission to read.
+    pub(crate) fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
+        self.parent.iter().chain(self.layers.iter())
+    }
+
     /// Returns the places that the client's values come from, highest priority first.
     fn sources(&self) -> impl Iterator<Item = (&Namespace, Environment)> {
         self.layers.iter().flat_map(|layer| self.environments.iter().map(move |at| (layer, *at)))

@@ -12,6 +12,7 @@ use super::causes::{Cause, CauseFinder};
 use super::locked_out;
 use super::reports::is_readable;
 use super::snapshot::{Group, Snapshot};
+use crate::access::Access;
 use crate::error::Result;
 use crate::{Context, Service};
 
@@ -75,8 +76,9 @@ impl Service {
         self.authorize(context, &[]).await?;
         let (permissions, cluster) = (self.rights(context)?, self.cluster_id());
         let snapshot = self.problem_snapshot().await?;
+        let access = self.access.clone();
         self.on_view(context, move |view, _| {
-            summarize(view, &snapshot, &cluster, &permissions, &filter)
+            summarize(view, &snapshot, &cluster, &access, &permissions, &filter)
         })
         .await
     }
@@ -86,6 +88,7 @@ fn summarize(
     view: &View,
     snapshot: &Snapshot,
     cluster: &str,
+    access: &Access,
     permissions: &Permissions,
     filter: &ProblemFilter,
 ) -> Result<ClientProblems> {
@@ -172,7 +175,11 @@ fn summarize(
     items.sort_by_key(|item| Reverse((item.is_rejecting, item.client_count)));
     let mut locked_out = Vec::new();
     for client in &snapshot.locked_out {
-        locked_out.extend(locked_out::visible(client, permissions, namespace, environment)?);
+        if let Some(item) = locked_out::visible(client, permissions, namespace, environment)?
+            && namespace.is_none_or(|namespace| locked_out::could_read(client, namespace, access))
+        {
+            locked_out.push(item);
+        }
     }
     Ok(ClientProblems {
         items,

@@ -334,7 +334,7 @@ fn filter(request: &v1::ListClientsRequest) -> Result<(Option<Namespace>, Option
 }
 
 pub(super) fn needs(scope: &ClientScope) -> Vec<Need> {
-    let layers: Vec<_> = scope.parent.iter().chain(scope.layers.iter()).cloned().collect();
+    let layers: Vec<_> = scope.namespaces().cloned().collect();
     read::needs(&layers, &[scope.environment()], false)
 }
 

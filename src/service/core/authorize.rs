@@ -9,7 +9,7 @@ use llm_config_domain::{
 use llm_config_replica::wall_clock_ms;
 
 use super::{Context, Core};
-use crate::access::Caller;
+use crate::access::{Caller, LockoutSign};
 use crate::error::{Result, ServiceError};
 
 /// The maximum length of the request description in an audit record.
@@ -78,7 +78,8 @@ impl Core {
                 // An application that is missing another permission can still report its status.
                 let cannot_read = action == Some(Action::Read) || caller.rights.grants.is_empty();
                 if cannot_read {
-                    self.access.note_denied_read(caller, address.as_ref(), wall_clock_ms());
+                    let sign = LockoutSign::RejectedRequest;
+                    self.access.note_denied_read(caller, address.as_ref(), sign, wall_clock_ms());
                 }
             }
             ServiceError::Unauthenticated { .. } => self.metrics.auth_failure("revoked"),

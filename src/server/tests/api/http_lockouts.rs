@@ -1,5 +1,8 @@
 //! Tests which rejected requests make an application appear as locked out.
 
+use llm_config_domain::Namespace;
+use llm_config_service::clients::ProblemFilter;
+
 use crate::support::*;
 
 /// Sends a request as the application `name`, and returns the status.
@@ -133,5 +136,43 @@ async fn revoked_watch_is_listed_unless_the_client_has_a_new_token() {
         read_until(&mut stream, "UNAUTHENTICATED").await;
         assert_eq!(locked_out(&node, "", "reason").await, expected);
         assert_eq!(column(&list(&node, ROOT, "").await["items"], "name"), ["web"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rotation_of_a_large_fleet_is_not_a_lockout() {
+    let node = secured().await;
+    node.wait_until_upgraded().await;
+    let (token_id, token) = node.make_token("viewer", json!({})).await;
+    let bearer = format!("Bearer {token}");
+    let report = json!({"name": "web", "cluster": "", "revision": 1});
+    let mut streams = Vec::new();
+    // This is more clients than a node names per token.
+    for id in 0..40 {
+        let client = format!("id={id}&name=web&namespace=shop");
+        let headers = [("authorization", &*bearer), ("x-config-client", &*client)];
+        let watch = request(Method::GET, "/api/v1/watch?namespace=shop", &headers, "");
+        streams.push(node.send(watch).await.into_body());
+        node.put_as(ROOT, &format!("/api/v1/clients/shop/{id}"), &report).await.expect(200);
+    }
+    node.delete_as(ROOT, &format!("/api/v1/auth/tokens/{token_id}")).await.expect(204);
+    for stream in &mut streams {
+        read_until(stream, "UNAUTHENTICATED").await;
+    }
+    assert_eq!(locked_out(&node, "", "reason").await, json!([]));
+
+    assert_eq!(load(&node, &token, "forgotten", "shop").await, 401);
+    assert_eq!(locked_out(&node, "", "reason").await, json!(["revoked"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn banner_appears_only_within_the_former_scope() {
+    let node = secured().await;
+    let token = revoked_token(&node, &["shop"]).await;
+    assert_eq!(load(&node, &token, "both", "shop,billing").await, 401);
+    for (namespace, expected) in [("shop", 1), ("billing", 0)] {
+        let filter = ProblemFilter::Namespace(Namespace::parse(namespace).unwrap(), None);
+        let problems = node.service.client_problems(&node.context(), filter).await.unwrap();
+        assert_eq!(problems.locked_out.len(), expected, "{namespace}");
     }
 }
