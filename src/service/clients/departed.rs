@@ -66,11 +66,9 @@ impl Clients {
     /// Forgets the rejections of rollouts that have ended, and the failures of prompts that have
     /// changed.
     pub(super) fn prune_departed(&self, view: &View, now: Instant) {
-        self.0.lock().departed.0.retain_mut(|client| {
-            let is_recent = now < client.reported_at + FAILURE_LIFETIME;
-            let environment = client.scope.environment();
-            let ReportedClient { report, rejected_rollouts, render_failures, .. } =
-                &mut client.message;
+        self.update_departed(|message, environment, reported_at| {
+            let is_recent = now < reported_at + FAILURE_LIFETIME;
+            let ReportedClient { report, rejected_rollouts, render_failures, .. } = message;
             let revision = report.as_ref().map_or(0, |report| report.revision);
             rejected_rollouts.retain(|rollout| match find(view, rollout) {
                 Ok(Some(found)) => found.end.is_none(),
@@ -81,8 +79,37 @@ impl Clients {
                 let changed_at = prompt_revision(view, failure, environment);
                 is_recent && !changed_at.is_ok_and(|changed_at| changed_at > Some(revision))
             });
-            has_bad_news(&client.message)
         });
+    }
+
+    /// Updates each departed client's report, and forgets the clients that have no bad news left.
+    /// `update` runs without the table's lock, so that a slow disk can't block incoming reports.
+    pub(super) fn update_departed(
+        &self,
+        update: impl Fn(&mut ReportedClient, Environment, Instant),
+    ) {
+        let copy = |client: &Client| {
+            (client.message.clone(), client.scope.environment(), client.reported_at)
+        };
+        let copies: Vec<_> = self.0.lock().departed.iter().map(copy).collect();
+        for (before, environment, reported_at) in copies {
+            let mut after = before.clone();
+            update(&mut after, environment, reported_at);
+            if after == before {
+                continue;
+            }
+            let mut table = self.0.lock();
+            let clients = &mut table.departed.0;
+            // A newer departure may have replaced this one in the meantime.
+            let is_same =
+                |client: &Client| client.reported_at == reported_at && client.message == before;
+            let Some(position) = clients.iter().position(is_same) else { continue };
+            if has_bad_news(&after) {
+                clients[position].message = after;
+            } else {
+                clients.remove(position);
+            }
+        }
     }
 }
 

@@ -148,22 +148,42 @@ fn listing_visits_only_related_clients() {
     assert!(table.index.is_empty() && table.sizes.is_empty());
 }
 
+fn fail_and_exit(clients: &Clients, id: usize, key: &str, now: Instant) {
+    let report = report(id, 1, "");
+    let scope = ClientScope::of(&report).unwrap();
+    let failure = llm_config_proto::v1::RenderFailure { key: key.into(), ..Default::default() };
+    let message = ReportedClient {
+        report: Some(report),
+        render_failures: vec![failure],
+        ..Default::default()
+    };
+    clients.record(&"a".into(), message, scope, Vec::new(), now);
+    clients.remove("a", &id.to_string());
+}
+
+#[test]
+fn pruning_neither_blocks_nor_drops_a_new_departure() {
+    let clients = Clients::default();
+    let now = Instant::now();
+    fail_and_exit(&clients, 1, "replaced", now);
+    fail_and_exit(&clients, 2, "fixed", now);
+    clients.update_departed(|message, _, _| {
+        assert!(!clients.0.is_locked());
+        fail_and_exit(&clients, 3, "replaced", now);
+        message.render_failures.clear();
+    });
+    let departed = clients.departed(now, None, None);
+    let ids = Vec::from_iter(departed.into_iter().map(|client| client.report.unwrap().id));
+    assert_eq!(ids, ["3"]);
+}
+
 #[test]
 fn many_jobs_with_one_problem_do_not_push_out_another() {
     let clients = Clients::default();
     let now = Instant::now();
     for id in 0..1_000 {
         let key = if id == 0 { "rare" } else { "common" };
-        let report = report(id, 1, "");
-        let scope = ClientScope::of(&report).unwrap();
-        let failure = llm_config_proto::v1::RenderFailure { key: key.into(), ..Default::default() };
-        let message = ReportedClient {
-            report: Some(report),
-            render_failures: vec![failure],
-            ..Default::default()
-        };
-        clients.record(&"a".into(), message, scope, Vec::new(), now);
-        clients.remove("a", &id.to_string());
+        fail_and_exit(&clients, id, key, now);
     }
     let departed = clients.departed(now, None, None);
     let ids = Vec::from_iter(departed.into_iter().map(|client| client.report.unwrap().id));
