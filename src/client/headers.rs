@@ -1,5 +1,6 @@
 //! Encodes and reads the headers that carry free text.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use crate::v1::ReportRequest;
@@ -18,13 +19,17 @@ pub(crate) fn warning(metadata: &MetadataMap) -> Option<&str> {
 
 /// Escapes everything but the unreserved characters of RFC 3986.
 pub(crate) fn percent_encode(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escapes_all_but_unreserved_characters() {
+        assert_eq!(percent_encode("aZ9-._~ /,&+%\nü"), "aZ9-._~%20%2F%2C%26%2B%25%0A%C3%BC");
     }
-    encoded
 }
