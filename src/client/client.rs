@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 use tracing::Instrument as _;
 
 use crate::cache_fallback::CacheFallback;
-use crate::connect_error::describe_hangup;
+use crate::connect_error::diagnose;
 use crate::discovery::Discovery;
 use crate::error::{Error, Rejection};
 use crate::headers;
@@ -654,11 +654,11 @@ impl Client {
             Some(Err(status)) => {
                 let mut failure = classify(&status, &node.address);
                 // Once the client has seen a revision, the endpoints are known to speak gRPC.
-                if let Failure::Lost(reason) = &mut failure
-                    && self.revision() == 0
-                    && let Some(description) = describe_hangup(&status)
-                {
-                    description.clone_into(reason);
+                if self.revision() == 0 {
+                    let diagnosis =
+                        diagnose(&mut failure, &status, &node.address, node.is_plaintext, deadline);
+                    // Boxed, so that this rare path doesn't enlarge the future of every call.
+                    Box::pin(diagnosis).await;
                 }
                 match &failure {
                     Failure::Unreachable(_) | Failure::Lost(_) => {

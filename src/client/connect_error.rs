@@ -4,10 +4,20 @@
 //! message. An unrecognized cause is reported as is, without a hint.
 
 use std::io::{self, ErrorKind};
+use std::time::{Duration, Instant};
 
+use llm_config_values::scheme::{USE_HTTP, USE_HTTPS, certificate_hint};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tonic::{ConnectError, Status};
 
-use crate::retry::causes;
+use crate::retry::{Failure, causes};
+
+/// The probe only improves an error message, so it must not hold up a failover for long.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The content type and major version that start a TLS alert (RFC 8446, section 5.1).
+const TLS_ALERT: [u8; 2] = [21, 3];
 
 /// Describes a failure to open a connection to `address`.
 pub(crate) fn describe(error: &ConnectError, address: &str) -> String {
@@ -22,7 +32,8 @@ pub(crate) fn describe(error: &ConnectError, address: &str) -> String {
     // hyper wraps DNS and TCP errors in its own type, so a bare I/O error comes from the handshake.
     if let Some(error) = error.0.downcast_ref::<io::Error>() {
         let hint =
-            if is_plaintext(error) { "; try http:// if the server doesn't use TLS" } else { "" };
+            if is_plaintext(error) { Some(USE_HTTP) } else { certificate_hint(&error.to_string()) };
+        let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
         return format!("TLS handshake with {address} failed: {error}{hint}");
     }
     let cause = causes(error).last().map(ToString::to_string).unwrap_or_default();
@@ -46,11 +57,48 @@ pub(crate) fn not_grpc(address: &str) -> String {
     )
 }
 
+/// Improves the reason for a failure at an address that isn't known to speak gRPC yet. The kind of
+/// failure never changes, because a probe can't prove that an earlier write wasn't applied.
+pub(crate) async fn diagnose(
+    failure: &mut Failure,
+    status: &Status,
+    address: &str,
+    is_plaintext: bool,
+    deadline: Instant,
+) {
+    let hangup = describe_hangup(status);
+    if let (Failure::Lost(reason), Some(description)) = (&mut *failure, hangup) {
+        description.clone_into(reason);
+    }
+    // `Failure::at` adds the address to a lost attempt.
+    let subject = if matches!(failure, Failure::Lost(_)) { "the server" } else { address };
+    let (Failure::Lost(reason) | Failure::Unreachable(reason)) = failure else { return };
+    // Depending on timing, a TLS port looks like a hangup or like an HTTP/1 server.
+    let may_be_tls = hangup.is_some() || *reason == not_grpc(address);
+    if !is_plaintext || !may_be_tls {
+        return;
+    }
+    let deadline = deadline.min(Instant::now() + PROBE_TIMEOUT);
+    if let Ok(Ok(true)) = tokio::time::timeout_at(deadline.into(), requires_tls(address)).await {
+        *reason = format!("{subject} requires TLS; {USE_HTTPS}");
+    }
+}
+
+/// Returns whether the server responds to plaintext with a TLS alert. This needs its own connection,
+/// because tonic doesn't expose the bytes that it failed to parse.
+async fn requires_tls(address: &str) -> io::Result<bool> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.write_all(HTTP2_PREFACE).await?;
+    let mut start = [0; 2];
+    stream.read_exact(&mut start).await?;
+    Ok(start == TLS_ALERT)
+}
+
 /// Describes a connection that closed without a response, or returns `None` for other errors.
 ///
 /// Many HTTP/1 servers reset the connection before the client can read their error response. That
 /// is indistinguishable from a crash, so the message mentions both possibilities.
-pub(crate) fn describe_hangup(status: &Status) -> Option<&'static str> {
+fn describe_hangup(status: &Status) -> Option<&'static str> {
     let is_hangup = causes(status).any(|cause| {
         let message = cause.to_string().to_lowercase();
         ["broken pipe", "connection reset", "connection closed"].iter().any(|s| message.contains(s))

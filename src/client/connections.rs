@@ -120,6 +120,10 @@ impl Connections {
         Self { endpoint, open: Vec::new() }
     }
 
+    pub(crate) fn is_plaintext(&self) -> bool {
+        self.endpoint.uri().scheme_str() == Some("http")
+    }
+
     /// Forces later calls to open new connections. In-flight calls and streams are not affected.
     pub(crate) fn reset(&mut self) {
         self.open.clear();

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use llm_config_values::scheme::Scheme;
 use rand::seq::IteratorRandom as _;
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -27,6 +28,7 @@ const FAILOVER_BACKOFF: Duration = Duration::from_secs(5);
 pub(crate) struct Picked {
     pub(crate) address: Arc<str>,
     pub(crate) channel: Channel,
+    pub(crate) is_plaintext: bool,
 }
 
 /// A cluster member as reported by a node.
@@ -69,7 +71,8 @@ impl Node {
     }
 
     fn pick(&mut self) -> Picked {
-        Picked { address: self.address.clone(), channel: self.connections.channel() }
+        let is_plaintext = self.connections.is_plaintext();
+        Picked { address: self.address.clone(), channel: self.connections.channel(), is_plaintext }
     }
 }
 
@@ -394,12 +397,6 @@ impl State {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scheme {
-    Http,
-    Https,
-}
-
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Parsed {
     scheme: Option<Scheme>,
@@ -414,12 +411,7 @@ pub(crate) fn parse(endpoint: &str) -> Result<Parsed, Error> {
         endpoint: endpoint.to_owned(),
         reason: reason.to_owned(),
     };
-    let text = endpoint.trim();
-    let (scheme, rest) = match text.split_once("://") {
-        Some(("http", rest)) => (Some(Scheme::Http), rest),
-        Some(("https", rest)) => (Some(Scheme::Https), rest),
-        _ => (None, text),
-    };
+    let (scheme, rest) = Scheme::split(endpoint);
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     let uri: Uri = format!("http://{rest}/")
         .parse()
@@ -444,13 +436,14 @@ pub(crate) fn parse(endpoint: &str) -> Result<Parsed, Error> {
 
 /// Determines the TLS options. Mixing TLS and plaintext endpoints is an error.
 fn choose_tls(endpoints: &[Parsed], options: &Options) -> Result<Option<TlsOptions>, Error> {
-    let with = |scheme| endpoints.iter().find(move |endpoint| endpoint.scheme == Some(scheme));
-    let secure = options.tls.is_some() || with(Scheme::Https).is_some();
-    match with(Scheme::Http) {
+    let listed = endpoints.iter().map(|endpoint| endpoint.scheme);
+    let secure = Scheme::implied(listed, options.tls.is_some()) == Scheme::Https;
+    match endpoints.iter().find(|endpoint| endpoint.scheme == Some(Scheme::Http)) {
         Some(plain) if secure => Err(Error::InvalidEndpoint {
             endpoint: format!("http://{}", plain.address),
             reason:
-                "cannot use http:// when the options or another endpoint enable TLS; use https://"
+                "cannot use http:// when the options or another endpoint enable TLS; use https://, \
+                 or remove the TLS options"
                     .to_owned(),
         }),
         _ if secure => Ok(Some(options.tls.clone().unwrap_or_default())),

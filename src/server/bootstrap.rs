@@ -46,7 +46,8 @@ pub struct Bootstrap {
         value_name = "FILE"
     )]
     bootstrap_token_file: Option<PathBuf>,
-    /// CA bundle (PEM) for verifying https addresses [default: system CA certificates]
+    /// CA bundle (PEM) for verifying the --join addresses. If set, addresses without a scheme use HTTPS
+    /// [default: system CA certificates]
     #[arg(long, env = "LLM_CONFIG_TLS_CA", hide_env_values = true, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// Maximum time to wait for the nodes
@@ -60,7 +61,8 @@ fn timeout(text: &str) -> Result<Duration, String> {
 
 /// Creates a cluster unless one of the nodes already has one, and returns the command's output.
 pub async fn bootstrap(command: &Bootstrap) -> Result<String, StartError> {
-    let urls = settings::join(&command.join).map_err(|reason| usage("--join", &reason))?;
+    let urls = settings::join(&command.join, command.tls_ca.is_some())
+        .map_err(|reason| usage("--join", &reason))?;
     let token = command.bootstrap_token_file.as_deref().map(|file| {
         let option = format!("--bootstrap-token-file {}", file.display());
         read_token_file(file).map_err(|reason| usage(&option, &reason))

@@ -12,11 +12,14 @@ use llm_config_domain::limits;
 use llm_config_net::outbound::{self, Http, causes, system_tls_config};
 use llm_config_net::tls::outgoing;
 use llm_config_replica::StartError;
+use llm_config_values::scheme::explain_http_error;
 use serde::Deserialize;
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum response size. A health report is typically a few hundred bytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// The error for a node that responds, but has no cluster.
+pub(crate) const NOT_JOINED: &str = "node has not joined a cluster yet";
 
 /// A request that failed, with the status code if the node responded.
 #[derive(Debug)]
@@ -55,7 +58,11 @@ impl<'a> Call<'a> {
 }
 
 #[derive(Clone)]
-pub(crate) struct NodeClient(Http<Body>);
+pub(crate) struct NodeClient {
+    http: Http<Body>,
+    /// The `--join` addresses.
+    urls: Vec<String>,
+}
 
 impl NodeClient {
     /// Creates a client that verifies `https` nodes against `ca`, or against the system roots if
@@ -71,7 +78,7 @@ impl NodeClient {
                 )
             }),
         };
-        Ok(Self(outbound::direct(config.map_err(StartError::Usage)?)))
+        Ok(Self { http: outbound::direct(config.map_err(StartError::Usage)?), urls: urls.to_vec() })
     }
 
     /// Returns the ID of the cluster that the node at `url` belongs to.
@@ -105,6 +112,12 @@ impl NodeClient {
         Err(Failed { status: Some(status), reason })
     }
 
+    fn explain(&self, url: &str, error: String) -> String {
+        // Advice about `--tls-ca` would be wrong for the Kubernetes API.
+        let is_node = self.urls.iter().any(|node| url.starts_with(node.as_str()));
+        if is_node { explain_http_error(url, &error) } else { error }
+    }
+
     async fn send(&self, url: &str, call: Call<'_>) -> Result<(StatusCode, Bytes), String> {
         let Call { method, token, content_type, body, timeout } = call;
         let mut request =
@@ -114,7 +127,8 @@ impl NodeClient {
         }
         let request = request.body(body).map_err(|_| "invalid URL".to_owned())?;
         let exchange = async {
-            let response = self.0.request(request).await.map_err(|error| causes(&error))?;
+            let response = self.http.request(request).await;
+            let response = response.map_err(|error| self.explain(url, causes(&error)))?;
             let status = response.status();
             let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
             let body = body.map_err(|error| format!("failed to read response: {error}"))?;
@@ -133,7 +147,7 @@ fn parse_health(url: &str, body: &[u8]) -> Result<ClusterReport, String> {
     }
     let unexpected = || "unexpected response; is this a node's HTTP address?".to_owned();
     let health: Health = serde_json::from_slice(body).map_err(|_| unexpected())?;
-    let id = health.cluster_id.ok_or_else(|| "node has not joined a cluster yet".to_owned())?;
+    let id = health.cluster_id.ok_or_else(|| NOT_JOINED.to_owned())?;
     // Validate the ID because it ends up in logs, comparisons and request headers.
     let plain = id.bytes().all(|byte| byte.is_ascii_graphic());
     if !plain || !(1..=limits::NODE_TEXT_BYTES_MAX).contains(&id.len()) {

@@ -222,7 +222,9 @@ impl Settings {
             advertise_raft,
             initial_cluster,
             peer_addresses: optional(&raw.peer_addresses, members)?.unwrap_or_default(),
-            join: optional(&raw.join, parse::join)?.unwrap_or_default(),
+            // `--tls-cert` only configures the listeners. A node with TLS can join members without it.
+            join: optional(&raw.join, |text| parse::join(text, raw.tls_ca.is_some()))?
+                .unwrap_or_default(),
             history_limit: optional(&raw.history_limit, |text| {
                 parse::number(text, 1, limits::HISTORY_LIMIT_MAX)
             })?

@@ -176,7 +176,7 @@ options! {
         tls_client_ca "tls-client-ca" "LLM_CONFIG_TLS_CLIENT_CA" "FILE"
             "CA bundle (PEM) for verifying client certificates. Lets clients authenticate with a certificate instead of a bearer token" []
         tls_ca "tls-ca" "LLM_CONFIG_TLS_CA" "FILE"
-            "CA bundle (PEM) for verifying https --join addresses [default: system CA certificates]" []
+            "CA bundle (PEM) for verifying the --join addresses. If set, addresses without a scheme use HTTPS [default: system CA certificates]" []
         raft_tls_cert "raft-tls-cert" "LLM_CONFIG_RAFT_TLS_CERT" "FILE"
             "Certificate chain (PEM) for peer traffic. Must be valid for the name peer.llm-config, which all nodes can share, or node-ID.llm-config" []
         raft_tls_key "raft-tls-key" "LLM_CONFIG_RAFT_TLS_KEY" "FILE"

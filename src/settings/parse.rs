@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
+use llm_config_values::scheme::Scheme;
+
 use crate::address::{advertised, host_port};
 
 /// Parses a listen address, which is either `IP:PORT` or a local host name with a port.
@@ -20,22 +22,26 @@ pub(super) fn listen(text: &str) -> Result<SocketAddr, String> {
         .ok_or_else(|| format!("no addresses found for {text:?}; specify an IP address and port"))
 }
 
-/// Parses a comma-separated list of node URLs. The scheme defaults to `http`.
-pub fn join(text: &str) -> Result<Vec<String>, String> {
+/// Parses a comma-separated list of node URLs. A missing scheme is [`Scheme::implied`].
+pub fn join(text: &str, has_tls_ca: bool) -> Result<Vec<String>, String> {
+    let implied = Scheme::implied(text.split(',').map(|part| Scheme::split(part).0), has_tls_ca);
+    let mut seen = Vec::new();
     let mut urls = Vec::new();
     for part in text.split(',').map(str::trim) {
-        let (scheme, rest) = match part.split_once("://") {
-            Some((scheme @ ("http" | "https"), rest)) => (scheme, rest),
-            _ => ("http", part),
-        };
+        let (scheme, rest) = Scheme::split(part);
         let address = advertised(rest.strip_suffix('/').unwrap_or(rest)).map_err(|_| {
             format!("invalid node URL {part:?}: expected http://HOST:PORT or https://HOST:PORT")
         })?;
-        let url = format!("{scheme}://{address}");
-        if urls.contains(&url) {
+        let url = format!("{}://{address}", scheme.unwrap_or(implied));
+        // Earlier releases accept `a:1,https://a:1`, so a node with that list must still start.
+        let spelling = (scheme == Some(Scheme::Https), address);
+        if seen.contains(&spelling) {
             return Err(format!("{url} is listed twice"));
         }
-        urls.push(url);
+        seen.push(spelling);
+        if !urls.contains(&url) {
+            urls.push(url);
+        }
     }
     Ok(urls)
 }
@@ -153,7 +159,20 @@ mod tests {
     }
 
     #[test]
+    fn join_implies_only_missing_schemes() {
+        for (text, has_tls_ca, expected) in [
+            ("a:1,b:1", true, "https://a:1,https://b:1"),
+            ("a:1,https://b:1", false, "https://a:1,https://b:1"),
+            ("http://a:1,https://a:1", true, "http://a:1,https://a:1"),
+            ("a:1,https://a:1", false, "https://a:1"),
+        ] {
+            assert_eq!(join(text, has_tls_ca).unwrap().join(","), expected);
+        }
+    }
+
+    #[test]
     fn parses_join_urls() {
+        let join = |text: &str| super::join(text, false);
         assert_eq!(join("http://a:1/, b:2").unwrap(), ["http://a:1", "http://b:2"]);
         assert_eq!(join("https://a:1/").unwrap(), ["https://a:1"]);
         for (bad, part) in [

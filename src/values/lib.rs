@@ -9,6 +9,7 @@ pub mod json;
 pub mod providers;
 pub mod rollout;
 pub mod schemas;
+pub mod scheme;
 pub mod signs;
 pub mod template;
 mod typos;

@@ -10,7 +10,9 @@ use std::time::Duration;
 use super::authority::{TestCa, Written};
 use llm_config_client::{Client, Options, TlsOptions, v1};
 use llm_config_net::tls::{Names, outgoing};
-use llm_config_tests::{Cluster, Node, Ports, finish, http, own_ip, wait_for, wait_until};
+use llm_config_tests::{
+    Cluster, Node, Ports, assert_contains, finish, http, own_ip, wait_for, wait_until,
+};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::json;
 
@@ -146,6 +148,55 @@ fn https_requires_trusted_ca() {
     server.cluster.nodes[0].wait_for_log("TLS handshake failed");
     let expiry = server.metric("tls_certificate_expiry_timestamp_seconds{certificate=\"client\"}");
     assert!(expiry.unwrap() > 32e9, "{expiry:?}");
+}
+
+/// Runs `bootstrap` and `status` against the same addresses, and checks that both print `expected`.
+fn both_binaries_print(addresses: &str, ca: Option<&Path>, system_ca: &Path, expected: &str) {
+    let mut bootstrap = llm_config_tests::server();
+    bootstrap.args(["bootstrap", "--timeout=2s", "--join", addresses]);
+    let mut status = llm_config_tests::cli();
+    status.args(["status", "--endpoints", addresses]);
+    for mut command in [bootstrap, status] {
+        command.args(ca.map(|ca| format!("--tls-ca={}", ca.display())));
+        let (_, stdout, stderr) = finish(command.env("SSL_CERT_FILE", system_ca));
+        assert_contains(&format!("{stdout}{stderr}"), expected);
+    }
+}
+
+#[test]
+fn both_binaries_explain_wrong_tls_options() {
+    let mut server = Secured::new();
+    server.start();
+    let address = server.node().ports.http.to_string();
+    let other_ca = server.cluster.dir.path().join("other.pem");
+    std::fs::write(&other_ca, TestCa::new("other").pem()).unwrap();
+    both_binaries_print(&address, None, &other_ca, "requires TLS");
+    both_binaries_print(&format!("https://{address}"), None, &other_ca, "unknown CA");
+    both_binaries_print(&address, Some(&other_ca), &other_ca, "unknown CA");
+
+    let plaintext = Cluster::started(1);
+    let address = plaintext.nodes[0].ports.http.to_string();
+    both_binaries_print(&address, Some(&other_ca), &other_ca, "try http://");
+    // One https address is enough to keep tokens off every plaintext connection.
+    let mixed = format!("{address},https://{}", server.node().ports.http);
+    both_binaries_print(&mixed, None, &other_ca, "try http://");
+}
+
+#[test]
+fn tls_ca_implies_https_for_join_addresses() {
+    let mut server = Secured::new();
+    server.start();
+    let address = server.node().ports.http.to_string();
+    let ca = format!("--tls-ca={}", server.ca.display());
+    let mut bootstrap = llm_config_tests::server();
+    bootstrap.args(["bootstrap", "--timeout=30s", "--join", &address, &ca]);
+    assert_contains(&llm_config_tests::succeed(&mut bootstrap), "already exists");
+
+    let mut second = Node::new(2, Ports::free(own_ip()), server.cluster.dir.path(), String::new());
+    second.join.clone_from(&address);
+    second.extra_args.push(ca);
+    second.start();
+    second.wait_for_log(&format!("llm-config --endpoints https://{address} --tls-ca "));
 }
 
 #[test]

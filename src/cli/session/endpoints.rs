@@ -1,6 +1,7 @@
 //! Per-endpoint clients, for reading node-local state.
 
-use llm_config_client::{Client, Error, Options};
+use llm_config_client::{Client, Error, Options, TlsOptions};
+use llm_config_values::scheme::Scheme;
 
 use crate::args::Global;
 
@@ -8,7 +9,12 @@ pub(crate) fn each<'a>(
     global: &'a Global,
     options: &Options,
 ) -> Result<Vec<(&'a String, Client)>, Error> {
-    let connect = |endpoint: &'a String| Ok((endpoint, single(endpoint, options)?));
+    let mut options = options.clone();
+    // The scheme depends on the whole list, and each client only sees one endpoint.
+    if scheme(global, &options) == "https" {
+        options.tls.get_or_insert_with(TlsOptions::default);
+    }
+    let connect = |endpoint: &'a String| Ok((endpoint, single(endpoint, &options)?));
     global.endpoints.iter().map(connect).collect()
 }
 
@@ -22,11 +28,11 @@ pub(crate) fn single(endpoint: &str, options: &Options) -> Result<Client, Error>
 
 /// Returns the URL scheme for the addresses that members advertise.
 pub(crate) fn scheme(global: &Global, options: &Options) -> &'static str {
-    let has_https = global.endpoints.iter().any(|endpoint| endpoint.starts_with("https://"));
-    if options.tls.is_some() || has_https { "https" } else { "http" }
+    let listed = global.endpoints.iter().map(|endpoint| Scheme::split(endpoint).0);
+    Scheme::implied(listed, options.tls.is_some()).as_str()
 }
 
-/// Strips the scheme from an endpoint.
+/// Strips the scheme and any trailing slash from an endpoint.
 pub(crate) fn address(endpoint: &str) -> &str {
-    endpoint.rsplit("//").next().unwrap_or(endpoint)
+    Scheme::split(endpoint).1.trim_end_matches('/')
 }

@@ -17,6 +17,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tonic::codegen::http::Uri;
 
 use llm_config_client::TlsOptions;
+use llm_config_values::scheme::explain_http_error;
 
 use crate::error::Usage;
 
@@ -87,7 +88,10 @@ impl Http {
     pub(crate) async fn get(&self, url: &str, bytes_max: usize) -> anyhow::Result<(u16, Bytes)> {
         let uri: Uri = url.parse().context("invalid URL")?;
         let request = async {
-            let response = self.client.get(uri).await?;
+            let response = self.client.get(uri).await.map_err(|error| {
+                let causes = format!("{:#}", anyhow!(error));
+                anyhow!(explain_http_error(url, &causes))
+            })?;
             let status = response.status().as_u16();
             let body = Limited::new(response.into_body(), bytes_max).collect().await;
             let body =

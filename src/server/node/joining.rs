@@ -1,12 +1,15 @@
 //! Startup logic for `--join`: discovers the cluster and logs the command that adds this node to
 //! it.
 
+use std::path::Path;
 use std::time::Duration;
 
 use llm_config_api::http;
 use llm_config_replica::{Advertise, Disk, Join, Replica};
 use llm_config_service::metrics::Waiting;
 use llm_config_service::settings::Settings;
+use llm_config_values::scheme::Scheme;
+use llm_config_values::shell_quoted;
 use tokio_util::sync::CancellationToken;
 
 use super::{NodeError, Sockets, discovery, placeholder};
@@ -41,13 +44,25 @@ pub(super) async fn join(
 
 pub(super) fn add_command(settings: &Settings, advertise: &Advertise) -> String {
     format!(
-        "llm-config --endpoints {} cluster add --id {} --raft {} --http {} --grpc {}",
-        settings.join.join(","),
+        "llm-config {} cluster add --id {} --raft {} --http {} --grpc {}",
+        connection_options(&settings.join, settings.security.tls_ca.as_deref()),
         settings.node_id,
         advertise.raft,
         advertise.http,
         advertise.grpc
     )
+}
+
+/// Returns the CLI options that reach the `--join` addresses. The CLI rejects a mix of plaintext and
+/// TLS, so HTTPS addresses take precedence.
+fn connection_options(urls: &[String], ca: Option<&Path>) -> String {
+    let mut secure = urls.to_vec();
+    secure.retain(|url| Scheme::split(url).0 == Some(Scheme::Https));
+    if secure.is_empty() {
+        return format!("--endpoints {}", urls.join(","));
+    }
+    let ca = ca.map(|ca| format!(" --tls-ca {}", shell_quoted(&ca.to_string_lossy())));
+    format!("--endpoints {}{}", secure.join(","), ca.unwrap_or_default())
 }
 
 pub(super) async fn announce(replica: Replica, add: String, closing: CancellationToken) {
@@ -73,4 +88,18 @@ pub(super) async fn announce(replica: Replica, add: String, closing: Cancellatio
         "joined the cluster as a learner; run `llm-config cluster promote {}` to make this node a voter",
         replica.node_id()
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn suggested_command_never_mixes_plaintext_and_tls() {
+        let urls = ["http://a:1".to_owned(), "https://b:1".to_owned()];
+        let ca = Some(Path::new("/my ca.pem"));
+        assert_eq!(connection_options(&urls, ca), "--endpoints https://b:1 --tls-ca '/my ca.pem'");
+        assert_eq!(connection_options(&urls, None), "--endpoints https://b:1");
+        assert_eq!(connection_options(&urls[..1], ca), "--endpoints http://a:1");
+    }
 }
