@@ -110,6 +110,14 @@ initial-cluster: 1=127.0.0.1:50061
 # Number of backups to retain (1 to 1000).
 #backup-keep: 7
 
+# Off-site backups, which the leader uploads using the AWS_* environment variables:
+#   off-site-location   s3://BUCKET/PREFIX, identical on every node
+#   off-site-interval   how often to check for changes (2m by default)
+#   off-site-keep-days  how long to keep daily backups (30 by default), or `off` to never delete one
+#off-site-location: null
+#off-site-interval: null
+#off-site-keep-days: null
+
 # Finalize an upgrade when every member has run the new release for this long, or `off`. Release 0.3.0
 # rejects this key, so set LLM_CONFIG_AUTO_FINALIZE_AFTER instead while you might still downgrade.
 #auto-finalize-after: 72h

@@ -26,12 +26,16 @@ const FILES: [&str; 20] = [
 ];
 
 /// The request messages that can gain fields. Rust programs construct the others as struct literals.
-const EXTENSIBLE: [&str; 5] = [
+const EXTENSIBLE: [&str; 9] = [
     "ApplyPlanWithOptionsRequest",
+    "GetBindingRequest",
+    "GetOffSiteBackupsRequest",
     "GetPlanWithOptionsRequest",
     "ImportRules",
     "PlanOptions",
+    "PutBindingRequest",
     "ReportStatusRequest",
+    "UploadBackupRequest",
 ];
 
 /// Generates default methods for public services, so that a new RPC doesn't break a user's test

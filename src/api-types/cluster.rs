@@ -4,7 +4,7 @@ use llm_config_proto::v1;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{all, document, non_empty, time};
+use crate::{all, document, non_empty, optional_time, time};
 
 /// The cluster status as seen by this node.
 #[derive(Debug, Clone, Serialize, ToSchema)]
@@ -167,5 +167,34 @@ impl UpgradeView {
         format!(
             "format {active_format}, upgrade to {supported_format} not finalized (downgrade is possible): {next}"
         )
+    }
+}
+
+document! {
+    /// The state of the backups that the leader uploads.
+    OffSiteBackups of OffSiteBackups {
+        /// One of `off`, `starting`, `ok`, `failing` or `needs_consent`.
+        state: String,
+        summary: String,
+        /// Null without the `backup` permission, which is also needed to see the store's errors.
+        location: Option<String>,
+        /// The newest verified backup that a reachable node knows of.
+        latest: Option<String>,
+        verified_at: Option<String> => optional_time,
+        /// The age of the oldest change without an off-site backup, or 0 if there is none.
+        lag_seconds: Option<u64>,
+        problems: Vec<String>,
+        /// Conditions that don't prevent uploads.
+        notes: Vec<String>,
+    }
+}
+
+impl OffSiteBackups {
+    pub fn is_enabled(&self) -> bool {
+        self.state != "off"
+    }
+
+    pub fn is_ok(&self) -> bool {
+        self.state == "ok"
     }
 }

@@ -148,6 +148,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
     }
     let usage = error.chain().any(|cause| {
         cause.is::<Usage>()
+            || cause.is::<llm_config_backups::Usage>()
             || matches!(
                 cause.downcast_ref(),
                 Some(

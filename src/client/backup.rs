@@ -7,7 +7,7 @@ use crate::client::{Client, Effect};
 use crate::error::Error;
 use crate::newer_calls::newer_calls;
 use crate::retry::next_message;
-use crate::services::backup_copies;
+use crate::services::{backup_copies, off_site_backups};
 use crate::v1;
 use crate::v1::backup_service_client::BackupServiceClient;
 
@@ -56,6 +56,14 @@ impl Client {
         call(Effect::Read) get_backup_state(GetBackupStateRequest) -> BackupState;
         /// Records that a backup was verified at its destination.
         call(Effect::Change) confirm_backup(ConfirmBackupRequest) -> ConfirmBackupResponse;
+    }
+
+    newer_calls! {
+        off_site_backups, "off-site uploads";
+        /// Returns the state of the leader's uploads.
+        call(Effect::Read) get_off_site_backups(GetOffSiteBackupsRequest) -> OffSiteBackups;
+        /// Uploads and verifies a backup now. Repeat the call until the response has a backup.
+        call(Effect::LeaderRead) upload_backup(UploadBackupRequest) -> UploadBackupResponse;
     }
 
     /// Lists the backups in the responding node's data directory, newest first.

@@ -22,6 +22,7 @@ services! {
     erasure: erasure_service_client::ErasureServiceClient,
     identity: identity_service_client::IdentityServiceClient,
     membership: membership_service_client::MembershipServiceClient,
+    off_site_backups: off_site_backup_service_client::OffSiteBackupServiceClient,
     plans: plan_service_client::PlanServiceClient,
     policies: policy_service_client::PolicyServiceClient,
     reports: report_service_client::ReportServiceClient,

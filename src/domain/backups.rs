@@ -32,6 +32,21 @@ pub struct BackupMeta {
     pub copies: Vec<String>,
 }
 
+impl BackupMeta {
+    /// Returns the age of the oldest change without an off-site copy, or 0 if there is none. Returns
+    /// `None` if the cluster doesn't count changes yet.
+    pub fn lag_ms(&self, now_ms: u64) -> Option<u64> {
+        // A time far in the future comes from a wrong clock, and must not hide the change.
+        let lag_ms = self.pending_since_ms.map_or(0, |since_ms| now_ms.abs_diff(since_ms));
+        (self.changes > 0).then_some(lag_ms)
+    }
+}
+
+/// Returns the limit of the `OffSiteBackupBehind` alert, with or without frequent backups.
+pub fn lag_limit_seconds(is_frequent: bool) -> u64 {
+    if is_frequent { 300 } else { 26 * 3_600 }
+}
+
 /// Records that a backup was verified at its destination.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ConfirmBackup {

@@ -8,6 +8,7 @@ pub mod fuzzing;
 mod issuer;
 mod log_format;
 mod membership;
+mod off_site;
 mod options;
 mod parse;
 mod security;
@@ -31,6 +32,7 @@ use options::{Input, RawOptions};
 pub use issuer::{JwtKeys, JwtSettings, SignInSettings, is_loopback, is_safe_url};
 pub use log_format::LogFormat;
 pub use membership::MembershipSettings;
+pub use off_site::{OffSiteSettings, off_site_location};
 pub use options::{Flags, OPTION_NAMES};
 pub use parse::{duration, join, members, node_id};
 pub use security::{
@@ -118,6 +120,7 @@ pub struct Settings {
     /// The interval between scheduled backups, or `None` if they are disabled.
     pub backup_interval: Option<Duration>,
     pub backup_keep: usize,
+    pub off_site: Option<OffSiteSettings>,
     /// The delay before an upgrade is finalized automatically, or `None` to wait for an operator.
     pub auto_finalize_after: Option<Duration>,
     /// The storage limit in bytes, above which the cluster rejects writes. 0 means unlimited.
@@ -181,6 +184,7 @@ impl Settings {
             election_timeout: HEARTBEAT_INTERVAL_DEFAULT * HEARTBEATS_PER_ELECTION_TIMEOUT,
             backup_interval: Some(BACKUP_INTERVAL_DEFAULT),
             backup_keep: BACKUP_KEEP_DEFAULT,
+            off_site: None,
             auto_finalize_after: Some(AUTO_FINALIZE_DEFAULT),
             storage_quota: STORAGE_QUOTA_DEFAULT,
             disk_reserve: DISK_RESERVE_DEFAULT,
@@ -251,6 +255,7 @@ impl Settings {
                 parse::number(text, 1, BACKUP_KEEP_MAX)
             })?
             .map_or(BACKUP_KEEP_DEFAULT, |keep| usize::try_from(keep).unwrap_or(usize::MAX)),
+            off_site: OffSiteSettings::interpret(raw)?,
             storage_quota: optional(&raw.storage_quota, storage_quota)?
                 .unwrap_or(STORAGE_QUOTA_DEFAULT),
             disk_reserve: optional(&raw.disk_reserve, |text| {
@@ -395,6 +400,7 @@ impl Serialize for Settings {
             ("disk-reserve", json!(self.disk_reserve)),
         ];
         let fields = fields.into_iter().chain(self.membership.fields());
+        let fields = fields.chain(OffSiteSettings::fields(self.off_site.as_ref()));
         serializer.collect_map(fields.chain(self.security.fields()))
     }
 }

@@ -236,6 +236,12 @@ options! {
             "Interval between scheduled backups to DATA_DIR/backups, e.g. 24h or 30m. 0 disables scheduled backups [default: 24h]" []
         backup_keep "backup-keep" "LLM_CONFIG_BACKUP_KEEP" "N"
             "Number of backups to retain in DATA_DIR/backups. Older backups are deleted after a new backup completes [default: 7]" []
+        off_site_location "off-site-location" "LLM_CONFIG_OFF_SITE_LOCATION" "s3://BUCKET/PREFIX"
+            "Have the leader upload and verify backups here, using the AWS_* environment variables. Set the same location on every node" []
+        off_site_interval "off-site-interval" "LLM_CONFIG_OFF_SITE_INTERVAL" "TIME"
+            "How often the leader checks for changes to upload (1s to 12h) [default: 2m]" []
+        off_site_keep_days "off-site-keep-days" "LLM_CONFIG_OFF_SITE_KEEP_DAYS" "N|off"
+            "Keep the newest 30 uploads, one an hour for a day, and one a day for at least N days. `off` never deletes a backup [default: 30]" []
         auto_finalize_after "auto-finalize-after" "LLM_CONFIG_AUTO_FINALIZE_AFTER" "TIME|off"
             "Finalize an upgrade when every member has run the new release for this long. Until then, nodes can go back to the previous release [default: 72h]" []
     }

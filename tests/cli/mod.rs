@@ -3,6 +3,7 @@
 mod app_tokens;
 mod backups;
 mod backups_off_site;
+mod backups_uploads;
 mod commands;
 mod consistency;
 mod contexts;

@@ -57,6 +57,7 @@ services! {
     config_service_server::ConfigServiceServer(REQUEST_BYTES_MAX),
     cluster_service_server::ClusterServiceServer(REQUEST_BYTES_MAX),
     backup_service_server::BackupServiceServer(REQUEST_BYTES_MAX),
+    off_site_backup_service_server::OffSiteBackupServiceServer(REQUEST_BYTES_MAX),
     backup_copy_service_server::BackupCopyServiceServer(REQUEST_BYTES_MAX),
     security_service_server::SecurityServiceServer(REQUEST_BYTES_MAX),
     identity_service_server::IdentityServiceServer(REQUEST_BYTES_MAX),

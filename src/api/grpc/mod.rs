@@ -17,6 +17,7 @@ mod gateway;
 mod identity;
 mod large_response;
 mod metadata;
+mod off_site;
 mod options;
 mod plan;
 mod policy;

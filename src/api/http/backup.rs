@@ -1,4 +1,4 @@
-//! Backup endpoints. A backup can be downloaded or saved to the node's data directory.
+//! Backup endpoints. A backup can be downloaded, saved to the node's data directory or uploaded.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use http::{HeaderValue, StatusCode, header};
-use llm_config_api_types::BackupView;
+use llm_config_api_types::{BackupView, OffSiteBackups};
 use llm_config_service::Consistency;
 use llm_config_service::backups::{BackupStream, stamp};
 use serde::{Deserialize, Serialize};
@@ -127,4 +127,57 @@ pub(super) async fn keep(call: Call, body: JsonBody) -> HandlerResult {
         status,
         &BackupMade { backup: new_backup.map(|backup| convert::backup(backup).into()), node_id },
     ))
+}
+
+/// Get the state of off-site backups
+#[utoipa::path(
+    get, path = "/api/v1/admin/off-site-backups", tag = "cluster", operation_id = "off_site_backups",
+    responses((status = 200, description = "The state of the leader's uploads", body = OffSiteBackups), ReadErrors)
+)]
+pub(super) async fn off_site(call: Call) -> HandlerResult {
+    let state = call.service.off_site_backups(&call.context()).await?;
+    Ok(call.respond(StatusCode::OK, &OffSiteBackups::from(state)))
+}
+
+/// Options for an upload.
+#[derive(Deserialize, Default, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct UploadBody {
+    /// Upload even if the location only has other clusters' backups. Scheduled uploads then start
+    /// too. Requires the `cluster` permission.
+    #[serde(default)]
+    allow_other_clusters: bool,
+}
+
+/// The result of an upload.
+#[derive(Serialize, ToSchema)]
+pub(super) struct UploadResult {
+    /// The verified backup, or null if the upload is still running.
+    backup: Option<BackupView>,
+    location: String,
+    node_id: u64,
+}
+
+/// Upload an off-site backup now
+///
+/// This node uploads a backup to its `--off-site-location`, and reads it back.
+#[utoipa::path(
+    post, path = "/api/v1/admin/off-site-backups", tag = "cluster", operation_id = "upload_backup",
+    request_body = Option<UploadBody>,
+    responses(
+        (status = 201, description = "The backup was uploaded and verified", body = UploadResult),
+        (status = 202, description = "The upload is still running. Repeat the request to wait for it", body = UploadResult),
+        WriteErrors
+    )
+)]
+pub(super) async fn upload(call: Call, body: JsonBody) -> HandlerResult {
+    let UploadBody { allow_other_clusters } = body.optional()?;
+    let upload = call.service.upload_backup(&call.context(), allow_other_clusters).await?;
+    let status = if upload.backup.is_some() { StatusCode::CREATED } else { StatusCode::ACCEPTED };
+    let result = UploadResult {
+        backup: upload.backup.map(|backup| convert::backup(backup).into()),
+        location: upload.location,
+        node_id: call.service.replica().node_id(),
+    };
+    Ok(call.respond(status, &result))
 }

@@ -105,6 +105,7 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(cluster::update_membership))
         .routes(routes!(backup::backup))
         .routes(routes!(backup::list, backup::keep))
+        .routes(routes!(backup::off_site, backup::upload))
         .routes(routes!(security::create_token, security::tokens))
         .routes(routes!(security::revoke_token))
         .routes(routes!(identity::create_binding, identity::bindings))

@@ -208,6 +208,13 @@ pub(crate) enum Backup {
     Download(DownloadBackup),
     /// Create a backup in the data directory of the node that handles the request.
     Keep,
+    /// Have the cluster upload a backup to its --off-site-location now, and wait until it is verified.
+    Upload {
+        /// Start uploading to a location that only has other clusters' backups, as after a restore.
+        /// Don't use this in a rehearsal, because it makes `latest` ambiguous.
+        #[arg(long)]
+        allow_other_clusters: bool,
+    },
     /// Verify a backup file and print a summary. Works offline.
     Verify {
         /// Backup file, or `-` for stdin.

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use futures::future::{FutureExt as _, join_all};
-use llm_config_api_types::{MemberView, UpgradeView};
+use llm_config_api_types::{MemberView, OffSiteBackups, UpgradeView};
 use llm_config_client::{Client, Error, Options, v1};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -42,6 +42,9 @@ pub(crate) struct StatusView {
     members: Vec<MemberView>,
     /// Null if every endpoint runs a release without finalization.
     upgrade: Option<UpgradeView>,
+    /// Omitted unless a node has `--off-site-location`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) off_site_backups: Option<OffSiteBackups>,
 }
 
 /// The cluster state according to the most up-to-date node.
@@ -287,14 +290,20 @@ pub(crate) async fn collect_status(
             });
         join_all(refreshes).await;
     }
-    let upgrades = clients.iter().zip(&responses).map(|((_, client), (_, response))| async move {
+    let extras = clients.iter().zip(&responses).map(|((_, client), (_, response))| async move {
         let rank = rank(response.as_ref().ok()?);
         let upgrade = tokio::time::timeout(limit, client.get_upgrade(v1::GetUpgradeRequest {}));
-        Some((rank, upgrade.await.ok()?.ok()?))
+        let backups = client.get_off_site_backups(v1::GetOffSiteBackupsRequest::default());
+        let (upgrade, backups) = futures::join!(upgrade, tokio::time::timeout(limit, backups));
+        Some((rank, upgrade.ok()?.ok()?, backups.ok().and_then(Result::ok)))
     });
-    let upgrade = join_all(upgrades).await.into_iter().flatten().max_by_key(|(rank, _)| *rank);
+    let mut extras = Vec::from_iter(join_all(extras).await.into_iter().flatten());
+    extras.sort_by_key(|(rank, ..)| *rank);
     let (mut view, waiting) = (view(responses, &details), waiting.borrow());
-    view.upgrade = upgrade.map(|(_, upgrade)| upgrade.into());
+    // During an upgrade, the most up-to-date node may run a release without uploads.
+    let backups = extras.iter().rev().find_map(|(.., backups)| backups.clone());
+    view.off_site_backups = backups.map(OffSiteBackups::from).filter(OffSiteBackups::is_enabled);
+    view.upgrade = extras.pop().map(|(_, upgrade, _)| upgrade.into());
     for endpoint in &mut view.endpoints {
         endpoint.waiting = waiting.contains(address(&endpoint.endpoint));
     }
@@ -358,7 +367,7 @@ fn view(responses: Responses, details: &BTreeMap<u64, Detail>) -> StatusView {
             node: response.ok().map(NodeView::from),
         })
         .collect();
-    StatusView { cluster, nodes, endpoints, members, upgrade: None }
+    StatusView { cluster, nodes, endpoints, members, upgrade: None, off_site_backups: None }
 }
 
 /// Ranks statuses by freshness, preferring a node that knows the leader, then the highest term,
@@ -469,6 +478,12 @@ pub(super) fn text(view: &StatusView, paint: Paint) -> String {
         zone_tolerance(cluster, &view.members, paint).into_iter().for_each(&mut line);
         if let Some(upgrade) = view.upgrade.as_ref().filter(|upgrade| !upgrade.is_finalized()) {
             line(paint.warn(&one_line(&upgrade.summary())));
+        }
+        if let Some(backups) = &view.off_site_backups {
+            let labeled = |text: &str| format!("off-site backups: {}", one_line(text));
+            line(labeled(&backups.summary));
+            backups.problems.iter().for_each(|problem| line(paint.bad(&labeled(problem))));
+            backups.notes.iter().for_each(|note| line(paint.warn(&labeled(note))));
         }
         line(String::new());
     }

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use llm_config_domain::backups::lag_limit_seconds;
+
 use super::check::{Check, Outcome, WEEK_SECONDS};
 use super::source::{Reading, Source};
 use crate::error::Usage;
@@ -10,9 +12,6 @@ use crate::output::span;
 const BACKUP: &str = "backup";
 const FILE: &str = "backup file";
 const OFF_SITE: &str = "off-site backup";
-/// The limits of the OffSiteBackupBehind alert, with and without a frequent backup job.
-const FREQUENT_LAG_SECONDS_MAX: u64 = 300;
-const NIGHTLY_LAG_SECONDS_MAX: u64 = 26 * 3_600;
 /// Attention and failure thresholds for backup age, assuming daily backups.
 const AGE_HOURS: (f64, f64) = (26.0, 50.0);
 /// The number of most recent files to verify.
@@ -62,7 +61,7 @@ async fn check_off_site(source: &Source, now: u64) -> anyhow::Result<Check> {
     if lag <= 0.0 {
         return Ok(Check::new(OFF_SITE, "", Outcome::Ok, "no changes are waiting for upload"));
     }
-    let limit = if is_frequent { FREQUENT_LAG_SECONDS_MAX } else { NIGHTLY_LAG_SECONDS_MAX };
+    let limit = lag_limit_seconds(is_frequent);
     let result = if lag > limit as f64 { Outcome::Attention } else { Outcome::Ok };
     let age = if lag < 7_200.0 {
         format!("{:.0}m", lag / 60.0)
@@ -83,7 +82,7 @@ async fn off_site_lag(source: &Source) -> anyhow::Result<Option<f64>> {
     Ok(highest(&lags).or(on_any_node))
 }
 
-/// Returns whether `backup create --if-changed` ran in the last week.
+/// Returns whether the leader's uploads or `backup create --if-changed` ran in the last week.
 async fn has_frequent_job(source: &Source, now: u64) -> anyhow::Result<bool> {
     let metric = "backup_off_site_attempt_timestamp_seconds";
     let last_attempt = if let Source::Prometheus(prometheus, selector) = source {

@@ -1,5 +1,6 @@
 //! Checks leadership, quorum and node health.
 
+use llm_config_api_types::OffSiteBackups;
 use llm_config_client::Options;
 
 use super::check::{Check, Outcome};
@@ -26,7 +27,14 @@ pub(crate) async fn check(global: &Global, options: &Options) -> Vec<Check> {
             Check::new(CLUSTER, "", Outcome::Failed, detail)
         }
     };
-    std::iter::once(first).chain(view.nodes.iter().map(node)).collect()
+    let uploads = view.off_site_backups.as_ref().map(uploads);
+    std::iter::once(first).chain(view.nodes.iter().map(node)).chain(uploads).collect()
+}
+
+fn uploads(backups: &OffSiteBackups) -> Check {
+    let result = if backups.is_ok() { Outcome::Ok } else { Outcome::Attention };
+    let lines = backups.problems.iter().chain([&backups.summary]).chain(&backups.notes);
+    Check::new("off-site uploads", "", result, Vec::from_iter(lines.cloned()).join("; "))
 }
 
 fn cluster(view: &ClusterView) -> Check {

@@ -105,7 +105,7 @@ impl Http {
     }
 }
 
-pub(crate) fn config(tls: &TlsOptions, encrypted: bool) -> anyhow::Result<ClientConfig> {
+fn config(tls: &TlsOptions, encrypted: bool) -> anyhow::Result<ClientConfig> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;

@@ -50,6 +50,10 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         (table("Members", ["Node", "Role", "Status", "Lag", "Disk", "Storage quota", "Version"], rows))
         @if health.cluster.includes_backups {
             (table("Backups", ["Node", "Latest backup", "Size", "Last attempt", "Last download"], nodes.iter().map(backup_row)))
+            @if health.off_site.is_enabled() {
+                p { "Off-site backups: " (text(&health.off_site.summary)) "." }
+                @for note in &health.off_site.notes { p { "Note: " (text(note)) "." } }
+            }
         }
         (table("This node's health checks", ["Component", "Status"], health.components.iter().map(|(component, state)| [text(component), text(state.message())])))
     };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use llm_config_api::health::{Health as Check, all_checks};
+use llm_config_api_types::OffSiteBackups;
 use llm_config_replica::{Role, Status};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{ClusterHealth, NodeHealth, Usage, UsageLevel};
@@ -17,6 +18,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// This node's view of the cluster, and the health of its local components.
 pub(crate) struct Health {
     pub(crate) cluster: ClusterHealth,
+    pub(crate) off_site: OffSiteBackups,
     pub(crate) components: Vec<(&'static str, Check)>,
 }
 
@@ -31,7 +33,8 @@ impl Health {
             Ok(parts) => parts.map_err(|error| ServiceError::internal(error.to_string()))?.into(),
             Err(_) => vec![("storage", Check::Unhealthy("disk is not responding to reads".into()))],
         };
-        Ok(Self { cluster, components })
+        let off_site = call.service.off_site_backups(&call.context()).await?.into();
+        Ok(Self { cluster, off_site, components })
     }
 
     /// Returns a banner for each problem, critical problems first.
@@ -79,8 +82,16 @@ impl Health {
                     "VersionSkew",
                 )
             });
-        let banners =
-            [availability, disk, quota, lagging, self.failed_backup(), self.old_backup(), unknown];
+        let banners = [
+            availability,
+            disk,
+            quota,
+            lagging,
+            self.failed_backup(),
+            self.old_backup(),
+            self.failed_upload(),
+            unknown,
+        ];
         let mut banners: Vec<_> = banners.into_iter().flatten().chain(local).collect();
         banners.sort_by_key(|banner| !banner.is_critical);
         banners
@@ -154,6 +165,19 @@ impl Health {
             small { "Recent changes may not be backed up. Fix the cause, then run " code { "llm-config backup keep" } "." }
         };
         Some(warning(format!("The last backup failed on {nodes}"), meaning, "BackupTooOld"))
+    }
+
+    fn failed_upload(&self) -> Option<Banner> {
+        let (title, alert) = match self.off_site.state.as_str() {
+            "failing" => ("Off-site backups are failing", "OffSiteBackupFailing"),
+            "needs_consent" => ("Off-site backups are paused", "OffSiteBackupNeedsConsent"),
+            _ => return None,
+        };
+        let meaning = html! {
+            "If all nodes are lost, recent changes may be unrecoverable."
+            @for problem in &self.off_site.problems { small { (text(problem)) } }
+        };
+        Some(warning(title.into(), meaning, alert))
     }
 
     fn old_backup(&self) -> Option<Banner> {

@@ -231,6 +231,9 @@ impl Node {
                 kubernetes::follow_replicas(name.clone(), service.clone(), closing)
             });
         }
+        if let Some(off_site) = settings.off_site.clone() {
+            running.spawn(|closing| service.clone().run_uploads(off_site, closing));
+        }
         restart_check::start(settings, &certificates, &service, &running);
         let latest = Arc::new(Mutex::new(Sample::default()));
         metrics.sample_with({

@@ -1,4 +1,4 @@
-//! Records the backups that clients have verified. See [`llm_config_domain::backups`].
+//! Records the backups that a client or the leader has verified. See [`llm_config_domain::backups`].
 
 use llm_config_domain::backups::ConfirmBackup;
 use llm_config_domain::{Operation, query};
@@ -24,21 +24,25 @@ impl Service {
     ) -> Result<v1::BackupState> {
         let work = async {
             self.authorize(context, &[NEED]).await?;
-            let read_at_ms = wall_clock_ms();
             if is_frequent {
-                self.metrics.backup_job_ran(read_at_ms / 1_000);
+                self.metrics.backup_job_ran(wall_clock_ms() / 1_000);
             }
-            self.catch_up(context.deadline).await?;
-            let meta = query::meta(&self.replica().view())?;
-            Ok(v1::BackupState {
-                cluster_id: meta.cluster_id.unwrap_or_default(),
-                changes: meta.backups.changes,
-                read_at_ms,
-                copies: meta.backups.copies,
-                revision: meta.revision,
-            })
+            self.read_backup_state(context).await
         };
         self.counted(context, "backups", work).await
+    }
+
+    pub(super) async fn read_backup_state(&self, context: &Context) -> Result<v1::BackupState> {
+        let read_at_ms = wall_clock_ms();
+        self.catch_up(context.deadline).await?;
+        let meta = query::meta(&self.replica().view())?;
+        Ok(v1::BackupState {
+            cluster_id: meta.cluster_id.unwrap_or_default(),
+            changes: meta.backups.changes,
+            read_at_ms,
+            copies: meta.backups.copies,
+            revision: meta.revision,
+        })
     }
 
     /// Counts a backup as taken. Only recording a `copy` needs a leader.
@@ -49,17 +53,25 @@ impl Service {
     ) -> Result<()> {
         let work = async {
             self.authorize(context, &[NEED]).await?;
-            // A cluster counts no changes until its format supports the command.
-            if let Some(copy) = copy.filter(|copy| copy.confirmation.changes > 0) {
-                if self.replica().status().cluster_id != Some(copy.cluster_id) {
-                    return Err(ServiceError::invalid("state", "belongs to another cluster"));
-                }
-                let operation = Operation::ConfirmBackup(copy.confirmation);
-                self.execute(context, operation, None, String::new()).await?;
-            }
-            self.metrics.backup_taken(wall_clock_ms() / 1_000);
-            Ok(())
+            self.record_copy(context, copy).await
         };
         self.counted(context, "backups", work).await
+    }
+
+    pub(super) async fn record_copy(
+        &self,
+        context: &Context,
+        copy: Option<VerifiedCopy>,
+    ) -> Result<()> {
+        // A cluster counts no changes until its format supports the command.
+        if let Some(copy) = copy.filter(|copy| copy.confirmation.changes > 0) {
+            if self.replica().status().cluster_id != Some(copy.cluster_id) {
+                return Err(ServiceError::invalid("state", "belongs to another cluster"));
+            }
+            let operation = Operation::ConfirmBackup(copy.confirmation);
+            self.execute(context, operation, None, String::new()).await?;
+        }
+        self.metrics.backup_taken(wall_clock_ms() / 1_000);
+        Ok(())
     }
 }

@@ -2,7 +2,7 @@
 //! renamed before old backups are deleted.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, Seek as _, Write};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -85,7 +85,7 @@ impl Backups {
     /// backup and of the stored data.
     fn check_space(&self, last_bytes: u64) -> io::Result<Result<()>> {
         let expected = last_bytes.max(self.inner.replica.backup_bytes_estimate());
-        let free = free_bytes(&self.inner.dir)?;
+        let free = free_bytes(self.inner.replica.data_dir())?;
         let reserve = self.inner.limits.disk_reserve_bytes;
         if free >= reserve.saturating_add(expected) {
             return Ok(Ok(()));
@@ -107,22 +107,44 @@ impl Backups {
             .mode(FILE_MODE)
             .open(path)
             .map_err(file_error)?;
-        let writer = GuardedWriter { file, backups: self, path, bytes_until_check: 0 };
-        let mut out = BufWriter::with_capacity(BUFFER_BYTES, writer);
-        let summary = self.inner.replica.backup_with(true, &mut out).map_err(failed)?;
-        out.flush().map_err(file_error)?;
-        out.get_ref().file.sync_all().map_err(file_error)?;
+        let summary = self.write_guarded(&file, path)?;
+        file.sync_all().map_err(file_error)?;
         let read = llm_config_archive::verify(path).map_err(|error| at(path, error))?;
         if read.digest != summary.digest {
             return Err(at(path, "checksum mismatch after writing the backup"));
         }
         Ok(read)
     }
+
+    /// Writes a backup for an upload. The file has no name, so a crash leaves nothing behind. It is
+    /// in the data directory, because `TMPDIR` often uses memory.
+    pub(super) fn stage(&self) -> Result<File> {
+        let dir = self.inner.replica.data_dir();
+        let dir_error = |error: io::Error| at(dir, error);
+        self.check_space(0).map_err(dir_error)??;
+        let mut file = tempfile::tempfile_in(dir).map_err(dir_error)?;
+        self.write_guarded(&file, dir)?;
+        file.rewind().map_err(dir_error)?;
+        Ok(file)
+    }
+
+    pub(super) fn is_below_reserve(&self) -> bool {
+        let free = free_bytes(self.inner.replica.data_dir());
+        free.is_ok_and(|free| free < self.inner.limits.disk_reserve_bytes)
+    }
+
+    fn write_guarded(&self, file: &File, path: &Path) -> Result<llm_config_archive::Summary> {
+        let writer = GuardedWriter { file, backups: self, path, bytes_until_check: 0 };
+        let mut out = BufWriter::with_capacity(BUFFER_BYTES, writer);
+        let summary = self.inner.replica.backup_with(true, &mut out).map_err(failed)?;
+        out.flush().map_err(|error| at(path, error))?;
+        Ok(summary)
+    }
 }
 
 /// A writer that fails when free space drops below the disk reserve or the node shuts down.
 struct GuardedWriter<'a> {
-    file: File,
+    file: &'a File,
     backups: &'a Backups,
     path: &'a Path,
     bytes_until_check: u64,

@@ -1,17 +1,18 @@
-//! Creates backups of this node's state and either streams them to a client or saves them in the
-//! data directory.
+//! Creates backups of this node's state and streams them to a client, saves them in the data
+//! directory or uploads them.
 
 mod copies;
 mod files;
 mod keep;
+mod off_site;
 mod schedule;
 mod stream;
 mod take;
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use llm_config_replica::{BackupError, Replica, wall_clock_ms};
@@ -22,6 +23,7 @@ use crate::metrics::Metrics;
 
 pub use copies::VerifiedCopy;
 pub use files::{Kept, UPLOAD_FILE, stamp};
+pub use off_site::Upload;
 pub use stream::{BackupChunks, BackupStream, Download};
 
 const BACKUP_DIR: &str = "backups";
@@ -64,6 +66,7 @@ struct Inner {
     streams: Arc<Semaphore>,
     keeping: Arc<Semaphore>,
     stopping: AtomicBool,
+    off_site: OnceLock<off_site::Requests>,
 }
 
 impl Backups {
@@ -77,6 +80,7 @@ impl Backups {
             streams: Arc::new(Semaphore::new(limits.streams)),
             keeping: Arc::new(Semaphore::new(1)),
             stopping: AtomicBool::new(false),
+            off_site: OnceLock::new(),
         };
         Self { inner: Arc::new(inner) }
     }

@@ -84,6 +84,9 @@ codes! {
     UPGRADE_PENDING CONFLICT FailedPrecondition false "wm" "Upgrade pending"
         "The request needs a finalized upgrade, or the upgrade cannot be finalized yet."
         "Read `detail`. Upgrade every member, then run `llm-config cluster finalize`.";
+    UPLOAD_FAILED CONFLICT FailedPrecondition false "w" "Upload failed"
+        "The node could not upload or verify an off-site backup."
+        "Read `detail`, fix the cause, and run `llm-config backup upload` again.";
     QUORUM_AT_RISK CONFLICT FailedPrecondition false "m" "Quorum at risk"
         "The change could cause the cluster to lose quorum."
         "Bring the other nodes back up first, or override the check with `force`.";

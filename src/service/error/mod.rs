@@ -75,6 +75,8 @@ pub enum ServiceError {
     MembershipConflict { reason: String },
     #[error("{reason}")]
     UpgradePending { reason: String },
+    #[error("{reason}")]
+    UploadFailed { reason: String },
     /// The cluster could lose quorum. Can be overridden with `force`.
     #[error("{reason}; use `force` to proceed anyway")]
     QuorumAtRisk { reason: String },
@@ -227,6 +229,7 @@ impl ServiceError {
             E::RolloutConflict { .. }      => &codes::ROLLOUT_CONFLICT,
             E::MembershipConflict { .. }   => &codes::MEMBERSHIP_CONFLICT,
             E::UpgradePending { .. }       => &codes::UPGRADE_PENDING,
+            E::UploadFailed { .. }         => &codes::UPLOAD_FAILED,
             E::QuorumAtRisk { .. }         => &codes::QUORUM_AT_RISK,
             E::AccessAtRisk { .. }         => &codes::ACCESS_AT_RISK,
             E::RevisionCompacted { .. }
@@ -585,6 +588,7 @@ mod tests {
             (E::RolloutConflict { reason: why() }, "ROLLOUT_CONFLICT", 409, false, "no"),
             (E::MembershipConflict { reason: why() }, "MEMBERSHIP_CONFLICT", 409, false, "no"),
             (E::UpgradePending { reason: why() }, "UPGRADE_PENDING", 409, false, "no"),
+            (E::UploadFailed { reason: why() }, "UPLOAD_FAILED", 409, false, "no"),
             (E::QuorumAtRisk { reason: why() }, "QUORUM_AT_RISK", 409, false, "no"),
             (E::AccessAtRisk { reason: why() }, "ACCESS_AT_RISK", 409, false, "no"),
             (E::RevisionCompacted { oldest_revision: 7 }, "REVISION_COMPACTED", 410, false, "no"),

@@ -1,10 +1,10 @@
-//! Metrics for local backups and for backups downloaded by clients.
+//! Metrics for local, downloaded and uploaded backups.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use llm_config_domain::backups::BackupMeta;
-use llm_config_proto::internal::BackupReport;
+use llm_config_proto::internal::{BackupReport, OffSiteReport};
 use llm_config_replica::wall_clock_ms;
 use parking_lot::Mutex;
 use prometheus::proto::MetricFamily;
@@ -22,11 +22,14 @@ pub(super) struct BackupMetrics {
     off_site_lag_s: Mutex<Option<f64>>,
     node_started_s: AtomicU64,
     last_error: Mutex<String>,
+    off_site: Mutex<Option<OffSiteReport>>,
 }
 
 impl BackupMetrics {
     pub(super) fn families(&self) -> Vec<MetricFamily> {
         let load = |number: &AtomicU64| number.load(Ordering::Relaxed) as f64;
+        let off_site = self.off_site.lock().clone().unwrap_or_default();
+        let is_failing = off_site.failure.is_some() && !off_site.needs_consent;
         vec![
             gauge("backup_last_success_timestamp_seconds", load(&self.last_success_s)),
             gauge("backup_duration_seconds", load(&self.duration_ms) / 1e3),
@@ -35,6 +38,8 @@ impl BackupMetrics {
             gauge("backup_last_taken_timestamp_seconds", load(&self.last_taken_s)),
             gauge("backup_off_site_attempt_timestamp_seconds", load(&self.last_job_s)),
             gauge("backup_off_site_lag_seconds", self.off_site_lag_s.lock().unwrap_or(-1.0)),
+            gauge("backup_off_site_failing", f64::from(is_failing)),
+            gauge("backup_off_site_needs_consent", f64::from(off_site.needs_consent)),
         ]
     }
 }
@@ -48,7 +53,12 @@ impl super::Metrics {
             downloaded_at_s: load(&self.backup.last_taken_s),
             failure: self.backup.last_error.lock().clone(),
             node_started_at_s: load(&self.backup.node_started_s),
+            off_site: self.backup.off_site.lock().clone(),
         }
+    }
+
+    pub(crate) fn report_off_site(&self, report: &OffSiteReport) {
+        *self.backup.off_site.lock() = Some(report.clone());
     }
 
     pub(crate) fn backups_started(&self, at_s: u64) {
@@ -81,10 +91,8 @@ impl super::Metrics {
     }
 
     pub fn sample_backups(&self, state: &BackupMeta) {
-        // A time far in the future comes from a wrong clock, and must not hide the change.
-        let lag_ms =
-            state.pending_since_ms.map_or(0, |since_ms| wall_clock_ms().abs_diff(since_ms));
-        *self.backup.off_site_lag_s.lock() = (state.changes > 0).then_some(lag_ms as f64 / 1e3);
+        let lag_ms = state.lag_ms(wall_clock_ms());
+        *self.backup.off_site_lag_s.lock() = lag_ms.map(|lag_ms| lag_ms as f64 / 1e3);
     }
 
     pub fn backup_failed(&self) {

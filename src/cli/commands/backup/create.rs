@@ -1,20 +1,16 @@
 //! The `backup create` command: stores a backup, confirms it to the cluster, and applies retention.
 
-use anyhow::Context as _;
-use llm_config_archive::{Manifest, Summary};
+use anyhow::anyhow;
+use llm_config_backups::{Input, Retention, Run};
 use llm_config_client::{Client, v1};
 
-use super::catalog::{self, Stored};
-use super::location::Location;
-use super::{retention, transfer};
+use super::listing::to_table;
+use super::{open_location, transfer};
 use crate::args::CreateBackup;
 use crate::error::{Usage, is_unimplemented};
 use crate::output;
 use crate::session::Session;
-
-/// An idle cluster is still backed up this often, so that a bucket's lifecycle rule can't delete the
-/// last copy, and a lost write permission is noticed.
-const REFRESH_SECONDS: u64 = 12 * 3_600;
+use crate::session::signals::Signals;
 
 pub(super) async fn run(session: &Session, args: &CreateBackup) -> anyhow::Result<()> {
     let (client, consistency) = (&session.client, args.consistency.into());
@@ -27,55 +23,52 @@ pub(super) async fn run(session: &Session, args: &CreateBackup) -> anyhow::Resul
         confirm(client, v1::ConfirmBackupRequest::default()).await;
         return Ok(());
     }
-    let location = Location::open(args.to.as_deref().unwrap_or_default())?;
-    let is_off_site = args.off_site || matches!(location, Location::S3(_));
+    let location = open_location(args.to.as_deref().unwrap_or_default())?;
+    let is_off_site = args.off_site || location.is_s3();
     // Contact the cluster first, so that it can alert on a job that never reaches its bucket.
     let state = match consistency {
         v1::Consistency::Cached => None,
         _ => read_state(client, is_off_site && args.if_changed).await?,
     };
-    // Listing now reports a misconfigured location before the cluster does any work. It also
-    // prevents concurrent runs from deleting each other's new backups.
-    let earlier = location.list().await?;
+    let run = Run::start(location).await?;
     if args.if_changed
-        && let Some(backup) =
-            state.as_ref().and_then(|state| current_copy(state, &earlier, is_off_site))
+        && let Some(state) = &state
+        && let Some(backup) = run.current_copy(
+            &state.cluster_id,
+            &state.copies,
+            state.read_at_ms / 1_000,
+            is_off_site,
+        )
     {
         say!("nothing has changed since the last backup");
-        return session.output.print(backup, |backup| catalog::to_table([backup]));
+        return session.output.print(backup, |backup| to_table([backup]));
     }
     let is_frequent = args.keep_days.is_some();
-    let name = |manifest: &Manifest| Stored::new(manifest, 0, &earlier, is_frequent).name;
-    let Summary { manifest, file_bytes, .. } = location.write(source, &name).await?;
-    let backup = Stored::new(&manifest, file_bytes, &earlier, is_frequent);
+    let mut signals = Signals::new()?;
+    let (backup, manifest) = run.store(Input::Stream(source), is_frequent, signals.any()).await?;
     let state = state.filter(|state| state.cluster_id == manifest.cluster_id);
-    let copy = copy_id(&backup, is_off_site);
+    let copy = backup.copy_id(is_off_site);
     confirm(client, v1::ConfirmBackupRequest { state, copy, is_off_site }).await;
     // Only a cached read can be outdated. Such a backup must not replace the ones with newer data.
-    if consistency == v1::Consistency::Cached {
-        let backups = Vec::from_iter([&backup].into_iter().chain(&earlier).cloned());
-        let latest = location.latest(&backups, &backup).await?;
-        if *latest != backup {
-            let name = output::sanitize(&latest.name);
-            say!(
-                "warning: this node is outdated, and {name} has newer data; no backups were deleted"
-            );
-            return session.output.print(&backup, |backup| catalog::to_table([backup]));
-        }
+    if consistency == v1::Consistency::Cached
+        && let Some(newer) = run.newer_than(&backup).await?
+    {
+        let name = output::sanitize(&newer.name);
+        say!("warning: this node is outdated, and {name} has newer data; no backups were deleted");
+        return session.output.print(&backup, |backup| to_table([backup]));
     }
-    for name in retention::expired(&earlier, &manifest, args).into_iter().flat_map(Stored::names) {
-        let result = location.delete(name).await;
-        result.with_context(|| format!("created {}, but cannot delete {name}", backup.name))?;
-        say!("deleted {name}");
+    if let Some(retention) = retention(args) {
+        let result = run.delete_expired(&manifest, retention, |name| say!("deleted {name}")).await;
+        result.map_err(|error| anyhow!("created {}, but {error:#}", backup.name))?;
     }
-    let regular_count = retention::count_regular(&earlier, &manifest);
+    let regular_count = run.count_regular(&manifest);
     if is_frequent && regular_count > 0 {
         say!(
             "note: --keep-days only deletes *.frequent.backup files; other backups kept: \
              {regular_count}. If no other job expires them, delete them when you no longer need them"
         );
     }
-    session.output.print(&backup, |backup| catalog::to_table([backup]))
+    session.output.print(&backup, |backup| to_table([backup]))
 }
 
 /// Returns `None` if the node's release doesn't track backups.
@@ -87,20 +80,9 @@ async fn read_state(client: &Client, is_frequent: bool) -> anyhow::Result<Option
     }
 }
 
-/// Finds a recent backup that was verified and includes every change.
-fn current_copy<'a>(
-    state: &v1::BackupState,
-    backups: &'a [Stored],
-    is_off_site: bool,
-) -> Option<&'a Stored> {
-    let now_s = state.read_at_ms / 1_000;
-    catalog::managed(backups, &state.cluster_id, now_s)
-        .take_while(|backup| backup.created_at_s + REFRESH_SECONDS > now_s)
-        .find(|backup| state.copies.contains(&copy_id(backup, is_off_site)))
-}
-
-fn copy_id(backup: &Stored, is_off_site: bool) -> String {
-    format!("{} bytes={} off_site={is_off_site}", backup.name, backup.bytes)
+fn retention(args: &CreateBackup) -> Option<Retention> {
+    let days = args.keep_days.map(Retention::Days);
+    days.or(args.max_age.map(Retention::Age)).or(args.keep.map(Retention::Count))
 }
 
 async fn confirm(client: &Client, request: v1::ConfirmBackupRequest) {

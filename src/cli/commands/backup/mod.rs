@@ -1,10 +1,7 @@
 //! The `backup` command.
 
-mod catalog;
 mod create;
-mod location;
-mod retention;
-mod s3;
+mod listing;
 mod transfer;
 
 use std::io;
@@ -14,10 +11,12 @@ use anyhow::Context as _;
 use futures::future::join_all;
 use llm_config_api_types::BackupView;
 use llm_config_archive::Summary;
+use llm_config_backups::transfer::archive_error;
+use llm_config_backups::{Location, catalog};
+use llm_config_client::v1;
 use serde::Serialize;
 
-use self::location::Location;
-use self::transfer::{PIPE, archive_error, describe};
+use self::transfer::{PIPE, describe};
 use crate::args::names::quoted;
 use crate::args::{Backup, DownloadBackup, RestoreBackup};
 use crate::error::Usage;
@@ -29,10 +28,11 @@ pub(crate) async fn run(session: &Session, command: Backup) -> anyhow::Result<()
         Backup::Create(args) => create::run(session, &args).await,
         Backup::List { from: None } => list(session).await,
         Backup::List { from: Some(location) } => {
-            let backups = Location::open(&location)?.list().await?;
-            session.output.print(&backups, |backups| catalog::to_table(backups))
+            let backups = open_location(&location)?.list().await?;
+            session.output.print(&backups, |backups| listing::to_table(backups))
         }
         Backup::Download(args) => download(&args).await,
+        Backup::Upload { allow_other_clusters } => upload(session, allow_other_clusters).await,
         Backup::Keep => keep(session).await,
         Backup::Verify { file } => {
             let result = if file == Path::new(PIPE) {
@@ -46,12 +46,16 @@ pub(crate) async fn run(session: &Session, command: Backup) -> anyhow::Result<()
     }
 }
 
+fn open_location(text: &str) -> anyhow::Result<Location> {
+    Ok(Location::open(text, |problem| say!("warning: {problem}"))?)
+}
+
 async fn download(args: &DownloadBackup) -> anyhow::Result<()> {
     if args.name.is_empty() || args.name.contains('/') {
         let reason = "invalid backup name; expected `latest` or a name from `backup list --from`";
         return Err(Usage(reason.to_owned()).into());
     }
-    let location = Location::open(&args.from)?;
+    let location = open_location(&args.from)?;
     let name = match args.name.as_str() {
         "latest" => {
             let backups = location.list().await?;
@@ -59,7 +63,7 @@ async fn download(args: &DownloadBackup) -> anyhow::Result<()> {
             for backup in catalog::first_of_each_cluster(&backups) {
                 newest.push(location.latest(&backups, backup).await?);
             }
-            let latest = catalog::of_single_cluster(newest)?;
+            let latest = listing::of_single_cluster(newest)?;
             if *latest != backups[0] {
                 let skipped = crate::output::sanitize(&backups[0].name);
                 say!("note: skipping {skipped}, which has a later date but no newer data");
@@ -120,6 +124,28 @@ async fn keep(session: &Session) -> anyhow::Result<()> {
     let backups =
         [NodeBackupView { endpoint: None, node_id: response.node_id, backup: backup.into() }];
     session.output.print(&backups, |backups| backups_table(backups))
+}
+
+async fn upload(session: &Session, allow_other_clusters: bool) -> anyhow::Result<()> {
+    let mut request = v1::UploadBackupRequest::default();
+    request.allow_other_clusters = allow_other_clusters;
+    let mut has_waited = false;
+    // Each request waits for the same upload, until the request's deadline.
+    loop {
+        let response = session.client.upload_backup(request).await?;
+        if let Some(backup) = response.backup {
+            say!("uploaded and verified a backup in {}", output::one_line(&response.location));
+            let row =
+                NodeBackupView { endpoint: None, node_id: response.node_id, backup: backup.into() };
+            return session
+                .output
+                .print_text(&row, |row| format!("{}\n", output::one_line(&row.backup.name)));
+        }
+        if !has_waited {
+            say!("waiting for node {} to finish the upload", response.node_id);
+            has_waited = true;
+        }
+    }
 }
 
 fn backups_table(backups: &[NodeBackupView]) -> comfy_table::Table {

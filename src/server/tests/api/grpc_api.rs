@@ -8,7 +8,7 @@ use tonic::Request;
 use crate::support::grpc::*;
 use crate::support::*;
 
-const SERVICES: [&str; 20] = [
+const SERVICES: [&str; 21] = [
     "llmconfig.v1.BackupCopyService",
     "llmconfig.v1.BackupService",
     "llmconfig.v1.ChangeService",
@@ -20,6 +20,7 @@ const SERVICES: [&str; 20] = [
     "llmconfig.v1.ErasureService",
     "llmconfig.v1.IdentityService",
     "llmconfig.v1.MembershipService",
+    "llmconfig.v1.OffSiteBackupService",
     "llmconfig.v1.PlanService",
     "llmconfig.v1.PolicyService",
     "llmconfig.v1.ReportService",

@@ -117,6 +117,8 @@ POST /api/v1/cluster/transfer-leader <- {"to": 77}
 POST /api/v1/admin/backup
 GET /api/v1/admin/backups
 POST /api/v1/admin/backups
+GET /api/v1/admin/off-site-backups
+POST /api/v1/admin/off-site-backups
 POST /api/v1/auth/tokens <- {"name": "created", "roles": ["viewer"], "namespaces": ["{ns}"], "environments": ["{env}"]}
 GET /api/v1/auth/tokens
 DELETE /api/v1/auth/tokens/{id}
@@ -282,6 +284,8 @@ fn grpc_probes() -> Vec<Probe> {
         "BackupService/Create": CreateBackupRequest();
         "BackupService/List": ListBackupsRequest();
         "BackupService/Keep": KeepBackupRequest();
+        "OffSiteBackupService/GetOffSiteBackups": GetOffSiteBackupsRequest();
+        "OffSiteBackupService/UploadBackup": UploadBackupRequest();
         "BackupCopyService/GetBackupState": GetBackupStateRequest();
         "BackupCopyService/StreamBackup": CreateBackupRequest();
         "BackupCopyService/ConfirmBackup": ConfirmBackupRequest();

@@ -1,43 +1,55 @@
 //! Decides which backups to delete.
 
+use std::time::Duration;
+
 use llm_config_archive::Manifest;
 
-use super::catalog::{DAY_SECONDS, Stored, managed, now_s};
-use crate::args::CreateBackup;
+use crate::catalog::{DAY_SECONDS, Stored, managed, now_s};
 
 /// The number of backups that `--max-age` keeps at any age, including the new one.
 const MINIMUM_COUNT: usize = 3;
 const RECENT_COUNT: usize = 30;
 
+/// Selects which of a cluster's backups to keep.
+#[derive(Debug, Clone, Copy)]
+pub enum Retention {
+    /// The newest backups. Frequent backups don't count.
+    Count(usize),
+    Age(Duration),
+    /// Thins out frequent backups to one a day, and never deletes the others.
+    Days(usize),
+}
+
 /// Returns the backups to delete after the backup with `manifest` is complete. `earlier` is sorted
 /// newest first and excludes that backup.
-pub(super) fn expired<'a>(
+pub(crate) fn expired<'a>(
     earlier: &'a [Stored],
     manifest: &Manifest,
-    args: &CreateBackup,
+    retention: Retention,
 ) -> Vec<&'a Stored> {
     let created_at_s = manifest.created_at_ms / 1_000;
     let mut backups = managed(earlier, &manifest.cluster_id, created_at_s);
-    if let Some(days) = args.keep_days {
-        let mut keeps = thinning(days);
-        keeps(created_at_s);
-        // The other backups may belong to a job with a longer retention.
-        backups.filter(|backup| backup.is_frequent() && !keeps(backup.created_at_s)).collect()
-    } else if let Some(age) = args.max_age {
-        // A backup must be old by both the node's clock and this machine's.
-        let oldest_s = created_at_s.min(now_s()).saturating_sub(age.as_secs());
-        backups.skip(MINIMUM_COUNT - 1).filter(|backup| backup.created_at_s < oldest_s).collect()
-    } else {
-        let kept = args.keep.map_or(usize::MAX, |keep| keep - 1);
-        backups.by_ref().filter(|backup| !backup.is_frequent()).take(kept).for_each(drop);
-        backups.collect()
+    match retention {
+        Retention::Days(days) => {
+            let mut keeps = thinning(days);
+            keeps(created_at_s);
+            // The other backups may belong to a job with a longer retention.
+            backups.filter(|backup| backup.is_frequent() && !keeps(backup.created_at_s)).collect()
+        }
+        Retention::Age(age) => {
+            // A backup must be old by both the node's clock and this machine's.
+            let oldest_s = created_at_s.min(now_s()).saturating_sub(age.as_secs());
+            backups
+                .skip(MINIMUM_COUNT - 1)
+                .filter(|backup| backup.created_at_s < oldest_s)
+                .collect()
+        }
+        Retention::Count(count) => {
+            let kept = count.saturating_sub(1);
+            backups.by_ref().filter(|backup| !backup.is_frequent()).take(kept).for_each(drop);
+            backups.collect()
+        }
     }
-}
-
-/// Returns the number of the cluster's backups that only `--keep` and `--max-age` delete.
-pub(super) fn count_regular(earlier: &[Stored], manifest: &Manifest) -> usize {
-    let backups = managed(earlier, &manifest.cluster_id, manifest.created_at_ms / 1_000);
-    backups.filter(|backup| !backup.is_frequent()).count()
 }
 
 /// Returns a function that takes creation times, newest first, and decides whether to keep each backup.

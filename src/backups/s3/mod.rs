@@ -3,6 +3,7 @@
 mod config;
 mod transport;
 
+use std::fs::File;
 use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
@@ -15,39 +16,39 @@ use object_store::client::HttpError;
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStore as _, ObjectStoreExt as _};
 
-use super::transfer::{self, Source};
-use crate::error::Usage;
-use crate::output::one_line;
-use crate::session::signals::Signals;
+use crate::transfer::{self, Source};
+use crate::{Input, Usage, Warn};
 
 /// An upload keeps about one part in memory. S3 allows 10,000 parts, or 78 GiB at this size.
 const PART_BYTES: usize = 8 << 20;
+const REASON_CHARS_MAX: usize = 1_000;
 const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Multipart = Option<Box<dyn MultipartUpload>>;
 
 /// The objects directly under a prefix.
-pub(super) struct Bucket {
+pub(crate) struct Bucket {
     stores: config::Stores,
     prefix: Path,
     /// The location and the endpoint, for error messages.
     label: String,
+    warn: Warn,
 }
 
 impl Bucket {
     /// Parses `BUCKET/PREFIX` and reads the `AWS_*` variables. Sends no request.
-    pub(super) fn open(path: &str) -> Result<Self, Usage> {
+    pub(crate) fn open(path: &str, warn: Warn) -> Result<Self, Usage> {
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         // Don't repeat the location in the error, because it might contain credentials.
         let (true, Ok(prefix)) = (config::is_name(bucket), Path::parse(prefix)) else {
             return Err(Usage("invalid S3 location; expected s3://BUCKET/PREFIX".to_owned()));
         };
         let (stores, endpoint) = config::stores(bucket)?;
-        Ok(Self { stores, prefix, label: format!("s3://{path} at {endpoint}") })
+        Ok(Self { stores, prefix, label: format!("s3://{path} at {endpoint}"), warn })
     }
 
     /// Returns the name and size of each object.
-    pub(super) async fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
+    pub(crate) async fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
         let listing = self.stores.basic.list_with_delimiter(Some(&self.prefix)).await;
         let objects = listing.map_err(self.failed("list"))?.objects.into_iter();
         Ok(objects
@@ -55,13 +56,13 @@ impl Bucket {
             .collect())
     }
 
-    pub(super) async fn read(&self, name: &str) -> anyhow::Result<Source<'static>> {
+    pub(crate) async fn read(&self, name: &str) -> anyhow::Result<Source<'static>> {
         let failed = self.failed(&format!("read {name} from"));
         let object = self.stores.transfers.get(&self.key(name)?).await.map_err(&failed)?;
         Ok(object.into_stream().map_err(failed).boxed_local())
     }
 
-    pub(super) async fn read_start(&self, name: &str, bytes: u64) -> anyhow::Result<Bytes> {
+    pub(crate) async fn read_start(&self, name: &str, bytes: u64) -> anyhow::Result<Bytes> {
         self.stores
             .transfers
             .get_range(&self.key(name)?, 0..bytes)
@@ -69,29 +70,34 @@ impl Bucket {
             .map_err(self.failed("read from"))
     }
 
-    pub(super) async fn delete(&self, name: &str) -> anyhow::Result<()> {
+    pub(crate) async fn delete(&self, name: &str) -> anyhow::Result<()> {
         match self.stores.transfers.delete(&self.key(name)?).await {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
             result => result.map_err(self.failed("delete from")),
         }
     }
 
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &self,
-        source: Source<'_>,
+        input: Input<'_>,
         name: &dyn Fn(&Manifest) -> String,
+        interrupt: impl Future<Output = ()>,
     ) -> anyhow::Result<Summary> {
-        let mut signals = Signals::new()?;
         let mut multipart = None;
         let work = async {
-            let summary = self.stage_and_upload(source, name, &mut multipart).await?;
+            let summary = match input {
+                Input::Stream(source) => {
+                    self.stage_and_upload(source, name, &mut multipart).await?
+                }
+                Input::Staged(file) => self.upload_file(file, name, &mut multipart).await?,
+            };
             self.verify(&name(&summary.manifest), &summary).await.map(|()| summary)
         };
         let result = tokio::select! {
             result = work => result,
-            () = signals.any() => Err(anyhow!("interrupted; the backup was not completed")),
+            () = interrupt => Err(anyhow!("interrupted; the backup was not completed")),
         };
-        abort(multipart).await;
+        self.abort(multipart).await;
         result
     }
 
@@ -102,15 +108,15 @@ impl Bucket {
         name: &dyn Fn(&Manifest) -> String,
         multipart: &mut Multipart,
     ) -> anyhow::Result<Summary> {
-        let config::Stores { transfers, basic } = &self.stores;
+        let transfers = &self.stores.transfers;
         let Ok(mut file) = tempfile::tempfile() else {
-            say!("warning: TMPDIR is not writable, so a slow upload can fail");
+            (self.warn)("TMPDIR is not writable, so a slow upload can fail");
             return self.upload(transfers, source, name, multipart).await;
         };
         while let Some(chunk) = source.try_next().await? {
             let staged_bytes = file.stream_position()?;
             if let Err(error) = file.write_all(&chunk) {
-                say!("warning: cannot write to TMPDIR, so a slow upload can fail: {error}");
+                (self.warn)(&format!("cannot write to TMPDIR, so a slow upload can fail: {error}"));
                 file.set_len(staged_bytes)?;
                 file.rewind()?;
                 let rest = futures::stream::iter([anyhow::Ok(chunk)]).chain(source);
@@ -118,11 +124,21 @@ impl Bucket {
                 return self.upload(transfers, whole, name, multipart).await;
             }
         }
+        self.upload_file(file, name, multipart).await
+    }
+
+    async fn upload_file(
+        &self,
+        mut file: File,
+        name: &dyn Fn(&Manifest) -> String,
+        multipart: &mut Multipart,
+    ) -> anyhow::Result<Summary> {
+        let config::Stores { transfers, basic } = &self.stores;
         let mut staged = || file.rewind().and_then(|()| file.try_clone()).map(transfer::from_file);
         let result = self.upload(transfers, staged()?, name, multipart).await;
         let Err(error) = result else { return result };
         // Some S3-compatible stores reject checksums, each with a different error.
-        abort(multipart.take()).await;
+        self.abort(multipart.take()).await;
         self.upload(basic, staged()?, name, multipart).await.or(Err(error))
     }
 
@@ -182,24 +198,24 @@ impl Bucket {
         }
     }
 
+    async fn abort(&self, multipart: Multipart) {
+        if let Some(mut multipart) = multipart
+            && !matches!(tokio::time::timeout(ABORT_TIMEOUT, multipart.abort()).await, Ok(Ok(())))
+        {
+            (self.warn)("cannot abort the multipart upload; its parts remain in the bucket");
+        }
+    }
+
     fn key(&self, name: &str) -> Result<Path, Usage> {
         Path::parse(format!("{}/{name}", self.prefix))
             .map_err(|_| Usage(format!("invalid backup name {name:?}")))
     }
 
     /// Returns an error mapper. It drops the error's sources, because they can contain secrets, and
-    /// because a broken pipe among them would make the command exit with code 0.
+    /// because a broken pipe among them would make the CLI exit with code 0.
     fn failed(&self, action: &str) -> impl Fn(object_store::Error) -> anyhow::Error + use<> {
         let context = format!("cannot {action} {}", self.label);
         move |error| anyhow!("{context}: {}", reason(error.into()))
-    }
-}
-
-async fn abort(multipart: Multipart) {
-    if let Some(mut multipart) = multipart
-        && !matches!(tokio::time::timeout(ABORT_TIMEOUT, multipart.abort()).await, Ok(Ok(())))
-    {
-        say!("warning: cannot abort the multipart upload; its parts remain in the bucket");
     }
 }
 
@@ -225,4 +241,10 @@ fn reason(error: anyhow::Error) -> String {
         _ => between("<Message>", "</Message>").unwrap_or("no details"),
     };
     one_line(&format!("{code}: {hint}"))
+}
+
+/// Limits text from the store, which ends up in terminals, logs and status reports.
+fn one_line(text: &str) -> String {
+    let printable = |char: char| if char.is_control() { '\u{fffd}' } else { char };
+    text.chars().take(REASON_CHARS_MAX).map(printable).collect()
 }

@@ -9,41 +9,60 @@ use std::time::Duration;
 use anyhow::Context as _;
 use llm_config_archive::{Manifest, Reader, Summary};
 
-use super::catalog::{EXTENSION, Stored, at_highest_revision, merge_aliases};
-use super::s3::Bucket;
-use super::transfer::{self, CHUNK_BYTES, Source, TEMPORARY_PREFIX, read_chunk};
-use crate::error::Usage;
+use crate::catalog::{EXTENSION, Stored, at_highest_revision, merge_aliases};
+use crate::s3::Bucket;
+use crate::transfer::{self, CHUNK_BYTES, Source, TEMPORARY_PREFIX, read_chunk};
+use crate::{Usage, Warn};
 
 /// A temporary file that hasn't been written to for this long was left behind by a killed process.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
 
-pub(super) enum Location {
+/// A backup to store.
+pub enum Input<'a> {
+    /// A download, which can only be read once.
+    Stream(Source<'a>),
+    /// A complete backup, with the file position at its start.
+    Staged(File),
+}
+
+pub struct Location {
+    store: Store,
+    warn: Warn,
+}
+
+enum Store {
     Directory(PathBuf),
     S3(Bucket),
 }
 
 impl Location {
-    pub(super) fn open(text: &str) -> Result<Self, Usage> {
-        match text.split_once("://") {
-            Some(("s3", path)) => Bucket::open(path).map(Self::S3),
+    /// Parses a directory or `s3://BUCKET/PREFIX`. Sends no request.
+    pub fn open(text: &str, warn: Warn) -> Result<Self, Usage> {
+        let store = match text.split_once("://") {
+            Some(("s3", path)) => Bucket::open(path, warn).map(Store::S3),
             Some(_) => Err(Usage(
                 "unsupported location; expected a directory or s3://BUCKET/PREFIX (set the server's URL in AWS_ENDPOINT_URL)".to_owned(),
             )),
             // Don't create the directory, because a missing one is often an unmounted volume.
-            None if Path::new(text).is_dir() => Ok(Self::Directory(text.into())),
+            None if Path::new(text).is_dir() => Ok(Store::Directory(text.into())),
             None => Err(Usage(format!(
                 "{text:?} is not a directory; expected an existing directory or s3://BUCKET/PREFIX"
             ))),
-        }
+        }?;
+        Ok(Self { store, warn })
+    }
+
+    pub fn is_s3(&self) -> bool {
+        matches!(self.store, Store::S3(_))
     }
 
     /// Lists the backups, newest first.
-    pub(super) async fn list(&self) -> anyhow::Result<Vec<Stored>> {
-        let files = match self {
-            Self::Directory(directory) => {
+    pub async fn list(&self) -> anyhow::Result<Vec<Stored>> {
+        let files = match &self.store {
+            Store::Directory(directory) => {
                 files(directory).with_context(|| format!("cannot list {}", directory.display()))?
             }
-            Self::S3(bucket) => bucket.list().await?,
+            Store::S3(bucket) => bucket.list().await?,
         };
         let (mut generated, mut others) = (Vec::new(), Vec::new());
         for (name, bytes) in files {
@@ -51,7 +70,8 @@ impl Location {
                 generated.push(backup);
             } else if name.ends_with(EXTENSION) && !name.starts_with('.') {
                 let manifest = self.manifest(&name).await;
-                let manifest = manifest.inspect_err(|error| say!("warning: {name}: {error:#}"));
+                let manifest =
+                    manifest.inspect_err(|error| (self.warn)(&format!("{name}: {error:#}")));
                 others.extend(Stored::from_manifest(&name, bytes, manifest.ok()));
             }
         }
@@ -64,7 +84,7 @@ impl Location {
     ///
     /// Revoking a token or changing a role doesn't raise the revision, so the log positions in the
     /// manifests decide between backups with the same revision.
-    pub(super) async fn latest<'a>(
+    pub async fn latest<'a>(
         &self,
         backups: &'a [Stored],
         sample: &Stored,
@@ -86,24 +106,24 @@ impl Location {
                 }
                 Ok(_) => {}
                 // A corrupt or archived older file must not block a restore.
-                Err(error) => say!("warning: {}: {error:#}", backup.name),
+                Err(error) => (self.warn)(&format!("{}: {error:#}", backup.name)),
             }
         }
         Ok(latest)
     }
 
     async fn manifest(&self, name: &str) -> anyhow::Result<Manifest> {
-        let head = match self {
-            Self::Directory(directory) => read_chunk(&File::open(directory.join(name))?)?,
-            Self::S3(bucket) => bucket.read_start(name, CHUNK_BYTES).await?,
+        let head = match &self.store {
+            Store::Directory(directory) => read_chunk(&File::open(directory.join(name))?)?,
+            Store::S3(bucket) => bucket.read_start(name, CHUNK_BYTES).await?,
         };
         Ok(Reader::open(&head[..])?.0)
     }
 
-    pub(super) async fn read(&self, name: &str) -> anyhow::Result<Source<'static>> {
-        let path = match self {
-            Self::Directory(directory) => directory.join(name),
-            Self::S3(bucket) => return bucket.read(name).await,
+    pub async fn read(&self, name: &str) -> anyhow::Result<Source<'static>> {
+        let path = match &self.store {
+            Store::Directory(directory) => directory.join(name),
+            Store::S3(bucket) => return bucket.read(name).await,
         };
         let file =
             File::open(&path).map_err(|error| transfer::archive_error(&path, error.into()))?;
@@ -111,30 +131,35 @@ impl Location {
     }
 
     /// Stores a backup, and verifies the stored copy. An incomplete backup never gets a name.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &self,
-        source: Source<'_>,
+        input: Input<'_>,
         name: &dyn Fn(&Manifest) -> String,
+        interrupt: impl Future<Output = ()>,
     ) -> anyhow::Result<Summary> {
-        match self {
-            Self::Directory(directory) => {
+        match &self.store {
+            Store::Directory(directory) => {
                 if let Err(error) = delete_abandoned_files(directory) {
-                    say!("warning: cannot delete incomplete backups: {error}");
+                    (self.warn)(&format!("cannot delete incomplete backups: {error}"));
                 }
                 let path = |summary: &Summary| directory.join(name(&summary.manifest));
-                transfer::into_directory(source, directory, path).await
+                let source = match input {
+                    Input::Stream(source) => source,
+                    Input::Staged(file) => transfer::from_file(file),
+                };
+                transfer::into_directory(source, directory, path, interrupt).await
             }
-            Self::S3(bucket) => bucket.write(source, name).await,
+            Store::S3(bucket) => bucket.write(input, name, interrupt).await,
         }
     }
 
-    pub(super) async fn delete(&self, name: &str) -> anyhow::Result<()> {
-        match self {
-            Self::Directory(directory) => match fs::remove_file(directory.join(name)) {
+    pub(crate) async fn delete(&self, name: &str) -> anyhow::Result<()> {
+        match &self.store {
+            Store::Directory(directory) => match fs::remove_file(directory.join(name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
                 _ => Ok(()),
             },
-            Self::S3(bucket) => bucket.delete(name).await,
+            Store::S3(bucket) => bucket.delete(name).await,
         }
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use llm_config_client::TlsOptions;
+use llm_config_net::outbound::system_tls_config;
+use llm_config_net::tls::outgoing;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::{BackoffConfig, RetryConfig};
 
 use super::transport::Transport;
-use crate::error::Usage;
-use crate::session::http::{self, Address};
+use crate::Usage;
 
 /// The retry period of a transfer. It includes the transfer itself, so it must exceed the timeouts in
 /// `transport.rs`. `object_store` advises less than five minutes, because signatures expire.
@@ -95,17 +95,23 @@ fn variables() -> Result<BTreeMap<String, String>, Usage> {
         if value.contains(char::is_control) || name.ends_with("_REGION") && !is_name(value) {
             return Err(Usage(format!("{name} contains an invalid character")));
         }
-        if name.contains("_ENDPOINT") && name.to_lowercase().parse::<AmazonS3ConfigKey>().is_ok() {
-            let is_url = value.contains("://")
-                && url::Url::parse(value).is_ok()
-                && Address::parse(&name, value).is_ok();
-            if !is_url {
-                return Err(Usage(format!("invalid {name}; expected http(s)://HOST[:PORT]")));
-            }
+        let is_endpoint =
+            name.contains("_ENDPOINT") && name.to_lowercase().parse::<AmazonS3ConfigKey>().is_ok();
+        if is_endpoint && !is_endpoint_url(value) {
+            return Err(Usage(format!("invalid {name}; expected http(s)://HOST[:PORT]")));
         }
         variables.insert(name.into_owned(), value.to_owned());
     }
     Ok(variables)
+}
+
+/// `object_store` uses both URL parsers. Errors include the endpoint, so it can't have credentials.
+fn is_endpoint_url(text: &str) -> bool {
+    let Ok(uri) = text.parse::<http::Uri>() else { return false };
+    matches!(uri.scheme_str(), Some("http" | "https"))
+        && uri.authority().is_some_and(|authority| !authority.as_str().contains('@'))
+        && !text.contains(['?', '#'])
+        && url::Url::parse(text).is_ok()
 }
 
 /// Returns true if `text` can be a bucket or region name.
@@ -115,12 +121,10 @@ pub(super) fn is_name(text: &str) -> bool {
 }
 
 fn tls(ca_file: Option<&String>, encrypted: bool) -> Result<rustls::ClientConfig, Usage> {
-    let mut options = TlsOptions::default();
-    if let Some(path) = ca_file.filter(|_| encrypted) {
-        let pem = std::fs::read(path);
-        options = options.ca_pem(pem.map_err(|e| Usage(format!("AWS_CA_BUNDLE {path}: {e}")))?);
+    if encrypted && let Some(path) = ca_file {
+        return outgoing("AWS_CA_BUNDLE", path.as_ref()).map_err(|error| Usage(error.to_string()));
     }
-    http::config(&options, encrypted).map_err(|error| {
-        Usage(format!("TLS: {error:#}; set AWS_CA_BUNDLE to a file of PEM certificates"))
+    system_tls_config(encrypted).map_err(|error| {
+        Usage(format!("TLS: failed to load the system root CAs: {error}; set AWS_CA_BUNDLE to a file of PEM certificates"))
     })
 }

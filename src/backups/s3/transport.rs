@@ -1,4 +1,4 @@
-//! The HTTP client for `object_store`. It uses the same TLS stack as the rest of the CLI.
+//! The HTTP client for `object_store`. It uses the same TLS stack as all other outbound requests.
 
 use std::io;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl HttpService for Transport {
         }
         let timeout = if length == 0 { RESPONSE_TIMEOUT } else { TRANSFER_TIMEOUT };
         let response = within(timeout, self.0.request(request)).await?.map_err(|error| {
-            // Repeating any of the CLI's requests is harmless, and both kinds are retried.
+            // Repeating any of these requests is harmless, and both kinds are retried.
             let kind =
                 if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request };
             HttpError::new(kind, error)
