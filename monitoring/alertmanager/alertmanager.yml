@@ -110,6 +110,10 @@ inhibit_rules:
   - source_matchers: ['product = "llm-config-manager"', 'alertname =~ "NodeStatesDiffer|StorageFailure"']
     target_matchers: ['alertname = "StateComparisonOverdue"']
     equal: [job, cluster]
+  # Report why uploads have stopped, instead of the lag that follows.
+  - source_matchers: ['product = "llm-config-manager"', 'alertname =~ "OffSiteBackupFailing|OffSiteBackupNeedsConsent"']
+    target_matchers: ['alertname = "OffSiteBackupBehind"']
+    equal: [job, cluster]
 
 receivers:
   - name: pager

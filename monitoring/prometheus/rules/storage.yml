@@ -119,7 +119,8 @@ groups:
           summary: "{{ if $labels.name }}The last run of {{ $labels.name }} failed on {{ $labels.instance }}{{ else if $labels.cronjob }}CronJob {{ $labels.cronjob }} has not succeeded in the last 26 hours{{ else }}No backup in the last 26 hours for cluster {{ $labels.cluster }}{{ end }}."
           description: "The latest on-node backup is missing or more than 26 hours old, or the nightly off-node backup has failed or stopped running. Impact: if all nodes are lost, changes since the last backup cannot be recovered. Read the log of the node or backup job."
           runbook_url: docs/operations/runbooks/alerts.md#backuptooold
-      # The limit is five minutes if a frequent job ran in the last week, and 26 hours otherwise.
+      # The limit is five minutes if the leader or a job made frequent checks in the last week, and
+      # 26 hours otherwise.
       - record: job:backup_off_site_lag_limit:seconds
         expr: |
           300 * group by (job, cluster) (
@@ -149,5 +150,32 @@ groups:
         labels: {severity: warning, component: backup, product: llm-config-manager}
         annotations:
           summary: "Cluster {{ $labels.cluster }} has changes without an off-site backup."
-          description: "A change has had no verified off-site backup for five minutes, or for 26 hours if no frequent backup job is running. Impact: if all nodes are lost, that change and all later ones cannot be recovered. Read the backup job's log."
+          description: "A change has had no verified off-site backup for five minutes, or for 26 hours if backups aren't scheduled every two minutes. Impact: if all nodes are lost, that change and all later ones cannot be recovered. Run `llm-config status`, or read the backup job's log."
           runbook_url: docs/operations/runbooks/alerts.md#offsitebackupbehind
+      # The next two alerts fire before OffSiteBackupBehind, so that Alertmanager can inhibit it. A new
+      # leader or a restarted node reports 0 until its first attempt ends, which takes minutes if an
+      # upload hangs. The second clause keeps a firing alert from resolving in that gap.
+      - alert: OffSiteBackupFailing
+        expr: |
+          max by (job, cluster) (backup_off_site_failing{job="llm-config-manager"}) == 1
+          or
+          max by (job, cluster) (max_over_time(backup_off_site_failing{job="llm-config-manager"}[10m])) == 1
+          and on (job, cluster) ALERTS{alertname="OffSiteBackupFailing", alertstate="firing"}
+        for: 3m
+        labels: {severity: warning, component: backup, product: llm-config-manager}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has off-site backup failures."
+          description: "The leader can't upload backups, or another node can't list them. Impact: new changes have no off-site backup, either now or once that node becomes the leader. Requests are not affected. Run `llm-config status` to see the node and the cause."
+          runbook_url: docs/operations/runbooks/alerts.md#offsitebackupfailing
+      - alert: OffSiteBackupNeedsConsent
+        expr: |
+          max by (job, cluster) (backup_off_site_needs_consent{job="llm-config-manager"}) == 1
+          or
+          max by (job, cluster) (max_over_time(backup_off_site_needs_consent{job="llm-config-manager"}[5m])) == 1
+          and on (job, cluster) ALERTS{alertname="OffSiteBackupNeedsConsent", alertstate="firing"}
+        for: 3m
+        labels: {severity: warning, component: backup, product: llm-config-manager}
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} needs consent to upload off-site backups."
+          description: "The off-site location has only other clusters' backups, which is expected after a restore. Impact: this cluster uploads no backups. If it replaces the old cluster and has the right data, run `llm-config backup upload --allow-other-clusters`. Don't do that in a rehearsal."
+          runbook_url: docs/operations/runbooks/alerts.md#offsitebackupneedsconsent
