@@ -25,7 +25,9 @@ mod seal;
 pub use digest::{DIGEST_OWNER, keyed_digest, name_of};
 pub use envelope::Fault;
 pub use keyring::{DataKey, DataKeys, KeyError, WrappedKey, unwrap, wrap};
-pub use master::{KEYS_MAX, MasterKey, MasterKeyError, MasterKeyId, MasterKeys, generate_file};
+pub use master::{
+    KEYS_MAX, MasterKey, MasterKeyError, MasterKeyId, MasterKeys, generate_file, generate_key_text,
+};
 pub use plaintext::Plaintext;
 pub use rotation::{Sealed, reseal};
 pub use seal::{Place, SEALED_BYTES_MAX, SecretError, open, seal};

@@ -337,13 +337,18 @@ fn decode(line: &[u8]) -> Result<KeyBytes, String> {
     })
 }
 
+/// Returns a random key, encoded for a master key file.
+pub fn generate_key_text() -> Result<Zeroizing<String>, MasterKeyError> {
+    let key = KeyBytes::random()?;
+    Ok(Zeroizing::new(STANDARD.encode(key.expose())))
+}
+
 /// Creates a file containing one random key, along with its parent directory. An existing file is
 /// left untouched. Returns whether the file was created.
 pub fn generate_file(path: &Path) -> Result<bool, MasterKeyError> {
     let unwritable = |source| MasterKeyError::Unwritable { path: path.to_owned(), source };
     fs::create_dir_all(private_file::parent_dir(path)).map_err(unwritable)?;
-    let key = KeyBytes::random()?;
-    let key_text = Zeroizing::new(STANDARD.encode(key.expose()));
+    let key_text = generate_key_text()?;
     private_file::create(
         path,
         &[

@@ -10,6 +10,7 @@ pub mod logging;
 pub mod node;
 mod node_client;
 pub mod offline;
+pub mod prepare;
 mod survey;
 
 pub use llm_config_api::{grpc, guarded_body, health};

@@ -19,6 +19,7 @@ use llm_config_server::kubernetes::JobStep;
 use llm_config_server::logging::{self, Format};
 use llm_config_server::node::{Node, NodeError, Sockets};
 use llm_config_server::offline;
+use llm_config_server::prepare::Prepare;
 use llm_config_server::settings::{self, Flags, Settings, SettingsError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::level_filters::LevelFilter;
@@ -60,6 +61,9 @@ enum Command {
     /// The nodes listen on 127.0.0.1 and have authentication disabled. Data is preserved between
     /// runs.
     Dev(Dev),
+    /// Generate the options, certificates and secrets for a secure cluster, offline
+    #[command(subcommand)]
+    Prepare(Prepare),
     /// Create a cluster from nodes that are waiting to join one
     ///
     /// The nodes must run with --join and --join-token-file. The first node creates the cluster,
@@ -147,6 +151,7 @@ fn main() -> ExitCode {
                 unreachable!("`serve` was parsed, so its matches exist")
             }
             (Command::Dev(dev), _) => run_dev(&dev),
+            (Command::Prepare(command), _) => print(command.run()),
             (Command::Bootstrap(command), _) => {
                 on_runtime(async { print(bootstrap(&command).await) })
             }

@@ -28,6 +28,7 @@ mod members;
 mod members_crash;
 mod origins;
 mod outbound;
+mod prepare;
 mod proposals;
 mod replay;
 mod restore;

@@ -40,12 +40,12 @@ impl File {
         TlsError::NotPem { file: self.clone(), what, hint }
     }
 
-    fn unusable(&self, reason: String) -> TlsError {
+    pub(crate) fn unusable(&self, reason: String) -> TlsError {
         TlsError::Unusable { file: self.clone(), reason }
     }
 
     /// Parses one or more PEM certificates.
-    fn certificates(
+    pub(crate) fn certificates(
         &self,
         bytes: &[u8],
         hint: &'static str,
@@ -58,7 +58,7 @@ impl File {
         }
     }
 
-    fn private_key(&self, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
+    pub(crate) fn private_key(&self, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
         PrivateKeyDer::from_pem_slice(bytes).map_err(|_| self.not_pem("private key", KEY_HINT))
     }
 

@@ -16,6 +16,7 @@ mod names;
 mod peer_verifier;
 mod provider;
 mod reload;
+mod signing_ca;
 #[cfg(test)]
 mod testing;
 
@@ -27,4 +28,5 @@ pub use names::{Names, PeerScope, SHARED_PEER_NAME, node_name};
 pub use provider::provider;
 pub use reload::{Reloading, Reloads};
 pub use rustls::pki_types;
+pub use signing_ca::SigningCa;
 pub use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
