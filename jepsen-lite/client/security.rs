@@ -78,7 +78,14 @@ async fn change_policy(
         Policy::PutRole { role, allows } => {
             let actions = allows.iter().map(|right: &Permission| right.word().to_owned()).collect();
             let grant = v1::Grant { actions, ..v1::Grant::default() };
-            let role = v1::Role { name: role.clone(), grants: vec![grant], ..v1::Role::default() };
+            // The checker expects an audit record for every put, and an unchanged role has none.
+            let description = context.request.clone();
+            let role = v1::Role {
+                name: role.clone(),
+                description,
+                grants: vec![grant],
+                ..v1::Role::default()
+            };
             stub.put_role(context.wrap(v1::PutRoleRequest { role: Some(role) })).await?;
         }
         Policy::DeleteRole { role } => {

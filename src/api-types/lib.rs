@@ -39,7 +39,7 @@ pub use environment::{EnvironmentList, EnvironmentView};
 pub use identity::{BindingView, SuspensionView, UserBlockView, UserView};
 pub use json::{Json, JsonObject, present};
 pub use plan::{AppliedPlan, Effect, Notice, Plan, PlannedWrite, Revision, RevisionList, Served};
-pub use policy::{EffectivePolicyView, OverrideView, PolicyBody, PolicyList, PolicyView};
+pub use policy::{EffectivePolicyView, OverrideView, PolicyList, PolicyView};
 pub use rollout::{RolloutResult, RolloutView};
 pub use schema::Schema;
 pub use txn::{CompareBody, TxnAnswer, TxnBody, TxnResult};

@@ -1,23 +1,6 @@
 //! Approval policies.
 
-use serde::Deserialize;
-use utoipa::ToSchema;
-
 use crate::{all, document, time};
-
-/// A request to create or replace an approval policy.
-#[derive(Debug, Default, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct PolicyBody {
-    /// The number of people who must approve. Defaults to 1.
-    pub approvals: Option<u32>,
-    /// The token or workload binding names of the automated checks that must approve.
-    #[serde(default)]
-    pub checks: Vec<String>,
-    /// A comment for the audit log.
-    #[serde(default)]
-    pub comment: String,
-}
 
 document! {
     /// An approval policy.

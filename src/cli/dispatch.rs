@@ -105,9 +105,9 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
         Command::Token(command) => tokens::run(session, command).await,
         Command::Login { no_browser } => login::login(session, no_browser).await,
         Command::Logout => login::logout(session).await,
-        Command::Binding(command) => {
-            bindings::run(session, command).await.map_err(|error| needs_upgrade(error, "`binding`"))
-        }
+        Command::Binding(command) => bindings::run(session, command)
+            .await
+            .map_err(|error| needs_upgrade(error, "this `binding` command")),
         Command::User(command) => {
             users::run(session, command).await.map_err(|error| needs_upgrade(error, "`user`"))
         }

@@ -12,6 +12,8 @@ impl Client {
         create_binding(CreateBindingRequest) -> CreateBindingResponse;
         /// Creates a workload binding that also requires claims.
         create_workload_binding(CreateWorkloadBindingRequest) -> CreateBindingResponse;
+        /// Creates or replaces a role binding without interrupting access.
+        put_binding(PutBindingRequest) -> PutBindingResponse;
         /// Deletes a role binding.
         delete_binding(DeleteBindingRequest) -> DeleteBindingResponse;
         /// Rejects a user's JWTs and personal tokens, and closes the user's sessions.
@@ -30,6 +32,8 @@ impl Client {
 
     calls! {
         call(Effect::LeaderRead) identity;
+        /// Fetches a role binding by name.
+        get_binding(GetBindingRequest) -> Binding;
         /// Lists all role bindings.
         list_bindings(ListBindingsRequest) -> ListBindingsResponse;
         /// Fetches a page of the users who have signed in or have been blocked.

@@ -44,6 +44,7 @@ use crate::rotation;
 use crate::schemas;
 use crate::store::{MemoryStore, Order, Reader, StoreError, Visit, Writes};
 use crate::sweep;
+use crate::unchanged;
 use crate::writer::Writer;
 
 /// Returns whether the store should cache this record because `apply` is likely to read it again,
@@ -252,12 +253,20 @@ fn execute<R: Reader + ?Sized>(
 
     environments::check(&*overlay, &command.operation)?;
     basis::check(&*overlay, &meta, command)?;
-    identity::creators::track(overlay, &meta, command)?;
-    let mut writer = Writer::new(overlay, meta, command);
-    let outcome = execute_operation(&mut writer, &command.operation)?;
-    append_audit(&mut writer, command, &outcome)?;
-    let (mut meta, changes) = writer.finish();
-    backups::count_change(&mut meta, &command.operation, !changes.is_empty());
+    let (mut meta, outcome, changes) = if meta.supports(Feature::UnchangedPuts)
+        && let Some(outcome) = unchanged::outcome(&*overlay, &meta, &command.operation)?
+    {
+        // The idempotency key is still stored, so that a late retry can't undo a later change.
+        (meta, outcome, Vec::new())
+    } else {
+        identity::creators::track(overlay, &meta, command);
+        let mut writer = Writer::new(overlay, meta, command);
+        let outcome = execute_operation(&mut writer, &command.operation)?;
+        append_audit(&mut writer, command, &outcome)?;
+        let (mut meta, changes) = writer.finish();
+        backups::count_change(&mut meta, &command.operation, !changes.is_empty());
+        (meta, outcome, changes)
+    };
 
     if let Some(request) = &command.request {
         requests::remember(overlay, &mut meta, requester, request, stale_ms, &outcome)?;

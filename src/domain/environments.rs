@@ -127,6 +127,7 @@ impl Operation {
             ),
             Self::Identity(
                 IdentityOperation::CreateBinding(binding)
+                | IdentityOperation::PutBinding(binding)
                 | IdentityOperation::UpdateBinding(binding),
             ) => ("environments", scoped(&binding.scope)),
             _ => ("env", Vec::new()),

@@ -124,6 +124,10 @@ features! {
     SecretComparisons,
     /// A ban for flooding replaces an active ban for failed authentication.
     BanEscalation,
+    /// Putting an unchanged role, binding, approval policy or schema has no effect.
+    UnchangedPuts,
+    /// One command can move a role binding to another grantee.
+    BindingReplacement,
     /// The cluster stores recently revoked tokens and what roles used to be able to read.
     AccessHistory;
 }

@@ -61,6 +61,7 @@ mod step;
 pub mod store;
 pub mod sweep;
 pub mod tenants;
+pub mod unchanged;
 mod validate;
 pub mod value;
 mod wire;

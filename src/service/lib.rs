@@ -87,8 +87,8 @@ pub use notifications::{Notifier, Webhook};
 pub use plans::notices::{Notice, NoticeKind, Topic};
 pub use plans::requests::*;
 pub use proposals::{
-    BlockedUser, DecideRequest, EffectivePolicy, EraseRequest, GetPolicyRequest, ImportScope,
-    Override, Policies, ProposeRequest, SetPolicyRequest,
+    BlockedUser, DecideRequest, EffectivePolicy, Enforcement, EraseRequest, GetPolicyRequest,
+    ImportScope, Override, Policies, ProposeRequest, SetPolicyRequest,
 };
 pub use request::{
     Consistency, ListRequest, Listed, PageOptions, ReadOptions, Target, environment,

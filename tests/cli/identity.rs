@@ -31,6 +31,16 @@ fn manages_bindings_blocks_and_logins() {
     cli.ok("binding delete team");
     cli.fails("binding delete team", 1, "binding team not found");
 
+    let put = "binding put ci --workload job --claim ref=main --role viewer";
+    let expiring = format!("{put} --env production --expires-at 2100-01-01T00:00:00Z");
+    let stored = cli.json(&expiring);
+    has(&stored, json!({"claims": {"ref": "main"}, "expires_at": "2100-01-01T00:00:00.000Z"}));
+    assert_eq!(cli.json(&expiring), stored);
+    assert_eq!(cli.json("binding get ci"), stored);
+    has(&cli.json(put), json!({"environments": [], "expires_at": null}));
+    cli.fails(&format!("{put} --expires-at 90d"), 2, "expected an RFC 3339 timestamp");
+    cli.fails("binding get team", 1, "binding team not found");
+
     cli.fails("user block ada@example.com", 1, "has not signed in");
     cli.ok("user block --subject u-1 --reason left");
     assert_eq!(cli.json("user list")[0]["block"]["reason"], "left");

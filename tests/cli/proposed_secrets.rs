@@ -45,3 +45,21 @@ fn proposal_is_outdated_by_another_schema_or_data_key() {
     cli.fails(invalid, 1, "SCHEMA_VIOLATION").omits("invalid-key");
     cli.ok(&format!("change approve {}", propose(&cli)));
 }
+
+#[test]
+fn proposal_and_its_approvals_survive_repeated_puts() {
+    let cli = Cli::secured();
+    let apply = |commit: &str| {
+        cli.ok("role put reviewer --grant read,approve@n");
+        cli.ok("policy set n --env production --approvals 2");
+        cli.pipe(&format!("schema put n key - --comment {commit}"), r#"{"pattern": "^sk-"}"#).ok();
+    };
+    apply("first");
+    cli.add_token("ben", "--role reviewer");
+    cli.add_token("eve", "--role editor");
+    let id = propose(&cli);
+    cli.ok(&format!("change approve n {id} --env production --token-file ben"));
+    apply("second");
+    cli.ok(&format!("change approve {id} --token-file eve"));
+    cli.ok("get n key --env production --reveal").prints(SECRET);
+}

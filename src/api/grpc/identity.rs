@@ -3,12 +3,13 @@
 use llm_config_proto::v1;
 use llm_config_proto::v1::identity_service_server::IdentityService;
 use llm_config_service::auth::access::bearer;
-use llm_config_service::auth::bindings::CreateBindingRequest;
+use llm_config_service::auth::bindings::{CreateBindingRequest, PutBindingRequest};
 use llm_config_service::auth::users::BlockRequest;
 use llm_config_service::{BlockedUser, CreateTokenRequest};
 use tonic::{Request, Response};
 
 use super::call::{Handlers, Reply};
+use super::options::milliseconds;
 use super::security::{created, token_request};
 use crate::convert::security as convert;
 
@@ -48,6 +49,39 @@ impl IdentityService for Handlers {
             binding: Some(convert::binding(binding)),
             notes,
         }))
+    }
+
+    async fn put_binding(
+        &self,
+        request: Request<v1::PutBindingRequest>,
+    ) -> Reply<v1::PutBindingResponse> {
+        let (context, message) = self.open(request)?;
+        let expires_at_ms = message.expires_at.map(|time| milliseconds("expires_at", time));
+        let binding = CreateBindingRequest {
+            name: message.name,
+            user: message.user,
+            group: message.group,
+            workload: message.workload,
+            claims: message.claims.into_iter().collect(),
+            issuer: message.issuer,
+            roles: message.roles,
+            namespaces: message.namespaces,
+            environments: message.environments,
+            expires_in_seconds: None,
+        };
+        let request = PutBindingRequest::new(binding, self.ok(expires_at_ms.transpose())?);
+        let response = self.ok(self.0.put_binding(&context, request).await)?;
+        Ok(Response::new(v1::PutBindingResponse {
+            binding: Some(convert::binding(response.binding)),
+            created: response.created,
+            notes: response.notes,
+        }))
+    }
+
+    async fn get_binding(&self, request: Request<v1::GetBindingRequest>) -> Reply<v1::Binding> {
+        let (context, message) = self.open(request)?;
+        let binding = self.ok(self.0.binding(&context, &message.name).await)?;
+        Ok(Response::new(convert::binding(binding)))
     }
 
     async fn list_bindings(

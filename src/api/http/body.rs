@@ -67,6 +67,25 @@ impl<const MAX: usize> JsonBody<MAX> {
     }
 }
 
+/// Rejects a body that identifies another resource than the URL does.
+pub(super) fn check_matches_url(
+    field: &'static str,
+    in_body: Option<&str>,
+    in_url: &str,
+) -> Result<()> {
+    if let Some(in_body) = in_body
+        && in_body != in_url
+    {
+        let reason = format!(
+            "is {:?} in the body, but {:?} in the URL; correct the URL or remove the field",
+            truncate(in_body),
+            truncate(in_url)
+        );
+        return Err(ServiceError::invalid(field, reason));
+    }
+    Ok(())
+}
+
 pub async fn read(mut body: Body, limit: usize, deadline: Instant) -> Result<Bytes> {
     let mut buffer = BytesMut::new();
     let mut total = 0;

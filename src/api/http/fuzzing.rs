@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use llm_config_api_types::{SetBody, TxnBody};
 use llm_config_domain::JsonValue;
 use llm_config_service::{
-    AddMemberRequest, CreateTokenRequest, DeleteRequest, PutRoleRequest, SetRequest, TxnOpRequest,
+    AddMemberRequest, CreateTokenRequest, DeleteRequest, SetRequest, TxnOpRequest,
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -18,10 +18,11 @@ use super::members::{ForceBody, ReplaceBody, TransferBody};
 use super::params::{self, ParameterSet, Query, parameters};
 use super::path::{self, Segments};
 use super::rollouts::{self, StartRolloutBody, UpdateRolloutBody};
-use super::security::RotateBody;
+use super::security::{RoleBody, RotateBody};
 use super::txn::{compare, ops};
 use super::{
-    audit, changes, cluster, compression, history, identity, intents, listings, plans, watch,
+    audit, changes, cluster, compression, history, identity, intents, listings, plans, policies,
+    watch,
 };
 use crate::convert::accepted;
 use crate::request_id::RequestId;
@@ -129,7 +130,9 @@ pub fn http_body(data: &[u8]) {
     decoded::<AddMemberRequest>(&body);
     decoded::<ReplaceBody>(&body);
     decoded::<CreateTokenRequest>(&body);
-    decoded::<PutRoleRequest>(&body);
+    decoded::<RoleBody>(&body);
+    decoded::<identity::PutBindingBody>(&body);
+    decoded::<policies::PolicyBody>(&body);
     decoded::<RotateBody>(&body);
     decoded::<AlertsBody>(&body);
     decoded::<StartRolloutBody<'_>>(&body);

@@ -1,17 +1,20 @@
 //! Endpoints for role bindings and users.
 
+use std::collections::BTreeMap;
+
 use axum::response::IntoResponse;
 use http::StatusCode;
 use llm_config_api_types::{BindingView, SuspensionView, UserView};
-use llm_config_service::auth::bindings::CreateBindingRequest;
+use llm_config_service::auth::bindings::{CreateBindingRequest, PutBindingRequest};
 use llm_config_service::auth::users::BlockRequest;
+use llm_config_service::error::{Result, ServiceError};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::HandlerResult;
-use super::body::JsonBody;
+use super::body::{JsonBody, check_matches_url};
 use super::call::Call;
-use super::params::{CURSOR, Forceable, USER_NAME, parameters};
+use super::params::{CURSOR, Forceable, USER_NAME, parameters, parse_time};
 use super::problem::{ReadErrors, WriteErrors};
 use super::security::context;
 use crate::convert::security as convert;
@@ -24,7 +27,7 @@ pub(super) struct BindingList {
     items: Vec<BindingView>,
 }
 
-/// A new role binding.
+/// A role binding that was created or replaced.
 #[derive(Serialize, ToSchema)]
 pub(super) struct CreatedBinding {
     binding: BindingView,
@@ -75,6 +78,129 @@ pub(super) async fn bindings(call: Call) -> HandlerResult {
     let bindings = call.service.bindings(&call.context()).await?;
     let items = bindings.into_iter().map(|binding| convert::binding(binding).into()).collect();
     Ok(call.respond(StatusCode::OK, &BindingList { items }))
+}
+
+/// Get a role binding
+#[utoipa::path(
+    get, path = "/api/v1/auth/bindings/{name}", tag = "access", operation_id = "binding",
+    params(("name" = String, Path, description = "The binding name.")),
+    responses((status = 200, description = "The binding", body = BindingView), ReadErrors)
+)]
+pub(super) async fn binding(call: Call) -> HandlerResult {
+    let binding = call.service.binding(&call.context(), &call.path.name("name")?).await?;
+    Ok(call.respond(StatusCode::OK, &BindingView::from(convert::binding(binding))))
+}
+
+/// A request to create or replace a role binding. Set exactly one of `user`, `group`, `workload` and
+/// `kind`. The response to `GET` is a valid request.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[expect(dead_code, reason = "read-only fields are accepted and ignored")]
+pub(super) struct PutBindingBody {
+    /// A user's email address or `sub` claim, or the name of a user who has signed in. An existing
+    /// binding for this name stays with its account.
+    user: Option<String>,
+    /// A value of the issuer's roles claim.
+    group: Option<String>,
+    /// The `sub` claim of an application or a CI job.
+    workload: Option<String>,
+    /// What `subject` identifies: a `user`, a `group` or a `workload`.
+    kind: Option<String>,
+    /// The `sub` claim or the group name. Requires `kind`.
+    subject: Option<String>,
+    /// The name of a user who has not signed in. Ignored if `subject` is set.
+    user_name: Option<String>,
+    /// Further claims that the workload must have, by name or dotted path.
+    #[serde(default)]
+    claims: BTreeMap<String, String>,
+    /// The issuer's name or URL. Defaults to the issuer that is used for sign-in.
+    #[serde(default)]
+    issuer: String,
+    /// The roles to grant.
+    roles: Vec<String>,
+    /// Restricts the roles to these namespaces and their descendants.
+    #[serde(default)]
+    namespaces: Vec<String>,
+    /// Restricts the roles to these environments. Inherited values remain readable.
+    #[serde(default)]
+    environments: Vec<String>,
+    /// An RFC 3339 timestamp. If omitted, the binding never expires. With a time in the past, it
+    /// grants nothing.
+    expires_at: Option<String>,
+    /// If set, must match the URL.
+    name: Option<String>,
+    /// Ignored.
+    #[schema(read_only)]
+    created_at: Option<String>,
+    /// Ignored.
+    #[schema(read_only)]
+    created_by: Option<String>,
+}
+
+impl PutBindingBody {
+    fn into_request(self, name: String) -> Result<PutBindingRequest> {
+        check_matches_url("name", self.name.as_deref(), &name)?;
+        let has_grantee = self.user.is_some() || self.group.is_some() || self.workload.is_some();
+        let expires_at_ms = self.expires_at.map(|text| parse_time("expires_at", &text));
+        let binding = CreateBindingRequest {
+            name,
+            user: self.user,
+            group: self.group,
+            workload: self.workload,
+            claims: self.claims,
+            issuer: self.issuer,
+            roles: self.roles,
+            namespaces: self.namespaces,
+            environments: self.environments,
+            expires_in_seconds: None,
+        };
+        let mut request = PutBindingRequest::new(binding, expires_at_ms.transpose()?);
+        match (self.kind.as_deref(), self.subject, self.user_name) {
+            (None, None, None) => {}
+            _ if has_grantee => {
+                let reason = "specify either kind and subject, or one of user, group and workload";
+                return Err(ServiceError::invalid("kind", reason));
+            }
+            (Some("user"), Some(subject), _) => {
+                request.binding.user = Some(subject);
+                request.is_user_subject = true;
+            }
+            (Some("user"), None, Some(user_name)) => request.binding.user = Some(user_name),
+            (Some("group"), Some(subject), _) => request.binding.group = Some(subject),
+            (Some("workload"), Some(subject), _) => request.binding.workload = Some(subject),
+            (Some("user" | "group" | "workload"), None, _) => {
+                return Err(ServiceError::invalid("subject", "is required"));
+            }
+            _ => {
+                return Err(ServiceError::invalid("kind", "expected one of: user, group, workload"));
+            }
+        }
+        Ok(request)
+    }
+}
+
+/// Create or replace a role binding
+///
+/// Replaces the whole binding without interrupting access. An unchanged binding has no effect. Callers
+/// can only grant permissions they already have. Changing who a binding applies to fails with
+/// `UPGRADE_PENDING` until an upgrade is finalized.
+#[utoipa::path(
+    put, path = "/api/v1/auth/bindings/{name}", tag = "access", operation_id = "putBinding",
+    params(("name" = String, Path, description = "The binding name."), Forceable),
+    request_body = PutBindingBody,
+    responses(
+        (status = 200, description = "The binding was replaced or is unchanged", body = CreatedBinding),
+        (status = 201, description = "The binding was created", body = CreatedBinding),
+        WriteErrors,
+    )
+)]
+pub(super) async fn put_binding(call: Call<Forceable>, body: JsonBody) -> HandlerResult {
+    let put: PutBindingBody = body.required()?;
+    let request = put.into_request(call.path.name("name")?)?;
+    let response = call.service.put_binding(&context(&call)?, request).await?;
+    let status = if response.created { StatusCode::CREATED } else { StatusCode::OK };
+    let binding = convert::binding(response.binding).into();
+    Ok(call.respond(status, &CreatedBinding { binding, notes: response.notes }))
 }
 
 /// Delete a role binding

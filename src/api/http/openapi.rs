@@ -109,7 +109,7 @@ pub(super) fn routes() -> OpenApiRouter<Service> {
         .routes(routes!(security::create_token, security::tokens))
         .routes(routes!(security::revoke_token))
         .routes(routes!(identity::create_binding, identity::bindings))
-        .routes(routes!(identity::delete_binding))
+        .routes(routes!(identity::binding, identity::put_binding, identity::delete_binding))
         .routes(routes!(identity::suspension, identity::set_suspension))
         .routes(routes!(identity::users))
         .routes(routes!(identity::block_user))

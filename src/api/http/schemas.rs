@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::body::JsonBody;
+use super::body::{JsonBody, check_matches_url};
 use super::call::Call;
 use super::headers::Headers;
 use super::params::{
@@ -45,9 +45,10 @@ pub(super) async fn get(call: Call<GetParameters>, headers: Headers) -> HandlerR
     Ok(headers.or_not_modified(schema_response(StatusCode::OK, result.revision, result.schema)))
 }
 
-/// A request to create or replace a schema.
+/// A request to create or replace a schema. The response to `GET` is a valid request.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[expect(dead_code, reason = "read-only fields are accepted and ignored")]
 pub(super) struct PutSchemaBody<'a> {
     /// A JSON Schema (draft 2020-12) of up to 64 KiB. External `$ref` targets are not supported.
     #[serde(borrow, default, deserialize_with = "present")]
@@ -58,13 +59,32 @@ pub(super) struct PutSchemaBody<'a> {
     /// If set, the request fails with 409 unless the schema is at this version. Use 0 to require
     /// that the key has no schema.
     expected_version: Option<u64>,
+    /// If set, must match the URL.
+    namespace: Option<String>,
+    /// If set, must match the URL.
+    key: Option<String>,
+    /// Ignored. For compare-and-set, use `expected_version` or `If-Match`.
+    #[schema(read_only)]
+    version: Option<u64>,
+    /// Ignored.
+    #[schema(read_only)]
+    created_at: Option<String>,
+    /// Ignored.
+    #[schema(read_only)]
+    created_by: Option<String>,
+    /// Ignored.
+    #[schema(read_only)]
+    updated_at: Option<String>,
+    /// Ignored.
+    #[schema(read_only)]
+    updated_by: Option<String>,
 }
 
 /// Create or replace a schema
 ///
 /// Subsequent writes to the key are validated in all environments, and invalid values are rejected
 /// with 422 `SCHEMA_VIOLATION`. Existing values are not revalidated. Requires the `write`
-/// permission on all environments of the namespace.
+/// permission on all environments of the namespace. An unchanged schema keeps its version and comment.
 #[utoipa::path(
     put, path = "/api/v1/schemas/{ns}/{key}", tag = "schemas", operation_id = "putSchema",
     params(
@@ -75,7 +95,7 @@ pub(super) struct PutSchemaBody<'a> {
     ),
     request_body = PutSchemaBody,
     responses(
-        (status = 200, description = "The schema was replaced", body = Schema),
+        (status = 200, description = "The schema was replaced or is unchanged", body = Schema),
         (status = 201, description = "The schema was created", body = Schema),
         WriteErrors,
     )
@@ -91,6 +111,8 @@ pub(super) async fn put(call: Call, headers: Headers, body: JsonBody) -> Handler
         expected_version: headers.expected_version(put.expected_version)?,
         idempotency_key: headers.idempotency_key()?,
     };
+    check_matches_url("namespace", put.namespace.as_deref(), &request.namespace)?;
+    check_matches_url("key", put.key.as_deref(), &request.key)?;
     let result = call.service.put_schema(&call.context(), request).await?;
     let status = if result.created { StatusCode::CREATED } else { StatusCode::OK };
     Ok(render::written(schema_response(status, result.revision, result.schema), result.replayed))

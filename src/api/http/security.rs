@@ -6,11 +6,13 @@ use llm_config_api_types::{
     BanView, KeyStatusView, KeysView, RoleView, RotateView, TokenView, WhoAmIView,
 };
 use llm_config_service::error::Result;
-use llm_config_service::{Context, CreateTokenRequest, PageOptions, PutRoleRequest, Rotation};
+use llm_config_service::{
+    Context, CreateTokenRequest, GrantRequest, PageOptions, PutRoleRequest, Rotation,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::body::JsonBody;
+use super::body::{JsonBody, check_matches_url};
 use super::call::Call;
 use super::headers::Headers;
 use super::params::{CURSOR, FORCE, Forceable, IdempotencyKey, LIMIT, PREFIX, parameters};
@@ -150,18 +152,37 @@ pub(super) async fn role(call: Call) -> HandlerResult {
     Ok(call.respond(StatusCode::OK, &RoleView::from(convert::role(role))))
 }
 
+/// A request to create or replace a role. The response to `GET` is a valid request.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[expect(dead_code, reason = "read-only fields are accepted and ignored")]
+pub(super) struct RoleBody {
+    #[serde(default)]
+    description: String,
+    /// The role's grants (1 to 32).
+    grants: Vec<GrantRequest>,
+    /// If set, must match the URL.
+    name: Option<String>,
+    /// Ignored.
+    #[schema(read_only)]
+    built_in: Option<bool>,
+}
+
 /// Create or replace a role
 ///
 /// Changes apply to all tokens that have the role. Callers can only grant permissions they already
-/// have.
+/// have. An unchanged role has no effect.
 #[utoipa::path(
     put, path = "/api/v1/auth/roles/{name}", tag = "access", operation_id = "putRole",
     params(("name" = String, Path, description = "The role name."), Forceable),
-    request_body = PutRoleRequest,
+    request_body = RoleBody,
     responses((status = 200, description = "The role was created or replaced", body = RoleView), WriteErrors)
 )]
 pub(super) async fn put_role(call: Call<Forceable>, body: JsonBody) -> HandlerResult {
-    let request = PutRoleRequest { name: call.path.name("name")?, ..body.required()? };
+    let name = call.path.name("name")?;
+    let put: RoleBody = body.required()?;
+    check_matches_url("name", put.name.as_deref(), &name)?;
+    let request = PutRoleRequest { name, description: put.description, grants: put.grants };
     let role = call.service.put_role(&context(&call)?, request).await?;
     Ok(call.respond(StatusCode::OK, &RoleView::from(convert::role(role))))
 }

@@ -1,6 +1,6 @@
 //! Arguments for `binding` and `user`.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 
@@ -14,6 +14,17 @@ pub(crate) enum Bindings {
     /// Callers have the combined permissions of all their bindings. After an issuer's first binding,
     /// its groups no longer grant the roles that they are named after.
     Create(Box<CreateBinding>),
+    /// Create or replace a role binding without interrupting access.
+    ///
+    /// Replaces the whole binding, so an omitted restriction or expiration is removed. Repeating the
+    /// command changes nothing. A binding for a user's name stays with the account that first had it.
+    Put(Box<PutBinding>),
+    /// Show a role binding.
+    Get {
+        /// Binding name.
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
     /// List role bindings.
     List,
     /// Delete a role binding.
@@ -28,7 +39,7 @@ pub(crate) enum Bindings {
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("grantee").required(true))]
-pub(crate) struct CreateBinding {
+pub(crate) struct BindingOptions {
     /// Binding name. A workload has this name in the history and in required checks.
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
@@ -56,11 +67,33 @@ pub(crate) struct CreateBinding {
     /// if set, otherwise all].
     #[arg(long, value_name = "ENV[,ENV…]", value_delimiter = ',')]
     pub(crate) environments: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateBinding {
+    #[command(flatten)]
+    pub(crate) binding: BindingOptions,
     /// Binding lifetime, such as 90d, 12h or 30m [default: never expires].
     #[arg(long, value_name = "TIME", value_parser = age)]
     pub(crate) expires_in: Option<Duration>,
     #[command(flatten)]
     pub(crate) force: ForceAccess,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PutBinding {
+    #[command(flatten)]
+    pub(crate) binding: BindingOptions,
+    /// Expiration time, such as 2030-01-31T12:00:00Z [default: never expires].
+    #[arg(long, value_name = "TIME", value_parser = timestamp)]
+    pub(crate) expires_at: Option<SystemTime>,
+    #[command(flatten)]
+    pub(crate) force: ForceAccess,
+}
+
+fn timestamp(text: &str) -> Result<SystemTime, &'static str> {
+    let time = text.parse::<jiff::Timestamp>().map(SystemTime::from);
+    time.map_err(|_| "expected an RFC 3339 timestamp, such as 2030-01-31T12:00:00Z")
 }
 
 fn claim(text: &str) -> Result<(String, String), &'static str> {

@@ -35,7 +35,7 @@ pub(crate) use documents::*;
 pub(crate) use entries::*;
 pub(crate) use environments::Environments;
 pub(crate) use global::*;
-pub(crate) use identity::{Bindings, CreateBinding, Users};
+pub(crate) use identity::{Bindings, CreateBinding, PutBinding, Users};
 pub(crate) use operations::*;
 pub(crate) use plans::{Apply, Diff, History, Promote, Revert};
 pub(crate) use policies::Policies;

@@ -8,7 +8,7 @@ use llm_config_api_types::BindingView;
 use llm_config_client::v1;
 
 use super::tokens::{environments, expiry};
-use crate::args::{Bindings, CreateBinding};
+use crate::args::{Bindings, CreateBinding, PutBinding};
 use crate::error::Usage;
 use crate::output::view::views;
 use crate::output::{cell, name, or_all, table};
@@ -17,6 +17,12 @@ use crate::session::Session;
 pub(crate) async fn run(session: &Session, command: Bindings) -> anyhow::Result<()> {
     match command {
         Bindings::Create(args) => create(session, *args).await,
+        Bindings::Put(args) => put(session, *args).await,
+        Bindings::Get { name } => {
+            let mut request = v1::GetBindingRequest::default();
+            request.name = name;
+            print(session, Some(session.client.get_binding(request).await?), &[])
+        }
         Bindings::List => {
             let response = session.client.list_bindings(v1::ListBindingsRequest {}).await?;
             let bindings: Vec<BindingView> = views(response.items);
@@ -33,31 +39,53 @@ pub(crate) async fn run(session: &Session, command: Bindings) -> anyhow::Result<
 
 async fn create(session: &Session, args: CreateBinding) -> anyhow::Result<()> {
     let request = v1::CreateBindingRequest {
-        name: args.name,
-        user: args.user,
-        group: args.group,
-        workload: args.workload,
-        issuer: args.issuer.issuer,
-        roles: args.roles,
-        namespaces: args.namespaces,
-        environments: environments(session, args.environments)?,
+        name: args.binding.name,
+        user: args.binding.user,
+        group: args.binding.group,
+        workload: args.binding.workload,
+        issuer: args.binding.issuer.issuer,
+        roles: args.binding.roles,
+        namespaces: args.binding.namespaces,
+        environments: environments(session, args.binding.environments)?,
         expires_in_seconds: args.expires_in.map(|time| time.as_secs()),
     };
-    let (client, claims) =
-        (session.forced(args.force.force), HashMap::from_iter(args.claims.clone()));
-    ensure!(
-        claims.len() == args.claims.len(),
-        Usage("each --claim needs a different name".to_owned())
-    );
+    let client = session.forced(args.force.force);
+    let claims = unique_claims(&args.binding.claims)?;
     let response = if claims.is_empty() {
         client.create_binding(request).await?
     } else {
         let request = v1::CreateWorkloadBindingRequest { binding: Some(request), claims };
         client.create_workload_binding(request).await?
     };
-    let view = BindingView::from(response.binding.context("the response is missing the binding")?);
+    print(session, response.binding, &response.notes)
+}
+
+async fn put(session: &Session, args: PutBinding) -> anyhow::Result<()> {
+    let mut request = v1::PutBindingRequest::default();
+    request.name = args.binding.name;
+    request.user = args.binding.user;
+    request.group = args.binding.group;
+    request.workload = args.binding.workload;
+    request.claims = unique_claims(&args.binding.claims)?;
+    request.issuer = args.binding.issuer.issuer;
+    request.roles = args.binding.roles;
+    request.namespaces = args.binding.namespaces;
+    request.environments = environments(session, args.binding.environments)?;
+    request.expires_at = args.expires_at.map(Into::into);
+    let response = session.forced(args.force.force).put_binding(request).await?;
+    print(session, response.binding, &response.notes)
+}
+
+fn unique_claims(pairs: &[(String, String)]) -> anyhow::Result<HashMap<String, String>> {
+    let claims: HashMap<_, _> = pairs.iter().cloned().collect();
+    ensure!(claims.len() == pairs.len(), Usage("each --claim needs a different name".to_owned()));
+    Ok(claims)
+}
+
+fn print(session: &Session, binding: Option<v1::Binding>, notes: &[String]) -> anyhow::Result<()> {
+    let view = BindingView::from(binding.context("the response is missing the binding")?);
     session.output.print(&view, |view| bindings_table(std::slice::from_ref(view)))?;
-    for note in response.notes {
+    for note in notes {
         say!("note: {note}");
     }
     Ok(())

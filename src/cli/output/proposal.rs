@@ -28,7 +28,11 @@ pub(crate) fn state(change: &Change) -> String {
         (None, true) => format!("{id} is waiting for {}", missing_approvals(change)),
         (None, false) => {
             let keys = output::list(change.outdated.iter().cloned());
-            format!("{id} is outdated because {keys} changed; decline it and create a new proposal")
+            let has_secret = change.operations.iter().any(|edit| edit.secret == Some(true));
+            let causes = if has_secret { " or a secret's schema or data key" } else { "" };
+            format!(
+                "{id} is outdated because {keys}{causes} changed; decline it and create a new proposal"
+            )
         }
     })
 }

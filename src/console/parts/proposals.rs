@@ -66,7 +66,7 @@ pub(crate) fn state(change: &Change) -> Markup {
         @match change.state() {
             ChangeState::Done => { (badge("good", "Applied")) small { (text(decision)) } }
             ChangeState::Declined => { (badge("", "Declined")) small { (text(decision)) } }
-            ChangeState::Waits if !change.outdated.is_empty() => { (badge("bad", "Outdated")) small { "An entry was updated after this was proposed" } }
+            ChangeState::Waits if !change.outdated.is_empty() => { (badge("bad", "Outdated")) small { "An entry, or a secret's schema or data key, changed after this was proposed" } }
             ChangeState::Waits if change.waits_for.is_empty() => { (badge("warn", "Pending")) small { "All approvals received. A reviewer must approve again to apply it." } }
             ChangeState::Waits => { (badge("warn", "Pending")) small { "Waiting for " (text(change.waits_for.join(", "))) } }
         }

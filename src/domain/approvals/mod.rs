@@ -60,6 +60,11 @@ impl Approvals {
             && required.checks.iter().all(|check| self.checks.contains(check))
     }
 
+    /// Returns whether both have the same number of people and the same checks, in any order.
+    pub fn is_equivalent_to(&self, other: &Self) -> bool {
+        self.satisfy(other) && other.satisfy(self)
+    }
+
     /// Returns the requirements that `received` doesn't meet.
     pub fn without(&self, received: &Self) -> Self {
         let checks = self.checks.iter().filter(|check| !received.checks.contains(check));

@@ -84,6 +84,16 @@ impl TryFrom<Policies> for Vec<ApprovalPolicy> {
     }
 }
 
+/// Returns the policy that is defined at exactly this scope.
+pub(crate) fn get<R: Reader + ?Sized>(
+    reader: &R,
+    scope: &PolicyScope,
+) -> Result<Option<ApprovalPolicy>, StoreError> {
+    let Some(bytes) = reader.get(&keys::approval_policies(scope.name()))? else { return Ok(None) };
+    let policies: Vec<ApprovalPolicy> = Policies::read(bytes)?;
+    Ok(policies.into_iter().find(|policy| policy.scope == *scope))
+}
+
 /// Returns the policies of a namespace and its ancestors, in all environments, broadest first.
 pub fn above<R: Reader + ?Sized>(
     reader: &R,

@@ -31,18 +31,24 @@ pub fn of_binding<R: Reader + ?Sized>(
 }
 
 /// Updates the table for a command that is about to run. A rejection discards the update.
+/// An unchanged binding keeps its creator, because its command never runs.
 pub(crate) fn track<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &Meta,
     command: &Command,
-) -> Result<(), StoreError> {
+) {
     if !meta.supports(Feature::Creators) {
-        return Ok(());
+        return;
     }
     match &command.operation {
-        Operation::CreateToken(token) => add(store, &keys::token(&token.id), command)?,
+        Operation::CreateToken(token) => store_creator(store, &keys::token(&token.id), command),
         Operation::Identity(IdentityOperation::CreateBinding(binding)) => {
-            add(store, &keys::binding(&binding.name), command)?;
+            store_creator(store, &keys::binding(&binding.name), command);
+        }
+        Operation::Identity(IdentityOperation::PutBinding(binding)) => {
+            let record_key = keys::binding(&binding.name);
+            store.delete(keys::creator(&record_key));
+            store_creator(store, &record_key, command);
         }
         Operation::RevokeToken(id) | Operation::Identity(IdentityOperation::RevokeOwnToken(id)) => {
             store.delete(keys::creator(&keys::token(id)));
@@ -52,23 +58,17 @@ pub(crate) fn track<R: Reader + ?Sized>(
         }
         _ => {}
     }
-    Ok(())
 }
 
-fn add<R: Reader + ?Sized>(
+fn store_creator<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     record_key: &[u8],
     command: &Command,
-) -> Result<(), StoreError> {
-    // Creating an identical binding again succeeds, and keeps the first creator.
-    if store.get(record_key)?.is_some() {
-        return Ok(());
-    }
+) {
     if let Some(origin) = &command.origin
         && let Some(authority) = &origin.authority
         && let Some(profile) = &authority.user
     {
         store.put(keys::creator(record_key), profile.id.to_bytes());
     }
-    Ok(())
 }

@@ -186,6 +186,17 @@ impl Binding {
         self.expires_at_ms != 0 && self.expires_at_ms <= time_ms
     }
 
+    /// Returns whether both bindings apply to the same callers.
+    pub fn has_same_grantee(&self, other: &Self) -> bool {
+        // A user's name matters only until the binding is pinned to a subject.
+        let is_pinned = !self.subject.is_empty();
+        self.issuer == other.issuer
+            && self.kind == other.kind
+            && self.subject == other.subject
+            && self.claims == other.claims
+            && (is_pinned || self.user_name == other.user_name)
+    }
+
     /// Describes who the binding applies to, such as `group Platform Team`. The audit log stores
     /// this text, so it must not change.
     pub fn grantee(&self) -> String {

@@ -16,6 +16,8 @@ pub enum IdentityOperation {
     CreateBinding(Binding),
     /// Replaces the roles, scope and expiration of the binding with this name and creation time.
     UpdateBinding(Binding),
+    /// Creates a binding, and deletes any other binding with its name in the same step.
+    PutBinding(Binding),
     /// Deletes a binding by name.
     DeleteBinding(String),
     /// Blocks a user and closes the user's sessions.
@@ -65,6 +67,7 @@ impl IdentityOperation {
         match self {
             Self::CreateBinding(_)
             | Self::UpdateBinding(_)
+            | Self::PutBinding(_)
             | Self::DeleteBinding(_)
             | Self::Block(_)
             | Self::SetSuspension(_)
@@ -86,6 +89,7 @@ impl IdentityOperation {
             Self::RecordSignIn(_) | Self::SetSuspension(_) => Feature::TokenSuspension,
             Self::DeleteUser(_) => Feature::UserDeletion,
             Self::CreateBinding(binding) if !binding.claims.is_empty() => Feature::WorkloadClaims,
+            Self::PutBinding(_) => Feature::BindingReplacement,
             _ => Feature::Users,
         };
         feature.format()
@@ -99,7 +103,9 @@ impl IdentityOperation {
     pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
         let check_token_id = |id| check_line("id", id, limits::TOKEN_ID_BYTES_MAX);
         match self {
-            Self::CreateBinding(binding) | Self::UpdateBinding(binding) => binding.validate(),
+            Self::CreateBinding(binding)
+            | Self::UpdateBinding(binding)
+            | Self::PutBinding(binding) => binding.validate(),
             Self::DeleteBinding(name) => check_role_name("name", name),
             Self::Block(block) => {
                 check_text("reason", &block.reason, limits::BLOCK_REASON_BYTES_MAX)?;
@@ -129,7 +135,7 @@ impl IdentityOperation {
         let describe = |user: &UserId| format!("user {} of {}", user.subject, user.issuer);
         let client = |target: &UserSession| if target.session.is_cli { "CLI" } else { "console" };
         Some(match self {
-            Self::CreateBinding(binding) => {
+            Self::CreateBinding(binding) | Self::PutBinding(binding) => {
                 let Binding { name, issuer, roles, .. } = binding;
                 let (grantee, roles) = (binding.grantee(), roles.join(", "));
                 (

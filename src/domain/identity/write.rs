@@ -33,6 +33,13 @@ pub(crate) fn apply<R: Reader + ?Sized>(
             let Binding { roles, scope, expires_at_ms, .. } = update.clone();
             store_binding(store, &Binding { roles, scope, expires_at_ms, ..existing });
         }
+        IdentityOperation::PutBinding(binding) => {
+            if let Some(existing) = tables::binding(store, &binding.name)? {
+                remove_binding(store, &existing);
+                meta.bindings = meta.bindings.saturating_sub(1);
+            }
+            create_binding(store, meta, Binding { created_at_ms, created_by, ..binding.clone() })?;
+        }
         IdentityOperation::DeleteBinding(name) => {
             let binding = tables::binding(store, name)?.ok_or(Rejection::NotFound)?;
             remove_binding(store, &binding);

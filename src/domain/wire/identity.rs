@@ -93,7 +93,7 @@ impl TryFrom<Binding> for identity::Binding {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Identity {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     kind: Option<Kind>,
 }
 
@@ -123,6 +123,8 @@ enum Kind {
     SetSuspension(u64),
     #[prost(message, tag = "12")]
     DeleteUser(UserId),
+    #[prost(message, tag = "13")]
+    PutBinding(Binding),
 }
 
 impl From<&IdentityOperation> for Identity {
@@ -130,6 +132,7 @@ impl From<&IdentityOperation> for Identity {
         let kind = match operation.clone() {
             IdentityOperation::CreateBinding(binding) => Kind::CreateBinding((&binding).into()),
             IdentityOperation::UpdateBinding(binding) => Kind::UpdateBinding((&binding).into()),
+            IdentityOperation::PutBinding(binding) => Kind::PutBinding((&binding).into()),
             IdentityOperation::DeleteBinding(value) => Kind::DeleteBinding(value),
             IdentityOperation::Block(value) => Kind::Block(value),
             IdentityOperation::Unblock(value) => Kind::Unblock(value),
@@ -152,6 +155,7 @@ impl TryFrom<Identity> for IdentityOperation {
         Ok(match required(identity.kind, "identity operation")? {
             Kind::CreateBinding(binding) => Self::CreateBinding(binding.try_into()?),
             Kind::UpdateBinding(binding) => Self::UpdateBinding(binding.try_into()?),
+            Kind::PutBinding(binding) => Self::PutBinding(binding.try_into()?),
             Kind::DeleteBinding(value) => Self::DeleteBinding(value),
             Kind::Block(value) => Self::Block(value),
             Kind::Unblock(value) => Self::Unblock(value),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use llm_config_domain::identity::{
     self, Binding, BindingKind, IdentityOperation, UserId, normalize_name,
 };
-use llm_config_domain::{AuditKind, Operation, approvals};
+use llm_config_domain::{AuditKind, Feature, Operation, approvals};
 use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -45,6 +45,33 @@ pub struct CreateBindingRequest {
     pub expires_in_seconds: Option<u64>,
 }
 
+/// A request to create or replace a role binding.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct PutBindingRequest {
+    /// The binding. Its `expires_in_seconds` is ignored, because every put would extend a lifetime.
+    pub binding: CreateBindingRequest,
+    /// If `None`, the binding never expires.
+    pub expires_at_ms: Option<u64>,
+    /// Whether `binding.user` is a `sub` claim, and must not be looked up as a name.
+    pub is_user_subject: bool,
+}
+
+impl PutBindingRequest {
+    pub fn new(binding: CreateBindingRequest, expires_at_ms: Option<u64>) -> Self {
+        Self { binding, expires_at_ms, is_user_subject: false }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct PutBindingResponse {
+    pub binding: Binding,
+    /// Whether the name was unused.
+    pub created: bool,
+    /// Effects that the caller might not expect.
+    pub notes: Vec<String>,
+}
+
 #[derive(Debug, Clone)]
 pub struct UpdateBindingRequest {
     pub name: String,
@@ -65,61 +92,139 @@ impl Service {
         request: CreateBindingRequest,
     ) -> Result<(Binding, Vec<String>)> {
         let work = async {
-            self.authorize(context, &[AUTH]).await?;
-            let (kind, subject) = match (request.user, request.group, request.workload) {
-                (Some(user), None, None) => (BindingKind::User, user),
-                (None, Some(group), None) => (BindingKind::Group, group),
-                (None, None, Some(workload)) => (BindingKind::Workload, workload),
-                _ => {
-                    return Err(ServiceError::invalid(
-                        "user",
-                        "specify exactly one of user, group and workload",
-                    ));
-                }
-            };
-            let mut binding = Binding {
-                name: request.name,
-                issuer: self.issuer_url(&request.issuer)?,
-                kind,
-                subject,
-                claims: request.claims,
-                user_name: String::new(),
-                roles: request.roles,
-                scope: scope(&request.namespaces, &request.environments)?,
-                expires_at_ms: expiration(request.expires_in_seconds)?,
-                created_at_ms: wall_clock_ms(),
-                created_by: context.caller.name.to_string(),
-            };
-            let create = |binding: &Binding| {
-                Operation::Identity(IdentityOperation::CreateBinding(binding.clone()))
-            };
-            self.valid_command(context, create(&binding), None)?;
-            self.catch_up(context.deadline).await?;
-            let access = &self.access;
-            self.check_roles_exist(&binding.roles)?;
-            let granted = access.policy().binding_rights(&binding);
-            self.check_can_grant(context, &granted).await?;
-
+            let mut binding = self.authorized_binding(context, request).await?;
             let mut notes = Vec::new();
-            if kind == BindingKind::User {
+            if binding.kind == BindingKind::User {
                 notes.extend(self.resolve_user(&mut binding)?);
             }
-            if kind == BindingKind::Workload {
-                notes.extend(self.check_shared_subject(context, &binding)?);
-            }
-            if binding.claims.values().chain([&binding.subject]).any(|text| text.contains('*')) {
-                notes.push("`*` is not a wildcard; the claim must match exactly".into());
-            }
-            if access.is_default_issuer(&binding.issuer)
-                && !access.policy().has_had_bindings(&binding.issuer)
-            {
-                notes.push("groups that are named after a role no longer grant that role; create a binding for each group that needs access".into());
-            }
-            self.prevent_lockout(context, &create(&binding)).await?;
-            self.administer(context, create(&binding), AuditKind::AuthBindingCreate, "").await?;
+            notes.extend(self.check_new_grantee(context, &binding)?);
+            let operation = Operation::Identity(IdentityOperation::CreateBinding(binding.clone()));
+            self.prevent_lockout(context, &operation).await?;
+            self.administer(context, operation, AuditKind::AuthBindingCreate, "").await?;
             Ok((binding, notes))
         };
         self.counted(context, "binding_create", work).await
+    }
+
+    /// Creates or replaces a binding in one commit, so that its users never lose the access that they
+    /// keep. Fails if the caller can't grant the roles, if the change risks a lockout, or if the
+    /// grantee changes before an upgrade is finalized.
+    pub async fn put_binding(
+        &self,
+        context: &Context,
+        request: PutBindingRequest,
+    ) -> Result<PutBindingResponse> {
+        let work = async {
+            let mut binding = self.authorized_binding(context, request.binding).await?;
+            binding.expires_at_ms = match request.expires_at_ms {
+                // A stored 0 means that the binding never expires.
+                None => 0,
+                Some(0) => {
+                    let reason = "must be after 1970; omit it for access that never expires";
+                    return Err(ServiceError::invalid("expires_at", reason));
+                }
+                Some(time_ms) => time_ms,
+            };
+            let mut notes = Vec::new();
+            // This is not an error, so that one expired binding doesn't stop a whole pipeline.
+            if binding.is_expired(wall_clock_ms()) {
+                notes.push(format!("binding {} has expired and grants nothing", binding.name));
+            }
+
+            let existing = identity::binding(&self.replica().view(), &binding.name)?;
+            let created = existing.is_none();
+            if binding.kind == BindingKind::User {
+                if request.is_user_subject {
+                    binding.user_name = self.name_of_subject(&binding)?;
+                } else {
+                    notes.extend(self.keep_or_resolve_user(&mut binding, existing.as_ref())?);
+                }
+            }
+            let operation = if let Some(existing) = existing
+                && existing.has_same_grantee(&binding)
+            {
+                binding.created_at_ms = existing.created_at_ms;
+                IdentityOperation::UpdateBinding(binding.clone())
+            } else {
+                notes.extend(self.check_new_grantee(context, &binding)?);
+                if created && !self.supports(Feature::BindingReplacement)? {
+                    IdentityOperation::CreateBinding(binding.clone())
+                } else {
+                    IdentityOperation::PutBinding(binding.clone())
+                }
+            };
+            let operation = Operation::Identity(operation);
+            self.prevent_lockout(context, &operation).await?;
+            let what = format!("binding {} was just deleted or replaced; try again", binding.name);
+            self.administer(context, operation, AuditKind::AuthBindingCreate, &what).await?;
+
+            // Only the stored record has the creation time and the original creator.
+            if let Some(stored) = identity::binding(&self.replica().view(), &binding.name)?
+                && stored.has_same_grantee(&binding)
+            {
+                binding.user_name = stored.user_name;
+                binding.created_at_ms = stored.created_at_ms;
+                binding.created_by = stored.created_by;
+            }
+            Ok(PutBindingResponse { binding, created, notes })
+        };
+        self.counted(context, "binding_create", work).await
+    }
+
+    /// Validates a request, catches up with the leader, and checks that the caller can grant the roles.
+    async fn authorized_binding(
+        &self,
+        context: &Context,
+        request: CreateBindingRequest,
+    ) -> Result<Binding> {
+        self.authorize(context, &[AUTH]).await?;
+        let (kind, subject) = match (request.user, request.group, request.workload) {
+            (Some(user), None, None) => (BindingKind::User, user),
+            (None, Some(group), None) => (BindingKind::Group, group),
+            (None, None, Some(workload)) => (BindingKind::Workload, workload),
+            _ => {
+                return Err(ServiceError::invalid(
+                    "user",
+                    "specify exactly one of user, group and workload",
+                ));
+            }
+        };
+        let binding = Binding {
+            name: request.name,
+            issuer: self.issuer_url(&request.issuer)?,
+            kind,
+            subject,
+            claims: request.claims,
+            user_name: String::new(),
+            roles: request.roles,
+            scope: scope(&request.namespaces, &request.environments)?,
+            expires_at_ms: expiration(request.expires_in_seconds)?,
+            created_at_ms: wall_clock_ms(),
+            created_by: context.caller.name.to_string(),
+        };
+        let operation = Operation::Identity(IdentityOperation::CreateBinding(binding.clone()));
+        self.valid_command(context, operation, None)?;
+        self.catch_up(context.deadline).await?;
+        self.check_roles_exist(&binding.roles)?;
+        self.check_can_grant(context, &self.binding_permissions(&binding)).await?;
+        Ok(binding)
+    }
+
+    /// Returns notes about the effects of binding a new grantee.
+    fn check_new_grantee(&self, context: &Context, binding: &Binding) -> Result<Vec<String>> {
+        let mut notes = Vec::new();
+        if binding.kind == BindingKind::Workload {
+            notes.extend(self.check_shared_subject(context, binding)?);
+        }
+        if binding.claims.values().chain([&binding.subject]).any(|text| text.contains('*')) {
+            notes.push("`*` is not a wildcard; the claim must match exactly".into());
+        }
+        if self.access.is_default_issuer(&binding.issuer)
+            && !self.access.policy().has_had_bindings(&binding.issuer)
+        {
+            notes.push("groups that are named after a role no longer grant that role; create a binding for each group that needs access".into());
+        }
+        Ok(notes)
     }
 
     /// Returns a note if another binding matches the same jobs. They get one name, so the new binding
@@ -143,6 +248,41 @@ impl Service {
             return Err(ServiceError::AccessAtRisk { reason });
         }
         Ok(Some(note))
+    }
+
+    /// Returns the name of the user that a binding is pinned to, or an empty string if it is unknown.
+    fn name_of_subject(&self, binding: &Binding) -> Result<String> {
+        let id = UserId { issuer: binding.issuer.clone(), subject: binding.subject.clone() };
+        let user = identity::user(&self.replica().view(), &id.key())?;
+        Ok(user.map(|user| normalize_name(&user.profile.name)).unwrap_or_default())
+    }
+
+    /// Like [`Self::resolve_user`], but keeps the account that `existing` has for the same name.
+    /// Otherwise, repeating a put would hand the binding to whoever has taken over the name.
+    fn keep_or_resolve_user(
+        &self,
+        binding: &mut Binding,
+        existing: Option<&Binding>,
+    ) -> Result<Option<String>> {
+        let name = binding.subject.clone();
+        let is_same_user = |existing: &&Binding| {
+            existing.kind == BindingKind::User
+                && existing.issuer == binding.issuer
+                && (existing.subject == name || existing.user_name == normalize_name(&name))
+        };
+        let Some(existing) = existing.filter(is_same_user) else {
+            return self.resolve_user(binding);
+        };
+        binding.subject.clone_from(&existing.subject);
+        binding.user_name.clone_from(&existing.user_name);
+        let users = identity::users_named(&self.replica().view(), &binding.issuer, &name)?;
+        let other = users.iter().find(|user| user.profile.id.subject != existing.subject);
+        Ok(other.map(|user| {
+            format!(
+                "the binding doesn't apply to the account {}, which is now named {name}; to move the binding, specify that subject as the user",
+                user.profile.id.subject
+            )
+        }))
     }
 
     /// Replaces a user's name with their subject. Returns a note unless the subject was specified.
@@ -171,7 +311,16 @@ impl Service {
         })
     }
 
+    /// Returns a binding by name. Requires the `auth` permission.
     pub async fn binding(&self, context: &Context, name: &str) -> Result<Binding> {
+        let work = async {
+            self.try_catch_up(context).await?;
+            self.stored_binding(context, name).await
+        };
+        self.counted(context, "bindings", work).await
+    }
+
+    async fn stored_binding(&self, context: &Context, name: &str) -> Result<Binding> {
         self.authorize(context, &[AUTH]).await?;
         identity::binding(&self.access.policy().index, name)?.ok_or_else(|| {
             ServiceError::NotFound { what: format!("binding {name} not found"), revision: None }
@@ -186,7 +335,7 @@ impl Service {
     ) -> Result<()> {
         let work = async {
             self.catch_up(context.deadline).await?;
-            let existing = self.binding(context, &request.name).await?;
+            let existing = self.stored_binding(context, &request.name).await?;
             let binding = Binding {
                 roles: request.roles,
                 scope: scope(&request.namespaces, &request.environments)?,

@@ -91,6 +91,13 @@ impl Service {
                     identity::binding(&policy.index, name).ok()??;
                 (kind != BindingKind::Group).then_some(UserId { issuer, subject })
             }
+            // The replaced binding can be a group's, and the new binding can be an issuer's first.
+            Operation::Identity(IdentityOperation::PutBinding(binding))
+                if !policy.has_had_bindings(&binding.issuer)
+                    || identity::binding(&policy.index, &binding.name) != Ok(None) =>
+            {
+                None
+            }
             // An issuer's first binding turns off the groups that are named after roles.
             Operation::Identity(IdentityOperation::CreateBinding(binding))
                 if !policy.has_had_bindings(&binding.issuer) =>

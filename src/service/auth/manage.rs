@@ -56,9 +56,8 @@ pub struct CreatedToken {
 }
 
 /// A request to create or replace a role.
-#[derive(Debug, Clone, Default, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[schema(as = RoleBody)]
 pub struct PutRoleRequest {
     #[serde(skip)]
     pub name: String,
@@ -160,11 +159,14 @@ impl Service {
         what: &str,
     ) -> Result<()> {
         let key = uuid::Uuid::now_v7().to_string();
-        self.execute(context, operation, Some(key), what.to_owned()).await?;
+        let commit = self.execute(context, operation, Some(key), what.to_owned()).await?;
         // Wait for this node to apply the operation. It is already committed, so a timeout is
         // harmless.
         drop(self.catch_up(context.deadline).await);
-        self.metrics.audit_event(kind.as_str());
+        // The key is new, so a replay can only be this request's own retry.
+        if !commit.is_unchanged {
+            self.metrics.audit_event(kind.as_str());
+        }
         Ok(())
     }
 

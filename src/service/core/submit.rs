@@ -2,8 +2,9 @@
 
 use llm_config_domain::{
     AuditKind, AuditQuery, CheckedCommand, Clearance, Command, Feature, Operation, Outcome,
-    Rejection, RequestId, audit, limits, query,
+    Rejection, RequestId, audit, limits, query, unchanged,
 };
+use llm_config_replica::wall_clock_ms;
 
 use super::{Context, Core};
 use crate::error::{Result, ServiceError};
@@ -16,6 +17,9 @@ pub(crate) struct Commit {
     pub(crate) outcome: Outcome,
     pub(crate) revision: u64,
     pub(crate) replayed: bool,
+    /// Whether a put was expected to change nothing. A concurrent write can make this wrong, so only
+    /// metrics use it.
+    pub(crate) is_unchanged: bool,
 }
 
 impl Core {
@@ -35,8 +39,21 @@ impl Core {
             _ => None,
         };
         let command = CheckedCommand::new(self.command(context, operation, idempotency_key)?)?;
+        let mut is_unchanged = false;
+        if unchanged::applies_to(&command.operation) {
+            // A stale follower could mistake a change for a repetition.
+            self.catch_up(context.deadline).await?;
+            let (view, revision) = self.view()?;
+            if let Some(outcome) = unchanged::check_ahead(&view, wall_clock_ms(), &command)? {
+                is_unchanged = true;
+                // Until the upgrade is finalized, the state machine would write the record again.
+                if !self.supports(Feature::UnchangedPuts)? {
+                    return Ok(Commit { outcome, revision, replayed: false, is_unchanged });
+                }
+            }
+        }
         match self.submit(context, command).await? {
-            Ok(commit) => Ok(commit),
+            Ok(commit) => Ok(Commit { is_unchanged, ..commit }),
             Err(rejection) => {
                 Err(self.rejected(context, rejection, not_found).await.expecting(expected_version))
             }
@@ -83,7 +100,7 @@ impl Core {
         if let Some(sequence) = next_audit_record.filter(|_| !replayed) {
             self.count_bypass(context, sequence);
         }
-        Ok(reply.result.map(|outcome| Commit { outcome, revision, replayed }))
+        Ok(reply.result.map(|outcome| Commit { outcome, revision, replayed, is_unchanged: false }))
     }
 
     /// Counts the request's bypass, if the state machine recorded one. A bypass reason has no effect
@@ -133,7 +150,7 @@ impl Core {
     }
 
     pub(crate) fn changed(&self, kind: AuditKind, commit: &Commit) {
-        if !commit.replayed {
+        if !commit.replayed && !commit.is_unchanged {
             self.metrics.audit_event(kind.as_str());
         }
     }

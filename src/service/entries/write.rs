@@ -52,7 +52,7 @@ impl Service {
                 .await
                 .map_err(|error| error.expecting(expected_version))?;
             self.changed(AuditKind::ConfigDelete, &commit);
-            let Commit { outcome, revision, replayed } = commit;
+            let Commit { outcome, revision, replayed, .. } = commit;
             let Outcome::Deleted { entry } = outcome else { return Err(unexpected(&outcome)) };
             Ok(DeleteAnswer { version: entry.version, revision, replayed })
         };
@@ -96,7 +96,7 @@ impl Service {
             if matches!(&commit.outcome, Outcome::Txn { results, .. } if has_writes(results)) {
                 self.changed(AuditKind::ConfigTxn, &commit);
             }
-            let Commit { outcome, revision, replayed } = commit;
+            let Commit { outcome, revision, replayed, .. } = commit;
             let Outcome::Txn { succeeded, results } = outcome else {
                 return Err(unexpected(&outcome));
             };
@@ -184,7 +184,7 @@ fn has_writes(results: &[TxnResult]) -> bool {
     results.iter().any(|result| !matches!(result, TxnResult::Get(_)))
 }
 
-fn set_response(Commit { outcome, revision, replayed }: Commit) -> Result<SetAnswer> {
+fn set_response(Commit { outcome, revision, replayed, .. }: Commit) -> Result<SetAnswer> {
     match outcome {
         Outcome::Set { entry, created } => Ok(SetAnswer { entry, created, revision, replayed }),
         // The write restarted a rollout.

@@ -22,7 +22,7 @@ const LIMIT_SCOPES: [&str; 2] = ["principal", "address"];
 const SECRET_ACCESS: [&str; 2] = ["reveal", "write"];
 
 /// Known audit record types. Any other type is counted as [`OTHER`] to limit cardinality.
-const AUDIT_TYPES: [&str; 45] = [
+const AUDIT_TYPES: [&str; 47] = [
     "access.denied",
     "admin.audit_retention",
     "admin.backup",
@@ -64,6 +64,8 @@ const AUDIT_TYPES: [&str; 45] = [
     "policy.bypass",
     "policy.delete",
     "policy.set",
+    "schema.delete",
+    "schema.put",
     "secret.reveal",
     "security.ban",
     "security.ban_lift",

@@ -31,7 +31,7 @@ pub use erase::EraseRequest;
 pub use imports::ImportScope;
 pub use offboarding::BlockedUser;
 pub use overrides::Override;
-pub use policies::{EffectivePolicy, GetPolicyRequest, Policies, SetPolicyRequest};
+pub use policies::{EffectivePolicy, Enforcement, GetPolicyRequest, Policies, SetPolicyRequest};
 pub use propose::{OPERATIONS_MAX, ProposeRequest};
 pub(crate) use propose::{PlanContext, check_proposable};
 

@@ -14,4 +14,5 @@ mod restore;
 mod rollouts;
 mod scripts;
 mod security;
+mod unchanged;
 mod withdrawals;

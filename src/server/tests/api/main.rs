@@ -45,6 +45,7 @@ mod notifications;
 mod parity;
 mod plans;
 mod reference;
+mod repeated_puts;
 mod rollout_gate;
 mod rollout_property;
 mod rollout_rejections;

@@ -12,7 +12,7 @@ use super::{OPERATIONS_MAX, ProposalScope};
 use crate::approvals::advisory;
 use crate::approvals::requirements::Requirements;
 use crate::error::{Result, ServiceError};
-use crate::request::{ReadOptions, environment};
+use crate::request::{Consistency, ReadOptions, environment};
 use crate::workflows::Workflow;
 use crate::{Context, Service};
 use holders::Holders;
@@ -37,6 +37,17 @@ pub struct GetPolicyRequest {
     /// Leaves the `can_*` lists empty. Only the console sets this field.
     pub omit_holders: bool,
     pub read: ReadOptions,
+}
+
+/// What a client's copy of an effective policy says about enforcement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Enforcement {
+    /// No enforced policy applies.
+    Unprotected,
+    /// Only the policies of other namespaces or environments apply.
+    Inherited,
+    /// The namespace has its own policy in this environment.
+    Own,
 }
 
 #[derive(Debug, Clone)]
@@ -84,6 +95,51 @@ impl Service {
             Ok(commit.revision)
         };
         self.counted(context, "policies", work).await
+    }
+
+    /// Like [`Self::set_policy`], for a client that sends back an effective policy. Changes nothing
+    /// if that policy is still accurate, because storing it would copy inherited requirements, or
+    /// protect a namespace that is unprotected.
+    pub async fn set_effective_policy(
+        &self,
+        context: &Context,
+        request: SetPolicyRequest,
+        enforcement: Enforcement,
+    ) -> Result<u64> {
+        match self.is_effective(context, &request, enforcement).await {
+            Ok(false) => self.set_policy(context, request).await,
+            Ok(true) => self.count(context, "policies", Ok(self.replica().applied_revision())),
+            Err(error) => self.count(context, "policies", Err(error)),
+        }
+    }
+
+    async fn is_effective(
+        &self,
+        context: &Context,
+        request: &SetPolicyRequest,
+        enforcement: Enforcement,
+    ) -> Result<bool> {
+        let scope = PolicyScope::parse(&request.namespace, environment(&request.environment)?)?;
+        let Some(namespace) = &scope.namespace else { return Ok(false) };
+        let Some(required) = &request.required else { return Ok(false) };
+        let operation = Operation::SetPolicy(SetPolicy {
+            scope: scope.clone(),
+            required: Some(required.clone()),
+            comment: String::new(),
+        });
+        self.check_environments(context, "env", [scope.environment]).await?;
+        let read = ReadOptions { consistency: Consistency::Linearizable, ..ReadOptions::default() };
+        self.fresh(context, &read, &operation.needs()).await?;
+
+        let current = Requirements::of(&self.replica().view(), namespace, scope.environment)?;
+        let current_enforcement = if current.enforced.is_empty() {
+            Enforcement::Unprotected
+        } else if current.enforced.iter().any(|policy| policy.scope == scope) {
+            Enforcement::Own
+        } else {
+            Enforcement::Inherited
+        };
+        Ok(enforcement == current_enforcement && current.combined.is_equivalent_to(required))
     }
 
     /// Lists the policies of the namespaces that the caller can read.

@@ -124,6 +124,8 @@ GET /api/v1/auth/tokens
 DELETE /api/v1/auth/tokens/{id}
 POST /api/v1/auth/bindings <- {"name": "created", "group": "g", "roles": ["viewer"]}
 GET /api/v1/auth/bindings
+GET /api/v1/auth/bindings/{name}
+PUT /api/v1/auth/bindings/{name} <- {"group": "g", "roles": ["viewer"]}
 DELETE /api/v1/auth/bindings/{name}
 GET /api/v1/auth/token-suspension
 PUT /api/v1/auth/token-suspension <- {"after_seconds": 0}
@@ -298,6 +300,9 @@ fn grpc_probes() -> Vec<Probe> {
             });
         "IdentityService/CreateBinding":
             CreateBindingRequest(name: "created", group: "g".to_owned(), roles: ["viewer".into()]);
+        "IdentityService/PutBinding":
+            PutBindingRequest(name: "created", group: "g".to_owned(), roles: ["viewer".into()]);
+        "IdentityService/GetBinding": GetBindingRequest(name: "unknown");
         "IdentityService/ListBindings": ListBindingsRequest();
         "IdentityService/DeleteBinding": DeleteBindingRequest(name: "unknown");
         "IdentityService/GetTokenSuspension": GetTokenSuspensionRequest();
