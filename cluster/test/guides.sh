@@ -27,3 +27,7 @@ mapfile -t pages < <(git grep --untracked -l '^<!-- smoke:' -- README.md docs/{c
 PATH=$(.ci/python-environment src/client-python/requirements-test.txt)/bin:$PATH
 export PYTHONPATH=$PWD/src/client-python PYTHONDONTWRITEBYTECODE=1
 for page in "${pages[@]}"; do test_page "$page"; done
+
+# These guides need TLS and authentication, which a development cluster doesn't have.
+LLM_CONFIG_SERVER=$(command -v llm-config-manager) LLM_CONFIG_CLI=$(command -v llm-config) \
+    PYTHONPATH=tests/framework/python:tests/compat pytest --quiet --numprocesses=2 -p no:cacheprovider tests/guides
