@@ -194,6 +194,32 @@ class Schema(Action):
     maximum: int | None
 
 
+class AccessAction(Action):
+    """A line of an access pipeline, which the binaries up to 0.4 can't repeat."""
+
+
+@dataclass
+class SecretSchema(AccessAction):
+    """Sets a schema for `api-key` that accepts every string."""
+
+    namespace: str
+
+
+@dataclass
+class PutRole(AccessAction):
+    """Puts a caller's first role again, unchanged."""
+
+    caller: str
+
+
+@dataclass
+class PutBinding(AccessAction):
+    """Binds one of the `REBOUND` users to the `viewer` role, or to their original role."""
+
+    user: str
+    is_viewer: bool = False
+
+
 @dataclass
 class Block(Action):
     user: str

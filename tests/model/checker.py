@@ -14,6 +14,7 @@ import actions as a
 import clients
 import observe
 import previews
+import repeats
 from changes import file_of
 from deployment import Deployment
 from interfaces import can_plan, commands, numbered, plan, review
@@ -21,7 +22,7 @@ from properties import Attempt, Properties, check_false_conflicts, may_conflict
 from state import State
 from world import API_KEY, ENVIRONMENTS, PRODUCTION, TOO_NEW
 
-from features import has_plans, tracks_silent_clients
+from features import has_plans, has_repeatable_puts, tracks_silent_clients
 from model import Expectation, declares_secrets
 
 # Counts each kind of action by interface and by whether it succeeded.
@@ -81,6 +82,11 @@ class Checker(ExitStack):
                 return self.state.stored(place) is not None
             case a.Restore():
                 return self.state.backup is not None
+            case a.AccessAction() if not has_repeatable_puts():
+                return False
+            case a.SecretSchema(namespace) if namespace not in self.state.secret_schemas:
+                # The model doesn't predict which proposals and plans a secret's new schema outdates.
+                return not (self.state.proposals or self.state.plan)
             case a.ClientAction() if not tracks_silent_clients():
                 return False
             case a.Job(view):
@@ -190,7 +196,10 @@ class Checker(ExitStack):
         attempt = self.prepare(action, shown)
         yield from (self.violation(*fault) for fault in check_false_conflicts(attempt))
 
+        traces = repeats.traces(self.deployment) if repeats.is_repeat(self.state, action) else None
         response = self.run_action(offered.pop(action.via))
+        if traces and (changed := observe.differences(traces, repeats.traces(self.deployment))):
+            yield self.violation(18, "an unchanged put left a trace", str(changed))
         if action.via == "cli" and not response.returncode:
             attempt.stderr = response.stderr
         if last_revision is not None:

@@ -30,3 +30,8 @@ def has_origins() -> bool:
 def tracks_silent_clients() -> bool:
     """Returns whether departed and locked-out clients are listed. False for the binaries up to 0.4."""
     return "--fail-on-locked-out" in usage("clients")
+
+
+def has_repeatable_puts() -> bool:
+    """Returns whether `binding put` exists, and unchanged puts do nothing. False for the binaries up to 0.4."""
+    return bool(usage("binding", "put"))

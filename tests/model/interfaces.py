@@ -9,7 +9,7 @@ from typing import Any
 
 import actions as a
 from state import State
-from world import LAYERS, LIMIT, WORKER, Place
+from world import API_KEY, GRANTS, LAYERS, LIMIT, SECRET_SCHEMA, WORKER, Place
 
 from features import has_origins, has_plans
 
@@ -126,6 +126,13 @@ def cli(action: a.Action, state: State) -> str | None:
             return f"{run} schema delete {namespace} {LIMIT}"
         case a.Schema(namespace, maximum):
             return f"echo {quote({'maximum': maximum})} | {run} schema put {namespace} {LIMIT} -"
+        case a.SecretSchema(namespace):
+            return f"echo {quote(SECRET_SCHEMA)} | {run} schema put {namespace} {API_KEY} -"
+        case a.PutRole(caller):
+            permissions = next(iter(GRANTS[caller]))
+            return f"{run} role put {caller}-0 --grant {permissions.replace(' ', ',')}"
+        case a.PutBinding(user):
+            return f"{run} binding put {user}-0 --group {user} --role {bound_role(action)}"
         case a.Block(user) | a.Unblock(user):
             return f"{run} user {verb(action)} {user}@example.com"
         case a.Reveal(Place(namespace, environment, key)):
@@ -155,6 +162,10 @@ def cli(action: a.Action, state: State) -> str | None:
                 return f"operate reports && {run} clients shop --wait=1s --output json{options}"
             return f"{run} clients shop --wait=20s --output json{options}"
     return None
+
+
+def bound_role(binding: a.PutBinding) -> str:
+    return "viewer" if binding.is_viewer else f"{binding.user}-0"
 
 
 def create_token(name: str, namespace: str, environment: str) -> str:
@@ -204,6 +215,11 @@ def present(**fields: Any) -> dict[str, Any]:
 def request(action: a.Action, method: str, path: str, **fields: Any) -> str:
     body, header = present(**fields), f" -H 'X-Config-Bypass: {REASON}'" * getattr(action, "bypass", False)
     return f"api {action.by} {method} {shlex.quote(path)}{header}" + f" -d {expand(quote(body))}" * bool(body)
+
+
+def put_back(action: a.Action, path: str) -> str:
+    """Returns a command that puts the document that `GET` returns."""
+    return f"api admin GET {path} | api {action.by} PUT {path} --data-binary @-"
 
 
 def operations(write: a.Set | a.Delete | a.Txn, **fields: Any) -> list[dict[str, Any]]:
@@ -295,6 +311,18 @@ def http(action: a.Action, state: State) -> str | None:
         case a.Schema(namespace, maximum):
             path = f"schemas/{namespace}/{LIMIT}"
             return call("PUT", path, schema={"maximum": maximum}) if maximum else call("DELETE", path)
+        case a.SecretSchema(namespace):
+            path = f"schemas/{namespace}/{API_KEY}"
+            if namespace in state.secret_schemas:
+                return put_back(action, path)
+            return call("PUT", path, schema=SECRET_SCHEMA)
+        case a.PutRole(caller):
+            return put_back(action, f"auth/roles/{caller}-0")
+        case a.PutBinding(user, is_viewer):
+            path = f"auth/bindings/{user}-0"
+            if is_viewer == (user in state.viewers):
+                return put_back(action, path)
+            return call("PUT", path, group=user, roles=[bound_role(action)])
         case a.Block(user) | a.Unblock(user):
             return call("POST", f"auth/users/{verb(action)}", user=f"{user}@example.com")
         case a.Reveal(place):

@@ -24,6 +24,7 @@ from world import (
     PLACES,
     PROMPT,
     PROTECTS,
+    REBOUND,
     TOO_NEW,
     UNUSABLE,
     USERS,
@@ -32,7 +33,7 @@ from world import (
     prompt,
 )
 
-from features import has_origins, has_plans, tracks_silent_clients
+from features import has_origins, has_plans, has_repeatable_puts, tracks_silent_clients
 from model import Expectation
 
 T = TypeVar("T")
@@ -149,6 +150,8 @@ class Machine(RuleBasedStateMachine):
         for environment in PROTECTS:
             if approvals := self.pick([0, 1, 1, 2] if environment == "production" else [0, 0, 1, 2]):
                 self.run(a.Protect("shop", approvals, environment=environment))
+        if not self.one_in(3):
+            self.run(a.SecretSchema("shop", via=self.pick(INTERFACES)))
 
     @rule()
     def act(self) -> None:
@@ -163,6 +166,7 @@ class Machine(RuleBasedStateMachine):
         options += [self.update_rollout, self.update_rollout, self.alert_or_wait] * 2 * bool(state.rollouts)
         options += [self.decide] * 4 * bool(state.proposals) + [self.restart_or_restore] * bool(state.backup)
         options += [self.rerun_pipeline] * has_origins()
+        options += [self.reapply_access, self.rebind] * has_repeatable_puts()
         options += [self.run_job, self.canary_with_jobs, self.lock_out] * tracks_silent_clients()
         self.pick(options)()
         self.steps += 1
@@ -425,6 +429,28 @@ class Machine(RuleBasedStateMachine):
             self.perform(a.Unblock(user) if user in self.state.blocked else a.Block(user))
         else:
             self.perform(a.Backup())
+
+    def reapply_access(self) -> None:
+        """Puts unchanged schemas, policies, a role and a binding while a secret proposal awaits its last approval."""
+        title = self.title()
+        self.run(a.Set(Place("shop", "production", API_KEY), self.value(API_KEY), True, by="ci", propose=title))
+        if self.state.policies.get(("shop", "production")) == 2:
+            self.run(a.Approve(title, by="ada"))
+        state = self.state
+        puts: list[a.Action] = [a.SecretSchema(namespace) for namespace in sorted(state.secret_schemas)]
+        puts += [a.Schema(namespace, maximum) for namespace, maximum in state.maximums.items()]
+        puts += [a.Protect(namespace, count, environment=env) for (namespace, env), count in state.policies.items()]
+        puts += [a.PutRole(self.pick(["ada", "ben", "ci"])), a.PutBinding("ada", "ada" in state.viewers)]
+        for put in puts:
+            self.perform(put)
+        self.run(a.Approve(title))
+
+    def rebind(self) -> None:
+        """Takes away a person's permissions or returns them, which also decides whether their approvals count."""
+        user = self.pick(sorted(self.state.viewers) or REBOUND)
+        self.perform(a.PutBinding(user, user not in self.state.viewers))
+        if self.state.proposals:
+            self.decide()
 
     def restart_or_restore(self) -> None:
         self.run(self.pick([a.Restart(), a.Restore()]))

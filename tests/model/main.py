@@ -24,7 +24,7 @@ from hypothesis.stateful import run_state_machine_as_test
 from known import KNOWN, KnownFailure
 from machine import STEPS, Machine
 
-from features import has_plans, tracks_silent_clients
+from features import has_plans, has_repeatable_puts, tracks_silent_clients
 
 # Each attempt starts a node, so the default of five minutes is mostly waiting.
 engine.MAX_SHRINKING_SECONDS = 60  # type: ignore[misc, unused-ignore]
@@ -139,6 +139,8 @@ def print_counts(counts: Counts) -> list[str]:
     kinds = [kind for kind in vars(a).values() if isinstance(kind, type) and issubclass(kind, a.Action)]
     if not tracks_silent_clients():
         kinds = [kind for kind in kinds if not issubclass(kind, a.ClientAction)]
+    if not has_repeatable_puts():
+        kinds = [kind for kind in kinds if not issubclass(kind, a.AccessAction)]
     print(f"\n{'ACTION':12} SUCCEEDED  REJECTED  SUCCEEDED BY INTERFACE")
     idle = []
     for name in (kind.__name__ for kind in kinds if not kind.__subclasses__()):

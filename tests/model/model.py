@@ -87,6 +87,17 @@ class Expectation:
                 after.maximums.pop(namespace, None)
                 if maximum:
                     after.maximums[namespace] = maximum
+            case a.SecretSchema(namespace):
+                self.require_permission("write", *ENVIRONMENTS)
+                after.secret_schemas.add(namespace)
+            case a.PutRole():
+                self.require_permission("auth", *ENVIRONMENTS)
+            case a.PutBinding(user, is_viewer):
+                self.require_permission("auth", *ENVIRONMENTS)
+                if is_viewer:
+                    after.viewers.add(user)
+                else:
+                    after.viewers.discard(user)
             case a.Block(user):
                 self.require_permission("auth", *ENVIRONMENTS)
                 after.blocked.add(user)

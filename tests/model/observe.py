@@ -13,6 +13,7 @@ from state import State, Value
 from timeline import Observed, Snapshot, encode
 from workloads import values_for
 from world import (
+    API_KEY,
     ENVIRONMENTS,
     LAYERS,
     LIMIT,
@@ -21,6 +22,7 @@ from world import (
     NAMESPACES,
     PLACES,
     PROMPT,
+    SECRET_SCHEMA,
     UNUSABLE,
     USERS,
     VARIABLES,
@@ -48,7 +50,9 @@ def expected_store(state: State) -> Facts:
         facts[("pause", *place)] = (rollout.is_usable and not state.is_running(place)) or None
     facts |= {("proposal", title): True for title in state.proposals}
     facts |= {("policy", *scope): approvals for scope, approvals in state.policies.items()}
-    facts |= {("schema", namespace): maximum for namespace, maximum in state.maximums.items()}
+    facts |= {("schema", namespace, LIMIT): {"maximum": maximum} for namespace, maximum in state.maximums.items()}
+    facts |= {("schema", namespace, API_KEY): SECRET_SCHEMA for namespace in state.secret_schemas}
+    facts |= {("viewer", user): True for user in state.viewers}
     return facts
 
 
@@ -72,7 +76,10 @@ def actual_store(deployment: Deployment) -> Facts:
         facts["policy", policy["namespace"], policy["env"]] = policy["approvals"]
     for namespace in NAMESPACES:
         for item in deployment.items(f"schemas/{namespace}"):
-            facts["schema", namespace] = item["schema"]["maximum"]
+            facts["schema", namespace, item["key"]] = item["schema"]
+    for binding in deployment.items("auth/bindings"):
+        if binding["roles"] == ["viewer"]:
+            facts["viewer", binding["subject"]] = True
     return facts
 
 

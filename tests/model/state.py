@@ -131,6 +131,10 @@ class State:
     # The approvals that each namespace and environment requires.
     policies: dict[tuple[str, str], int] = field(default_factory=dict)
     maximums: dict[str, int] = field(default_factory=dict)
+    # The namespaces in which `api-key` has a schema.
+    secret_schemas: set[str] = field(default_factory=set)
+    # The people whose binding currently has the `viewer` role instead of their own.
+    viewers: set[str] = field(default_factory=set)
     blocked: set[str] = field(default_factory=set)
     # The rejections that have yet to pause their rollout.
     departures: set[Departure] = field(default_factory=set)
@@ -179,6 +183,8 @@ class State:
         return bool(ours and theirs and ours.number == theirs.number)
 
     def can(self, caller: str, permission: str, *environments: str) -> bool:
+        if caller in self.viewers and permission != "read":
+            return False
         return caller not in self.blocked and is_granted(caller, permission, *environments)
 
     def versions(self, place: Place) -> list[Value | None]:

@@ -37,6 +37,7 @@ WORKER = ("shop", "production")
 # The partner is an application that can read both of its layers, but only reveal the secrets in `acme`.
 PARTNER = ("acme", "production")
 MASK = "********"
+SECRET_SCHEMA = {"type": "string"}
 
 EDIT = "read write delete rollback propose approve abort"
 # Each caller's permissions, and the environments in which they apply.
@@ -54,6 +55,8 @@ GRANTS: dict[str, dict[str, tuple[str, ...]]] = {
 MONITORS = ("alertmanager", "staging-alerts")
 # These callers sign in with SSO. The others have tokens.
 PEOPLE = ("ada", "ben", "contractor", "oncall")
+# These people have a single binding, which covers all environments and can be replaced.
+REBOUND = ("ada", "oncall")
 
 
 def is_granted(caller: str, permission: str, *environments: str) -> bool:
