@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the access recovery procedures in docs/operations/access.md on a node with an isolated
-# network and /etc.
+# network, /etc and /run.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 [[ -n ${STATE:-} ]] || STATE=$(mktemp -d) exec unshare --map-root-user --mount --net "$0"
@@ -10,6 +10,7 @@ trap 'status=$?; ((status == 0)) || cat "$STATE/log" >&2; systemctl stop; umount
 
 ip link set lo up
 ip address add 192.0.2.7/32 dev lo
+mount -t tmpfs tmpfs /run
 mkdir "$STATE/etc"
 mount -t tmpfs tmpfs "$STATE/etc"
 mkdir "$STATE"/etc/{upper,work}
@@ -21,9 +22,10 @@ node-id: 1
 data-dir: $STATE/data
 initial-cluster: 1=127.0.0.1:50061
 http-addr: 0.0.0.0:8080
+metrics-addr: 0.0.0.0:9090
 advertise-http: 127.0.0.1:8080
 END
-: >"$STATE/environment"
+systemctl daemon-reload
 systemctl restart llm-config-manager
 
 llm-config --timeout 60 set team/app openai-key '"sk-1"' --secret
