@@ -230,3 +230,15 @@ fn paginates_filters_and_verifies_audit_log() {
     let verify = format!("audit verify --endpoints {},{closed}", cli.endpoints);
     cli.fails(&verify, 1, &format!("cannot connect to {closed}")).prints("intact");
 }
+
+#[test]
+fn revokes_token_by_name_after_a_slow_lookup() {
+    let (cli, _) =
+        proxy::start(
+            "/ListTokenPage",
+            |number, _| if number == 1 { Fault::Hang } else { Fault::None },
+        );
+    cli.add_token("app", "--role viewer");
+    cli.ok("token revoke app");
+    cli.fails("token revoke app", 1, "NOT_FOUND");
+}

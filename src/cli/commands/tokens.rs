@@ -9,13 +9,13 @@ use llm_config_client::v1;
 
 use crate::args::{CreateToken, Format, Tokens};
 use crate::commands::{app_access, roles};
-use crate::error::{Usage, is_unimplemented, needs_upgrade};
+use crate::error::{Usage, is_unimplemented, needs_upgrade, rejection};
 use crate::output::view::views;
 use crate::output::{self, cell, or_all, or_dash, table};
 use crate::session::{Session, pagination};
 
 const PAGE_LIMIT: u32 = 1_000;
-/// The timeout for lookups that only add a warning.
+/// The timeout for lookups that a command may not need.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()> {
@@ -31,11 +31,7 @@ pub(crate) async fn run(session: &Session, command: Tokens) -> anyhow::Result<()
             result.map_err(|error| needs_upgrade(error, "`token suspension`"))
         }
         Tokens::Revoke { id, force } => {
-            let (id, token) = find(session, id).await?;
-            session
-                .forced(force.force)
-                .revoke_token(v1::RevokeTokenRequest { id: id.clone() })
-                .await?;
+            let (id, token) = revoke(session, id, force.force).await?;
             say!("revoked token {id}");
             if token.as_ref().is_some_and(|token| token.name == "bootstrap") {
                 say!(
@@ -113,15 +109,37 @@ async fn list(session: &Session) -> anyhow::Result<Vec<v1::Token>> {
     Ok(tokens)
 }
 
-/// Returns a token's ID, and the token if it was found. A slow lookup is abandoned, because a
-/// revocation can be urgent.
-async fn find(
+/// Revokes a token. Returns its ID, and the token if it was listed.
+async fn revoke(
     session: &Session,
     id_or_name: String,
+    force: bool,
 ) -> anyhow::Result<(String, Option<TokenView>)> {
-    let Ok(Ok(tokens)) = tokio::time::timeout(LOOKUP_TIMEOUT, list(session)).await else {
-        return Ok((id_or_name, None));
+    let send = async |id: &str| {
+        let request = v1::RevokeTokenRequest { id: id.to_owned() };
+        anyhow::Ok(session.forced(force).revoke_token(request).await?)
     };
+    let tokens = match tokio::time::timeout(LOOKUP_TIMEOUT, list(session)).await {
+        Ok(Ok(tokens)) => tokens,
+        // A revocation can be urgent, so try the argument as an ID before waiting for the list.
+        _ => match send(&id_or_name).await {
+            // The argument may be a name, and NOT_FOUND would suggest that the token is revoked.
+            Err(error)
+                if rejection(&error).is_some_and(|rejection| rejection.code == "NOT_FOUND") =>
+            {
+                list(session)
+                    .await
+                    .context("no token has this ID, and looking it up by name failed")?
+            }
+            result => return result.map(|_| (id_or_name, None)),
+        },
+    };
+    let (id, token) = find(tokens, id_or_name)?;
+    send(&id).await?;
+    Ok((id, token))
+}
+
+fn find(tokens: Vec<v1::Token>, id_or_name: String) -> anyhow::Result<(String, Option<TokenView>)> {
     let mut tokens: Vec<TokenView> = views(tokens);
     let is_id = tokens.iter().any(|token| token.id == id_or_name);
     tokens.retain(|token| id_or_name == *if is_id { &token.id } else { &token.name });
