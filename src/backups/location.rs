@@ -56,6 +56,13 @@ impl Location {
         matches!(self.store, Store::S3(_))
     }
 
+    pub(crate) fn retry_reason(&self) -> Option<String> {
+        match &self.store {
+            Store::Directory(_) => None,
+            Store::S3(bucket) => bucket.retry_reason(),
+        }
+    }
+
     /// Lists the backups, newest first.
     pub async fn list(&self) -> anyhow::Result<Vec<Stored>> {
         let files = match &self.store {

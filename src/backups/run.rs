@@ -59,6 +59,11 @@ impl Run {
         Ok((Stored::new(&manifest, file_bytes, &self.earlier, is_frequent), manifest))
     }
 
+    /// Returns the failure that [`Self::store`] is retrying. The retries can take minutes.
+    pub fn retry_reason(&self) -> Option<String> {
+        self.location.retry_reason()
+    }
+
     /// Returns an earlier backup that has newer data than `backup`.
     pub async fn newer_than(&self, backup: &Stored) -> anyhow::Result<Option<Stored>> {
         let backups = Vec::from_iter([backup].into_iter().chain(&self.earlier).cloned());

@@ -34,6 +34,7 @@ pub(super) struct Stores {
     pub(super) transfers: AmazonS3,
     /// Fails quickly, and sends no checksums.
     pub(super) basic: AmazonS3,
+    pub(super) transport: Transport,
 }
 
 /// Returns the clients for `bucket`, and a description of its endpoint.
@@ -59,6 +60,7 @@ pub(super) fn stores(bucket: &str) -> Result<(Stores, String), Usage> {
         .find_map(|key| builder.get_config_value(key));
     let is_plaintext = endpoint.as_ref().is_some_and(|url| url.starts_with("http://"));
     let tls = tls(variables.get("AWS_CA_BUNDLE"), !is_plaintext || is_set(&WEB_IDENTITY))?;
+    let transport = Transport::new(tls);
     let retry = RetryConfig {
         max_retries: RETRIES_MAX,
         retry_timeout: RETRY_TIMEOUT,
@@ -71,13 +73,13 @@ pub(super) fn stores(bucket: &str) -> Result<(Stores, String), Usage> {
     };
     let builder = builder
         .with_bucket_name(bucket)
-        .with_http_connector(Transport::new(tls))
+        .with_http_connector(transport.clone())
         // Not every S3-compatible store implements DeleteObjects.
         .with_disable_bulk_delete(true);
     let invalid = |error| Usage(format!("invalid AWS_* variables: {error}"));
     let basic = builder.clone().with_retry(retry).build().map_err(invalid)?;
     let builder = builder.with_retry(transfer_retry).with_checksum_algorithm(Checksum::SHA256);
-    let stores = Stores { transfers: builder.build().map_err(invalid)?, basic };
+    let stores = Stores { transfers: builder.build().map_err(invalid)?, basic, transport };
     Ok((stores, endpoint.unwrap_or_else(|| "Amazon S3".to_owned())))
 }
 

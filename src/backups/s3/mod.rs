@@ -47,6 +47,11 @@ impl Bucket {
         Ok(Self { stores, prefix, label: format!("s3://{path} at {endpoint}"), warn })
     }
 
+    pub(crate) fn retry_reason(&self) -> Option<String> {
+        let failure = self.stores.transport.failure.borrow().clone()?;
+        Some(format!("retrying a request to {}: {}", self.label, one_line(&failure)))
+    }
+
     /// Returns the name and size of each object.
     pub(crate) async fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
         let listing = self.stores.basic.list_with_delimiter(Some(&self.prefix)).await;
@@ -133,7 +138,7 @@ impl Bucket {
         name: &dyn Fn(&Manifest) -> String,
         multipart: &mut Multipart,
     ) -> anyhow::Result<Summary> {
-        let config::Stores { transfers, basic } = &self.stores;
+        let config::Stores { transfers, basic, .. } = &self.stores;
         let mut staged = || file.rewind().and_then(|()| file.try_clone()).map(transfer::from_file);
         let result = self.upload(transfers, staged()?, name, multipart).await;
         let Err(error) = result else { return result };

@@ -11,6 +11,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
     HttpResponse, HttpResponseBody, HttpService,
 };
+use tokio::sync::watch;
 
 /// The timeout for the response to a request that has no body.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -18,30 +19,25 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone)]
-pub(super) struct Transport(External<HttpRequestBody>);
+pub(super) struct Transport {
+    client: External<HttpRequestBody>,
+    /// Why the last request failed, if `object_store` may be retrying it.
+    pub(super) failure: watch::Sender<Option<String>>,
+}
 
 impl Transport {
     pub(super) fn new(tls: rustls::ClientConfig) -> Self {
-        Self(External::new(tls, false))
+        Self { client: External::new(tls, false), failure: watch::Sender::default() }
     }
-}
 
-impl HttpConnector for Transport {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
-    }
-}
-
-#[tonic::async_trait]
-impl HttpService for Transport {
-    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let length = request.body().content_length();
         // hyper omits a length of zero, but some stores reject a POST or PUT without one.
         if matches!(request.method().as_str(), "POST" | "PUT") {
             request.headers_mut().entry("content-length").or_insert(length.into());
         }
         let timeout = if length == 0 { RESPONSE_TIMEOUT } else { TRANSFER_TIMEOUT };
-        let response = within(timeout, self.0.request(request)).await?.map_err(|error| {
+        let response = within(timeout, self.client.request(request)).await?.map_err(|error| {
             // Repeating any of these requests is harmless, and both kinds are retried.
             let kind =
                 if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request };
@@ -55,6 +51,28 @@ impl HttpService for Transport {
             });
             HttpResponseBody::new(StreamBody::new(frames))
         }))
+    }
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[tonic::async_trait]
+impl HttpService for Transport {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let result = self.send(request).await;
+        let failure = match &result {
+            Ok(response) if response.status().is_server_error() => {
+                Some(format!("HTTP {}", response.status()))
+            }
+            Ok(_) => None,
+            Err(error) => anyhow::Chain::new(error).last().map(ToString::to_string),
+        };
+        self.failure.send_replace(failure);
+        result
     }
 }
 

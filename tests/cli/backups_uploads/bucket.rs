@@ -15,6 +15,7 @@ pub struct Contents {
     /// The objects in `s3://backups/production`.
     pub objects: BTreeMap<String, Bytes>,
     pub denied: Vec<Method>,
+    pub is_throttling_writes: bool,
     pub listings: usize,
     /// Delays the next request with this method until the sender is dropped.
     pub delay: Option<(Method, oneshot::Receiver<()>)>,
@@ -66,6 +67,9 @@ async fn respond(
     let mut contents = contents.lock().unwrap();
     if contents.denied.contains(&method) {
         return (StatusCode::FORBIDDEN, "<Error><Code>AccessDenied</Code></Error>").into_response();
+    }
+    if contents.is_throttling_writes && method == Method::PUT {
+        return StatusCode::SERVICE_UNAVAILABLE.into_response();
     }
     let Some(name) = uri.path().strip_prefix("/backups/production/") else {
         contents.listings += 1;

@@ -118,6 +118,22 @@ fn reports_a_failure_and_resumes() {
 }
 
 #[test]
+fn reports_a_failed_request_while_retrying_it() {
+    let bucket = Bucket::start();
+    bucket.lock().is_throttling_writes = true;
+    let cli = start(1, &bucket, &[OFTEN]);
+    cli.ok("set app key 1");
+    let status = wait_for_status(&cli, |status| status["state"] == "failing");
+    assert_contains(
+        &status["problems"].to_string(),
+        "retrying a request to s3://backups/production",
+    );
+    assert_contains(&status["problems"].to_string(), "HTTP 503");
+    bucket.lock().is_throttling_writes = false;
+    uploaded(&cli);
+}
+
+#[test]
 fn follower_reports_missing_credentials_before_it_leads() {
     let bucket = Bucket::start();
     let mut cli = start(3, &bucket, &[RARELY]);

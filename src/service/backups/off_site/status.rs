@@ -13,7 +13,7 @@ use crate::backups::take::NEED;
 use crate::error::Result;
 use crate::{Context, Service};
 
-/// An upload retries for minutes before it fails, so a slow one is reported earlier.
+/// A hung request takes minutes to time out, so a slow upload is reported earlier.
 const SLOW_UPLOAD_SECONDS: u64 = 30;
 
 struct Evidence {

@@ -206,6 +206,11 @@ impl Uploader {
         let interrupt = async {
             while !is_disk_full && next_round(POLL_INTERVAL, &self.closing).await {
                 is_disk_full = backups.is_below_reserve();
+                // Report the first failed request, instead of waiting for the last retry.
+                let failure = run.retry_reason().or_else(|| self.report.failure.clone());
+                self.service
+                    .metrics
+                    .report_off_site(&OffSiteReport { failure, ..self.report.clone() });
             }
         };
         let mut stored = run.store(Input::Staged(file), true, interrupt).await;
