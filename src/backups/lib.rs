@@ -12,6 +12,7 @@ mod run;
 mod s3;
 pub mod transfer;
 
+pub use catalog::Kind;
 pub use location::{Input, Location};
 pub use retention::Retention;
 pub use run::Run;

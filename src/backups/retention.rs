@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use llm_config_archive::Manifest;
 
-use crate::catalog::{DAY_SECONDS, Stored, managed, now_s};
+use crate::catalog::{DAY_SECONDS, Stored, now_s};
 
 /// The number of backups that `--max-age` keeps at any age, including the new one.
 const MINIMUM_COUNT: usize = 3;
@@ -20,15 +20,14 @@ pub enum Retention {
     Days(usize),
 }
 
-/// Returns the backups to delete after the backup with `manifest` is complete. `earlier` is sorted
+/// Returns the backups to delete after the backup with `manifest` is complete. `backups` is sorted
 /// newest first and excludes that backup.
 pub(crate) fn expired<'a>(
-    earlier: &'a [Stored],
+    mut backups: impl Iterator<Item = &'a Stored>,
     manifest: &Manifest,
     retention: Retention,
 ) -> Vec<&'a Stored> {
     let created_at_s = manifest.created_at_ms / 1_000;
-    let mut backups = managed(earlier, &manifest.cluster_id, created_at_s);
     match retention {
         Retention::Days(days) => {
             let mut keeps = thinning(days);

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use llm_config_archive::{Manifest, Summary};
 
 use crate::catalog::{self, Stored};
-use crate::{Input, Location, Retention, retention};
+use crate::{Input, Kind, Location, Retention, retention};
 
 /// An idle cluster is still backed up this often, so that a bucket's lifecycle rule can't delete the
 /// last copy, and a lost write permission is noticed.
@@ -16,15 +16,24 @@ const REFRESH_SECONDS: u64 = 12 * 3_600;
 
 pub struct Run {
     location: Location,
+    kind: Kind,
     /// Sorted newest first.
     earlier: Vec<Stored>,
 }
 
 impl Run {
     /// Lists the location, which also reports a misconfiguration before the cluster does any work.
-    pub async fn start(location: Location) -> anyhow::Result<Self> {
+    pub async fn start(location: Location, kind: Kind) -> anyhow::Result<Self> {
         let earlier = location.list().await?;
-        Ok(Self { location, earlier })
+        Ok(Self { location, kind, earlier })
+    }
+
+    /// Returns the backups that this run can rely on and delete. The leader and a job can share a
+    /// location with different retention periods, so each ignores the other's backups.
+    fn managed(&self, cluster_id: &str, now_s: u64) -> impl Iterator<Item = &Stored> {
+        let is_leader = self.kind == Kind::Leader;
+        catalog::managed(&self.earlier, cluster_id, now_s)
+            .filter(move |backup| (backup.kind() == Kind::Leader) == is_leader)
     }
 
     /// Returns the newest backup if the location has backups, but none from this cluster.
@@ -41,7 +50,7 @@ impl Run {
         now_s: u64,
         is_off_site: bool,
     ) -> Option<&Stored> {
-        catalog::managed(&self.earlier, cluster_id, now_s)
+        self.managed(cluster_id, now_s)
             .take_while(|backup| backup.created_at_s + REFRESH_SECONDS > now_s)
             .find(|backup| copies.contains(&backup.copy_id(is_off_site)))
     }
@@ -50,13 +59,12 @@ impl Run {
     pub async fn store(
         &self,
         input: Input<'_>,
-        is_frequent: bool,
         interrupt: impl Future<Output = ()>,
     ) -> anyhow::Result<(Stored, Manifest)> {
-        let name = |manifest: &Manifest| Stored::new(manifest, 0, &self.earlier, is_frequent).name;
+        let name = |manifest: &Manifest| Stored::new(manifest, 0, &self.earlier, self.kind).name;
         let Summary { manifest, file_bytes, .. } =
             self.location.write(input, &name, interrupt).await?;
-        Ok((Stored::new(&manifest, file_bytes, &self.earlier, is_frequent), manifest))
+        Ok((Stored::new(&manifest, file_bytes, &self.earlier, self.kind), manifest))
     }
 
     /// Returns the failure that [`Self::store`] is retrying. The retries can take minutes.
@@ -79,7 +87,8 @@ impl Run {
         retention: Retention,
         on_deleted: impl Fn(&str),
     ) -> anyhow::Result<()> {
-        let expired = retention::expired(&self.earlier, manifest, retention);
+        let backups = self.managed(&manifest.cluster_id, manifest.created_at_ms / 1_000);
+        let expired = retention::expired(backups, manifest, retention);
         for name in expired.into_iter().flat_map(Stored::names) {
             self.location.delete(name).await.with_context(|| format!("cannot delete {name}"))?;
             on_deleted(name);
@@ -89,8 +98,79 @@ impl Run {
 
     /// Returns the number of the cluster's backups that [`Retention::Days`] never deletes.
     pub fn count_regular(&self, manifest: &Manifest) -> usize {
-        let backups =
-            catalog::managed(&self.earlier, &manifest.cluster_id, manifest.created_at_ms / 1_000);
+        let backups = self.managed(&manifest.cluster_id, manifest.created_at_ms / 1_000);
         backups.filter(|backup| !backup.is_frequent()).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::io::Seek as _;
+
+    use llm_config_archive::Writer;
+    use tempfile::TempDir;
+
+    use super::*;
+
+    const CLUSTER: &str = "00000000-0000-4000-8000-000000000001";
+
+    async fn start(directory: &TempDir, kind: Kind) -> Run {
+        let location = Location::open(directory.path().to_str().unwrap(), |text| panic!("{text}"));
+        Run::start(location.unwrap(), kind).await.unwrap()
+    }
+
+    async fn finish(run: Run, revision: u64, retention: Retention) -> Stored {
+        let manifest = Manifest {
+            product_version: "0.4.0".into(),
+            cluster_id: CLUSTER.into(),
+            node_id: 1,
+            revision,
+            applied_term: 1,
+            applied_index: revision,
+            created_at_ms: revision * 1_000,
+            history_limit: 10,
+            voters: BTreeMap::new(),
+            master_keys: Vec::new(),
+        };
+        let mut file = tempfile::tempfile().unwrap();
+        Writer::new(&file, &manifest).unwrap().finish().unwrap();
+        file.rewind().unwrap();
+        let (backup, _) = run.store(Input::Staged(file), std::future::pending()).await.unwrap();
+        run.delete_expired(&manifest, retention, |_| {}).await.unwrap();
+        backup
+    }
+
+    async fn revisions(directory: &TempDir) -> Vec<u64> {
+        let backups = start(directory, Kind::Regular).await.earlier;
+        backups.iter().filter_map(|backup| backup.revision).collect()
+    }
+
+    #[tokio::test]
+    async fn delayed_run_never_deletes_a_newer_backup() {
+        let directory = TempDir::new().unwrap();
+        let only_newest = Retention::Count(1);
+        finish(start(&directory, Kind::Leader).await, 1, only_newest).await;
+        let deposed = start(&directory, Kind::Leader).await;
+        finish(start(&directory, Kind::Leader).await, 3, only_newest).await;
+        finish(deposed, 2, only_newest).await;
+        assert_eq!(revisions(&directory).await, [3, 2]);
+    }
+
+    #[tokio::test]
+    async fn leader_and_job_keep_separate_histories() {
+        for (first, second) in [(Kind::Frequent, Kind::Leader), (Kind::Leader, Kind::Frequent)] {
+            let directory = TempDir::new().unwrap();
+            let backup = finish(start(&directory, first).await, 1, Retention::Days(90)).await;
+            let copies = [backup.copy_id(true)];
+            assert!(
+                start(&directory, first).await.current_copy(CLUSTER, &copies, 1, true).is_some()
+            );
+            let other = start(&directory, second).await;
+            assert!(other.current_copy(CLUSTER, &copies, 1, true).is_none());
+            assert!(other.foreign_backup(CLUSTER).is_none());
+            finish(other, 2, Retention::Count(1)).await;
+            assert_eq!(revisions(&directory).await, [2, 1]);
+        }
     }
 }

@@ -56,7 +56,7 @@ fn add_history(cli: &Cli, bucket: &Bucket) {
         let time = jiff::Timestamp::from_second(1_700_000_000 - day * 86_400).unwrap();
         let sort_key = 9_999_999_999 - time.as_second();
         let stamp = time.strftime("%Y%m%dT%H%M%SZ");
-        let name = format!("{sort_key}-{stamp}-{cluster_id}-r0.frequent.backup");
+        let name = format!("{sort_key}-{stamp}-{cluster_id}-r0.leader.backup");
         bucket.lock().objects.insert(name, "old".into());
     }
 }

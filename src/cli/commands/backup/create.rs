@@ -1,7 +1,7 @@
 //! The `backup create` command: stores a backup, confirms it to the cluster, and applies retention.
 
 use anyhow::anyhow;
-use llm_config_backups::{Input, Retention, Run};
+use llm_config_backups::{Input, Kind, Retention, Run};
 use llm_config_client::{Client, v1};
 
 use super::listing::to_table;
@@ -30,7 +30,8 @@ pub(super) async fn run(session: &Session, args: &CreateBackup) -> anyhow::Resul
         v1::Consistency::Cached => None,
         _ => read_state(client, is_off_site && args.if_changed).await?,
     };
-    let run = Run::start(location).await?;
+    let kind = if args.keep_days.is_some() { Kind::Frequent } else { Kind::Regular };
+    let run = Run::start(location, kind).await?;
     if args.if_changed
         && let Some(state) = &state
         && let Some(backup) = run.current_copy(
@@ -43,9 +44,8 @@ pub(super) async fn run(session: &Session, args: &CreateBackup) -> anyhow::Resul
         say!("nothing has changed since the last backup");
         return session.output.print(backup, |backup| to_table([backup]));
     }
-    let is_frequent = args.keep_days.is_some();
     let mut signals = Signals::new()?;
-    let (backup, manifest) = run.store(Input::Stream(source), is_frequent, signals.any()).await?;
+    let (backup, manifest) = run.store(Input::Stream(source), signals.any()).await?;
     let state = state.filter(|state| state.cluster_id == manifest.cluster_id);
     let copy = backup.copy_id(is_off_site);
     confirm(client, v1::ConfirmBackupRequest { state, copy, is_off_site }).await;
@@ -62,7 +62,7 @@ pub(super) async fn run(session: &Session, args: &CreateBackup) -> anyhow::Resul
         result.map_err(|error| anyhow!("created {}, but {error:#}", backup.name))?;
     }
     let regular_count = run.count_regular(&manifest);
-    if is_frequent && regular_count > 0 {
+    if kind == Kind::Frequent && regular_count > 0 {
         say!(
             "note: --keep-days only deletes *.frequent.backup files; other backups kept: \
              {regular_count}. If no other job expires them, delete them when you no longer need them"

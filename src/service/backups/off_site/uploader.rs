@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use llm_config_archive::Manifest;
-use llm_config_backups::{Input, Location, Retention, Run};
+use llm_config_backups::{Input, Kind, Location, Retention, Run};
 use llm_config_domain::backups::ConfirmBackup;
 use llm_config_proto::internal::OffSiteReport;
 use llm_config_proto::v1::BackupState;
@@ -156,7 +156,7 @@ impl Uploader {
         // Opening the location each time picks up a new CA bundle, and a bad one never stops the node.
         let warn = |reason: &str| tracing::warn!(reason, "problem in the off-site location");
         let location = Location::open(&self.settings.location, warn)?;
-        let listing = self.closing.run_until_cancelled(Run::start(location)).await;
+        let listing = self.closing.run_until_cancelled(Run::start(location, Kind::Leader)).await;
         let run = listing.context("the node is shutting down")??;
         if !has_consent && let Some(backup) = run.foreign_backup(&cluster_id) {
             let location = self.settings.location.clone();
@@ -185,7 +185,7 @@ impl Uploader {
             return self.upload(&run, state).await.map(drop);
         };
         if self.report.latest.as_ref() != Some(&backup.name) {
-            // Another node or a job verified this backup when it was created.
+            // The node that uploaded this backup verified it when it was created.
             self.report.latest = Some(backup.name.clone());
             self.report.verified_at_s = backup.created_at_s;
         }
@@ -213,7 +213,7 @@ impl Uploader {
                     .report_off_site(&OffSiteReport { failure, ..self.report.clone() });
             }
         };
-        let mut stored = run.store(Input::Staged(file), true, interrupt).await;
+        let mut stored = run.store(Input::Staged(file), interrupt).await;
         if is_disk_full {
             stored = stored.context("the free disk space fell below --disk-reserve");
         }
