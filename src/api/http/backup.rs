@@ -166,7 +166,7 @@ pub(super) struct UploadResult {
     request_body = Option<UploadBody>,
     responses(
         (status = 201, description = "The backup was uploaded and verified", body = UploadResult),
-        (status = 202, description = "The upload is still running. Repeat the request to wait for it", body = UploadResult),
+        (status = 202, description = "The upload is still running. Repeat the request within 30 seconds to wait for it", body = UploadResult),
         WriteErrors
     )
 )]

@@ -172,7 +172,10 @@ impl PutBindingBody {
                 return Err(ServiceError::invalid("subject", "is required"));
             }
             _ => {
-                return Err(ServiceError::invalid("kind", "expected one of: user, group, workload"));
+                return Err(ServiceError::invalid(
+                    "kind",
+                    "expected one of: user, group, workload",
+                ));
             }
         }
         Ok(request)

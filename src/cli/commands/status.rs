@@ -27,6 +27,7 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Statuses older than this are fetched again, because a new leader can be elected while we wait
 /// for a hung node.
 const STALE_AFTER: Duration = Duration::from_secs(1);
+const UNKNOWN: &str = "unknown";
 const MEMBERS_MAX: usize = 64;
 pub(super) const HEALTH_BYTES_MAX: usize = 64 << 10;
 const LOST_VOLUMES_ADVICE: &str = "A waiting node is running without its data, so it can't vote, \
@@ -42,7 +43,7 @@ pub(crate) struct StatusView {
     members: Vec<MemberView>,
     /// Null if every endpoint runs a release without finalization.
     upgrade: Option<UpgradeView>,
-    /// Omitted unless a node has `--off-site-location`.
+    /// Omitted if no node has `--off-site-location`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) off_site_backups: Option<OffSiteBackups>,
 }
@@ -290,20 +291,22 @@ pub(crate) async fn collect_status(
             });
         join_all(refreshes).await;
     }
-    let extras = clients.iter().zip(&responses).map(|((_, client), (_, response))| async move {
+    let upgrades = clients.iter().zip(&responses).map(|((_, client), (_, response))| async move {
         let rank = rank(response.as_ref().ok()?);
         let upgrade = tokio::time::timeout(limit, client.get_upgrade(v1::GetUpgradeRequest {}));
-        let backups = client.get_off_site_backups(v1::GetOffSiteBackupsRequest::default());
-        let (upgrade, backups) = futures::join!(upgrade, tokio::time::timeout(limit, backups));
-        Some((rank, upgrade.ok()?.ok()?, backups.ok().and_then(Result::ok)))
+        Some((rank, upgrade.await.ok()?.ok()?))
     });
-    let mut extras = Vec::from_iter(join_all(extras).await.into_iter().flatten());
-    extras.sort_by_key(|(rank, ..)| *rank);
+    let uploads = clients.iter().zip(&responses).map(|((_, client), (_, response))| async move {
+        let rank = rank(response.as_ref().ok()?);
+        let backups = off_site_backups(client, limit).await?;
+        Some(((backups.state != UNKNOWN, rank), backups))
+    });
+    let (upgrades, uploads) = futures::join!(join_all(upgrades), join_all(uploads));
+    let upgrade = upgrades.into_iter().flatten().max_by_key(|(rank, _)| *rank);
+    let uploads = uploads.into_iter().flatten().max_by_key(|(rank, _)| *rank);
     let (mut view, waiting) = (view(responses, &details), waiting.borrow());
-    // During an upgrade, the most up-to-date node may run a release without uploads.
-    let backups = extras.iter().rev().find_map(|(.., backups)| backups.clone());
-    view.off_site_backups = backups.map(OffSiteBackups::from).filter(OffSiteBackups::is_enabled);
-    view.upgrade = extras.pop().map(|(_, upgrade, _)| upgrade.into());
+    view.upgrade = upgrade.map(|(_, upgrade)| upgrade.into());
+    view.off_site_backups = uploads.map(|(_, backups)| backups).filter(OffSiteBackups::is_enabled);
     for endpoint in &mut view.endpoints {
         endpoint.waiting = waiting.contains(address(&endpoint.endpoint));
     }
@@ -311,6 +314,19 @@ pub(crate) async fn collect_status(
         node.waiting = waiting.contains(&node.grpc);
     }
     Ok(view)
+}
+
+/// Returns `None` if the node's release has no uploads.
+async fn off_site_backups(client: &Client, timeout: Duration) -> Option<OffSiteBackups> {
+    let request = client.get_off_site_backups(v1::GetOffSiteBackupsRequest::default());
+    let reason = match tokio::time::timeout(timeout, request).await {
+        Ok(Ok(backups)) => return Some(backups.into()),
+        Ok(Err(Error::Rejected(rejection))) if rejection.code == "UNIMPLEMENTED" => return None,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("no response within {timeout:?}"),
+    };
+    let summary = format!("{UNKNOWN} ({reason})");
+    Some(v1::OffSiteBackups { state: UNKNOWN.into(), summary, ..Default::default() }.into())
 }
 
 /// Returns why a node without data is waiting. Its `/health` response is an API error.

@@ -81,10 +81,10 @@ impl Backups {
         Ok(file)
     }
 
-    /// Returns an error if the backup is unlikely to fit on disk, based on the size of the previous
-    /// backup and of the stored data.
-    fn check_space(&self, last_bytes: u64) -> io::Result<Result<()>> {
-        let expected = last_bytes.max(self.inner.replica.backup_bytes_estimate());
+    /// Returns an error if the backup is unlikely to fit on disk, based on the size of the stored
+    /// data. The backup needs at least `bytes_min`.
+    fn check_space(&self, bytes_min: u64) -> io::Result<Result<()>> {
+        let expected = bytes_min.max(self.inner.replica.backup_bytes_estimate());
         let free = free_bytes(self.inner.replica.data_dir())?;
         let reserve = self.inner.limits.disk_reserve_bytes;
         if free >= reserve.saturating_add(expected) {
@@ -121,16 +121,19 @@ impl Backups {
     pub(super) fn stage(&self) -> Result<File> {
         let dir = self.inner.replica.data_dir();
         let dir_error = |error: io::Error| at(dir, error);
-        self.check_space(0).map_err(dir_error)??;
+        let headroom = self.inner.limits.disk_reserve_bytes;
+        self.check_space(self.inner.replica.backup_bytes_estimate().saturating_add(headroom))
+            .map_err(dir_error)??;
         let mut file = tempfile::tempfile_in(dir).map_err(dir_error)?;
         self.write_guarded(&file, dir)?;
         file.rewind().map_err(dir_error)?;
         Ok(file)
     }
 
-    pub(super) fn is_below_reserve(&self) -> bool {
+    /// Writes fail once the disk reaches its reserve, so a staged backup must make room before that.
+    pub(super) fn is_short_of_space(&self) -> bool {
         let free = free_bytes(self.inner.replica.data_dir());
-        free.is_ok_and(|free| free < self.inner.limits.disk_reserve_bytes)
+        free.is_ok_and(|free| free < self.inner.limits.disk_reserve_bytes.saturating_mul(2))
     }
 
     fn write_guarded(&self, file: &File, path: &Path) -> Result<llm_config_archive::Summary> {

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use self::bucket::Bucket;
 use super::harness::Cli;
+use super::proxy::{self, Fault};
 
 const OFTEN: &str = "--off-site-interval=1s";
 const RARELY: &str = "--off-site-interval=12h";
@@ -165,7 +166,7 @@ fn hung_bucket_delays_neither_requests_nor_shutdown() {
 fn requested_upload_can_outlast_the_request_timeout() {
     let bucket = Bucket::start();
     let cli = start(1, &bucket, &[RARELY, "--request-timeout=2s"]);
-    wait_for_status(&cli, |status| status["state"] == "ok");
+    let first = wait_for_status(&cli, |status| status["state"] == "ok");
     let delay = bucket.delay_next(Method::PUT);
     let node = &cli.cluster.nodes[0];
     for _ in 0..2 {
@@ -175,8 +176,29 @@ fn requested_upload_can_outlast_the_request_timeout() {
     let audit = cli.json("audit list --type admin.backup").to_string();
     assert_eq!(audit.matches("requested an off-site upload").count(), 1);
     drop(delay);
-    let name = cli.json("backup upload")["name"].take();
-    assert_eq!(name, bucket.names()[0]);
+    let finished = wait_for_status(&cli, |status| status["latest"] != first["latest"]);
+    assert_eq!(cli.json("backup upload")["name"], finished["latest"]);
+}
+
+#[test]
+fn only_an_upload_clears_a_failed_upload() {
+    let bucket = Bucket::start();
+    let cli = start(1, &bucket, &[OFTEN]);
+    cli.ok("set app key 1");
+    uploaded(&cli);
+    bucket.lock().denied = vec![Method::PUT];
+    cli.fails("backup upload", 1, "AccessDenied");
+    bucket.lock().listings = 0;
+    wait_until("the leader has checked again", || bucket.lock().listings > 1);
+    assert_eq!(cli.json("status")["off_site_backups"]["state"], "failing");
+}
+
+#[test]
+fn status_distinguishes_a_missing_response_from_an_older_node() {
+    let (cli, _) = proxy::start("/GetOffSiteBackups", |_, _| Fault::Hang);
+    cli.ok("status").prints("off-site backups: unknown");
+    let (cli, _) = proxy::start("/GetOffSiteBackups", |_, _| Fault::Unimplemented);
+    cli.ok("status").omits("off-site backups");
 }
 
 #[test]

@@ -12,6 +12,8 @@
 mod status;
 mod uploader;
 
+use std::time::{Duration, Instant};
+
 use llm_config_domain::{Action, AuditKind, Need};
 use llm_config_settings::OffSiteSettings;
 use tokio::runtime::Handle;
@@ -23,6 +25,9 @@ use super::Kept;
 use super::take::NEED;
 use crate::error::{Result, ServiceError};
 use crate::{Context, Service};
+
+/// How long a client can pause between the requests that wait for one upload.
+const POLL_GRACE: Duration = Duration::from_secs(30);
 
 /// The result of [`Service::upload_backup`].
 pub struct Upload {
@@ -40,6 +45,7 @@ pub(super) struct Requests {
 }
 
 struct Pending {
+    expires_at: Instant,
     has_consent: bool,
     result: oneshot::Receiver<Result<Kept>>,
 }
@@ -105,8 +111,11 @@ impl Service {
     ) -> Result<Kept> {
         let stopped = || ServiceError::not_ready("it is shutting down");
         let mut slot = requests.pending.lock().await;
-        // A result that no request was waiting for can be arbitrarily old.
-        slot.take_if(|pending| !pending.result.is_empty() || pending.has_consent != has_consent);
+        // An abandoned upload can be arbitrarily old, so it must not satisfy a later request.
+        slot.take_if(|pending| {
+            pending.expires_at < Instant::now() || pending.has_consent != has_consent
+        });
+        let expires_at = context.deadline + POLL_GRACE;
         let pending = match &mut *slot {
             Some(pending) => pending,
             None => {
@@ -116,9 +125,10 @@ impl Service {
                 self.record_audit_event(context, AuditKind::AdminBackup, detail).await;
                 let (reply, result) = oneshot::channel();
                 permit.send(Request { has_consent, reply });
-                slot.insert(Pending { has_consent, result })
+                slot.insert(Pending { expires_at, has_consent, result })
             }
         };
+        pending.expires_at = expires_at;
         let result = (&mut pending.result).await;
         *slot = None;
         result.map_err(|_| stopped())?

@@ -51,6 +51,9 @@ pub(super) struct Uploader {
     report: OffSiteReport,
     next_check: Instant,
     retry_delay: Duration,
+    /// A listing doesn't show that writing works again, so a failed upload is repeated even if
+    /// nothing has changed, or the node is a follower.
+    has_failed_upload: bool,
 }
 
 impl Uploader {
@@ -72,6 +75,7 @@ impl Uploader {
             report,
             next_check: Instant::now(),
             retry_delay: FIRST_RETRY,
+            has_failed_upload: false,
         }
     }
 
@@ -81,7 +85,7 @@ impl Uploader {
         while next_round(POLL_INTERVAL, &self.closing).await {
             let started_at = Instant::now();
             if let Ok(Request { has_consent, reply }) = requests.try_recv() {
-                let result = self.upload_on_request(has_consent).await;
+                let result = self.upload_now(has_consent).await;
                 self.finish(started_at, result.as_ref().err());
                 let failed = |error| ServiceError::UploadFailed { reason: format!("{error:#}") };
                 // The operator may have stopped waiting.
@@ -100,7 +104,9 @@ impl Uploader {
             let may_have_recovered = self.report.failure.is_some() && newest_backup != known_backup;
             known_backup = newest_backup;
             if role_changed || may_have_recovered || started_at >= self.next_check {
-                let result = if is_leader {
+                let result = if self.has_failed_upload {
+                    self.upload_now(false).await.map(drop)
+                } else if is_leader {
                     self.upload_changes().await
                 } else {
                     self.list(false).await.map(drop)
@@ -173,7 +179,7 @@ impl Uploader {
         Ok((run, state))
     }
 
-    async fn upload_on_request(&mut self, has_consent: bool) -> anyhow::Result<Kept> {
+    async fn upload_now(&mut self, has_consent: bool) -> anyhow::Result<Kept> {
         let (run, state) = self.begin(has_consent).await?;
         self.upload(&run, state).await
     }
@@ -196,6 +202,7 @@ impl Uploader {
     async fn upload(&mut self, run: &Run, state: BackupState) -> anyhow::Result<Kept> {
         self.report.uploading_since_s = Some(wall_clock_ms() / 1_000);
         self.service.metrics.report_off_site(&self.report);
+        self.has_failed_upload = true;
         let backups = self.service.backups();
         let file = backups.stage().map_err(|error| match error {
             ServiceError::StorageFull { reason } => anyhow!("cannot stage the backup: {reason}"),
@@ -205,7 +212,7 @@ impl Uploader {
         let mut is_disk_full = false;
         let interrupt = async {
             while !is_disk_full && next_round(POLL_INTERVAL, &self.closing).await {
-                is_disk_full = backups.is_below_reserve();
+                is_disk_full = backups.is_short_of_space();
                 // Report the first failed request, instead of waiting for the last retry.
                 let failure = run.retry_reason().or_else(|| self.report.failure.clone());
                 self.service
@@ -215,9 +222,10 @@ impl Uploader {
         };
         let mut stored = run.store(Input::Staged(file), interrupt).await;
         if is_disk_full {
-            stored = stored.context("the free disk space fell below --disk-reserve");
+            stored = stored.context("the free disk space fell below twice --disk-reserve");
         }
         let (backup, manifest) = stored?;
+        self.has_failed_upload = false;
         tracing::info!(name = backup.name, bytes = backup.bytes, "uploaded off-site backup");
         self.report.latest = Some(backup.name.clone());
         self.report.verified_at_s = wall_clock_ms() / 1_000;
