@@ -19,6 +19,8 @@ const UNDONE_ACCESS: &str = "note: the restore undid every access change after t
     created. Repeat any token revocations, user blocks, binding and role changes, approval policy \
     changes and erasures. Sessions have ended. Personal tokens wait for their owner's next sign-in, \
     unless `llm-config token suspension` is off.\n";
+const PAUSED_WORK: &str = "note: restored rollouts are paused, and off-site uploads wait for your \
+    consent. Check `llm-config rollout list` and `llm-config status`.\n";
 
 /// Returns the warnings to print after restoring a backup.
 pub(crate) fn restore_warnings(record_format: u8, dropped_target: Option<u32>) -> String {
@@ -30,7 +32,7 @@ pub(crate) fn restore_warnings(record_format: u8, dropped_target: Option<u32>) -
              any surplus voters.\n"
         )
     });
-    format!("{UNDONE_ACCESS}{format}{}", target.unwrap_or_default())
+    format!("{UNDONE_ACCESS}{PAUSED_WORK}{format}{}", target.unwrap_or_default())
 }
 
 /// The `backup` subcommands.
