@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderValue};
 use llm_config_proto::v1::ReportRequest;
 
-use crate::clients::ClientScope;
+use crate::request::client_scope::ClientScope;
 
 /// Describes the client. A rejected request's body is never read, so this is a header.
 const CLIENT_HEADER: &str = "x-config-client";

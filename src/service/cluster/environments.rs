@@ -3,8 +3,8 @@
 use llm_config_domain::{AuditKind, Environment, Operation, environments, query};
 use llm_config_proto::v1;
 
-use crate::clients::ClientScope;
 use crate::error::{Result, ServiceError};
+use crate::request::client_scope::ClientScope;
 use crate::{Context, Service};
 
 impl Service {

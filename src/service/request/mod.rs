@@ -1,5 +1,6 @@
 //! Types shared by many requests: the target entry, read consistency and pagination.
 
+pub(crate) mod client_scope;
 pub(crate) mod cursor;
 pub(crate) mod paging;
 

@@ -15,9 +15,9 @@ use llm_config_replica::View;
 use super::status::RolloutStatus;
 use crate::Service;
 use crate::access::ANONYMOUS;
-use crate::clients::ClientScope;
 use crate::clients::reports::Survey;
 use crate::error::Result;
+use crate::request::client_scope::ClientScope;
 
 /// What the clients say about a candidate, from the least to the most severe.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
