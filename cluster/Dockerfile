@@ -29,8 +29,9 @@ VOLUME /var/lib/llm-config
 EXPOSE 8080 9090 50051 50061
 # Check liveness only. Otherwise, a supervisor that restarts unhealthy containers would restart
 # every node during a network partition. compose.yaml overrides this with a readiness check.
+# Port 9090 never uses TLS. Port 8080 covers a node that serves its metrics elsewhere.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 \
-    CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/8080 && printf 'GET /health/live HTTP/1.0\\r\\n\\r\\n' >&3 && read -r line <&3 && [[ $line == *' 200 '* ]]"]
+    CMD ["bash", "-c", "live() { exec 3<>/dev/tcp/127.0.0.1/$1 && printf 'GET /health/live HTTP/1.0\\r\\n\\r\\n' >&3 && read -r line <&3 && [[ $line == *' 200 '* ]]; }; live 9090 || live 8080"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["llm-config-manager"]
 CMD ["serve"]

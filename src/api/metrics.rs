@@ -1,5 +1,5 @@
-//! Endpoints served on the metrics port: `/metrics` for scraping and `/targets` for Prometheus
-//! service discovery.
+//! Endpoints served on the metrics port: `/metrics` for scraping, `/targets` for Prometheus
+//! service discovery, and `/health/live`.
 
 use std::sync::Arc;
 
@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 /// Builds the metrics router. `/targets` assumes that every node serves metrics on the same `port`.
 pub fn router(metrics: Arc<Metrics>, port: u16) -> Router {
     let scrape = Router::new().route("/metrics", get(scrape)).with_state(Arc::clone(&metrics));
+    // This port never uses TLS, so the image's health check can reach it without a TLS client.
+    let scrape = scrape.route("/health/live", get(crate::health::live));
     scrape.merge(Router::new().route("/targets", get(list)).with_state((metrics, port)))
 }
 

@@ -127,6 +127,25 @@ fn set(key: &str) -> v1::SetRequest {
 }
 
 #[test]
+fn image_health_check_works_with_tls() {
+    let mut fixture = Secured::new();
+    fixture.start();
+    let dockerfile = include_str!("../../cluster/Dockerfile");
+    let line = dockerfile.lines().find_map(|line| line.strip_prefix("    CMD ")).unwrap();
+    let [shell, flag, script]: [String; 3] = serde_json::from_str(line).unwrap();
+    let ports = &fixture.node().ports;
+    let script = script
+        .replace("127.0.0.1", &ports.http.ip().to_string())
+        .replace("live 9090", &format!("live {}", ports.metrics.port()))
+        .replace("live 8080", &format!("live {}", ports.http.port()));
+    let mut check = std::process::Command::new(shell);
+    check.args([flag, script]);
+    assert!(check.status().unwrap().success());
+    fixture.node().stop();
+    assert!(!check.status().unwrap().success());
+}
+
+#[test]
 fn https_requires_trusted_ca() {
     let mut server = Secured::new();
     server.start();
