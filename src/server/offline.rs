@@ -222,7 +222,8 @@ fn report(recovery: &Recovery, output: Option<&Path>, yes: bool) -> String {
         (Some(summary), Some(output)) => format!(
             "\nwrote {}: revision {}, {} bytes. Restore it on every initial member of a NEW cluster, using the \
              same member list:\n  llm-config-manager restore {} --data-dir DIR --node-id N --initial-cluster \
-             1=HOST:RAFTPORT,2=HOST:RAFTPORT,3=HOST:RAFTPORT\nDo not restart any node from the old cluster.\n",
+             1=HOST:RAFTPORT,2=HOST:RAFTPORT,3=HOST:RAFTPORT\nWith automatic membership, start empty nodes and pass \
+             the file to `llm-config-manager bootstrap --from` instead.\nDo not restart any node from the old cluster.\n",
             output.display(),
             summary.manifest.revision,
             summary.file_bytes,

@@ -32,7 +32,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<String, StartError> {
     output.commit()?;
     Ok(format!(
         "issued certificates for {}\n{}\n\n\
-         Next, copy {} to {INSTALL_DIR}/tls on {}, and let the service's user read them.\n\
+         {} belong in {INSTALL_DIR}/tls on {}; see docs/operations/tls.md.\n\
          A running node reloads them without a restart.\n",
         names.join(", "),
         signer.describe_expiry(),
