@@ -32,14 +32,14 @@ pub struct Location {
 
 enum Store {
     Directory(PathBuf),
-    S3(Bucket),
+    S3(Box<Bucket>),
 }
 
 impl Location {
     /// Parses a directory or `s3://BUCKET/PREFIX`. Sends no request.
     pub fn open(text: &str, warn: Warn) -> Result<Self, Usage> {
         let store = match text.split_once("://") {
-            Some(("s3", path)) => Bucket::open(path, warn).map(Store::S3),
+            Some(("s3", path)) => Bucket::open(path, warn).map(Box::new).map(Store::S3),
             Some(_) => Err(Usage(
                 "unsupported location; expected a directory or s3://BUCKET/PREFIX (set the server's URL in AWS_ENDPOINT_URL)".to_owned(),
             )),
