@@ -285,7 +285,7 @@ verify_backup_service() {
 }
 
 verify_restore() {
-    run_documented docs/operations/backup.md 'docker compose run' || fail "restore failed: $(cat "$work/documented.log")"
+    run_documented docs/operations/compose.md 'bootstrap --from' || fail "restore failed: $(cat "$work/documented.log")"
     for node in 0 1 2; do
         wait_for "${nodes[$node]} to be ready after the restore" ready "$node"
     done
@@ -302,7 +302,7 @@ member_is_replaced() {
 }
 
 replace_volume() {
-    run_documented docs/operations/deployment.md 'docker volume rm' "s/cluster_/${project}_/" ||
+    run_documented docs/operations/compose.md 'docker volume rm' "s/llm-config-compose_/${project}_/" ||
         fail "failed to replace a volume"
     wait_for "${nodes[1]} to rejoin" ready 1
     wait_for "node 2 to be replaced" member_is_replaced 2
@@ -419,5 +419,5 @@ printf '  %s\n' "${summary[@]}"
 printf '  %s\n' "$(acknowledged) writes acknowledged; all present on every node in linearizable and cached reads"
 printf '  %s\n' "$(cat "$work"/failed.? | wc -l) attempts failed or timed out and were retried"
 printf '  %s\n' "Prometheus scraped three nodes, discovered Alertmanager and evaluated all rules"
-printf '  %s\n' "the restore procedure in docs/operations/backup.md preserved all writes"
+printf '  %s\n' "the restore procedure in docs/operations/compose.md preserved all writes"
 log "passed in ${SECONDS}s"

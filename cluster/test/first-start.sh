@@ -15,14 +15,8 @@ export LLM_CONFIG_IMAGE=llm-config-test/first-start
 unset SECRETS_DIR ALERT_CHANNELS_DIR COMPOSE_FILE
 nodes=(llm-config-manager llm-config-manager-2 llm-config-manager-3)
 checkout_owner=1234
-work=$(mktemp -d)
-
-log() { echo "first-start-test: $* (${SECONDS}s)"; }
-fail() {
-    log "$@" >&2
-    exit 1
-}
-quietly() { "$@" >"$work/log" 2>&1 || fail "$* failed: $(tail -n 30 "$work/log")"; }
+# shellcheck source=cluster/test/compose-helpers.sh
+source cluster/test/compose-helpers.sh
 
 clean_up() {
     docker compose down --volumes --timeout 0 &>/dev/null || true
@@ -30,25 +24,6 @@ clean_up() {
     rm -rf "$work"
 }
 trap clean_up EXIT
-
-# Usage: require_plugin NAME VERSION
-require_plugin() {
-    docker "$1" version &>/dev/null && return
-    command -v micromamba >/dev/null || fail "cannot run containers on this host: docker $1 is not installed"
-    mkdir -p "$work/docker/cli-plugins"
-    ln -s "$(.ci/install-tool "docker-$1" "$2")" "$work/docker/cli-plugins/docker-$1"
-    export DOCKER_CONFIG=$work/docker
-}
-
-stub_compiler() {
-    export BASE_IMAGE BUILD_IMAGE=llm-config-test/build
-    BASE_IMAGE=$(.ci/debian-image) || fail "cannot run containers on this host"
-    docker run --rm --network none "$BASE_IMAGE" true || fail "cannot run containers on this host"
-    cp -r cluster/test/build-image "$work"
-    strip -o "$work/build-image/llm-config-manager" "${LLM_CONFIG_SERVER:-$CARGO_TARGET_DIR/debug/llm-config-manager}"
-    strip -o "$work/build-image/llm-config" "${LLM_CONFIG_CLI:-$CARGO_TARGET_DIR/debug/llm-config}"
-    quietly docker build --tag "$BUILD_IMAGE" --build-arg BASE_IMAGE "$work/build-image"
-}
 
 enter_checkout() {
     mkdir "$work/checkout"
@@ -70,7 +45,7 @@ YAML
 build() { docker build --force-rm --file Dockerfile --build-arg BASE_IMAGE --build-arg BUILD_IMAGE "$@"; }
 in_node() { docker compose exec -T llm-config-manager "$@"; }
 down() { quietly docker compose down --timeout 0 "$@"; }
-documented() { quietly bash -euc "$(test/block ../docs/operations/deployment.md "$1" | sed "s|~/|$work/|")" </dev/null; }
+documented() { quietly bash -euc "$(test/block ../docs/operations/compose.md "$1" | sed "s|~/|$work/|")" </dev/null; }
 
 up() {
     quietly docker compose up --detach --pull never "${nodes[@]}"
