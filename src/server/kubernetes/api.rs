@@ -14,7 +14,7 @@ pub(super) const SERVER_SIDE_APPLY: &str = "application/apply-patch+yaml";
 pub(super) struct Api {
     client: NodeClient,
     origin: String,
-    namespace: String,
+    pub(super) namespace: String,
     pub(super) statefulset: String,
 }
 

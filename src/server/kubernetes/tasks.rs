@@ -45,7 +45,7 @@ pub(super) async fn ensure_join_token(api: &Api) -> Result<(), String> {
 
 /// Records that the cluster exists, which covers clusters that the Job didn't create.
 pub(crate) async fn record_cluster(name: String, closing: CancellationToken) {
-    let round = |api: Arc<Api>| async move { record::write(&api, None).await };
+    let round = |api: Arc<Api>| async move { record::write(&api, record::Event::Running).await };
     repeat("record that the cluster exists", &name, RECORD_INTERVAL, &closing, round).await;
 }
 
