@@ -73,6 +73,11 @@ OPEN = {"auth": {"enabled": False}, "secrets": {"masterKeySecret": ""}}
 RESTORE = {"restore": {"file": "a.backup", "token": "t"}}
 S3 = {"backup": {"s3": {"url": "s3://bucket/prefix", "endpoint": "https://s3.example", "region": "north",
                         "credentialsSecret": "s3"}}}
+OFF_SITE = {"backup": {"enabled": False, "offSite": {**S3["backup"]["s3"], "url": "s3://bucket/leader", "caSecret": "ca"}}}
+JOBS = {"jobs": {"podAnnotations": {"mesh": "off"}, "podLabels": {"team": "jobs"},
+                 "extraEnv": [{"name": "AWS_CA_BUNDLE", "value": "/ca/ca.crt"}],
+                 "extraVolumes": [{"name": "ca", "secret": {"secretName": "ca"}}],
+                 "extraVolumeMounts": [{"name": "ca", "mountPath": "/ca"}]}}
 LATEST = {"restore": {"from": "latest"}}
 SLACK = {"slackConfigs": [{"apiURL": {"name": "channels", "key": "slack-url"}}]}
 ALERTING = {"monitoring": {"prometheusRule": {"enabled": True}, "runbookBaseUrl": "https://git.example/main/",
@@ -83,7 +88,8 @@ VALUES_0_2 = {"enabled": None, "bootstrap": None, "podSecurityContext": None, "c
               "auth": {"joinTokenSecret": None, "serviceAccounts": None, "extraIssuers": None},
               "extraEnv": None, "webhookSecret": None, "networkPolicy": {"automaticEgress": None, "apiServer": None},
               **dict.fromkeys(["rbac", "ingress", "commonLabels", "affinity", "extraVolumes", "extraVolumeMounts"]),
-              "shutdown": {"quorumWaitSeconds": None}, "backup": {"s3": None, "frequentSchedule": None},
+              "shutdown": {"quorumWaitSeconds": None}, "jobs": None,
+              "backup": dict.fromkeys(["s3", "frequentSchedule", "offSite", "deadlineSeconds"]),
               "restore": {"from": None}, "monitoring": dict.fromkeys(["dashboards", "alertmanagerConfig", "runbookBaseUrl"])}
 
 
@@ -230,7 +236,7 @@ class Manifests(unittest.TestCase):
                  "maintenance": {"maintenance": True, **LATEST}, "one": {"replicas": 1}, "no RBAC": {**NO_RBAC, **LATEST},
                  "bare": {"backup": {"enabled": False}, "networkPolicy": {"enabled": False}}, "open": OPEN,
                  "restore from volume": LATEST, "restore from S3": {**FULL, **S3, **LATEST}, "0.2 values": VALUES_0_2,
-                 "alerting": ALERTING}
+                 "alerting": ALERTING, "off-site": {**OFF_SITE, **LATEST}, "jobs": {**OPEN, **JOBS}}
         for name, values in cases.items():
             documents = render(values)
             for document in documents:
@@ -507,6 +513,60 @@ class Guarantees(unittest.TestCase):
             self.assertIn({"name": "AWS_ENDPOINT_URL", "value": "https://s3.example"}, container["env"])
             self.assertEqual(container["envFrom"], [{"secretRef": {"name": "s3"}}])
 
+    def test_servers_and_restore_share_the_off_site_location(self) -> None:
+        specs = pod_specs(render({**OFF_SITE, **LATEST}))
+        self.assertEqual(set(specs), {"node", "bootstrap", "test"})
+        self.assertIn("s3://bucket/leader", str(specs["bootstrap"]))
+        for component in "node", "bootstrap":
+            (container,) = specs[component]["containers"]
+            self.assertLess({"AWS_ENDPOINT_URL", "AWS_REGION", "AWS_CA_BUNDLE"}, {e["name"] for e in container["env"]})
+            self.assertEqual(container["envFrom"], [{"secretRef": {"name": "s3"}}])
+
+    def test_cron_job_keeps_its_own_location(self) -> None:
+        both = {"backup": {**S3["backup"], "offSite": OFF_SITE["backup"]["offSite"]}}
+        self.assertEqual(find_one(render(both), "CronJob"), find_one(render(S3), "CronJob"))
+
+    def test_allows_egress_to_the_off_site_endpoint(self) -> None:
+        def egress(values: dict) -> list[dict]:
+            return find_one(render(values), "NetworkPolicy")["spec"]["egress"]
+
+        for endpoint, secret, ports in [("", "", [443]), ("http://s3", "s3", [80]), ("https://[::1]", "s3", [443]),
+                                        ("https://s3:9000/", "s3", [9000]), ("https://s3:9000", "", [9000, 443])]:
+            off_site = {"url": "s3://bucket", "endpoint": endpoint, "credentialsSecret": secret}
+            self.assertEqual(egress({"backup": {"offSite": off_site}})[-1], {"ports": [{"port": port} for port in ports]})
+        manual = {"networkPolicy": {"automaticEgress": False}}
+        self.assertEqual(egress({**manual, **OFF_SITE}), egress(manual))
+
+    def test_job_values_apply_only_to_jobs(self) -> None:
+        jobs = JOBS["jobs"]
+        for metadata, spec in (pod for d in render({**FULL, **JOBS, **LATEST}) for pod in pods(d)):
+            component = metadata["labels"]["app.kubernetes.io/component"]
+            with self.subTest(component):
+                self.assertEqual(covers(jobs["podAnnotations"], metadata["annotations"]), component != "node")
+                self.assertEqual(covers(jobs["podLabels"], metadata["labels"]), component != "node")
+                is_client = component in ("backup", "bootstrap", "test")
+                (container,) = spec["containers"]
+                self.assertEqual(jobs["extraEnv"][0] in container.get("env", []), is_client)
+                self.assertEqual(jobs["extraVolumeMounts"][0] in container["volumeMounts"], is_client)
+                self.assertEqual(jobs["extraVolumes"][0] in spec["volumes"], is_client)
+
+    def test_backup_deadline_is_configurable(self) -> None:
+        s3 = S3["backup"]
+        for backup, seconds in ({}, 7200), (s3, 7200), (VALUES_0_2["backup"], 7200), ({**s3, "deadlineSeconds": 9}, 9):
+            job = find_one(render({"backup": backup}), "CronJob")["spec"]["jobTemplate"]["spec"]
+            self.assertEqual(job["activeDeadlineSeconds"], seconds, backup)
+
+    def test_disruption_budget_identifies_a_first_installation(self) -> None:
+        budget = find_one(self.documents, "PodDisruptionBudget")
+        (annotation,) = budget["metadata"]["annotations"]
+        self.assertIn(f'"{annotation}"', (ROOT / "src/server/kubernetes/evidence.rs").read_text())
+        self.assertNotEqual(budget["spec"]["selector"], {"matchLabels": NODE}, "the spec must differ from chart 0.3.0")
+        for values in FULL, {"replicas": 1}, {"maintenance": True}:
+            self.assertEqual(find_one(render(values), "PodDisruptionBudget")["spec"], budget["spec"])
+
+    def test_ingress_trusts_no_proxy_by_default(self) -> None:
+        self.assertNotRegex(str(render({"ingress": FULL["ingress"]})), "(?i)trusted.proxies")
+
 
 class Upgrades(unittest.TestCase):
     def upgrade(self, values=None, is_upgrade=True, **objects):
@@ -524,6 +584,12 @@ class Upgrades(unittest.TestCase):
                 self.upgrade(LATEST, **objects)
         for changes in {"StatefulSet": {}}, {"ConfigMap": {}}, {"ConfigMap": {"data": {"restored-from": "latest"}}}:
             self.upgrade(LATEST, **running | changes)
+
+    def test_rejects_new_restore_over_adopted_cluster(self) -> None:
+        running = {"status": {"readyReplicas": 3}}
+        with self.assertRaisesRegex(AssertionError, "would restore nothing"):
+            self.upgrade(LATEST, StatefulSet=running, ConfigMap={"data": {"restore-from": ""}})
+        self.upgrade(LATEST, StatefulSet=running, ConfigMap={"data": {"restore-from": "latest"}})
 
     def test_rejects_new_restore_without_bootstrap_job(self) -> None:
         values = {**LATEST, "bootstrap": {"enabled": False}}
@@ -635,6 +701,9 @@ class Values(unittest.TestCase):
             "two restores": ({"restore": {**RESTORE["restore"], "from": "latest"}}, "clear restore.file"),
             "S3 URL without scheme": ({"backup": {"s3": {"url": "bucket"}}}, "url"),
             "S3 endpoint without URL": ({"backup": {"s3": {"endpoint": "https://s3.example"}}}, "backup.s3.url"),
+            "off-site CA without URL": ({"backup": {"offSite": {"caSecret": "ca"}}}, "backup.offSite.url"),
+            "unquoted off": ({"backup": {"offSite": {"keepDays": False}}}, "keepDays"),
+            "selector label on Jobs": ({"jobs": {"podLabels": NODE}}, "app.kubernetes.io/component"),
             "authentication without a token": ({"auth": {"bootstrapTokenSecret": ""}}, "auth.bootstrapTokenSecret"),
             "client certificates without TLS": ({"tls": {"clientCertificates": True}}, "tls.secret"),
             "option controlled by another value": ({"config": {"auth": "off"}}, "config"),
@@ -733,6 +802,20 @@ class Scripts(unittest.TestCase):
         self.assertEqual({name: (fields["audience"], bool(fields["token-file"])) for name, fields in issuers.items()},
                          {"ci": ("a", False), "kubernetes": ("b", True)})
         self.assertIn("requires issuer and audience", helm({"auth": {"extraIssuers": {"ci": {"issuer": "a"}}}}).stderr)
+
+    def test_server_accepts_off_site_options(self) -> None:
+        self.stub("llm-config-manager", f'exec "{os.environ["LLM_CONFIG_SERVER"]}" "$@" --print-config')
+        for days in 7, "off":
+            result = self.run_pod("node", {"backup": {"offSite": {"url": "s3://bucket/leader", "keepDays": days}}})
+            self.assertEqual(result.returncode, 0, result.stderr)
+            printed = yaml.load(result.stdout, yaml.BaseLoader)
+            self.assertEqual((printed["off-site-location"], printed["off-site-keep-days"]), ("s3://bucket/leader", str(days)))
+
+    def test_helm_test_explains_a_revoked_token(self) -> None:
+        self.stub("llm-config", "echo 'error: UNAUTHENTICATED: token was revoked' >&2; exit 1")
+        result = self.run_pod("test", {}, WAIT_SECONDS="0")
+        self.assertEqual(result.returncode, 1)
+        self.assertIn("auth.jobTokenSecret", result.stderr)
 
     def stub_prepare(self, body: str) -> None:
         self.stub("llm-config-manager", f'case "$2" in prepare) {body} ;; record) echo record ;; *) echo "$@" ;; esac')

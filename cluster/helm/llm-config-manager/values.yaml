@@ -75,11 +75,12 @@ auth:
   ##
   enabled: true
   ## @param auth.bootstrapTokenSecret Name of an existing Secret with the initial admin token (key: `token`)
-  ## The token is registered at cluster bootstrap. The CLI inside the pods also uses it.
+  ## The token is registered at cluster bootstrap. The CLI inside the pods also uses it by default.
+  ## Keep the Secret after you revoke the token, because the pods mount it and a restore needs it.
   ##
   bootstrapTokenSecret: llm-config-bootstrap-token
   ## @param auth.jobTokenSecret Name of an existing Secret with the token for the backup job and `helm test` (key: `token`)
-  ## The token only needs permission to create backups and view cluster status. Defaults to the bootstrap token.
+  ## `helm test` accepts any token, and the CronJob needs the `backup` permission. Defaults to the bootstrap token.
   ##
   jobTokenSecret: ""
   ## @param auth.joinTokenSecret Name of an existing Secret with the token that lets pods join the cluster (key: `token`)
@@ -172,6 +173,7 @@ service:
   annotations: {}
 
 ## Ingress for the console and the HTTP API. With tls.secret, use your controller's annotation for HTTPS backends.
+## No proxy is trusted by default. Set config.trusted-proxies to the controller's addresses, or all users share one address.
 ##
 ingress:
   ## @param ingress.enabled Create an Ingress
@@ -265,12 +267,32 @@ extraVolumeMounts: []
 ## Allow the proxy's port in networkPolicy.egress.
 ##
 extraEnv: []
-## @param podAnnotations Additional annotations for the pods
+## @param podAnnotations Additional annotations for the server pods
 ##
 podAnnotations: {}
-## @param podLabels Additional labels for the pods
+## @param podLabels Additional labels for the server pods
 ##
 podLabels: {}
+
+## Settings for the pods that bootstrap, restore, back up and run `helm test`. The Job that binds the backup volume only
+## gets the annotations and labels.
+##
+jobs:
+  ## @param jobs.podAnnotations Additional annotations for the pods
+  ##
+  podAnnotations: {}
+  ## @param jobs.podLabels Additional labels for the pods
+  ##
+  podLabels: {}
+  ## @param jobs.extraEnv Additional environment variables, such as HTTPS_PROXY or AWS_CA_BUNDLE
+  ##
+  extraEnv: []
+  ## @param jobs.extraVolumes Additional volumes
+  ##
+  extraVolumes: []
+  ## @param jobs.extraVolumeMounts Additional volume mounts
+  ##
+  extraVolumeMounts: []
 
 serviceAccount:
   ## @param serviceAccount.annotations Additional annotations for the ServiceAccount
@@ -306,8 +328,9 @@ networkPolicy:
     - namespaceSelector:
         matchLabels:
           kubernetes.io/metadata.name: monitoring
-  ## @param networkPolicy.automaticEgress Allow egress to the HTTPS ports that other values need
+  ## @param networkPolicy.automaticEgress Allow egress to the ports that other values need
   ## Extra issuers and the webhook need port 443. The Kubernetes API server needs 443, 6443 and 8443.
+  ## backup.offSite needs the port of its endpoint, and 443 for workload identity.
   ##
   automaticEgress: true
   ## @param networkPolicy.apiServer Egress rules for the Kubernetes API server, which replace the automatic rule
@@ -324,6 +347,31 @@ networkPolicy:
 ## @section Backup and restore parameters
 
 backup:
+  ## Backups that the leader uploads to S3. They need no token or CronJob, so you can set backup.enabled to false.
+  ##
+  offSite:
+    ## @param backup.offSite.url Backup location in the form s3://BUCKET/PREFIX. If empty, the leader uploads nothing
+    ##
+    url: ""
+    ## @param backup.offSite.endpoint URL of an S3-compatible server. If empty, Amazon S3 is used
+    ##
+    endpoint: ""
+    ## @param backup.offSite.region Region of the bucket
+    ##
+    region: ""
+    ## @param backup.offSite.credentialsSecret Name of an existing Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    ## Restart the pods after you change it. For workload identity, leave this empty and set serviceAccount.annotations.
+    ##
+    credentialsSecret: ""
+    ## @param backup.offSite.caSecret Name of an existing Secret with the CA of a private S3 server (key: `ca.crt`)
+    ##
+    caSecret: ""
+    ## @param backup.offSite.interval How often to upload a backup if anything has changed
+    ##
+    interval: 2m
+    ## @param backup.offSite.keepDays Number of days to retain backups, or "off" (quoted) to never delete any
+    ##
+    keepDays: 30
   ## @param backup.enabled Create a CronJob that backs up the cluster to S3 or to a dedicated volume
   ## This is in addition to the scheduled backups that each node stores in /var/lib/llm-config/backups.
   ##
@@ -335,12 +383,16 @@ backup:
   ## @param backup.frequentSchedule When to upload a backup to S3 if anything has changed. Ignored if backup.schedule is set
   ##
   frequentSchedule: "*/2 * * * *"
+  ## @param backup.deadlineSeconds Maximum duration of a backup Job, during which no other backup Job starts
+  ## With frequent backups, lower it (e.g. to 600), so that a stuck pod doesn't block the schedule for two hours.
+  ##
+  deadlineSeconds: 7200
   ## @param backup.keep Number of backups to retain, or the number of days with S3 and an empty backup.schedule
   ## Backups of other clusters are never deleted
   ##
   keep: 14
   s3:
-    ## @param backup.s3.url Backup location in the form s3://BUCKET/PREFIX. If empty, the backup volume is used
+    ## @param backup.s3.url The CronJob's location in the form s3://BUCKET/PREFIX. If empty, the backup volume is used
     ##
     url: ""
     ## @param backup.s3.endpoint URL of an S3-compatible server. If empty, Amazon S3 is used
@@ -371,7 +423,7 @@ backup:
 restore:
   ## @param restore.from Name of a backup to create the cluster from, or `latest`. Requires empty data volumes
   ## The restore runs once, so you can leave this value set.
-  ## The backup is read from backup.s3.url if that is set, and from the backup volume otherwise.
+  ## The backup is read from backup.offSite.url, backup.s3.url or the backup volume, in that order of preference.
   ##
   from: ""
   ## @param restore.file DEPRECATED. Name of a backup file that each initial member waits for. Use restore.from instead

@@ -12,7 +12,13 @@ healthy() {
 deadline=$(($(date +%s) + WAIT_SECONDS))
 until healthy; do
     if [ "$(date +%s)" -ge "$deadline" ]; then
-        llm-config status || true
+        output=$(llm-config status 2>&1) || true
+        echo "$output"
+        case $output in *UNAUTHENTICATED*)
+            echo "error: the token was rejected; set auth.jobTokenSecret to a Secret with a valid token" >&2
+            exit 1
+            ;;
+        esac
         echo "error: expected a leader and $REPLICAS reachable voters, one for each pod" >&2
         exit 1
     fi

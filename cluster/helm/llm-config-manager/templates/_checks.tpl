@@ -13,9 +13,11 @@
 {{- if and .Values.restore.file (lt (int .Values.replicas) (int .Values.founders)) -}}
 {{- fail "restore.file requires a pod for each initial member: raise replicas or lower founders" -}}
 {{- end -}}
-{{- $s3 := .Values.backup.s3 | default dict -}}
-{{- if and (not $s3.url) (or $s3.endpoint $s3.region $s3.credentialsSecret) -}}
-{{- fail "backup.s3.url is required when other backup.s3 values are set, for example s3://my-bucket/llm-config" -}}
+{{- range $key := list "s3" "offSite" -}}
+{{- $s3 := get $.Values.backup $key | default dict -}}
+{{- if and (not $s3.url) (or $s3.endpoint $s3.region $s3.credentialsSecret $s3.caSecret) -}}
+{{- fail (printf "backup.%s.url is required when other backup.%s values are set, for example s3://my-bucket/llm-config" $key $key) -}}
+{{- end -}}
 {{- end -}}
 {{- if and (.Values.ingress).enabled (not .Values.ingress.hosts) -}}
 {{- fail "ingress.hosts is required, for example {config.example}" -}}
@@ -61,7 +63,7 @@
 {{- $hasData = dig "metadata" "labels" "app.kubernetes.io/component" "" $claim | eq "node" -}}
 {{- else if lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0 -}}
 {{- $record := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-cluster" $name) -}}
-{{- $hasData = dig "data" "restored-from" .Values.restore.from $record | ne .Values.restore.from -}}
+{{- $hasData = dig "data" "restored-from" $previous $record | ne .Values.restore.from -}}
 {{- end -}}
 {{- if $hasData -}}
 {{- fail "restore.from would restore nothing, because the data volumes already exist: delete them, or clear restore.from to keep their data" -}}

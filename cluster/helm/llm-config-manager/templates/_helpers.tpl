@@ -178,6 +178,16 @@ extra-issuers: {{ include "lcm.extraIssuers" . }}
 webhook-url-file: /var/run/secrets/llm-config-webhook/url
 webhook-secret-file: /var/run/secrets/llm-config-webhook/secret
 {{- end }}
+{{- /* An image that can't upload backups rejects these keys, whereas it would ignore environment variables. */}}
+{{- if (.Values.backup.offSite).url }}
+off-site-location: {{ quote .Values.backup.offSite.url }}
+{{- with .Values.backup.offSite.interval }}
+off-site-interval: {{ quote . }}
+{{- end }}
+{{- with .Values.backup.offSite.keepDays }}
+off-site-keep-days: {{ quote . }}
+{{- end }}
+{{- end }}
 {{- range $option, $value := .Values.config }}
 {{ $option }}: {{ $value | toString | quote }}
 {{- end }}

@@ -19,6 +19,36 @@ securityContext:
   {{- include "lcm.containerSecurity" . | nindent 2 }}
 {{- end -}}
 
+{{- define "lcm.jobLabels" -}}
+{{- with (.Values.jobs).podLabels -}}
+{{ include "lcm.labelsWith" (list $ .) }}
+{{- else -}}
+{{ include "lcm.labels" . }}
+{{- end -}}
+{{- end -}}
+
+{{- define "lcm.jobEnv" -}}
+{{- include "lcm.clientEnv" . }}
+{{- with (.Values.jobs).extraEnv }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{- define "lcm.jobMounts" -}}
+{{- include "lcm.clientMounts" . }}
+{{- with (.Values.jobs).extraVolumeMounts }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{- /* Takes the same argument as lcm.clientVolumes. */ -}}
+{{- define "lcm.jobVolumes" -}}
+{{- include "lcm.clientVolumes" . }}
+{{- with (.root.Values.jobs).extraVolumes }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
 {{- /* Jobs and pods are immutable, so their names end with a hash that covers their spec. */ -}}
 {{- define "lcm.hash" -}}
 {{- toJson . | sha256sum | trunc 6 -}}
@@ -39,22 +69,4 @@ securityContext:
        frequentSchedule. Their default schedule looks explicit, but must not end the frequent backups. */ -}}
 {{- define "lcm.reusesDefaultSchedule" -}}
 {{- if and (not .Values.backup.frequentSchedule) (eq .Values.backup.schedule "17 2 * * *") }}true{{ end -}}
-{{- end -}}
-
-{{- /* Ends a container's `env` list with the backup location, and adds the S3 credentials. */ -}}
-{{- define "lcm.backupEnv" -}}
-{{- $s3 := .Values.backup.s3 | default dict -}}
-{{ "  " }}- name: BACKUP_LOCATION
-    value: {{ $s3.url | default "/backups" | quote }}
-  {{- range $name, $value := dict "AWS_ENDPOINT_URL" $s3.endpoint "AWS_REGION" $s3.region }}
-  {{- if $value }}
-  - name: {{ $name }}
-    value: {{ quote $value }}
-  {{- end }}
-  {{- end }}
-{{- with $s3.credentialsSecret }}
-envFrom:
-  - secretRef:
-      name: {{ . }}
-{{- end }}
 {{- end -}}

@@ -2,8 +2,12 @@
 spec:
   template:
     metadata:
+      {{- with (.Values.jobs).podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       labels:
-        {{- include "lcm.labels" . | nindent 8 }}
+        {{- include "lcm.jobLabels" . | nindent 8 }}
         app.kubernetes.io/component: backup-binder
     spec:
       {{- include "lcm.jobPod" . | nindent 6 }}

@@ -49,11 +49,16 @@ spec:
         app.kubernetes.io/component: backup
     spec:
       backoffLimit: 3
-      activeDeadlineSeconds: 7200
+      {{- /* No other backup starts until this one ends, even if its pod never starts. */}}
+      activeDeadlineSeconds: {{ .Values.backup.deadlineSeconds | default 7200 | int }}
       template:
         metadata:
+          {{- with (.Values.jobs).podAnnotations }}
+          annotations:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
           labels:
-            {{- include "lcm.labels" . | nindent 12 }}
+            {{- include "lcm.jobLabels" . | nindent 12 }}
             app.kubernetes.io/component: backup
         spec:
           {{- include "lcm.jobPod" . | nindent 10 }}
@@ -80,14 +85,14 @@ spec:
                 {{- end }}
                 - name: LLM_CONFIG_ENDPOINTS
                   value: {{ include "lcm.serviceUrl" . }}:50051
-                {{- with include "lcm.clientEnv" . }}
+                {{- with include "lcm.jobEnv" . }}
                 {{- . | trim | nindent 16 }}
                 {{- end }}
-              {{- include "lcm.backupEnv" . | nindent 14 }}
+              {{- include "lcm.backupEnv" (.Values.backup.s3 | default dict) | nindent 14 }}
               volumeMounts:
                 - name: tmp
                   mountPath: /tmp
-                {{- with include "lcm.clientMounts" . }}
+                {{- with include "lcm.jobMounts" . }}
                 {{- . | trim | nindent 16 }}
                 {{- end }}
                 {{- if $useVolume }}
@@ -98,7 +103,7 @@ spec:
             # No size limit, because a backup is staged here before it is uploaded.
             - name: tmp
               emptyDir: {}
-            {{- with include "lcm.clientVolumes" (dict "root" . "tokenSecret" .Values.auth.jobTokenSecret) }}
+            {{- with include "lcm.jobVolumes" (dict "root" . "tokenSecret" .Values.auth.jobTokenSecret) }}
             {{- . | trim | nindent 12 }}
             {{- end }}
             {{- if $useVolume }}

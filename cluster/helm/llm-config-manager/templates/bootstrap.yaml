@@ -1,6 +1,10 @@
 {{- define "lcm.bootstrapSpec" -}}
 spec:
-  {{- $fromVolume := and .Values.restore.from (not (include "lcm.s3Url" .)) }}
+  {{- $source := .Values.backup.s3 | default dict }}
+  {{- if and .Values.restore.from (.Values.backup.offSite).url }}
+  {{- $source = .Values.backup.offSite }}
+  {{- end }}
+  {{- $fromVolume := and .Values.restore.from (not $source.url) }}
   backoffLimit: {{ if .Values.restore.from }}2{{ else }}6{{ end }}
   {{- /* `helm upgrade --force` fails on a generated selector. */}}
   manualSelector: true
@@ -9,8 +13,12 @@ spec:
       job-name: <name>
   template:
     metadata:
+      {{- with (.Values.jobs).podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       labels:
-        {{- include "lcm.labels" . | nindent 8 }}
+        {{- include "lcm.jobLabels" . | nindent 8 }}
         app.kubernetes.io/component: bootstrap
         job-name: <name>
     spec:
@@ -36,19 +44,22 @@ spec:
             - name: LLM_CONFIG_ENDPOINTS
               value: {{ include "lcm.serviceUrl" . }}:50051
             {{- include "lcm.bootstrapEnv" . | nindent 12 }}
-            {{- with include "lcm.clientEnv" . }}
+            {{- with include "lcm.jobEnv" . }}
             {{- . | trim | nindent 12 }}
             {{- end }}
           {{- if .Values.restore.from }}
             - name: RESTORE_FROM
               value: {{ .Values.restore.from | quote }}
-          {{- include "lcm.backupEnv" . | nindent 10 }}
+          {{- include "lcm.backupEnv" $source | nindent 10 }}
           {{- end }}
           volumeMounts:
             - name: tmp
               mountPath: /tmp
-            {{- with include "lcm.clientMounts" . }}
+            {{- with include "lcm.jobMounts" . }}
             {{- . | trim | nindent 12 }}
+            {{- end }}
+            {{- if $source.caSecret }}
+            {{- include "lcm.s3CaMount" $source | nindent 12 }}
             {{- end }}
             {{- if $fromVolume }}
             - name: backups
@@ -57,8 +68,11 @@ spec:
       volumes:
         - name: tmp
           emptyDir: {}
-        {{- with include "lcm.clientVolumes" (dict "root" . "tokenSecret" "") }}
+        {{- with include "lcm.jobVolumes" (dict "root" . "tokenSecret" "") }}
         {{- . | trim | nindent 8 }}
+        {{- end }}
+        {{- if $source.caSecret }}
+        {{- include "lcm.s3CaVolume" $source | nindent 8 }}
         {{- end }}
         {{- if $fromVolume }}
         - name: backups

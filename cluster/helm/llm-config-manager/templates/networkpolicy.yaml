@@ -76,6 +76,10 @@ spec:
     {{- else if or .Values.auth.extraIssuers .Values.webhookSecret }}
     - ports: [{port: 443}]
     {{- end }}
+    {{- if (.Values.backup.offSite).url }}
+    # Allow off-site backups.
+    - ports: {{ include "lcm.s3Ports" .Values.backup.offSite }}
+    {{- end }}
     {{- end }}
     {{- with .Values.networkPolicy.apiServer }}
     {{- toYaml . | nindent 4 }}

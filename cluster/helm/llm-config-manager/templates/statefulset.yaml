@@ -18,6 +18,7 @@
   mountPath: /tmp
 {{- end -}}
 {{- $quorumWait := int (dig "quorumWaitSeconds" 86400 .Values.shutdown) -}}
+{{- $offSite := .Values.backup.offSite | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -154,6 +155,9 @@ spec:
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+          {{- with include "lcm.s3Env" $offSite }}
+          {{- trimPrefix "\n" . | nindent 10 }}
+          {{- end }}
           ports:
             - name: http
               containerPort: 8080
@@ -234,6 +238,9 @@ spec:
               mountPath: /var/run/secrets/llm-config
               readOnly: true
             {{- end }}
+            {{- if $offSite.caSecret }}
+            {{- include "lcm.s3CaMount" $offSite | nindent 12 }}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -279,6 +286,9 @@ spec:
           secret:
             secretName: {{ .Values.secretName }}
             defaultMode: 0440
+        {{- end }}
+        {{- if $offSite.caSecret }}
+        {{- include "lcm.s3CaVolume" $offSite | nindent 8 }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

@@ -24,14 +24,14 @@ spec:
           value: "240"
         - name: LLM_CONFIG_ENDPOINTS
           value: {{ include "lcm.serviceUrl" . }}:50051
-        {{- with include "lcm.clientEnv" . }}
+        {{- with include "lcm.jobEnv" . }}
         {{- . | trim | nindent 8 }}
         {{- end }}
-      {{- with include "lcm.clientMounts" . }}
+      {{- with include "lcm.jobMounts" . }}
       volumeMounts:
         {{- . | trim | nindent 8 }}
       {{- end }}
-  {{- with include "lcm.clientVolumes" (dict "root" . "tokenSecret" .Values.auth.jobTokenSecret) }}
+  {{- with include "lcm.jobVolumes" (dict "root" . "tokenSecret" .Values.auth.jobTokenSecret) }}
   volumes:
     {{- . | trim | nindent 4 }}
   {{- end }}
@@ -45,9 +45,12 @@ metadata:
   name: {{ include "lcm.fullname" . }}-test-{{ include "lcm.hash" $spec }}
   namespace: {{ .Release.Namespace }}
   labels:
-    {{- include "lcm.labels" . | nindent 4 }}
+    {{- include "lcm.jobLabels" . | nindent 4 }}
     app.kubernetes.io/component: test
   annotations:
+    {{- with (.Values.jobs).podAnnotations }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{ $spec }}
