@@ -6,7 +6,7 @@ bootstrap_jobs=app.kubernetes.io/component=bootstrap
 kube() { kubectl -n "$NAMESPACE" "$@"; }
 
 # Usage: cli_in ORDINAL ARGUMENT...
-cli_in() { kube exec "llm-config-manager-$1" -- llm-config "${@:2}"; }
+cli_in() { pod=$1 lcm "${@:2}"; }
 
 # Usage: pod_field ORDINAL JSON_PATH
 pod_field() { kube get pod "llm-config-manager-$1" -o "jsonpath={$2}"; }
@@ -24,6 +24,16 @@ ensure_cluster() {
     ! helm status llm-config-manager -n "$NAMESPACE" &>/dev/null || return 0
     create_namespace
     guide image.repository
+}
+
+# Installs the chart with client and peer TLS, and revokes the bootstrap token.
+install_for_production() {
+    create_namespace
+    guide 'prepare cluster'
+    install_options+=(--set tls.secret=llm-config-tls --set raftTls.secret=llm-config-peer-tls)
+    guide image.repository
+    guide 'revoke bootstrap'
+    ! LLM_CONFIG_TOKEN_FILE='' lcm whoami || fail "the bootstrap token still works"
 }
 
 no_server_pods() { [[ -z $(kube get pods -l $server_pods -o name) ]]; }
@@ -105,6 +115,9 @@ bootstrap_job_ends() {
     kube wait "$job" --for "condition=$1" --timeout 4m
     kube logs -l "job-name=${job#*/}" | grep -F "$2"
 }
+
+# Usage: bootstrap_job_logged TEXT
+bootstrap_job_logged() { kube logs -l "job-name=$(basename "$(newest_bootstrap_job)")" | grep -F "$1"; }
 
 # Stops all pods and deletes their volumes. The next upgrade or sync starts the pods again.
 lose_all_volumes() { guide '--replicas 0'; }

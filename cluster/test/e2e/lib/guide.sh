@@ -17,6 +17,9 @@ guide() {
     eval "$commands"
 }
 
+# Like `guide`, for the reference of the backup CronJob.
+cron_job_guide() { GUIDE=$e2e/../../../docs/reference/backup-jobs.md guide "$@"; }
+
 # Options that are added to every `helm install` and `helm template`. With the default CPU request, the
 # pods of concurrent scenarios wouldn't fit on a two-core host.
 install_options=(--set resources.requests.cpu=100m)
@@ -26,5 +29,8 @@ helm() {
     command helm "$@" 2> >(sed '/found symbolic link/d' >&2)
 }
 
+# `lcm` must not send the token of whoever runs the tests.
+unset LLM_CONFIG_TOKEN_FILE
+
 # Define the guide's `lcm`, `change` and `healthy` functions.
-eval "$(guide_block 'lcm()' '/^}$/q')"
+eval "$(guide_block 'lcm()' '/^lcm status/Q')"

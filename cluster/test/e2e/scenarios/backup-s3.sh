@@ -16,12 +16,12 @@ ensure_cluster
 secret=$(openssl rand -hex 16)
 lcm set app api-key "$secret" --string --secret
 start_writes
-guide s3.env "s|https://s3.example|$endpoint|"
+cron_job_guide backup.s3.url "s|https://s3.example|$endpoint|"
 has_backup() { [[ -n $(list_backups) ]]; }
 wait_for 200 "a scheduled backup" has_backup
 change --set backup.keep=1,backup.schedule=@yearly
 record_writes
-guide --from=cronjob
+cron_job_guide --from=cronjob
 report_writes
 original=$(list_backups)
 
@@ -31,14 +31,14 @@ result "deleted the namespace in $((SECONDS - started)) s"
 
 started=$SECONDS
 create_namespace
-guide s3.env 1q
+cron_job_guide backup.s3.url 1q
 guide restore.from=latest
 healthy
 result "restored in $((SECONDS - started)) s"
 assert_equal "restored secret" "$secret" "$(lcm get app api-key --reveal --output json | jq -r .value)"
 verify_writes
 
-guide --from=cronjob
-guide --from=cronjob
+cron_job_guide --from=cronjob
+cron_job_guide --from=cronjob
 list_backups | grep -Fx "$original"
 assert_equal "number of backups" 2 "$(list_backups | wc -l)"

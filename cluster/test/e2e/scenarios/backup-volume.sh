@@ -7,7 +7,7 @@ ensure_cluster
 start_writes
 wait_for_writes 20
 record_writes
-guide --from=cronjob
+cron_job_guide --from=cronjob
 report_writes
 stop_writes
 name=$(find "$(volume_of llm-config-manager-backups)" -maxdepth 1 -type f -printf %f)

@@ -22,7 +22,7 @@ start_writes
 sync_with config.cache-bytes=64MiB
 kube rollout status statefulset llm-config-manager
 finish_writes
-guide --from=cronjob '/^helm/d'
+cron_job_guide --from=cronjob '/^helm/d'
 
 sync_with restore.from=latest
 bootstrap_job_ends Failed "nothing was restored"

@@ -43,5 +43,5 @@ for field in runAsUser runAsGroup fsGroup; do install_options+=(--set "podSecuri
 guide image.repository
 assert_equal "user ID" 1000650000 "$(kube exec llm-config-manager-0 -- id -u)"
 start_writes
-guide --from=cronjob
+cron_job_guide --from=cronjob
 finish_writes
