@@ -279,7 +279,7 @@ kubernetes-test: build ## check the Helm chart and the manifests; no Kubernetes 
 	@cluster/test/kubernetes.sh
 
 .PHONY: debian-test
-debian-test: build ## test the documented systemd install, backup and restore procedures (requires root)
+debian-test: build ## test the production guide and the other systemd procedures (requires root and micromamba)
 	@cluster/test/debian.sh
 
 .PHONY: docker-test-short
@@ -287,6 +287,7 @@ docker-test-short: build ## run a subset of docker-test
 	@cluster/test/make-secrets.sh
 	@cluster/test/docker.sh --short
 	@cluster/test/first-start.sh
+	@cluster/test/compose-up.sh --short
 
 .PHONY: kubernetes-e2e-short
 kubernetes-e2e-short: build ## run two scenarios of kubernetes-e2e
@@ -392,13 +393,14 @@ docker-test: build ## test cluster/compose.yaml with fault injection (requires r
 	@cluster/test/make-secrets.sh
 	@cluster/test/docker.sh
 	@cluster/test/first-start.sh
+	@cluster/test/compose-up.sh
 
 .PHONY: docker-image-test
 docker-image-test: ## compile and test the image with both builders (slow; requires root and Docker)
 	@cluster/test/first-start.sh --compile
 
 .PHONY: backup-drill
-backup-drill: build ## restore a destroyed cluster from S3, and measure a week of backups (7 min; requires micromamba)
+backup-drill: build ## test off-site backups and a restore on S3, and measure a week of backups (10 min; requires micromamba)
 	@tests/drill/run $(DRILL_ARGS)
 
 .PHONY: from-git-test

@@ -28,4 +28,7 @@ jobs:
           fetch-depth: 0 # the compatibility tests read every release
           persist-credentials: false
       - run: git config --global safe.directory '*'
+      - uses: mamba-org/setup-micromamba@v2 # installs the S3 server for debian-test
+        with:
+          init-shell: none
       - run: make slow-test
