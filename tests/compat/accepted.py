@@ -98,7 +98,7 @@ ACCEPTED: dict[str, list[str]] = {
     "The snapshots list client variables for the server, which never read them. They were in its embedded manual.": [
         f"{commit} names: environment llm-config-manager: `LLM_CONFIG_{name}` was removed or changed"
         for commit in ("9a9eae1d", "3cb22cb2")
-        for name in ("CLIENT_NAME", "CONTEXT", "FILE", "TOKEN_FILE")
+        for name in ("CLIENT_NAME", "CONTEXT", "FILE")
     ],
     "With S3, the chart ignored an explicit nightly schedule.": [
         "3cb22cb2 chart: s3-nightly no longer has CronJob lcm-backup that runs at `_/2 _ _ _ _`",
