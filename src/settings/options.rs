@@ -315,11 +315,15 @@ pub(super) fn decode(text: &str, path: &Path) -> Result<File, SettingsError> {
         let line = error.location().map_or(0, |location| location.line());
         let cause =
             likely_cause(text, false).map_or_else(String::new, |cause| format!("; {cause}"));
+        let mut reason = reason(&error);
+        // For an unknown key, serde lists every option, which buries the key.
+        if let Some(list_start) = reason.rfind(", expected one of node-id") {
+            reason.truncate(list_start);
+        }
         SettingsError::new(format!(
-            "--config {}: line {line}{}: {}{cause}; see --help for the available options",
+            "--config {}: line {line}{}: {reason}{cause}; see --help for the available options",
             path.display(),
             field_of(text, line),
-            reason(&error),
         ))
     })
 }
