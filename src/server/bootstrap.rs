@@ -126,7 +126,7 @@ impl Nodes {
             if restore {
                 let urls = Vec::from_iter(survey.reports.iter().map(|node| &*node.url)).join(", ");
                 return Err(StartError::Runtime(format!(
-                    "nothing was restored, because cluster {cluster_id} has data at {urls}. If \
+                    "nothing was restored, because cluster {cluster_id} has data at {urls}; if \
                      an earlier restore created that cluster, no action is needed. Otherwise, pass \
                      only empty nodes to --join. That data may be newer than the backup, so save \
                      it with `llm-config-manager recover` before you delete it"
