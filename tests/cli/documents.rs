@@ -296,3 +296,10 @@ fn delete_prefix_only_deletes_matching_keys() {
     cli.pipe(&format!("{IMPORT} --replace --prefix old --yes"), r#"{"olden":1}"#).ok();
     cli.ok("export --namespace n").prints_only("{\n  \"olden\": 1,\n  \"z\": 4\n}\n");
 }
+
+#[test]
+fn import_does_not_deny_a_write_whose_response_was_lost() {
+    let (cli, _) = proxy::start("/Txn", |_, _| Fault::LoseResponse);
+    cli.write("app.json", r#"{"k": 1}"#);
+    cli.fails("import n app.json --timeout 3s", 1, "possibly 1 more").omits("no entries");
+}

@@ -352,7 +352,11 @@ async fn write(
         let response = session.client.txn(request).await.map_err(|error| {
             let bad_key = rejected_operation(&error).and_then(|index| keys.get(index));
             let reason = bad_key.map(|key| format!(" because of {key:?}")).unwrap_or_default();
+            let is_unknown = matches!(error, llm_config_client::Error::OutcomeUnknown { .. });
             let state = match progress.keys.len() {
+                written if is_unknown => {
+                    format!("the import wrote {written} entries, and possibly {} more", keys.len())
+                }
                 0 => format!("no entries were written to {:?}", destination.namespace),
                 written => format!("the import stopped after writing {written} entries"),
             };
