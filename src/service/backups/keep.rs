@@ -58,7 +58,9 @@ impl Backups {
             files::sync_dir(self.inner.replica.data_dir()).map_err(dir_error)?;
         }
         let newest = files::list(dir).map_err(dir_error)?.into_iter().next();
-        self.check_space(newest.as_ref().map_or(0, |file| file.bytes)).map_err(dir_error)??;
+        let last_bytes = newest.as_ref().map_or(0, |file| file.bytes);
+        let expected = last_bytes.max(self.inner.replica.backup_bytes_estimate());
+        self.check_space(dir, expected).map_err(dir_error)??;
 
         let temporary = TempFile(dir.join(format!("{TEMPORARY}{}", Uuid::new_v4().simple())));
         let summary = self.write_file(&temporary.0)?;
@@ -81,11 +83,10 @@ impl Backups {
         Ok(file)
     }
 
-    /// Returns an error if the backup is unlikely to fit on disk, based on the size of the stored
-    /// data. The backup needs at least `bytes_min`.
-    fn check_space(&self, bytes_min: u64) -> io::Result<Result<()>> {
-        let expected = bytes_min.max(self.inner.replica.backup_bytes_estimate());
-        let free = free_bytes(self.inner.replica.data_dir())?;
+    /// Returns an error unless `expected` bytes fit in `dir` in addition to the disk reserve. The
+    /// backup directory can be on another file system than the data directory.
+    fn check_space(&self, dir: &Path, expected: u64) -> io::Result<Result<()>> {
+        let free = free_bytes(dir)?;
         let reserve = self.inner.limits.disk_reserve_bytes;
         if free >= reserve.saturating_add(expected) {
             return Ok(Ok(()));
@@ -122,8 +123,8 @@ impl Backups {
         let dir = self.inner.replica.data_dir();
         let dir_error = |error: io::Error| at(dir, error);
         let headroom = self.inner.limits.disk_reserve_bytes;
-        self.check_space(self.inner.replica.backup_bytes_estimate().saturating_add(headroom))
-            .map_err(dir_error)??;
+        let expected = self.inner.replica.backup_bytes_estimate().saturating_add(headroom);
+        self.check_space(dir, expected).map_err(dir_error)??;
         let mut file = tempfile::tempfile_in(dir).map_err(dir_error)?;
         self.write_guarded(&file, dir)?;
         file.rewind().map_err(dir_error)?;
