@@ -437,7 +437,12 @@ impl TenantService for Node {
 #[tonic::async_trait]
 impl ClientService for Node {
     async fn leave(&self, request: Request<v1::LeaveRequest>) -> Reply<v1::LeaveResponse> {
-        let call = Call::new(&request, "DELETE", &["clients", &request.get_ref().id]);
+        let id = &request.get_ref().id;
+        let mut call = Call::new(&request, "DELETE", &["clients", id]);
+        // An HTTP client deletes the path of its report, which also contains the namespace.
+        if let Some(report) = self.cluster.state().received("reports", id).first() {
+            call.0["path"] = report["path"].clone();
+        }
         self.serve(call, |_, _| Ok(v1::LeaveResponse::default())).await
     }
 
