@@ -39,3 +39,23 @@ fn rejects_input_before_connecting() {
     }
     cli.fails("import f.json n", 2, "namespace first");
 }
+
+#[test]
+fn counts_omitted_inherited_entries() {
+    let cli = Cli::secured();
+    for entry in ["a 1", "b 1", "c 1", "c 2 -e production", "s text --string --secret"] {
+        cli.ok(&format!("set n {entry}"));
+    }
+    cli.ok("list n -e prod").says("omitted 3 entries that production inherits; run `resolve`");
+    cli.ok("list n -e prod --prefix a").says("omitted 1 entry that");
+    cli.ok("list n -e edge").says("omitted 4 entries that edge inherits");
+    cli.ok("export n -e prod").prints_only("{\n  \"c\": 2\n}\n").says("omitted 2 entries that");
+    for command in ["list n", "list n -e prod --prefix c", "export n -e prod --resolve"] {
+        cli.ok(command).omits("inherits");
+    }
+
+    cli.ok("role put narrow --grant read@n:production");
+    cli.add_token("ada", "--role narrow");
+    cli.ok("list n -e prod --token-file ada");
+    cli.ok("audit list").omits("access.denied");
+}

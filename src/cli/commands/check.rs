@@ -67,7 +67,7 @@ pub(crate) async fn run(session: &Session, args: Check) -> anyhow::Result<()> {
         }),
     })?;
     if checked + secrets == 0 && pattern.is_none() {
-        hints::explain_empty(session, &args.namespace, None).await;
+        hints::explain_empty(session, &args.namespace).await;
     }
     if secrets > 0 {
         say!("skipped {} (secrets are not checked)", output::entries(secrets));

@@ -124,14 +124,17 @@ pub(crate) async fn list(session: &Session, args: args::ListEntries) -> anyhow::
     })
     .await?;
     if entries.is_empty() && args.prefix.is_empty() {
-        hints::explain_empty(session, &args.namespace, Some("run `resolve`")).await;
+        hints::explain_empty(session, &args.namespace).await;
     }
     if !all && !workflow::selects_rollouts(&args.prefix) {
         hide_rows(session.output, &mut entries, "rollout", |entry| {
             is_rollout(&entry.key, &entry.value)
         });
     }
-    session.output.print(&EntryView::all(entries)?, |entries| entries_table(entries))
+    session.output.print(&EntryView::all(entries)?, |entries| entries_table(entries))?;
+    let is_selected = |value: &v1::ResolvedValue| value.key.starts_with(&args.prefix);
+    hints::mention_inherited(session, &args.namespace, "run `resolve`", is_selected).await;
+    Ok(())
 }
 
 pub(crate) async fn namespaces(session: &Session, args: args::Namespaces) -> anyhow::Result<()> {
@@ -171,7 +174,7 @@ pub(crate) async fn resolve(session: &Session, args: args::Resolve) -> anyhow::R
     let shows_rollouts = args.all || args.change.is_some();
     let mut response = layers::resolve(&session.client, request, args.change).await?;
     if response.values.is_empty() {
-        hints::explain_empty(session, &response.namespace, None).await;
+        hints::explain_empty(session, &response.namespace).await;
     }
     if !shows_rollouts {
         hide_rows(session.output, &mut response.values, "rollout", |resolved| {

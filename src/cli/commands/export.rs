@@ -25,9 +25,14 @@ pub(crate) async fn run(session: &Session, export: &Export) -> anyhow::Result<()
     let document = document(session, export, &response)?;
     output::write(&document.text)?;
     say!("{}", document.summary);
+    let namespace = export.namespace.name();
     if response.values.is_empty() {
-        let inherited = (!export.resolve).then_some("add `--resolve`");
-        hints::explain_empty(session, export.namespace.name(), inherited).await;
+        hints::explain_empty(session, namespace).await;
+    }
+    if !export.resolve {
+        // Secrets are omitted even with --resolve.
+        hints::mention_inherited(session, namespace, "add `--resolve`", |value| !value.secret)
+            .await;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Explains missing keys and empty results: an inherited key, or a misspelled namespace.
+//! Explains missing keys and incomplete results: inherited keys, or a misspelled namespace.
 //!
 //! Hints come from normal reads with the caller's credentials, so they reveal nothing that the
 //! caller cannot already read. A hint is omitted if its reads fail.
@@ -7,13 +7,18 @@ use std::time::Duration;
 
 use llm_config_client::{Client, Environment, Error, v1};
 use llm_config_values::closest_name;
+use llm_config_values::rollout::is_rollout;
 use tokio::time::timeout;
 
+use crate::args::Consistency;
+use crate::output;
 use crate::session::{Session, permissions};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Limits the reads that add a note to a command that has already succeeded.
 pub(crate) const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Shorter than [`NOTE_TIMEOUT`], because the note is still useful without its count.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 const NAMESPACES_COMPARED: u32 = 1000;
 
 /// The request that failed, which determines the hint.
@@ -53,27 +58,85 @@ pub(crate) async fn explain_missing<T>(
     result
 }
 
-/// Prints a hint for a namespace that returned no entries. `how_to_resolve` is the advice for
-/// including inherited entries, or `None` if they were included.
-pub(crate) async fn explain_empty(
-    session: &Session,
-    namespace: &str,
-    how_to_resolve: Option<&str>,
-) {
+/// Prints the hints for a namespace that returned no entries.
+pub(crate) async fn explain_empty(session: &Session, namespace: &str) {
     let Ok(Ok(hint)) = timeout(TIMEOUT, unknown_namespace(&session.client, namespace)).await else {
         return;
     };
     let hint = hint.unwrap_or_else(|| {
         let environment = session.global.environment();
-        let alternative = how_to_resolve
-            .filter(|_| environment != Environment::Base.as_str())
-            .map(|advice| format!(", or {advice} to include inherited entries"))
-            .unwrap_or_default();
         format!(
-            "{namespace:?} has no entries in {environment}; use --env to select another environment{alternative}"
+            "{namespace:?} has no entries in {environment}; use --env to select another environment"
         )
     });
     say!("hint: {hint}");
+    mention_children(session, namespace).await;
+}
+
+/// Reports how many inherited entries a command omitted, if any. `how_to_include` is an instruction
+/// such as "add `--resolve`".
+pub(crate) fn mention_omitted(count: usize, environment: &str, how_to_include: &str) {
+    mention_omitted_items(count, &output::entries(count), environment, how_to_include);
+}
+
+/// Like [`mention_omitted`], for `items` such as "2 rollouts".
+pub(crate) fn mention_omitted_items(
+    count: usize,
+    items: &str,
+    environment: &str,
+    how_to_include: &str,
+) {
+    if count > 0 {
+        let pronoun = if count == 1 { "it" } else { "them" };
+        say!(
+            "note: omitted {items} that {environment} inherits; {how_to_include} to include {pronoun}"
+        );
+    }
+}
+
+/// Counts and reports the inherited entries of a namespace, for a command that reads only the
+/// environment's own entries. `is_selected` applies the command's other filters.
+pub(crate) async fn mention_inherited(
+    session: &Session,
+    namespace: &str,
+    how_to_include: &str,
+    is_selected: impl Fn(&v1::ResolvedValue) -> bool,
+) {
+    let environment = session.global.environment_name();
+    if environment == Environment::Base.as_str() {
+        return;
+    }
+    let values = Box::pin(inherited_values(&session.client, namespace, &environment));
+    if let Ok(Ok(values)) = timeout(COUNT_TIMEOUT, values).await {
+        let count = values.into_iter().filter(is_selected).count();
+        mention_omitted(count, &environment, how_to_include);
+    } else {
+        say!(
+            "note: omitted any entries that {environment} inherits; {how_to_include} to include them"
+        );
+    }
+}
+
+/// Omits rollouts. Returns no values if the caller is not allowed to resolve the environment.
+async fn inherited_values(
+    client: &Client,
+    namespace: &str,
+    environment: &str,
+) -> Result<Vec<v1::ResolvedValue>, Error> {
+    let readable = permissions::readable_sources(client, namespace, environment).await?;
+    if readable != Environment::fallback_of(environment) {
+        return Ok(Vec::new());
+    }
+    let request = v1::ResolveRequest {
+        namespace: namespace.to_owned(),
+        environment: environment.to_owned(),
+        // A note must not wait for a quorum.
+        read: Some(Consistency::Cached.options()),
+        reveal: false,
+    };
+    let mut values = client.resolve(request).await?.values;
+    values.retain(|value| value.source != environment && !is_rollout(&value.key, &value.value));
+    Ok(values)
 }
 
 /// Prints the hints for a command that selected no key in a namespace.
