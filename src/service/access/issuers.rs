@@ -1,6 +1,8 @@
 //! The rules that keep access changes in effect when an issuer's URL changes. They depend on this
 //! node's options, so the state machine can't apply them.
 
+use std::collections::BTreeSet;
+
 use llm_config_domain::identity::{self, BindingKind, Profile, UserId};
 use llm_config_domain::{Reader, StoreError};
 use llm_config_oidc::JwtVerifier;
@@ -36,19 +38,34 @@ impl Issuers {
         if issuers.requires_bindings || identity::has_had_bindings(state, main)? {
             return Ok(issuers);
         }
-        // Bindings for workloads alone have never turned off the main issuer's role names.
-        let mut found = identity::bindings(state)?
-            .iter()
-            .any(|binding| binding.kind != BindingKind::Workload && !issuers.has(&binding.issuer));
-        for user in identity::users(state, None, usize::MAX)? {
-            let issuer = &user.profile.id.issuer;
-            // Only the main issuer's users have sessions.
-            let was_main =
-                !user.sessions.is_empty() || user.updated_at_ms > 0 && !issuers.has(issuer);
-            found = found || was_main && identity::has_had_bindings(state, issuer)?;
-        }
-        issuers.requires_bindings = found;
+        issuers.requires_bindings = issuers.earlier_main_had_bindings(state)?;
         Ok(issuers)
+    }
+
+    /// Returns whether an earlier `--jwt-issuer` had role bindings.
+    fn earlier_main_had_bindings(&self, state: &dyn Reader) -> Result<bool, StoreError> {
+        for binding in identity::bindings(state)? {
+            // Bindings for workloads alone have never turned off the main issuer's role names.
+            if binding.kind != BindingKind::Workload && !self.has(&binding.issuer) {
+                return Ok(true);
+            }
+        }
+        // After an issuer's bindings are deleted, only its users show that it was the main issuer.
+        let mut main_issuers = BTreeSet::new();
+        for user in identity::users(state, None, usize::MAX)? {
+            let issuer = user.profile.id.issuer;
+            let was_replaced = user.updated_at_ms > 0 && !self.has(&issuer);
+            // Only the main issuer's users have sessions.
+            if was_replaced || !user.sessions.is_empty() {
+                main_issuers.insert(issuer);
+            }
+        }
+        for issuer in &main_issuers {
+            if identity::has_had_bindings(state, issuer)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(super) fn has(&self, url: &str) -> bool {

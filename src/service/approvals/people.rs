@@ -189,20 +189,25 @@ impl Approval {
                 token => token_id = token.map(|token| token.id),
             }
         }
-        let (roles, user) = (self.roles.clone(), self.latest_profile(state)?.map(Box::new));
-        if let (None, Some(profile)) = (&token_id, &user)
-            && let Ok(access) = identity::evaluate(state, profile, None, now_ms)?
-            && role_groups.denies(&access.profile)
-        {
-            return Ok(Vec::new());
-        }
-        let authority = Authorization { token_id, roles, user, ..Authorization::default() };
-        let permissions = policy::current_permissions(state, &authority, now_ms)?;
-        let can_approve = |environment: &Environment| {
-            permissions
-                .as_ref()
-                .is_some_and(|all| all.allow(Action::Approve, namespace, *environment))
+        let permissions = match (token_id, self.latest_profile(state)?) {
+            (None, Some(profile)) => match identity::evaluate(state, &profile, None, now_ms)? {
+                // Role-name groups are a node option, which the domain's evaluation doesn't know.
+                Ok(access) if !role_groups.denies(&access.profile) => Some(access.permissions),
+                Ok(_) | Err(_) => None,
+            },
+            (token_id, profile) => {
+                let authority = Authorization {
+                    token_id,
+                    roles: self.roles.clone(),
+                    user: profile.map(Box::new),
+                    ..Authorization::default()
+                };
+                policy::current_permissions(state, &authority, now_ms)?
+            }
         };
+        let Some(permissions) = permissions else { return Ok(Vec::new()) };
+        let can_approve =
+            |environment: &Environment| permissions.allow(Action::Approve, namespace, *environment);
         Ok(environments::all(state)?.into_iter().filter(can_approve).collect())
     }
 

@@ -274,6 +274,17 @@ impl Change {
         address: &Address,
         role_groups: RoleGroups,
     ) -> Result<Option<Self>> {
+        let Some(mut change) = Self::find_uncounted(state, address)? else { return Ok(None) };
+        change.count_approvals(state, role_groups)?;
+        Ok(Some(change))
+    }
+
+    /// Like [`Self::find`], but doesn't count approvals. The result must not be used to decide the
+    /// proposal, because `waits_for`, `received` and `protected` are empty.
+    pub(crate) fn find_uncounted<R: Reader + ?Sized>(
+        state: &R,
+        address: &Address,
+    ) -> Result<Option<Self>> {
         let versions = match query::history(state, address, None, 2) {
             Ok(page) => page.items,
             Err(query::QueryError::Rejected(_)) => return Ok(None),
@@ -284,19 +295,37 @@ impl Change {
             Some(Proposal { is_erased: version.is_erased, ..proposal })
         });
         match proposal.zip(versions.into_iter().next()) {
-            Some((proposal, entry)) => {
-                Self::evaluate(state, entry, proposal, role_groups).map(Some)
-            }
+            Some((proposal, entry)) => Self::uncounted(state, entry, proposal).map(Some),
             None => Ok(None),
         }
     }
 
+    /// Determines the state of a proposal, its outdated keys and the approvals that it still needs.
     pub(crate) fn evaluate<R: Reader + ?Sized>(
         state: &R,
         entry: Entry,
         proposal: Proposal,
         role_groups: RoleGroups,
     ) -> Result<Self> {
+        let mut change = Self::uncounted(state, entry, proposal)?;
+        change.count_approvals(state, role_groups)?;
+        Ok(change)
+    }
+
+    fn count_approvals<R: Reader + ?Sized>(
+        &mut self,
+        state: &R,
+        role_groups: RoleGroups,
+    ) -> Result<()> {
+        // Later changes to policies and permissions don't affect a closed proposal.
+        if self.entry.deleted() {
+            return Ok(());
+        }
+        let requirements = Requirements::of(state, &self.namespace, self.environment())?;
+        requirements.review(state, self, role_groups)
+    }
+
+    fn uncounted<R: Reader + ?Sized>(state: &R, entry: Entry, proposal: Proposal) -> Result<Self> {
         let namespace = entry.address.namespace.proposal_target();
         let namespace =
             namespace.ok_or_else(|| ServiceError::internal("entry is not a proposal"))?;
@@ -315,11 +344,6 @@ impl Change {
                 if change.was_applied(state)? { ChangeState::Done } else { ChangeState::Declined };
             return Ok(change);
         }
-        Requirements::of(state, &change.namespace, change.environment())?.review(
-            state,
-            &mut change,
-            role_groups,
-        )?;
         let paused = change.paused_promotions(state)?;
         for index in 0..change.proposal.operations.len() {
             let edit = &change.proposal.operations[index];
@@ -515,8 +539,7 @@ pub fn preview<'s, R: Reader + ?Sized>(
                 key: key.clone(),
                 environment,
             };
-            // A preview doesn't depend on which approvals count.
-            let Some(change) = Change::find(state, &address, RoleGroups::Off)? else { continue };
+            let Some(change) = Change::find_uncounted(state, &address)? else { continue };
             let change = require_pending(change)?;
             change.check_current()?;
             return simulate(state, &change.transaction(|_| String::new())?);

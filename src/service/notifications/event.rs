@@ -8,7 +8,6 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::audited;
-use crate::access::RoleGroups;
 use crate::approvals::stored::{Change, ChangeState};
 use crate::error::{Result, ServiceError};
 
@@ -67,8 +66,7 @@ fn step(view: &View, entry: &Entry) -> Result<Option<(&'static str, Summary)>> {
     {
         return Ok(None);
     }
-    // An event doesn't depend on which approvals still count.
-    let change = match Change::find(view, address, RoleGroups::Off) {
+    let change = match Change::find_uncounted(view, address) {
         Ok(Some(change)) => change,
         // A malformed entry that was written directly must not block later events.
         Ok(None) | Err(ServiceError::InvalidArgument { .. }) => return Ok(None),

@@ -85,12 +85,7 @@ impl Service {
                 let context = context.based_on(basis);
                 let context = &context.cleared(Clearance::Approved(approved));
                 if let Some(entry) = self.commit_step(context, &request_command, txn, last).await? {
-                    return Change::evaluate(
-                        &self.replica().view(),
-                        entry,
-                        proposal,
-                        self.role_groups(),
-                    );
+                    return self.evaluate_proposal(entry, proposal);
                 }
             }
             Err(ServiceError::overloaded("the proposal is being updated concurrently"))
@@ -140,7 +135,7 @@ impl Service {
         if !is_repeated {
             proposal.approvals.push(Approval::new(caller, comment, wall_clock_ms()));
         }
-        let change = Change::evaluate(&self.replica().view(), entry, proposal, self.role_groups())?;
+        let change = self.evaluate_proposal(entry, proposal)?;
         let (address, expected_version) =
             (change.entry.address.clone(), Some(change.entry.version));
         let step = Some(Step::Approve);

@@ -20,7 +20,7 @@ use llm_config_domain::{
 use llm_config_replica::View;
 
 use crate::access::RoleGroups;
-use crate::approvals::stored::{self, Change};
+use crate::approvals::stored::{self, Change, Proposal};
 use crate::error::{Result, ServiceError};
 use crate::request::{Listed, PageOptions, ReadOptions, Target, environment};
 use crate::workflows::{DESCENDANTS, Inherited, Workflow, WorkflowQuery};
@@ -202,6 +202,11 @@ impl Service {
     ) -> Result<Listed<Change>> {
         self.list_changes(context, String::new(), String::new(), Inherited::Excluded, true, page)
             .await
+    }
+
+    /// Evaluates a proposal against this node's current state.
+    fn evaluate_proposal(&self, entry: Entry, proposal: Proposal) -> Result<Change> {
+        Change::evaluate(&self.replica().view(), entry, proposal, self.role_groups())
     }
 
     fn role_groups(&self) -> RoleGroups {

@@ -203,12 +203,7 @@ impl Service {
             if let Some(entry) =
                 self.commit_step(context, request_command, step, TxnOp::Set(set)).await?
             {
-                return Change::evaluate(
-                    &self.replica().view(),
-                    entry,
-                    proposal,
-                    self.role_groups(),
-                );
+                return self.evaluate_proposal(entry, proposal);
             }
         }
         Err(ServiceError::invalid(
