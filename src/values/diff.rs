@@ -142,16 +142,34 @@ fn by_words(sides: [(&[&str], Range<usize>); 2], timeout: Duration) -> [Vec<Line
 
 /// Splits a line into alphanumeric runs and single other characters. Chinese and Japanese are split
 /// into characters because they don't put spaces between words.
-fn words(mut rest: &str) -> impl Iterator<Item = &str> {
-    let is_word_char =
-        |char: char| char.is_alphanumeric() && !('\u{2e80}'..='\u{9fff}').contains(&char);
+pub(crate) fn words(mut rest: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
-        let first = rest.chars().next()?;
-        let end = rest.find(|char| !is_word_char(char)).unwrap_or(rest.len()).max(first.len_utf8());
+        if rest.is_empty() {
+            return None;
+        }
+        let mut pairs = rest.chars().zip(rest.char_indices().skip(1));
+        let boundary = pairs.find(|(previous, (_, next))| !are_joined(*previous, *next));
+        let end = boundary.map_or(rest.len(), |(_, (at, _))| at);
         let word;
         (word, rest) = rest.split_at(end);
         Some(word)
     })
+}
+
+/// Returns whether two adjacent characters belong to one word or emoji.
+fn are_joined(previous: char, next: char) -> bool {
+    const JOINER: char = '\u{200d}';
+    let is_word_char =
+        |char: char| char.is_alphanumeric() && !('\u{2e80}'..='\u{9fff}').contains(&char);
+    let is_flag_letter = |char: char| ('\u{1f1e6}'..='\u{1f1ff}').contains(&char);
+    // Combining accents, the emoji variation selector and skin tones.
+    let is_modifier =
+        matches!(next, '\u{300}'..='\u{36f}' | '\u{fe0f}' | '\u{1f3fb}'..='\u{1f3ff}');
+    let pair = [previous, next];
+    is_modifier
+        || pair.contains(&JOINER)
+        || pair.into_iter().all(is_word_char)
+        || pair.into_iter().all(is_flag_letter)
 }
 
 #[cfg(test)]

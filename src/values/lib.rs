@@ -11,6 +11,7 @@ pub mod rollout;
 pub mod schemas;
 pub mod scheme;
 pub mod signs;
+pub mod summary;
 pub mod template;
 mod typos;
 pub mod variables;

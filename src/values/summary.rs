@@ -1,0 +1,188 @@
+//! Summarizes a change to a value in one line, such as `…within 30 → 60 days…`.
+//!
+//! The summary descends to the first field or item that differs, and then to the first words that
+//! differ. Credentials are masked before anything is cut, because a part of a key is no longer
+//! recognizable. The time is linear in the size of the values.
+
+mod excerpt;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::fmt;
+
+use serde_json::value::RawValue;
+
+use crate::credentials::mask_credentials;
+use crate::json::Tree;
+
+pub use excerpt::Excerpt;
+use excerpt::{clip, visible};
+
+/// Values of up to this length are shown whole.
+const SHORT_CHARS: usize = 40;
+
+/// The first difference between two values. All text is short, printable and on one line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Summary {
+    /// The location, such as `params.temperature` or `message 1 (system)`. Empty at the top level.
+    pub path: String,
+    pub edit: Edit,
+    /// Whether the values also differ elsewhere.
+    pub has_more: bool,
+}
+
+/// What happened at a [`Summary`]'s path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Edit {
+    /// A value was added, removed or replaced. Each side is JSON, which is truncated if it is long.
+    Value { removed: Option<String>, added: Option<String> },
+    /// A part of a string changed.
+    Text(Excerpt),
+    /// An object has the same fields in a different order.
+    Reordered,
+    /// The values are equal, and too long to show whole.
+    Unchanged,
+}
+
+impl Summary {
+    /// Compares the old and new JSON of the entry `key`, where `None` means that it isn't set.
+    /// Returns `None` if a value can't be parsed. Callers must not pass a secret's plaintext.
+    #[must_use]
+    pub fn of(key: &str, values: [Option<&str>; 2]) -> Option<Self> {
+        let [old, new] = values.map(|json| json.map(serde_json::from_str::<&RawValue>).transpose());
+        let [old, new] = mask_credentials(key, [old.ok()?, new.ok()?]).map(|value| match value {
+            Some(value) => Tree::of(&value).map(Some),
+            None => Some(None),
+        });
+        Some(match (old?, new?) {
+            (Some(old), Some(new)) if !is_short(&old) || !is_short(&new) => {
+                let summary = compare("", &old, &new);
+                Self { path: visible(&clip(&summary.path)), ..summary }
+            }
+            (old, new) => replace("", old.as_ref(), new.as_ref()),
+        })
+    }
+
+    fn at(path: &str, edit: Edit) -> Self {
+        Self { path: path.to_owned(), edit, has_more: false }
+    }
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.path.is_empty() {
+            write!(f, "{}: ", self.path)?;
+        }
+        match &self.edit {
+            Edit::Value { removed, added } => {
+                let [old, new] =
+                    [removed, added].map(|side| side.as_deref().unwrap_or("(not set)"));
+                write!(f, "{old} → {new}")?;
+            }
+            Edit::Text(excerpt) => write!(f, "{excerpt}")?,
+            Edit::Reordered => f.write_str("(fields reordered)")?,
+            Edit::Unchanged => f.write_str("(same value)")?,
+        }
+        if self.has_more {
+            f.write_str(" (and more)")?;
+        }
+        Ok(())
+    }
+}
+
+fn is_short(value: &Tree) -> bool {
+    value.compact().chars().nth(SHORT_CHARS).is_none()
+}
+
+fn replace(path: &str, old: Option<&Tree>, new: Option<&Tree>) -> Summary {
+    let [removed, added] = [old, new].map(|value| Some(visible(&clip(&value?.compact()))));
+    Summary::at(path, Edit::Value { removed, added })
+}
+
+fn compare(path: &str, old: &Tree, new: &Tree) -> Summary {
+    if old.same(new) {
+        return Summary::at(path, Edit::Unchanged);
+    }
+    match (old, new) {
+        (Tree::Object(old), Tree::Object(new)) => compare_fields(path, old, new),
+        (Tree::Array(old), Tree::Array(new)) => compare_items(path, old, new),
+        (Tree::String(before), Tree::String(after)) if !is_short(old) || !is_short(new) => {
+            let (excerpt, has_more) = Excerpt::first(before, after);
+            Summary { has_more, ..Summary::at(path, Edit::Text(excerpt)) }
+        }
+        _ => replace(path, Some(old), Some(new)),
+    }
+}
+
+/// Compares a field or an item that can be missing on one side.
+fn compare_optional(path: &str, old: Option<&Tree>, new: Option<&Tree>) -> Summary {
+    match (old, new) {
+        (Some(old), Some(new)) => compare(path, old, new),
+        _ => replace(path, old, new),
+    }
+}
+
+fn compare_fields(path: &str, old: &[(String, Tree)], new: &[(String, Tree)]) -> Summary {
+    let [before, after] = [old, new]
+        .map(|fields| fields.iter().map(|(name, value)| (name, value)).collect::<HashMap<_, _>>());
+    let written =
+        new.iter().filter(|(name, value)| !before.get(name).is_some_and(|old| old.same(value)));
+    let removed = old.iter().filter(|(name, _)| !after.contains_key(name));
+    let mut changed = written.chain(removed);
+    let Some((name, _)) = changed.next() else { return Summary::at(path, Edit::Reordered) };
+
+    let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+    let mut summary = compare_optional(&path, before.get(name).copied(), after.get(name).copied());
+    summary.has_more |= changed.next().is_some();
+    summary
+}
+
+fn compare_items(path: &str, old: &[Tree], new: &[Tree]) -> Summary {
+    let (index, old, new) = trim_common(old, new, Tree::same);
+    let mut before = old.first();
+    let mut after = new.first();
+    // If the first item only moved, the difference is the item that displaced it.
+    let contains = |items: &[Tree], item: &Tree| items.iter().any(|other| other.same(item));
+    if new.len() > old.len() && before.is_some_and(|item| contains(new, item)) {
+        before = None;
+    } else if old.len() > new.len() && after.is_some_and(|item| contains(old, item)) {
+        after = None;
+    }
+
+    let role = after.or(before).and_then(|item| item.get("role")?.as_str());
+    let mut summary = match role {
+        Some(role) if path == "messages" => {
+            compare_messages(&format!("message {} ({role})", index + 1), before, after)
+        }
+        _ => compare_optional(&format!("{path}[{index}]"), before, after),
+    };
+    summary.has_more |= old.len() > 1 || new.len() > 1;
+    summary
+}
+
+/// Compares two chat messages, whose label also stands for their `content` field.
+fn compare_messages(label: &str, old: Option<&Tree>, new: Option<&Tree>) -> Summary {
+    let (Some(old), Some(new)) = (old, new) else {
+        let [old, new] = [old, new].map(|message| message?.get("content").or(message));
+        return replace(label, old, new);
+    };
+    let mut summary = compare(label, old, new);
+    if summary.path.strip_prefix(label) == Some(".content") {
+        summary.path.truncate(label.len());
+    }
+    summary
+}
+
+/// Removes the common start and end of two lists. Returns the length of that start, and what remains.
+fn trim_common<'a, T>(
+    old: &'a [T],
+    new: &'a [T],
+    same: impl Fn(&T, &T) -> bool,
+) -> (usize, &'a [T], &'a [T]) {
+    let start = old.iter().zip(new).take_while(|(a, b)| same(a, b)).count();
+    let old = &old[start..];
+    let new = &new[start..];
+    let end = old.iter().rev().zip(new.iter().rev()).take_while(|(a, b)| same(a, b)).count();
+    (start, &old[..old.len() - end], &new[..new.len() - end])
+}
