@@ -86,3 +86,31 @@ fn cluster_can_be_backed_up_after_every_directory_is_deleted() {
         assert_contains(&list, "-r1.backup");
     }
 }
+
+#[test]
+fn cached_backup_works_after_an_election_without_directories() {
+    let mut cluster = Cluster::started(3);
+    cluster.nodes[0].put_with_retry("key", "1");
+    for node in &cluster.nodes {
+        node.wait_for_value("key", 1.into());
+    }
+    let leader = cluster.leader();
+    for node in &cluster.nodes {
+        wait_until("the directory is deleted", || fs::remove_dir_all(&node.data_dir).is_ok());
+    }
+    for node in &cluster.nodes {
+        wait_for_check(node, "storage", "--consistency cached", 503);
+    }
+    let term = |node: &Node| node.cluster()?["term"].as_u64();
+    let old_term = term(&cluster.nodes[leader]).unwrap();
+    cluster.nodes.remove(leader).kill();
+    wait_until("an election starts", || {
+        cluster.nodes.iter().all(|node| term(node) > Some(old_term))
+    });
+
+    let store = tempfile::tempdir().unwrap();
+    let create = ["backup", "create", "--consistency", "cached", "--to"];
+    succeed(cluster.cli().args(create).arg(store.path()));
+    let list = succeed(cluster.cli().args(["backup", "list", "--from"]).arg(store.path()));
+    assert_contains(&list, "-r1.backup");
+}

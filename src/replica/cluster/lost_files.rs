@@ -19,12 +19,14 @@ const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Describes the problem if new entries would be lost at the next start.
 pub(crate) fn data_loss(node: &Node) -> Option<String> {
-    let advice = "keep this node running, and save its data with `llm-config backup create`";
+    // A leader that is elected now can't commit its first entry, so it serves no linearizable read.
+    let advice = "keep this node running, and save its data with `llm-config backup create` \
+                  (if that fails, add `--consistency cached`)";
     node.log.stats().is_deleted().then(|| describe(node, advice))
 }
 
 /// Returns whether this leader must not hand over. If the other voters have lost their files too, no
-/// successor could serve a backup. If they haven't, [`watch`] stops this node.
+/// successor could serve a linearizable backup. If they haven't, [`watch`] stops this node.
 pub(crate) fn must_keep_leading(node: &Node) -> bool {
     node.log.stats().is_deleted()
 }
