@@ -16,7 +16,8 @@ use crate::format::codec::vote_to_proto;
 use crate::network::connections::Purpose;
 use crate::network::peer_identity::should_log;
 use crate::node::Node;
-use crate::progress;
+use crate::peers::voters::Voters;
+use crate::progress::{self, Tracker};
 
 /// The wait after each attempt, in progress timeouts. The first successor may have been a bad
 /// choice, so the second attempt follows quickly.
@@ -90,20 +91,23 @@ pub(crate) async fn watch(node: &Node) {
         }
         if let Some(stall) = node.local.progress.own_stall() {
             attempt(node, &format!("it {stall}")).await;
-        } else if misses_a_voter || cuts_off_a_voter(node) {
+        } else if misses_a_voter
+            || cuts_off_a_voter(&node.voters(), broken_links(node), &node.local.progress)
+        {
             attempt(node, "its broken links cut off a voter").await;
         }
     }
 }
 
+fn broken_links(node: &Node) -> BTreeSet<u64> {
+    node.local.connections.link_problems().into_keys().collect()
+}
+
 /// Returns whether a broken link keeps a voter from sending writes or receiving entries. This leader
 /// may still commit everything that reaches it. If most of its links work, the fault is that voter's.
-fn cuts_off_a_voter(node: &Node) -> bool {
-    let voters = node.voters();
-    let mut broken: BTreeSet<u64> = node.local.connections.link_problems().into_keys().collect();
+fn cuts_off_a_voter(voters: &Voters, mut broken: BTreeSet<u64>, reports: &Tracker) -> bool {
     broken.retain(|id| voters.contains(*id));
-    let is_cut_off =
-        |id: &u64| node.local.progress.cannot_forward(*id) || progress::is_stuck(node, *id);
+    let is_cut_off = |id: &u64| reports.cannot_forward(*id) || reports.is_peer_stuck(*id);
     voters.needs_any_of(&broken) && broken.iter().any(is_cut_off)
 }
 
@@ -112,13 +116,20 @@ fn cuts_off_a_voter(node: &Node) -> bool {
 fn reached_only_by_peers(node: &Node) -> BTreeSet<u64> {
     let local = &node.local;
     let peers = node.voters().0.into_iter().flatten().filter(|id| *id != local.node_id());
-    let (reached, mut missed): (BTreeSet<u64>, BTreeSet<u64>) =
-        peers.partition(|id| local.reachable(*id));
-    let problems = local.connections.link_problems();
-    if reached.is_empty() || !reached.iter().all(|id| problems.contains_key(id)) {
+    let (reached, missed) = peers.partition(|id| local.reachable(*id));
+    lost_to_firewall(&reached, missed, &broken_links(node), &local.progress)
+}
+
+fn lost_to_firewall(
+    reached: &BTreeSet<u64>,
+    mut missed: BTreeSet<u64>,
+    broken: &BTreeSet<u64>,
+    reports: &Tracker,
+) -> BTreeSet<u64> {
+    if reached.is_empty() || !reached.is_subset(broken) {
         return BTreeSet::new();
     }
-    for id in reached.into_iter().flat_map(|peer| local.progress.unreachable_from(peer)) {
+    for id in reached.iter().flat_map(|peer| reports.unreachable_from(*peer)) {
         missed.remove(&id);
     }
     missed
@@ -214,5 +225,33 @@ mod tests {
         assert!(leader.try_start(start - TIMEOUT) && leader.try_start(start));
         successor.learn(leader.to_proto().unwrap());
         assert!(!successor.try_start(start + TIMEOUT * 19));
+    }
+
+    #[test]
+    fn yields_for_a_cut_off_voter_only_if_most_links_are_broken() {
+        let voters = Voters(vec![[1, 2, 3].into()]);
+        let behind = pb::ProgressReport { behind_ms: Some(5_000), ..Default::default() };
+        for reply in [
+            pb::IdentifyReply { cannot_forward_to_you: true, ..Default::default() },
+            pb::IdentifyReply { progress: Some(behind), ..Default::default() },
+        ] {
+            let reports = Tracker::default();
+            reports.record_ping(4, &reply);
+            assert!(!cuts_off_a_voter(&voters, [2, 3, 4].into(), &reports), "4 is a learner");
+            reports.record_ping(3, &reply);
+            assert!(cuts_off_a_voter(&voters, [2, 3].into(), &reports));
+            assert!(!cuts_off_a_voter(&voters, [3].into(), &reports), "the fault is node 3's");
+        }
+    }
+
+    #[test]
+    fn blames_its_firewall_only_if_peers_reach_the_missing_voter() {
+        let reports = Tracker::default();
+        let lost =
+            |broken: BTreeSet<u64>| lost_to_firewall(&[2].into(), [3].into(), &broken, &reports);
+        assert_eq!(lost([2].into()), BTreeSet::from([3]));
+        assert!(lost(BTreeSet::new()).is_empty(), "new connections to node 2 work");
+        reports.record_ping(2, &pb::IdentifyReply { unreachable: vec![3], ..Default::default() });
+        assert!(lost([2].into()).is_empty(), "node 3 is down");
     }
 }

@@ -224,8 +224,18 @@ fn large_write_stall(node: &Node, leader: u64) -> Option<WriteStall> {
     if !broken.iter().any(has_lost_write) {
         return None;
     }
-    if leader == local.node_id() {
-        return node.voters().needs_any_of(&broken).then_some(WriteStall::Replication(broken));
+    stall_behind_links(broken, local.node_id(), leader, &node.voters())
+}
+
+/// Returns the step at which a write from node `own_id` would need a link to a `broken` voter.
+fn stall_behind_links(
+    broken: BTreeSet<u64>,
+    own_id: u64,
+    leader: u64,
+    voters: &Voters,
+) -> Option<WriteStall> {
+    if leader == own_id {
+        return voters.needs_any_of(&broken).then_some(WriteStall::Replication(broken));
     }
     broken.contains(&leader).then_some(WriteStall::Forwarding)
 }
@@ -245,4 +255,21 @@ pub(crate) fn summarize(node: &Node, leader: Option<u64>) -> ClusterProgress {
         failure_tolerance = tolerance::spare_voters(&node.voters(), &available);
     }
     ClusterProgress { stall, behind, is_apply_stuck: report.is_apply_stuck, failure_tolerance }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_mtu_stalls_writes_under_every_leader_that_needs_the_link() {
+        let voters = Voters(vec![[1, 2, 3].into()]);
+        let by_leader = |broken: BTreeSet<u64>| {
+            [1, 2, 3].map(|leader| stall_behind_links(broken.clone(), 1, leader, &voters))
+        };
+        let forwarding = || Some(WriteStall::Forwarding);
+        let replication = Some(WriteStall::Replication([2, 3].into()));
+        assert_eq!(by_leader([2, 3].into()), [replication, forwarding(), forwarding()]);
+        assert_eq!(by_leader([3].into()), [None, None, forwarding()]);
+    }
 }

@@ -152,7 +152,7 @@ impl Tracker {
         self.peers.lock().get(&id).is_some_and(|peer| peer.cannot_forward)
     }
 
-    pub(super) fn is_peer_stuck(&self, id: u64) -> bool {
+    pub(crate) fn is_peer_stuck(&self, id: u64) -> bool {
         self.peers.lock().get(&id).is_some_and(|peer| {
             peer.progress.behind_ms.is_some()
                 || peer.progress.is_apply_stuck

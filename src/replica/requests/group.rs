@@ -46,6 +46,19 @@ impl Queue {
         !self.is_waiting.load(Ordering::Relaxed)
             && self.sender.capacity() == self.sender.max_capacity()
     }
+
+    /// Takes the next write, and holds it until `turn` resolves. Returns both results.
+    async fn next_in_turn(
+        &self,
+        receiver: &mut mpsc::Receiver<Held>,
+        turn: impl Future<Output = bool>,
+    ) -> Option<(Held, bool)> {
+        let first = receiver.recv().await?;
+        self.is_waiting.store(true, Ordering::Relaxed);
+        let is_leader = turn.await;
+        self.is_waiting.store(false, Ordering::Relaxed);
+        Some((first, is_leader))
+    }
 }
 
 /// Adds a write to the next batch. Dropping the receiver cancels the write if it is still held.
@@ -67,13 +80,16 @@ pub(crate) fn submit(
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(mut queue) = node.held_writes.receiver.lock().take() else { return };
     let mut previous: Option<SentBatch> = None;
-    while let Some(first) = queue.recv().await {
-        node.held_writes.is_waiting.store(true, Ordering::Relaxed);
-        let is_leader = match previous.take() {
-            Some(previous) => previous.wait_for_turn(&node).await,
-            None => true,
+    loop {
+        let turn = async {
+            match previous.take() {
+                Some(previous) => previous.wait_for_turn(&node).await,
+                None => true,
+            }
         };
-        node.held_writes.is_waiting.store(false, Ordering::Relaxed);
+        let Some((first, is_leader)) = node.held_writes.next_in_turn(&mut queue, turn).await else {
+            return;
+        };
         let rest = std::iter::from_fn(|| queue.try_recv().ok());
         let writes = std::iter::once(first).chain(rest);
         if is_leader {
@@ -137,5 +153,35 @@ impl SentBatch {
             () = node.deposed() => false,
             () = is_stalled => false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[test]
+    fn lone_write_is_pending_until_its_turn() {
+        let queue = Queue::new(4);
+        let mut receiver = queue.receiver.lock().take().unwrap();
+        let (start_turn, turn) = oneshot::channel();
+        let mut next = Box::pin(queue.next_in_turn(&mut receiver, async { turn.await.unwrap() }));
+        assert!(next.as_mut().now_or_never().is_none());
+        assert!(queue.is_empty());
+
+        let permit = || Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        let admitted = Arc::new((permit(), permit()));
+        let write = Write { command: "put".into(), deadline: Instant::now(), admitted };
+        queue.sender.try_send((write, oneshot::channel().0)).unwrap();
+        assert!(!queue.is_empty());
+        assert!(next.as_mut().now_or_never().is_none());
+        assert!(!queue.is_empty(), "the write has left the channel, but is still held");
+
+        start_turn.send(true).unwrap();
+        assert!(next.now_or_never().is_some());
+        assert!(queue.is_empty());
     }
 }
