@@ -163,6 +163,9 @@ impl Local {
 
     /// Returns how long this node can go without hearing from its leader, or as the leader from a
     /// quorum, before it reports that it has no leader. No read depends on this for its freshness.
+    ///
+    /// Unlike in [`Self::reachable`], the whole allowance applies immediately. A leader only learns of
+    /// congestion from a response that is already late, and must then resume its heartbeats.
     pub(crate) fn contact_timeout(&self) -> Duration {
         self.tuning.election_timeout_max + self.progress.allowances.total()
     }
