@@ -98,6 +98,8 @@ pub(crate) struct Material {
     pub(crate) info: CertificateInfo,
     /// The certificate that limits the life of the chain, which may be a CA.
     pub(crate) first_to_expire: CertificateInfo,
+    /// The CA that expires next, unless `first_to_expire` is already a CA.
+    pub(crate) later_issuer: Option<CertificateInfo>,
     pub(crate) roots: Option<Arc<RootCertStore>>,
 }
 
@@ -140,9 +142,13 @@ impl FileSet {
             trusted
                 .extend(file.certificates(&bytes, CA_HINT)?.iter().flat_map(CertificateInfo::of));
         }
-        let first_to_expire =
-            CertificateInfo::first_to_expire(&infos, &trusted).unwrap_or(&info).clone();
-        Ok(Material { identity, info, first_to_expire, roots })
+        let mut by_expiry = CertificateInfo::by_expiry(&infos, &trusted).into_iter();
+        let first_to_expire = by_expiry.next().unwrap_or(&info).clone();
+        let mut later_issuer = None;
+        if first_to_expire.expires_at_s == infos[0].expires_at_s {
+            later_issuer = by_expiry.next().cloned();
+        }
+        Ok(Material { identity, info, first_to_expire, later_issuer, roots })
     }
 }
 

@@ -142,9 +142,9 @@ impl CertificateInfo {
         Some(Self { expires_at_s, expires, ..leaf })
     }
 
-    /// Returns the first certificate to expire among `chain` and those of the `trusted` CAs that issued
-    /// it. Unrelated CAs in the same file don't matter.
-    pub(crate) fn first_to_expire<'a>(chain: &'a [Self], trusted: &'a [Self]) -> Option<&'a Self> {
+    /// Returns `chain` and those of the `trusted` CAs that issued it, ordered by expiry. Unrelated CAs
+    /// in the same file don't matter.
+    pub(crate) fn by_expiry<'a>(chain: &'a [Self], trusted: &'a [Self]) -> Vec<&'a Self> {
         let mut path: Vec<_> = chain.iter().collect();
         loop {
             let is_next = |ca: &&Self| {
@@ -154,9 +154,11 @@ impl CertificateInfo {
             // During a renewal, the file contains two certificates of the same CA.
             match trusted.iter().filter(is_next).max_by_key(|ca| ca.expires_at_s) {
                 Some(ca) => path.push(ca),
-                None => return path.into_iter().min_by_key(|info| info.expires_at_s),
+                None => break,
             }
         }
+        path.sort_by_key(|info| info.expires_at_s);
+        path
     }
 
     pub(crate) fn lifetime_s(&self) -> i64 {

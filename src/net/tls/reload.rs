@@ -49,6 +49,7 @@ struct Current<T> {
     built: Built<T>,
     info: CertificateInfo,
     first_to_expire: CertificateInfo,
+    later_issuer: Option<CertificateInfo>,
 }
 
 impl<T> Current<T> {
@@ -202,6 +203,14 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         self.current.read().first_to_expire.lifetime_s()
     }
 
+    /// Returns the expiry time and the validity period of the first CA to expire, unless
+    /// [`Self::expires_at_s`] already reports it. A short-lived certificate would otherwise hide that CA
+    /// until its last renewal.
+    #[must_use]
+    pub fn issuer_expiry_and_lifetime_s(&self) -> Option<(i64, i64)> {
+        self.current.read().later_issuer.as_ref().map(|ca| (ca.expires_at_s, ca.lifetime_s()))
+    }
+
     /// Returns the number of successful and failed reloads.
     #[must_use]
     pub fn reloads(&self) -> Reloads {
@@ -225,5 +234,6 @@ fn build_current<T>(
     let material = set.parse(contents)?;
     let info = material.info.clone();
     let first_to_expire = material.first_to_expire.clone();
-    Ok(Current { built: build(material)?, info, first_to_expire })
+    let later_issuer = material.later_issuer.clone();
+    Ok(Current { built: build(material)?, info, first_to_expire, later_issuer })
 }

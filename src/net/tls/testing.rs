@@ -415,4 +415,14 @@ fn expiry_includes_the_issuing_ca_only() {
     dir.write("ca.pem", TestCa::until(2050, "unrelated").pem() + &ca.pem());
     let tls = dir.node(1).unwrap();
     assert_eq!((tls.expires_at_s(), tls.lifetime_s()), (END_OF_2099, END_OF_2099 - START_OF_1975));
+    assert_eq!(tls.issuer_expiry_and_lifetime_s(), None);
+
+    // A certificate that expires sooner doesn't hide its CA.
+    dir.put(&ca.issue_until(2098, "node", &["node-1.llm-config"]));
+    reload(&tls);
+    assert!(tls.expires_at_s() < END_OF_2099);
+    assert_eq!(
+        tls.issuer_expiry_and_lifetime_s(),
+        Some((END_OF_2099, END_OF_2099 - START_OF_1975))
+    );
 }

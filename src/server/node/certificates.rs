@@ -37,16 +37,17 @@ impl Certificates {
 
     pub(super) fn watch(&self, metrics: &Metrics, running: &Running) {
         if let Some(tls) = &self.clients {
-            watch("client", tls, metrics, running);
+            watch("client", "client-issuer", tls, metrics, running);
         }
         if let Some(tls) = &self.nodes {
-            watch("node", tls, metrics, running);
+            watch("node", "node-issuer", tls, metrics, running);
         }
     }
 }
 
 fn watch<T: Send + Sync + 'static>(
     name: &'static str,
+    issuer_name: &'static str,
     tls: &Arc<Reloading<T>>,
     metrics: &Metrics,
     running: &Running,
@@ -59,7 +60,12 @@ fn watch<T: Send + Sync + 'static>(
             reloads: reloads.ok,
             reloads_failed: reloads.failed,
         };
-        (sample, source.lifetime_s())
+        Some((sample, source.lifetime_s()))
+    });
+    let source = Arc::clone(tls);
+    metrics.certificate_with_lifetime(issuer_name, move || {
+        let (expires_at_s, lifetime_s) = source.issuer_expiry_and_lifetime_s()?;
+        Some((CertificateSample { expires_at_s, ..CertificateSample::default() }, lifetime_s))
     });
     running.spawn(|closing| Arc::clone(tls).watch(closing.cancelled_owned()));
 }

@@ -18,7 +18,7 @@ pub struct CertificateSample {
 }
 
 /// Returns a certificate's sample, and its lifetime in seconds.
-type Read = Box<dyn Fn() -> (CertificateSample, i64) + Send + Sync>;
+type Read = Box<dyn Fn() -> Option<(CertificateSample, i64)> + Send + Sync>;
 
 #[derive(Default)]
 pub(super) struct TlsMetrics {
@@ -29,8 +29,12 @@ pub(super) struct TlsMetrics {
 
 impl TlsMetrics {
     pub(super) fn families(&self, sample: Option<&NodeSample>) -> Vec<MetricFamily> {
-        let certificates: Vec<_> =
-            self.certificates.read().iter().map(|(name, read)| (*name, read())).collect();
+        let certificates: Vec<_> = self
+            .certificates
+            .read()
+            .iter()
+            .filter_map(|(name, read)| Some((*name, read()?)))
+            .collect();
         let sum = |count: fn(&CertificateSample) -> u64| {
             certificates.iter().map(|(_, (sample, _))| count(sample)).sum::<u64>() as f64
         };
@@ -78,15 +82,16 @@ impl super::Metrics {
             let sample = read();
             // Without a start date, assume the longest lifetime, so that alerts fire early.
             let lifetime_s = sample.expires_at_s;
-            (sample, lifetime_s)
+            Some((sample, lifetime_s))
         });
     }
 
-    /// Like [`Self::certificate`], but `read` also returns the validity period in seconds.
+    /// Like [`Self::certificate`], but `read` also returns the validity period in seconds. The series
+    /// is absent while `read` returns `None`.
     pub fn certificate_with_lifetime(
         &self,
         name: &'static str,
-        read: impl Fn() -> (CertificateSample, i64) + Send + Sync + 'static,
+        read: impl Fn() -> Option<(CertificateSample, i64)> + Send + Sync + 'static,
     ) {
         self.tls.certificates.write().insert(name, Box::new(read));
     }
