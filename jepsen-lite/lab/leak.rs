@@ -12,6 +12,7 @@ use rustix::io::Errno;
 const CHUNK_BYTES: usize = 1 << 20;
 const MATCHES_MAX: usize = 5;
 const HEAD_BYTES: usize = 4;
+const BLOCK_BYTES: usize = 4_096;
 
 #[derive(Debug)]
 pub struct Needles {
@@ -47,7 +48,7 @@ impl Needles {
         for (index, needle) in all.iter().enumerate() {
             if let Some(head) = needle.bytes.first_chunk() {
                 by_head.entry(*head).or_default().push(index);
-                begins[pair(head[0], head[1])] = true;
+                begins[usize::from(u16::from_be_bytes([head[0], head[1]]))] = true;
             }
         }
         let longest = all.iter().map(|needle| needle.bytes.len()).max().unwrap_or_default();
@@ -106,20 +107,33 @@ impl Needles {
         }
     }
 
-    fn bytes<'n>(&'n self, bytes: &'n [u8]) -> impl Iterator<Item = (usize, &'n Needle)> + 'n {
-        let windows = bytes.windows(HEAD_BYTES).enumerate();
-        let begins = windows.filter(|(_, head)| self.begins[pair(head[0], head[1])]);
-        begins.flat_map(move |(at, head)| {
-            let candidates = head.first_chunk().and_then(|head| self.by_head.get(head));
-            let here = candidates.into_iter().flatten().map(|index| &self.all[*index]);
-            here.filter(move |needle| bytes[at..].starts_with(&needle.bytes))
-                .map(move |needle| (at, needle))
-        })
+    /// Returns each match and its offset. The harness is built without optimization and scans whole
+    /// disks, so the loop over the bytes avoids iterators and function calls.
+    fn bytes(&self, bytes: &[u8]) -> Vec<(usize, &Needle)> {
+        let begins = self.begins.as_slice();
+        let mut matches = Vec::new();
+        for start in (0..bytes.len()).step_by(BLOCK_BYTES) {
+            // A needle can start with one zero, so the byte after the block must be zero too.
+            if bytes[start..].starts_with(&[0; BLOCK_BYTES + 1]) {
+                continue;
+            }
+            let end = (start + BLOCK_BYTES).min(bytes.len() - 1);
+            let mut at = start;
+            while at < end {
+                if begins[(bytes[at] as usize) << 8 | bytes[at + 1] as usize] {
+                    matches.extend(self.at_start_of(&bytes[at..]).map(|needle| (at, needle)));
+                }
+                at += 1;
+            }
+        }
+        matches
     }
-}
 
-fn pair(first: u8, second: u8) -> usize {
-    usize::from(first) << 8 | usize::from(second)
+    fn at_start_of(&self, bytes: &[u8]) -> impl Iterator<Item = &Needle> {
+        let candidates = bytes.first_chunk().and_then(|head| self.by_head.get(head));
+        let needles = candidates.into_iter().flatten().map(|index| &self.all[*index]);
+        needles.filter(move |needle| bytes.starts_with(&needle.bytes))
+    }
 }
 
 /// Returns the encoded forms of a secret. Letters and digits are not escaped in JSON, URLs or
@@ -230,5 +244,12 @@ mod tests {
     fn has_no_false_positives() {
         assert_eq!(scan(b""), Vec::<String>::new());
         assert_eq!(scan(SECRET.to_lowercase().as_bytes()), Vec::<String>::new());
+    }
+
+    #[test]
+    fn finds_secret_that_starts_in_a_block_of_zeros() {
+        let mut bytes = vec![0; 2 * BLOCK_BYTES - 1];
+        bytes.extend(SECRET.encode_utf16().flat_map(u16::to_be_bytes));
+        assert!(scan(&bytes)[0].ends_with("big-endian UTF-16"));
     }
 }
