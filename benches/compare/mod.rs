@@ -62,7 +62,8 @@ pub struct Options {
     publish: Option<PathBuf>,
 }
 
-/// Runs the selected benchmarks and prints the results. A failed request stops the run.
+/// Runs the selected benchmarks and prints the results. A failed request ends its workload. The
+/// others still run and are printed, but the run then fails without publishing.
 pub async fn run(options: &Options) -> anyhow::Result<()> {
     if let Some(path) = &options.publish {
         // Reject a wrong file now, instead of after the long run.
@@ -70,36 +71,67 @@ pub async fn run(options: &Options) -> anyhow::Result<()> {
     }
     let caption = caption(&options.cluster_args).await?;
     let candidates = candidates(options);
-    let mut lines = Vec::new();
-    let mut baseline_lines = Vec::new();
-    for (name, mut workload) in Workload::all() {
-        let is_needed = name == CAPACITY && is_selected(&options.rows, TAIL);
-        if !is_selected(&options.rows, name) && !is_needed {
-            continue;
-        }
-        if name == TAIL {
-            workload = Workload::Load(Load { rate: Some(tail_rate(&lines)?), ..PUT_ALL });
-        }
-        let turns = measure(name, workload, &candidates, options).await?;
-        let against_etcd = |index: usize| {
-            let pairs = turns.iter().map(|samples| [samples[index].clone(), samples[ETCD].clone()]);
-            table::lines(name, &Vec::from_iter(pairs))
-        };
-        lines.extend(against_etcd(OURS));
-        if options.baseline.is_some() {
-            baseline_lines.extend(against_etcd(BASELINE));
-        }
-    }
+    let run_one = |name, workload| measure(name, workload, &candidates, options);
+    let Comparison { lines, baseline_lines, failures } =
+        compare(&options.rows, options.baseline.is_some(), run_one).await;
     let results = format!("{caption}\n\n{}\n{}", table::summary(&lines), table::details(&lines));
     println!("{results}");
     if let Some(baseline) = &options.baseline {
         println!("## Baseline: {}\n\n{}", baseline.display(), table::details(&baseline_lines));
     }
+    anyhow::ensure!(failures.is_empty(), "the results are incomplete:\n{}", failures.join("\n"));
     if let Some(path) = &options.publish {
         fs::write(path, with_results(path, &results)?)?;
         fs::write(path.with_file_name("benchmarks.svg"), chart::svg(&lines))?;
     }
     Ok(())
+}
+
+#[derive(Default)]
+struct Comparison {
+    lines: Vec<table::Line>,
+    baseline_lines: Vec<table::Line>,
+    failures: Vec<String>,
+}
+
+/// Runs each selected workload, even if an earlier one has failed.
+async fn compare<F: Future<Output = anyhow::Result<Vec<Vec<Measures>>>>>(
+    rows: &[String],
+    has_baseline: bool,
+    run_one: impl Fn(&'static str, Workload) -> F,
+) -> Comparison {
+    let mut comparison = Comparison::default();
+    for (name, mut workload) in Workload::all() {
+        let is_needed = name == CAPACITY && is_selected(rows, TAIL);
+        if !is_selected(rows, name) && !is_needed {
+            continue;
+        }
+        let attempt = async {
+            if name == TAIL {
+                let rate = Some(tail_rate(&comparison.lines).context(TAIL)?);
+                workload = Workload::Load(Load { rate, ..PUT_ALL });
+            }
+            run_one(name, workload).await
+        };
+        let result = attempt.await;
+        let turns = match result {
+            Ok(turns) => turns,
+            Err(error) => {
+                eprintln!("error: {error:#}");
+                comparison.failures.push(format!("{error:#}"));
+                continue;
+            }
+        };
+        let against_etcd = |index: usize| {
+            let pairs = turns.iter().map(|samples| [samples[index].clone(), samples[ETCD].clone()]);
+            table::lines(name, &Vec::from_iter(pairs))
+        };
+        comparison.lines.extend(against_etcd(OURS));
+        if has_baseline {
+            comparison.baseline_lines.extend(against_etcd(BASELINE));
+        }
+    }
+    comparison
 }
 
 fn candidates(options: &Options) -> Vec<Candidate> {
@@ -186,4 +218,20 @@ async fn caption(cluster_args: &ClusterArgs) -> anyhow::Result<String> {
         "Version {version} (commit `{}`) and etcd {etcd_version}.\n{machine}.",
         commit.trim()
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn failed_workload_keeps_the_other_rows() {
+        let run_one = |name: &'static str, _| async move {
+            anyhow::ensure!(name != CAPACITY, "timed out");
+            Ok(vec![vec![vec![("ms", 1.0)]; 2]])
+        };
+        let comparison = compare(&[], false, run_one).await;
+        assert_eq!(comparison.failures, ["timed out", "tail: the capacity was not measured"]);
+        assert_eq!(comparison.lines.len(), Workload::all().count() - 2);
+    }
 }
