@@ -1,25 +1,20 @@
-//! The `status` command, which queries every endpoint and member and summarizes health and quorum.
+//! Queries every endpoint and member, and combines their responses into one view.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
 use futures::future::{FutureExt as _, join_all};
-use llm_config_api_types::{MemberView, OffSiteBackups, UpgradeView};
+use llm_config_api_types::OffSiteBackups;
 use llm_config_client::{Client, Error, Options, v1};
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::cluster::membership_notes;
-use crate::args::{Format, Global, Status};
+use super::{ClusterView, EndpointView, HEALTH_BYTES_MAX, Health, NodeRow, NodeView, StatusView};
+use crate::args::Global;
 use crate::output::view::views;
-use crate::output::{
-    self, Output, Paint, cell, display_or_dash, one_line, or_dash, table, yes_or_no,
-};
+use crate::session::credentials;
 use crate::session::endpoints::{self, address};
 use crate::session::http::Http;
-use crate::session::{Session, credentials};
 
 /// The timeout for members that are not in `--endpoints`. It is short so that a dead member does
 /// not delay the output.
@@ -29,200 +24,8 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 const STALE_AFTER: Duration = Duration::from_secs(1);
 const UNKNOWN: &str = "unknown";
 const MEMBERS_MAX: usize = 64;
-pub(super) const HEALTH_BYTES_MAX: usize = 64 << 10;
-const LOST_VOLUMES_ADVICE: &str = "A waiting node is running without its data, so it can't vote, \
-    and restarting it doesn't help. It rejoins once the cluster has a quorum. Start any stopped \
-    voters, or reattach the original volumes. If most volumes are lost, recover from quorum loss \
-    with `llm-config-manager recover`.";
-
-#[derive(Debug, Serialize)]
-pub(crate) struct StatusView {
-    pub(crate) cluster: Option<ClusterView>,
-    pub(crate) nodes: Vec<NodeRow>,
-    pub(crate) endpoints: Vec<EndpointView>,
-    members: Vec<MemberView>,
-    /// Null if every endpoint runs a release without finalization.
-    upgrade: Option<UpgradeView>,
-    /// Omitted if no node has `--off-site-location`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) off_site_backups: Option<OffSiteBackups>,
-}
-
-/// The cluster state according to the most up-to-date node.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct ClusterView {
-    pub(crate) cluster_id: String,
-    pub(crate) leader_id: Option<u64>,
-    pub(crate) term: u64,
-    pub(crate) revision: u64,
-    pub(crate) committed_index: u64,
-    pub(crate) voters: usize,
-    // The 0.3.0 chart's `helm test` expects this field directly after `voters`.
-    pub(crate) voters_reachable: usize,
-    pub(crate) quorum: usize,
-    pub(crate) has_quorum: bool,
-    pub(crate) survives_one_more_loss: bool,
-    pub(crate) failure_tolerance: usize,
-    pub(crate) target_voters: Option<u32>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) critical_zones: Vec<String>,
-}
-
-/// A node's self-reported state, or the most up-to-date node's view of it if it did not respond.
-#[derive(Debug, Serialize)]
-pub(crate) struct NodeRow {
-    pub(crate) id: u64,
-    role: String,
-    reachable: bool,
-    term: Option<u64>,
-    /// The number of committed log entries that the node is behind by.
-    lag_entries: Option<u64>,
-    revision: Option<u64>,
-    version: String,
-    http: String,
-    pub(super) grpc: String,
-    pub(crate) health: Option<Health>,
-    /// Whether the node at this member's address is waiting for a cluster. `error` has the reason.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) waiting: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) error: Option<String>,
-}
-
-/// The `GET /health` response.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Health {
-    /// One of `healthy`, `degraded` or `unhealthy`.
-    pub(crate) status: String,
-    #[serde(default)]
-    uptime_seconds: u64,
-    /// The result for each component, either `healthy` or a description of the problem.
-    #[serde(default)]
-    pub(crate) checks: BTreeMap<String, String>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
-}
-
-#[derive(Debug, Serialize)]
-pub(crate) struct EndpointView {
-    pub(crate) endpoint: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) error: Option<String>,
-    /// Whether the node responded with an error, for example because of an invalid token.
-    #[serde(skip)]
-    rejected: bool,
-    /// Whether the node is waiting for a cluster. `error` has the reason.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    waiting: bool,
-    #[serde(flatten, skip_serializing_if = "Option::is_none")]
-    node: Option<NodeView>,
-}
-
-#[derive(Debug, Serialize)]
-struct NodeView {
-    cluster_id: String,
-    node_id: u64,
-    role: String,
-    leader_id: Option<u64>,
-    term: u64,
-    last_log_index: u64,
-    committed_index: u64,
-    applied_index: u64,
-    revision: u64,
-    version: String,
-}
-
-impl From<v1::StatusResponse> for NodeView {
-    fn from(status: v1::StatusResponse) -> Self {
-        Self {
-            cluster_id: status.cluster_id,
-            node_id: status.node_id,
-            role: status.role,
-            leader_id: status.leader_id,
-            term: status.term,
-            last_log_index: status.last_log_index,
-            committed_index: status.committed_index,
-            applied_index: status.applied_index,
-            revision: status.revision,
-            version: status.version,
-        }
-    }
-}
 
 type Responses = Vec<(String, Result<v1::StatusResponse, Error>)>;
-
-pub(crate) async fn run(session: &Session, args: Status) -> anyhow::Result<()> {
-    let Some(interval) = args.watch else {
-        let view = collect_status(&session.global, &session.options).await?;
-        print(&view, session.output)?;
-        let rejected = view.endpoints.iter().any(|endpoint| endpoint.rejected);
-        anyhow::ensure!(
-            view.has_response() || !rejected,
-            "the nodes are reachable but rejected the request"
-        );
-        let is_waiting = view.endpoints.iter().any(|endpoint| endpoint.waiting);
-        anyhow::ensure!(
-            view.has_response() || !is_waiting,
-            "the nodes that responded are waiting for a cluster"
-        );
-        anyhow::ensure!(view.has_response(), "no endpoint responded");
-        if view.endpoints.iter().all(|endpoint| endpoint.error.is_none()) {
-            super::tokens::mention_inactive_owners(session).await;
-        }
-        return Ok(());
-    };
-    let (output, paint) = (session.output, session.output.paint);
-    let redraws = output.format == Format::Table && io::stdout().is_terminal();
-    loop {
-        let view = collect_status(&session.global, &session.options).await?;
-        if redraws {
-            // Redraw with a single write to avoid flicker.
-            let text = text(&view, paint);
-            output::write(&format!(
-                "\u{1b}[H\u{1b}[2J{text}\nevery {interval:?}; press Ctrl-C to stop\n"
-            ))?;
-        } else {
-            output.print_one_of_many(&view, |view| text(view, paint))?;
-        }
-        tokio::time::sleep(interval).await;
-    }
-}
-
-fn print(view: &StatusView, output: Output) -> anyhow::Result<()> {
-    for endpoint in &view.endpoints {
-        if let Some(error) = endpoint.error.as_ref().filter(|_| !endpoint.waiting) {
-            say!("{}: {error}", endpoint.endpoint);
-        } else if let Some((node, cluster)) = endpoint.node.as_ref().zip(view.cluster.as_ref())
-            && !node.cluster_id.is_empty()
-            && node.cluster_id != cluster.cluster_id
-        {
-            say!("{}: belongs to a different cluster ({})", endpoint.endpoint, node.cluster_id);
-        }
-    }
-    output.print_text(view, |view| text(view, output.paint))
-}
-
-impl StatusView {
-    fn has_response(&self) -> bool {
-        self.endpoints.iter().any(|endpoint| endpoint.node.is_some())
-    }
-
-    /// Returns the endpoints that are not members, such as nodes that are waiting to join.
-    fn others(&self) -> impl Iterator<Item = &EndpointView> {
-        self.endpoints.iter().filter(|other| {
-            !self.nodes.iter().any(|member| match &other.node {
-                Some(node) => node.node_id == member.id,
-                None => member.has_address(address(&other.endpoint)),
-            })
-        })
-    }
-}
-
-impl NodeRow {
-    pub(super) fn has_address(&self, address: &str) -> bool {
-        self.grpc == address || self.http == address
-    }
-}
 
 /// Queries all endpoints and members.
 pub(crate) async fn collect_status(
@@ -469,167 +272,11 @@ fn cluster(best: &v1::StatusResponse, nodes: &[NodeRow]) -> ClusterView {
     }
 }
 
-pub(super) fn text(view: &StatusView, paint: Paint) -> String {
-    let mut text = String::new();
-    let mut line = |content: String| {
-        text.push_str(&content);
-        text.push('\n');
-    };
-    if let Some(cluster) = &view.cluster {
-        let leader = match cluster.leader_id {
-            Some(id) => paint.strong(&format!("node {id} is the leader")),
-            None => paint.bad("no leader"),
-        };
-        line(format!(
-            "cluster {}: {leader}, term {}, revision {}{}",
-            or_dash(&cluster.cluster_id),
-            cluster.term,
-            cluster.revision,
-            view.upgrade
-                .as_ref()
-                .map_or_else(String::new, |upgrade| format!(", format {}", upgrade.active_format))
-        ));
-        line(quorum(cluster, paint));
-        membership_notes(cluster.target_voters, &view.members).into_iter().for_each(&mut line);
-        zone_tolerance(cluster, &view.members, paint).into_iter().for_each(&mut line);
-        if let Some(upgrade) = view.upgrade.as_ref().filter(|upgrade| !upgrade.is_finalized()) {
-            line(paint.warn(&one_line(&upgrade.summary())));
-        }
-        if let Some(backups) = &view.off_site_backups {
-            let labeled = |text: &str| format!("off-site backups: {}", one_line(text));
-            line(labeled(&backups.summary));
-            backups.problems.iter().for_each(|problem| line(paint.bad(&labeled(problem))));
-            backups.notes.iter().for_each(|note| line(paint.warn(&labeled(note))));
-        }
-        line(String::new());
-    }
-    line(rows(view).trim_fmt());
-    for node in &view.nodes {
-        if let Some(error) = &node.error {
-            line(paint.bad(&format!("node {}: {}", node.id, one_line(error))));
-        }
-        let Some(health) = &node.health else { continue };
-        for (name, message) in health.checks.iter().filter(|(_, message)| *message != "healthy") {
-            line(paint.warn(&format!("node {}: {}: {}", node.id, cell(name), one_line(message))));
-        }
-        for warning in &health.warnings {
-            line(paint.warn(&format!("node {}: {}", node.id, one_line(warning))));
-        }
-    }
-    for EndpointView { endpoint, error, .. } in view.others().filter(|other| other.waiting) {
-        line(paint.bad(&format!("{endpoint}: {}", one_line(error.as_deref().unwrap_or_default()))));
-    }
-    let has_majority =
-        view.cluster.as_ref().is_some_and(|cluster| cluster.voters_reachable >= cluster.quorum);
-    if !has_majority && view.nodes.iter().any(|node| node.waiting) {
-        line(paint.strong(LOST_VOLUMES_ADVICE));
-    }
-    text
-}
-
-/// Describes whether the quorum survives the loss of a zone. Says nothing if that is unknown.
-fn zone_tolerance(cluster: &ClusterView, members: &[MemberView], paint: Paint) -> Option<String> {
-    if !cluster.critical_zones.is_empty() {
-        let zones = one_line(&cluster.critical_zones.join(" or "));
-        return Some(paint.warn(&format!("warning: losing zone {zones} would end the quorum")));
-    }
-    let mut voters = members.iter().filter(|member| member.role != "learner");
-    let has_all_zones = voters.all(|voter| voter.zone.is_some());
-    // The CLI can notice a failed node before the cluster does.
-    let is_intact = cluster.survives_one_more_loss && cluster.voters_reachable == cluster.voters;
-    (has_all_zones && is_intact).then(|| paint.good("the quorum survives the loss of any one zone"))
-}
-
-fn quorum(cluster: &ClusterView, paint: Paint) -> String {
-    let ClusterView { voters, voters_reachable, quorum, .. } = cluster;
-    let summary = format!("{voters_reachable} of {voters} voters reachable, {quorum} needed: ");
-    if cluster.has_quorum && cluster.leader_id.is_none() {
-        return summary + &paint.bad("no leader, writes will fail");
-    }
-    if cluster.survives_one_more_loss {
-        let spare = cluster.failure_tolerance;
-        return summary + &paint.good(&format!("failure tolerance {spare}"));
-    }
-    if cluster.has_quorum {
-        return summary + &paint.warn("failure tolerance 0");
-    }
-    if voters_reachable >= quorum {
-        return summary + &paint.bad("writes are stalled");
-    }
-    summary + &paint.bad("no quorum, writes will fail")
-}
-
-fn rows(view: &StatusView) -> comfy_table::Table {
-    let header = [
-        "NODE",
-        "ROLE",
-        "HEALTH",
-        "TERM",
-        "LAG",
-        "REVISION",
-        "VERSION",
-        "UPTIME",
-        "REACHABLE",
-        "HTTP",
-        "GRPC",
-    ];
-    let members =
-        view.nodes.iter().map(|node| {
-            let health = node.health.as_ref();
-            [
-                node.id.to_string(),
-                cell(&node.role),
-                cell(health.map_or(if node.waiting { "waiting" } else { "unknown" }, |health| {
-                    &health.status
-                })),
-                display_or_dash(node.term),
-                display_or_dash(node.lag_entries),
-                display_or_dash(node.revision),
-                or_dash(&node.version),
-                display_or_dash(health.map(|health| uptime(health.uptime_seconds))),
-                yes_or_no(node.reachable),
-                or_dash(&node.http),
-                or_dash(&node.grpc),
-            ]
-        });
-    let others = view.others().map(|EndpointView { endpoint, node, rejected, waiting, .. }| {
-        let node = node.as_ref();
-        let without_status = match (rejected, waiting) {
-            (true, _) => "rejected",
-            (_, true) => "waiting",
-            _ => "no response",
-        };
-        [
-            display_or_dash(node.map(|node| node.node_id)),
-            node.map_or_else(|| without_status.to_owned(), |node| cell(&node.role)),
-            "unknown".to_owned(),
-            display_or_dash(node.map(|node| node.term)),
-            or_dash(""),
-            display_or_dash(node.map(|node| node.revision)),
-            display_or_dash(node.map(|node| or_dash(&node.version))),
-            or_dash(""),
-            yes_or_no(node.is_some() || *rejected || *waiting),
-            or_dash(""),
-            cell(endpoint),
-        ]
-    });
-    table(header, members.chain(others), |row| row)
-}
-
-/// Formats an uptime using its two most significant units.
-fn uptime(seconds: u64) -> String {
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
-    match (days, hours, minutes) {
-        (0, 0, 0) => format!("{seconds}s"),
-        (0, 0, _) => format!("{minutes}m{}s", seconds % 60),
-        (0, _, _) => format!("{hours}h{minutes}m"),
-        _ => format!("{days}d{hours}h"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::status::render::{quorum, text};
+    use crate::output::Paint;
 
     fn status(node_id: u64, term: u64, role: &str) -> v1::StatusResponse {
         v1::StatusResponse {
@@ -750,11 +397,5 @@ mod tests {
         assert!(quorum(&one, Paint(false)).contains("no quorum"));
         let five: Vec<NodeRow> = (0..5).map(|_| row("follower", true)).collect();
         assert!(quorum(&of(&five), Paint(false)).ends_with("failure tolerance 2"));
-    }
-
-    #[test]
-    fn formats_uptime() {
-        let formatted = [59, 61, 3_700, 90_000].map(uptime);
-        assert_eq!(formatted, ["59s", "1m1s", "1h1m", "1d1h"]);
     }
 }
