@@ -154,3 +154,20 @@ fn warns_about_access_changes_with_side_effects() {
     cli.add_token("second", "--role admin");
     cli.ok("token revoke bootstrap --token-file second").says("backups");
 }
+
+#[test]
+fn reports_what_is_out_of_scope() {
+    let cli = Cli::start();
+    cli.ok("set shop/bot k 1");
+    cli.ok("rollout start shop/bot k 2");
+    cli.ok("set shop/bot other 1 --propose why");
+    for (command, noun) in [("rollout", "rollout"), ("change", "proposal")] {
+        let list = format!("{command} list shop/bot -e production -o json");
+        cli.ok(&list).prints_only("[]\n").says(&format!("omitted 1 {noun} that production"));
+        cli.ok(&format!("{list} --include-inherited")).omits("omitted");
+    }
+    for command in ["list", "export", "history", "rollout list"] {
+        cli.ok(&format!("{command} shop")).says("child namespaces, such as shop/bot,");
+    }
+    cli.ok("delete shop/bot --all --yes -e production").says("still inherits 1 entry");
+}

@@ -87,6 +87,8 @@ pub(crate) enum Command {
     #[command(after_help = entries::DELETE_EXAMPLES)]
     Delete(DeleteEntries),
     /// List the entries in a namespace and environment, sorted by key.
+    ///
+    /// Omits inherited entries and child namespaces. Use `resolve` to see what the environment serves.
     #[command(after_help = entries::LIST_EXAMPLES)]
     List(ListEntries),
     /// Find entries in all namespaces. Secret values are not searched.
@@ -101,6 +103,7 @@ pub(crate) enum Command {
     /// List the versions of an entry, or the changes to a namespace, newest first.
     ///
     /// Without KEY, lists the changes to what the environment serves, including inherited values.
+    /// Child namespaces are not included.
     #[command(after_help = plans::HISTORY_EXAMPLES)]
     History(History),
     /// Restore an earlier value of an entry as a new version.
@@ -143,6 +146,8 @@ pub(crate) enum Command {
     /// Prints a text prompt's text, or a chat prompt's request. NS can be a list of layers.
     Preview(Preview),
     /// Stream changes until interrupted.
+    ///
+    /// Watches all environments. With --env, omits the changes that the environment inherits.
     #[command(after_help = entries::WATCH_EXAMPLES)]
     Watch(Watch),
     /// Run several operations in one atomic transaction.
@@ -165,7 +170,8 @@ pub(crate) enum Command {
     Import(Import),
     /// Export a namespace as a map of keys to values.
     ///
-    /// All entries are read at the same revision. Secrets, rollouts and proposals are omitted.
+    /// All entries are read at the same revision. Secrets, rollouts and proposals are omitted, and
+    /// so are child namespaces. Inherited entries require --resolve.
     #[command(after_help = documents::EXPORT_EXAMPLES)]
     Export(Export),
     /// Run a program with a namespace's values and secrets as environment variables.

@@ -48,7 +48,8 @@ pub(crate) enum Rollouts {
     },
     /// List running and paused rollouts, with their next step.
     ///
-    /// A table also includes the rollouts that the environment inherits.
+    /// A table also includes the rollouts that the environment inherits. Child namespaces are not
+    /// included.
     #[command(after_help = LIST_EXAMPLES)]
     List {
         #[command(flatten)]

@@ -29,6 +29,11 @@ impl Inherited {
     pub(crate) fn for_output(format: Format, is_requested: bool) -> Self {
         if is_requested || format == Format::Table { Self::Included } else { Self::Excluded }
     }
+
+    /// Returns true if a list for this environment can be missing inherited items.
+    pub(crate) fn omits_from(self, environment: &str) -> bool {
+        self == Self::Excluded && Environment::fallback_of(environment).len() > 1
+    }
 }
 
 impl ListScope {

@@ -1,7 +1,7 @@
 //! The `watch` command, which streams changes.
 
-use llm_config_client::v1;
 use llm_config_client::v1::watch_event::Kind;
+use llm_config_client::{Environment, v1};
 use serde::Serialize;
 
 use crate::args;
@@ -17,6 +17,10 @@ struct EventView {
 }
 
 pub(crate) async fn run(session: &Session, args: args::Watch) -> anyhow::Result<()> {
+    let environment = session.global.environment_name();
+    if session.global.env.is_some() && environment != Environment::Base.as_str() {
+        say!("note: omitting changes that {environment} inherits; remove --env to include them");
+    }
     let mut watch = session.client.watch(v1::WatchRequest {
         // If both are empty, all namespaces are watched.
         namespace: args.namespace.unwrap_or_default(),

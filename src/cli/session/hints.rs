@@ -79,13 +79,13 @@ pub(crate) fn mention_omitted(count: usize, environment: &str, how_to_include: &
     mention_omitted_items(count, &output::entries(count), environment, how_to_include);
 }
 
-/// Like [`mention_omitted`], for `items` such as "2 rollouts".
-pub(crate) fn mention_omitted_items(
-    count: usize,
-    items: &str,
-    environment: &str,
-    how_to_include: &str,
-) {
+/// Like [`mention_omitted`], for a list of rollouts or proposals.
+pub(crate) fn mention_omitted_workflows(count: usize, noun: &str, environment: &str) {
+    let items = output::count(count, noun);
+    mention_omitted_items(count, &items, environment, "add `--include-inherited`");
+}
+
+fn mention_omitted_items(count: usize, items: &str, environment: &str, how_to_include: &str) {
     if count > 0 {
         let pronoun = if count == 1 { "it" } else { "them" };
         say!(
@@ -113,6 +113,24 @@ pub(crate) async fn mention_inherited(
     } else {
         say!(
             "note: omitted any entries that {environment} inherits; {how_to_include} to include them"
+        );
+    }
+}
+
+/// Reports the entries with a key prefix that are still served after the environment's own entries
+/// were deleted.
+pub(crate) async fn mention_still_inherited(session: &Session, namespace: &str, prefix: &str) {
+    let environment = session.global.environment_name();
+    if environment == Environment::Base.as_str() {
+        return;
+    }
+    let values = Box::pin(inherited_values(&session.client, namespace, &environment));
+    let Ok(Ok(values)) = timeout(NOTE_TIMEOUT, values).await else { return };
+    let count = values.iter().filter(|value| value.key.starts_with(prefix)).count();
+    if count > 0 {
+        say!(
+            "note: {environment} still inherits {}; see `llm-config resolve`",
+            output::entries(count)
         );
     }
 }

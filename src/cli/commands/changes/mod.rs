@@ -17,6 +17,7 @@ use crate::output::proposal::{missing_approvals, print_pending, state};
 use crate::output::view::views;
 use crate::output::{self, cell, name, table};
 use crate::session::Session;
+use crate::session::hints::{self, NOTE_TIMEOUT};
 use crate::session::pagination::{self, PAGE_LIMIT};
 use review::format_header;
 
@@ -175,6 +176,15 @@ fn requires_namespace(error: &anyhow::Error) -> bool {
     })
 }
 
+async fn mention_omitted(client: &Client, root: &str, environment: &str) {
+    // Skip the fallback for older nodes, whose denied reads would be audited.
+    let all = Box::pin(pending_in(client, root, environment, Inherited::Included));
+    let Ok(Ok(all)) = tokio::time::timeout(NOTE_TIMEOUT, all).await else { return };
+    let own = Environment::fallback_of(environment)[0];
+    let count = all.iter().filter(|change| change.environment != own).count();
+    hints::mention_omitted_workflows(count, "proposal", environment);
+}
+
 async fn list(session: &Session, scope: ListScope) -> anyhow::Result<()> {
     let inherited = Inherited::for_output(session.output.format, scope.include_inherited);
     let (root, environment) = scope.resolve(&session.global)?;
@@ -199,6 +209,9 @@ async fn list(session: &Session, scope: ListScope) -> anyhow::Result<()> {
         }
         table
     })?;
+    if inherited.omits_from(&environment) {
+        mention_omitted(&session.client, &root, &environment).await;
+    }
     match environment.as_str() {
         _ if !changes.is_empty() => {}
         "" => say!("no pending proposals"),

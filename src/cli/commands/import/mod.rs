@@ -197,7 +197,11 @@ pub(crate) async fn delete(session: &Session, args: &DeleteEntries) -> anyhow::R
         import_scope: None,
     };
     apply(session, &Entries::new(), before, destination, options, &mut Progress::default()).await?;
-    if args.all && !args.dry_run && args.propose.why.is_none() {
+    if args.dry_run || args.propose.why.is_some() {
+        return Ok(());
+    }
+    hints::mention_still_inherited(session, &args.namespace, prefix).await;
+    if args.all {
         hints::mention_remaining(session, &args.namespace).await;
         hints::mention_children(session, &args.namespace).await;
     }

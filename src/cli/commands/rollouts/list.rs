@@ -13,7 +13,7 @@ use super::show;
 use crate::args::{Format, Inherited};
 use crate::output::{self, cell, name, one_line, or_dash, table};
 use crate::session::Session;
-use crate::session::hints::NOTE_TIMEOUT;
+use crate::session::hints::{self, NOTE_TIMEOUT};
 use crate::session::pagination::{self, PAGE_LIMIT};
 
 /// A list item in JSON or YAML output. Scripts may compare the fields that are not part of the API,
@@ -134,6 +134,12 @@ pub(super) async fn print(
     ended: bool,
 ) -> anyhow::Result<()> {
     let rollouts = fetch(&session.client, namespace, environment, inherited, ended, None).await?;
+    if inherited.omits_from(environment) {
+        mention_omitted(&session.client, namespace, environment, ended).await;
+    }
+    if rollouts.is_empty() && !namespace.is_empty() {
+        hints::mention_children(session, namespace).await;
+    }
     if session.output.format == Format::Table {
         if rollouts.is_empty() && !environment.is_empty() {
             say!("no rollouts in {environment}; use --env to select another environment");
@@ -145,6 +151,13 @@ pub(super) async fn print(
         false => with_entries(&session.client, namespace, environment, rollouts).await?,
     };
     session.output.print_text(&items, |_| String::new())
+}
+
+async fn mention_omitted(client: &Client, namespace: &str, environment: &str, ended: bool) {
+    let all = Box::pin(fetch(client, namespace, environment, Inherited::Included, ended, None));
+    let Ok(Ok(all)) = tokio::time::timeout(NOTE_TIMEOUT, all).await else { return };
+    let count = all.iter().filter(|rollout| is_inherited(rollout, environment)).count();
+    hints::mention_omitted_workflows(count, "rollout", environment);
 }
 
 /// Adds what earlier releases listed from a namespace's `rollout/` entries: the comment of the last
