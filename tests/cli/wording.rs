@@ -171,3 +171,21 @@ fn reports_what_is_out_of_scope() {
     }
     cli.ok("delete shop/bot --all --yes -e production").says("still inherits 1 entry");
 }
+
+#[test]
+fn diff_labels_both_environments() {
+    let cli = Cli::start();
+    cli.ok("set n k 1");
+    cli.ok("set n k 2 -e staging");
+    cli.ok("diff n --from staging --to prod").says("production (-) with staging (+)").prints("+ 2");
+    cli.ok("diff n k --from staging --to prod")
+        .says("staging (-) with production (+)")
+        .prints("- 2");
+}
+
+#[test]
+fn repeated_policy_set_claims_no_change() {
+    let cli = Cli::secured();
+    cli.ok("policy set n --approvals 1 -e staging");
+    cli.ok("policy set n --approvals 1 -e staging").says("n is protected in staging");
+}

@@ -127,6 +127,7 @@ pub(crate) enum Command {
     ///
     /// Environments include their inherited values. With KEY, prints a line diff, or a JSON Patch
     /// with --output json or --output yaml. Without KEY, prints what `promote --prune` would change.
+    /// So `+` marks the values of --to with KEY, and the values of --from without KEY.
     #[command(after_help = plans::DIFF_EXAMPLES)]
     Diff(Diff),
     /// Copy values from one environment to another in a single transaction.

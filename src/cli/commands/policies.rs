@@ -26,7 +26,7 @@ pub(crate) async fn run(session: &Session, command: Policies) -> anyhow::Result<
                 "production" => "production and edge",
                 other => other,
             };
-            say!("{namespace} is now protected in {covered}");
+            say!("{namespace} is protected in {covered}");
             match namespace.as_str() {
                 "*" => list(session, Some(environment)).await,
                 _ => show(session, namespace).await,
