@@ -42,6 +42,7 @@ pub(crate) enum Changes {
     /// the proposals in the environments that this one inherits from.
     List(ListScope),
     /// Show a proposal's diff, its approvals and the approvals it still needs.
+    #[command(alias = "get")]
     Show(ChangeTarget),
     /// Approve another user's proposal. The final required approval applies it.
     Approve {

@@ -47,7 +47,7 @@ Examples:
   llm-config get shop/assistant model
   llm-config edit shop/assistant model
   llm-config history shop/assistant model
-  llm-config import models.yaml --namespace shop/assistant --dry-run
+  llm-config import shop/assistant models.yaml --dry-run
   llm-config watch shop/assistant";
 
 const MAN_EXAMPLES: &str = "\

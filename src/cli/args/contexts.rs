@@ -14,6 +14,7 @@ pub(crate) enum Contexts {
     /// List contexts.
     List,
     /// Show a context with its token masked.
+    #[command(alias = "get")]
     Show {
         /// Context name [default: the current context].
         #[arg(value_name = "NAME")]

@@ -38,7 +38,7 @@ impl Cli {
         // Only the strict parser suggests corrections for a mistyped option.
         match Self::try_parse_from(&args) {
             Err(strict) if !is_about_long_option(&strict) => Err(with_better_help(error, &args)),
-            result => result,
+            result => result.map_err(|error| suggestions::related_option(error, &args)),
         }
     }
 }

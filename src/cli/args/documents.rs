@@ -98,7 +98,7 @@ pub(crate) struct Import {
     ///
     /// Secrets are deleted only with --secret. A rollout is deleted only if its entry is deleted, and
     /// proposals are never deleted. With --format, only keys that the format can represent are deleted.
-    #[arg(long)]
+    #[arg(long, alias = "prune")]
     pub(crate) replace: bool,
     /// Limit --replace to keys with this prefix.
     #[arg(long, requires = "replace", default_value = "", hide_default_value = true)]
@@ -243,7 +243,7 @@ pub(crate) struct Edit {
     #[arg(value_name = "KEY")]
     pub(crate) key: Option<String>,
     /// Edit a string value as plain text, without quotes or escapes.
-    #[arg(long)]
+    #[arg(long, alias = "string")]
     pub(crate) text: bool,
     /// Edit a secret in plaintext. Requires the `reveal` permission and is audited.
     #[arg(long, conflicts_with = "propose")]
@@ -266,6 +266,7 @@ pub(crate) enum Schemas {
     #[command(after_help = SCHEMA_EXAMPLES)]
     Put(PutSchema),
     /// Print a key's schema.
+    #[command(alias = "show")]
     Get(ReadTarget),
     /// List the schemas in a namespace, sorted by key.
     List(List),

@@ -65,7 +65,7 @@ pub(crate) struct Get {
     #[arg(long)]
     pub(crate) reveal: bool,
     /// Print a string value without quotes or escapes.
-    #[arg(long)]
+    #[arg(long, alias = "text")]
     pub(crate) string: bool,
     #[command(flatten)]
     pub(crate) read: Read,

@@ -20,6 +20,7 @@ pub(crate) enum Bindings {
     /// command changes nothing. A binding for a user's name stays with the account that first had it.
     Put(Box<PutBinding>),
     /// Show a role binding.
+    #[command(alias = "show")]
     Get {
         /// Binding name.
         #[arg(value_name = "NAME")]

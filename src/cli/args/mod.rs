@@ -210,6 +210,20 @@ mod tests {
     }
 
     #[test]
+    fn accepts_the_spellings_of_similar_commands() {
+        for lines in [
+            ["import n f --prune", "import n f --replace"],
+            ["edit n k --string", "edit n k --text"],
+            ["get n k --text", "get n k --string"],
+            ["change get id", "change show id"],
+            ["rollout show n k", "rollout get n k"],
+        ] {
+            let [alias, documented] = lines.map(|line| format!("{:?}", parse(line).unwrap()));
+            assert_eq!(alias, documented);
+        }
+    }
+
+    #[test]
     fn redacts_token() {
         let cli = parse("status --token lcm_hidden").unwrap();
         assert!(!format!("{cli:?}").contains("hidden"));

@@ -51,6 +51,7 @@ pub(crate) enum Policies {
         bypass: Bypass,
     },
     /// Show what a change needs, which policies apply, and who can approve or bypass.
+    #[command(alias = "get")]
     Show {
         /// Namespace.
         #[arg(value_name = "NS")]

@@ -39,6 +39,7 @@ pub(crate) enum Rollouts {
     #[command(after_help = START_EXAMPLES)]
     Start(StartRollout),
     /// Show a rollout's state, steps and candidate value.
+    #[command(alias = "show")]
     Get {
         #[command(flatten)]
         target: Target,

@@ -92,6 +92,7 @@ pub(crate) enum Roles {
     /// List roles.
     List,
     /// Show a role.
+    #[command(alias = "show")]
     Get {
         /// Role name.
         #[arg(value_name = "NAME")]
