@@ -25,7 +25,11 @@ use crate::session::{Session, context_file, credentials, global_options};
 pub fn run(cli: Cli) -> LocalBoxFuture<'static, u8> {
     Box::pin(async move {
         let could_propose = cli.command.could_propose();
-        let Err(error) = execute(cli).await else { return 0 };
+        let accepts_idempotency_key = cli.command.accepts_idempotency_key();
+        let Err(mut error) = execute(cli).await else { return 0 };
+        if !accepts_idempotency_key {
+            replace_retry_advice(&mut error);
+        }
         let code = report(&error);
         if could_propose && is_write_denied(&error) {
             say!(
@@ -122,6 +126,18 @@ async fn execute_in_session(session: &Session, command: Command) -> anyhow::Resu
     }
 }
 
+/// Replaces the server's advice for an unknown outcome, which requires `--idempotency-key`.
+fn replace_retry_advice(error: &mut anyhow::Error) {
+    if let Some(Error::OutcomeUnknown { idempotency_key, reason }) = error.downcast_mut()
+        && !idempotency_key.is_empty()
+    {
+        if let Some(advice) = reason.find("; retry with the same") {
+            reason.truncate(advice);
+        }
+        reason.push_str("; check the current state before you run the command again");
+    }
+}
+
 fn report(error: &anyhow::Error) -> u8 {
     // The reader closed the pipe early, as `head` does. This is not an error.
     let broken_pipe = error.chain().any(|cause| {
@@ -185,6 +201,15 @@ mod tests {
         let reason = "cannot connect to 127.0.0.1:1; is the server running?";
         let error = anyhow::Error::new(Error::NotSent { reason: reason.into() });
         assert_eq!(format!("{error:#}"), reason);
+    }
+
+    #[test]
+    fn replaces_advice_to_reuse_idempotency_key() {
+        let reason = "timed out; retry with the same Idempotency-Key, or read the state".into();
+        let error = Error::OutcomeUnknown { idempotency_key: "k".into(), reason };
+        let mut error = anyhow::Error::new(error).context("outer");
+        replace_retry_advice(&mut error);
+        assert!(format!("{error:#}").contains("timed out; check the current state"), "{error:#}");
     }
 
     #[test]

@@ -318,6 +318,19 @@ impl Command {
         self.propose().is_some_and(|propose| propose.why.is_none())
     }
 
+    /// Returns true if `--idempotency-key` can be added to this command line.
+    pub(crate) fn accepts_idempotency_key(&self) -> bool {
+        match self {
+            Self::Delete(args) => args.key.is_some(),
+            Self::Rollback(args) => args.version.is_some(),
+            Self::Set(_)
+            | Self::Txn(_)
+            | Self::Change(Changes::Approve { .. } | Changes::Decline(_))
+            | Self::Schema(Schemas::Put(_) | Schemas::Delete(_)) => true,
+            _ => false,
+        }
+    }
+
     /// Returns the value of `--bypass`.
     pub(crate) fn bypass_reason(&self) -> Option<&str> {
         let bypass = match self {
