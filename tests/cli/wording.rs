@@ -189,3 +189,14 @@ fn repeated_policy_set_claims_no_change() {
     cli.ok("policy set n --approvals 1 -e staging");
     cli.ok("policy set n --approvals 1 -e staging").says("n is protected in staging");
 }
+
+#[test]
+fn suggested_command_mentions_approval() {
+    let cli = Cli::secured();
+    for command in ["set n k 1", "set n k 2", "rollback n k"] {
+        cli.ok(command);
+    }
+    cli.fails("rollback n k", 1, "rollback n k 2 --env base`").omits("--propose");
+    cli.ok("policy set n --approvals 1 -e production");
+    cli.fails("rollback n k --bypass outage", 1, "base` with `--propose WHY` or `--bypass REASON`");
+}

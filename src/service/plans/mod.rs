@@ -181,6 +181,9 @@ impl Service {
                     check_proposable(view, &context.caller, &masked, &secrets).err();
             }
             self.check_access(context, view, &draft.needs, masked, &basis, &mut plan)?;
+            if plan.needs_approval {
+                withdrawn::suggest_approval(&mut plan.notices);
+            }
         }
         Ok(Prepared { plan, draft, is_secret, basis, failure })
     }

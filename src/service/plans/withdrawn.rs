@@ -18,6 +18,7 @@ use crate::error::Result;
 use crate::secrets::compare::Comparisons;
 
 const EARLIER_SECRET: &str = "restores an earlier secret, which may have been revoked";
+const SUGGESTION: &str = "if you intend this, run";
 
 struct Search<'a> {
     view: &'a View,
@@ -69,6 +70,15 @@ pub(super) fn notices(
     // Only a key's first notice is kept.
     notices.sort_by_key(|notice| notice.kind != NoticeKind::Conflict);
     Ok(notices)
+}
+
+/// Completes the commands that conflicts suggest, for a plan that needs approval.
+pub(super) fn suggest_approval(notices: &mut [Notice]) {
+    for notice in notices {
+        if notice.kind == NoticeKind::Conflict && notice.message.contains(SUGGESTION) {
+            notice.message.push_str(" with `--propose WHY` or `--bypass REASON`");
+        }
+    }
 }
 
 impl Search<'_> {
@@ -144,8 +154,9 @@ impl Search<'_> {
             message.push_str(&format!(": {event} {}", attribution(&withdrawal.by)));
         }
         let notice = match self.draft.chosen.get(&address.key) {
-            Some(command) => NoticeKind::Conflict
-                .at(address, format!("{message}; if you intend this, run `{command}`")),
+            Some(command) => {
+                NoticeKind::Conflict.at(address, format!("{message}; {SUGGESTION} `{command}`"))
+            }
             None => NoticeKind::Warning.at(address, message),
         };
         notice.about(Topic::Withdrawn)
