@@ -161,12 +161,22 @@ def arguments(page: str, usage: str) -> Iterator[str]:
         yield from [f"{short}: {flag}"] * bool(short)
 
 
+def with_unlisted_formats(fact: str, command: list[str | Path]) -> str:
+    """Help can omit the formats that `--format` accepts, but the error for an invalid one lists them."""
+    if fact != "--format: value":
+        return fact
+    invalid = [*command, "--format=?", "--help"]
+    error = subprocess.run(invalid, env=clean_environment(), capture_output=True, text=True).stderr
+    listed = re.search(r"\[possible values: (.*?)\]", error)
+    return f"--format: {listed[1].replace(', ', ' | ')}" if listed else fact
+
+
 def commands(binary: Path, path: tuple[str, ...], released: str, inherited: list[str]) -> Iterator[Line]:
     name = " ".join((binary.name, *path))
     page = subprocess.run([binary, *path, "--help"], env=clean_environment(), capture_output=True, text=True).stdout
     if not (usage := re.search(rf"^(?:\S+ +|  ){name}( [-<\[].*)?$", page, re.M)):
         return
-    facts = list(arguments(page, usage[0]))
+    facts = [with_unlisted_formats(fact, [binary, *path]) for fact in arguments(page, usage[0])]
     if not path:
         # List the released global options once. Each subcommand only records whether it accepts all
         # of them.

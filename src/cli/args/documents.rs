@@ -192,8 +192,8 @@ pub(crate) struct Txn {
     /// JSON or YAML file with `compare`, `success` and `failure` lists, or `-` for stdin.
     #[arg(value_name = "FILE", required_unless_present_any = ["set", "delete", "read"])]
     pub(crate) file: Option<PathBuf>,
-    /// File format [default: detected from the file name or content].
-    #[arg(long, value_enum, requires = "file")]
+    /// File format, `json` or `yaml` [default: detected from the file name or content].
+    #[arg(long, value_enum, requires = "file", hide_possible_values = true)]
     pub(crate) format: Option<FileFormat>,
     /// Require an entry to be at this version, or use 0 to require that it does not exist. Can be
     /// repeated.
@@ -281,8 +281,8 @@ pub(crate) struct PutSchema {
     /// JSON or YAML schema file, or `-` for stdin.
     #[arg(value_name = "FILE", required_unless_present = "kind")]
     pub(crate) file: Option<PathBuf>,
-    /// File format [default: detected from the file name or content].
-    #[arg(long, value_enum, requires = "file")]
+    /// File format, `json` or `yaml` [default: detected from the file name or content].
+    #[arg(long, value_enum, requires = "file", hide_possible_values = true)]
     pub(crate) format: Option<FileFormat>,
     /// Use a built-in schema instead of a file.
     #[arg(long, value_enum, conflicts_with = "file")]

@@ -224,6 +224,17 @@ mod tests {
     }
 
     #[test]
+    fn accepts_formats_that_help_omits() {
+        for command in ["txn", "schema put n k"] {
+            let help = parse(&format!("{command} --help")).unwrap_err().to_string();
+            assert!(help.contains("--format") && !help.contains("langfuse"), "{help}");
+            for format in ["json", "yaml", "dotenv", "litellm", "langfuse", "text"] {
+                parse(&format!("{command} f --format {format}")).unwrap();
+            }
+        }
+    }
+
+    #[test]
     fn redacts_token() {
         let cli = parse("status --token lcm_hidden").unwrap();
         assert!(!format!("{cli:?}").contains("hidden"));
