@@ -463,11 +463,11 @@ fn listen(input: &Option<Input>, default: &str) -> Result<SocketAddr, SettingsEr
 
 /// Parses the storage quota. 0 means unlimited.
 fn storage_quota(text: &str) -> Result<u64, String> {
-    match text {
-        "0" => Ok(0),
-        _ => parse::bytes(text, STORAGE_QUOTA_MIN, STORAGE_BYTES_MAX)
-            .map_err(|reason| format!("{reason}, or 0 to disable the quota")),
+    if parse::is_off(text) {
+        return Ok(0);
     }
+    parse::bytes(text, STORAGE_QUOTA_MIN, STORAGE_BYTES_MAX)
+        .map_err(|reason| format!("{reason}, or 0 to disable the quota"))
 }
 
 fn data_dir(text: &str) -> Result<PathBuf, String> {
@@ -480,7 +480,7 @@ fn data_dir(text: &str) -> Result<PathBuf, String> {
 
 /// Parses the backup interval, truncated to whole seconds. 0 disables scheduled backups.
 fn backup_interval(text: &str) -> Result<Option<Duration>, String> {
-    if text == "0" {
+    if parse::is_off(text) {
         return Ok(None);
     }
     let interval = parse::duration(text, BACKUP_INTERVAL_MIN, BACKUP_INTERVAL_MAX)
@@ -488,10 +488,9 @@ fn backup_interval(text: &str) -> Result<Option<Duration>, String> {
     Ok(Some(Duration::from_secs(interval.as_secs())))
 }
 
-/// Parses the delay, truncated to whole seconds. Helm turns an unquoted `off` into `false`, and 0
-/// disables the other timers.
+/// Parses the delay, truncated to whole seconds.
 fn auto_finalize_after(text: &str) -> Result<Option<Duration>, String> {
-    if matches!(text, "off" | "false" | "0") {
+    if parse::is_off(text) {
         return Ok(None);
     }
     let delay = parse::duration(text, Duration::from_secs(1), AUTO_FINALIZE_MAX)

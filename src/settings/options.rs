@@ -233,7 +233,7 @@ options! {
     }
     "Backups" {
         backup_interval "backup-interval" "LLM_CONFIG_BACKUP_INTERVAL" "TIME"
-            "Interval between scheduled backups to DATA_DIR/backups, e.g. 24h or 30m. 0 disables scheduled backups [default: 24h]" []
+            "Interval between scheduled backups to DATA_DIR/backups, e.g. 24h or 30m. `off` or 0 disables scheduled backups [default: 24h]" []
         backup_keep "backup-keep" "LLM_CONFIG_BACKUP_KEEP" "N"
             "Number of backups to retain in DATA_DIR/backups. Older backups are deleted after a new backup completes [default: 7]" []
         off_site_location "off-site-location" "LLM_CONFIG_OFF_SITE_LOCATION" "s3://BUCKET/PREFIX"
@@ -249,15 +249,15 @@ options! {
         request_timeout "request-timeout" "LLM_CONFIG_REQUEST_TIMEOUT" "TIME"
             "Maximum time to wait for a request to complete, e.g. 5s or 500ms [default: 5s]" []
         storage_quota "storage-quota" "LLM_CONFIG_STORAGE_QUOTA" "SIZE"
-            "Reject writes when this node's storage exceeds this size. 0 disables the quota [default: 8GiB]" []
+            "Reject writes when this node's storage exceeds this size. `off` or 0 disables the quota [default: 8GiB]" []
         disk_reserve "disk-reserve" "LLM_CONFIG_DISK_RESERVE" "SIZE"
             "Treat the disk as full when its free space drops below this size [default: 256MiB]" []
         rate_limit "rate-limit" "LLM_CONFIG_RATE_LIMIT" "N"
-            "Maximum requests per second from each principal to this node, with bursts of up to twice the rate. 0 disables the limit [default: 20000, or 0 with --auth off]" []
+            "Maximum requests per second from each principal to this node, with bursts of up to twice the rate. `off` or 0 disables the limit [default: 20000, or 0 with --auth off]" []
         rate_limit_address "rate-limit-address" "LLM_CONFIG_RATE_LIMIT_ADDRESS" "N"
-            "Maximum requests per second from each client address, with bursts of up to twice the rate. 0 disables the limit [default: 20000, or 0 with --auth off]" []
+            "Maximum requests per second from each client address, with bursts of up to twice the rate. `off` or 0 disables the limit [default: 20000, or 0 with --auth off]" []
         ban_failures "ban-failures" "LLM_CONFIG_BAN_FAILURES" "N"
-            "Ban an address after this many unknown or forged tokens in one minute. 0 disables bans [default: 10]" []
+            "Ban an address after this many unknown or forged tokens in one minute. `off` or 0 disables bans [default: 10]" []
         ban_duration "ban-duration" "LLM_CONFIG_BAN_DURATION" "TIME"
             "Duration of an address's first ban. Doubles with each repeat ban, up to 24h [default: 1m]" []
         limit_exempt "limit-exempt" "LLM_CONFIG_LIMIT_EXEMPT" "CIDR[,CIDR…]"

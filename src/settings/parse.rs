@@ -92,6 +92,11 @@ pub(super) fn switch(text: &str) -> Result<bool, String> {
     }
 }
 
+/// Returns true if the value disables a limit or timer. Helm turns an unquoted `off` into `false`.
+pub(super) fn is_off(text: &str) -> bool {
+    matches!(text, "off" | "false" | "0")
+}
+
 /// Parses a size in bytes with an optional binary unit.
 pub(super) fn bytes(text: &str, min: u64, max: u64) -> Result<u64, String> {
     const UNITS: [(&str, u64); 7] = [
@@ -187,6 +192,14 @@ mod tests {
         ] {
             let reason = join(bad).unwrap_err();
             assert!(reason.contains(part), "{bad:?}: {reason}");
+        }
+    }
+
+    #[test]
+    fn off_disables_limits_and_timers() {
+        for text in ["off", "false", "0"] {
+            assert_eq!(crate::storage_quota(text), Ok(0));
+            assert_eq!(crate::backup_interval(text), Ok(None));
         }
     }
 

@@ -123,7 +123,7 @@ impl SecuritySettings {
     pub(super) fn interpret(raw: &RawOptions, auth: bool) -> Result<Self, SettingsError> {
         let limit_default = if auth { RATE_LIMIT_DEFAULT } else { 0 };
         let limit = |input: &Option<Input>| {
-            let number = optional(input, |text| parse_u32(text, RATE_LIMIT_MAX))?;
+            let number = optional(input, |text| parse_limit(text, RATE_LIMIT_MAX))?;
             Ok::<_, SettingsError>(number.unwrap_or(limit_default))
         };
         Ok(Self {
@@ -138,7 +138,7 @@ impl SecuritySettings {
                 address: limit(&raw.rate_limit_address)?,
             },
             bans: BanSettings {
-                failures: optional(&raw.ban_failures, |text| parse_u32(text, BAN_FAILURES_MAX))?
+                failures: optional(&raw.ban_failures, |text| parse_limit(text, BAN_FAILURES_MAX))?
                     .unwrap_or(BAN_FAILURES_DEFAULT),
                 duration: optional(&raw.ban_duration, |text| {
                     parse::duration(text, BAN_DURATION_MIN, BAN_DURATION_MAX)
@@ -199,7 +199,10 @@ pub(super) fn file(text: &str) -> Result<PathBuf, String> {
     Ok(PathBuf::from(text))
 }
 
-fn parse_u32(text: &str, max: u64) -> Result<u32, String> {
+fn parse_limit(text: &str, max: u64) -> Result<u32, String> {
+    if parse::is_off(text) {
+        return Ok(0);
+    }
     let number = parse::number(text, 0, max)?;
     u32::try_from(number)
         .map_err(|_| format!("invalid value {text:?}: expected an integer between 0 and {max}"))
