@@ -157,7 +157,8 @@ impl Scope {
 
     pub(crate) fn validate(&self) -> Result<(), InvalidArgument> {
         if self.namespaces.len() > limits::SCOPE_NAMESPACES_MAX {
-            let (count, max) = (self.namespaces.len(), limits::SCOPE_NAMESPACES_MAX);
+            let count = self.namespaces.len();
+            let max = limits::SCOPE_NAMESPACES_MAX;
             let reason = format!("must have at most {max} items, got {count}");
             return Err(InvalidArgument::new("namespaces", reason));
         }

@@ -145,9 +145,11 @@ impl<T: DeserializeOwned> Updater<T> {
         // Don't notify waiters if only the versions changed.
         let is_new = is_first || !old.resolution.has_same_values(latest);
         self.state.send_if_modified(|state| {
-            (state.value, state.rollouts) = (value, Arc::clone(&rollouts));
-            (state.resolution, state.source, state.blocked) =
-                (Arc::clone(latest), Source::Node, None);
+            state.value = value;
+            state.rollouts = Arc::clone(&rollouts);
+            state.resolution = Arc::clone(latest);
+            state.source = Source::Node;
+            state.blocked = None;
             let was_blocked = clear(&mut state.problem);
             let was_disconnected = clear(&mut state.link_problem);
             is_new || was_blocked || was_disconnected
@@ -179,7 +181,8 @@ impl<T: DeserializeOwned> Updater<T> {
         self.state.send_if_modified(|state| {
             state.blocked = Some(Arc::clone(latest));
             let Some(rollouts) = remaining else { return false };
-            (state.resolution, state.rollouts) = (Arc::clone(&rollouts.resolution), rollouts);
+            state.resolution = Arc::clone(&rollouts.resolution);
+            state.rollouts = rollouts;
             true
         });
         report(&self.state, |state| &mut state.problem, Problem { error, revision });

@@ -112,9 +112,13 @@ impl<'c> Guard<'c> {
         address: &Address,
         value: Option<&Value>,
     ) -> QueryResult<bool> {
-        let (command, mut is_bypass) = (self.command, false);
+        let command = self.command;
+        let mut is_bypass = false;
+        if meta.approval_policies == 0 {
+            return Ok(false);
+        }
         // Previews and dry runs have no origin, and are never committed.
-        let Some(origin) = command.origin.as_ref().filter(|_| meta.approval_policies > 0) else {
+        let Some(origin) = &command.origin else {
             return Ok(false);
         };
         let (_, policies) = match &mut self.cached {
@@ -134,18 +138,13 @@ impl<'c> Guard<'c> {
                 && value.is_some_and(Value::is_secret)
                 && address.namespace.proposal_target().is_none()
                 && query::head(reader, address)?.is_some_and(|head| head.secret);
-            let is_exempt = match replaces_secret {
-                true => {
-                    !command.basis().is_some_and(|basis| basis.has_implicit_secret)
-                        && is_allowed(&Need::at(
-                            Action::Write,
-                            &address.in_environment(environment),
-                        ))?
-                }
-                false => {
-                    is_exempt(reader, &command.operation, address, value)?
-                        || is_approved_step(reader, meta, address, value)?
-                }
+            let is_exempt = if replaces_secret {
+                let is_implicit = command.basis().is_some_and(|basis| basis.has_implicit_secret);
+                let need = Need::at(Action::Write, &address.in_environment(environment));
+                !is_implicit && is_allowed(&need)?
+            } else {
+                is_exempt(reader, &command.operation, address, value)?
+                    || is_approved_step(reader, meta, address, value)?
             };
             if is_exempt {
                 continue;
@@ -159,7 +158,8 @@ impl<'c> Guard<'c> {
                 Some(Clearance::Bypass(reason)) => {
                     let need = bypass_need(address, environment);
                     if is_allowed(&need)? {
-                        (self.bypassed, is_bypass) = (Some(reason.as_str()), true);
+                        self.bypassed = Some(reason.as_str());
+                        is_bypass = true;
                         continue;
                     }
                     format!("{} is missing a permission: {need}", command.actor)
@@ -169,9 +169,10 @@ impl<'c> Guard<'c> {
                 ),
                 None => resolution(&command.operation, address, value).to_owned(),
             };
-            let inherited = match environment == address.environment {
-                true => String::new(),
-                false => format!(", which inherits it from {}", address.environment),
+            let inherited = if environment == address.environment {
+                String::new()
+            } else {
+                format!(", which inherits it from {}", address.environment)
             };
             let Address { namespace, key, .. } = address;
             let reason = format!(
@@ -241,7 +242,10 @@ fn is_approved_step<R: Reader + ?Sized>(
     address: &Address,
     value: Option<&Value>,
 ) -> QueryResult<bool> {
-    let json = value.and_then(Value::json).filter(|_| subject(address).is_some());
+    if subject(address).is_none() {
+        return Ok(false);
+    }
+    let json = value.and_then(Value::json);
     let Some(new) = json.and_then(|json| Rollout::read(json.as_bytes())) else { return Ok(false) };
     let Some(current) = query::get(reader, address)? else { return Ok(false) };
     let Some((old, lifecycle)) = rollout(&current).zip(current.rollout.as_deref()) else {

@@ -186,9 +186,10 @@ pub(crate) fn set<R: Reader + ?Sized>(
             ..set.into()
         });
     }
-    match record.policies.is_empty() {
-        true => writer.store.delete(key),
-        false => writer.store.put(key, record.to_bytes()),
+    if record.policies.is_empty() {
+        writer.store.delete(key);
+    } else {
+        writer.store.put(key, record.to_bytes());
     }
     Ok(Outcome::Done)
 }

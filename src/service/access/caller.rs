@@ -130,8 +130,11 @@ impl Caller {
 
     /// Returns the user if the caller is a person with a console session or a CLI login.
     pub fn signed_in_user(&self) -> Option<&UserId> {
-        self.claims()?.session.as_ref()?;
-        self.user.as_deref().filter(|_| self.kind == CallerKind::Person)
+        let has_session = self.claims().is_some_and(|claims| claims.session.is_some());
+        if !has_session || self.kind != CallerKind::Person {
+            return None;
+        }
+        self.user.as_deref()
     }
 
     pub fn on(self, source: Option<IpAddr>, request_id: &Arc<str>) -> Self {

@@ -231,7 +231,9 @@ impl Access {
                 "invalid Authorization header: expected `Bearer TOKEN` with a token of at most 16 KiB",
             );
         };
-        if let Some(verifier) = self.inner.jwt.as_ref().filter(|_| token::looks_like_jwt(text)) {
+        if let Some(verifier) = &self.inner.jwt
+            && token::looks_like_jwt(text)
+        {
             return match verifier.verify(text).await {
                 Ok(identity) => Ok(Verified::User(self.claims(identity))),
                 // Fail only this request. An unreachable issuer must not affect built-in tokens.

@@ -86,12 +86,16 @@ impl Policy {
                 let is_approval = needs.iter().any(|need| need.action() == Action::Approve);
                 let is_disabled = is_approval && token.personal_owner().is_some()
                     || matches!(&token.owner, Owner::User(user) if is_blocked(user));
-                let caller = self.token_caller(&token, now_ms).ok().filter(|_| !is_disabled)?;
+                if is_disabled {
+                    return None;
+                }
+                let caller = self.token_caller(&token, now_ms).ok()?;
                 caller.lacks(needs).is_none().then(|| format!("token {}", caller.name))
             }
             Holder::Binding(name) => {
                 let binding = identity::binding(&self.index, name).ok()??;
-                let (issuer, subject) = (binding.issuer.clone(), binding.subject.clone());
+                let issuer = binding.issuer.clone();
+                let subject = binding.subject.clone();
                 let permissions = self.binding_rights(&binding);
                 let is_holder = needs.iter().all(|need| permissions.satisfies(need))
                     && (binding.kind == BindingKind::Group

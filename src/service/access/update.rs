@@ -27,8 +27,12 @@ impl Access {
     pub(crate) fn update(&self, state: &dyn Reader, changed: Option<&[Op]>) {
         let _guard = self.inner.update_lock.lock();
         // At startup, a replayed batch can arrive before the first load.
-        let changed = changed.filter(|_| self.policy().meta.is_some());
-        let result = changed.map_or_else(|| self.load(state), |ops| self.apply(state, ops));
+        let is_loaded = self.policy().meta.is_some();
+        let changed = if is_loaded { changed } else { None };
+        let result = match changed {
+            Some(ops) => self.apply(state, ops),
+            None => self.load(state),
+        };
         if let Err(error) = &result {
             tracing::error!(%error, "failed to load tokens and roles; rejecting all requests");
             *self.inner.policy.write() = Policy::default();
@@ -40,7 +44,8 @@ impl Access {
     }
 
     fn apply(&self, state: &dyn Reader, ops: &[Op]) -> QueryResult<()> {
-        let (meta, mut removed) = (query::meta(state)?, Vec::new());
+        let meta = query::meta(state)?;
+        let mut removed = Vec::new();
         let mut report = |update: Update<'_>| {
             self.update_metrics(&update);
             match update {
@@ -70,7 +75,8 @@ impl Access {
 
     fn load(&self, state: &dyn Reader) -> QueryResult<()> {
         let version = |meta: &Meta| (meta.policy_revision, meta.bans_revision, meta.active_format);
-        let (meta, loaded) = (query::meta(state)?, self.policy().meta.as_ref().map(version));
+        let meta = query::meta(state)?;
+        let loaded = self.policy().meta.as_ref().map(version);
         if loaded >= Some(version(&meta)) {
             return Ok(());
         }
@@ -94,7 +100,8 @@ impl Access {
                     policy.history.push(AccessEvent { time_ms: meta.last_time_ms, previous });
                 }
             }
-            (policy.meta, policy.issuers) = (Some(meta), issuers);
+            policy.meta = Some(meta);
+            policy.issuers = issuers;
             policy.history.copy(events);
             policy.audited_revocations = audited;
             policy.forget_callers(&removed);
@@ -156,7 +163,8 @@ impl Access {
 
 /// Reads the IDs of recently revoked tokens from the audit log.
 fn recently_revoked(state: &dyn Reader) -> QueryResult<HashSet<String>> {
-    let (kind, limit) = (Some(AuditKind::AuthTokenRevoke), limits::PAGE_LIMIT_MAX);
+    let kind = Some(AuditKind::AuthTokenRevoke);
+    let limit = limits::PAGE_LIMIT_MAX;
     let records = audit::records(state, &AuditQuery { kind, limit, ..AuditQuery::default() })?;
     let events = records.page.items.iter().map(|record| &record.event);
     Ok(events.filter_map(|event| event.revoked_token().map(str::to_owned)).collect())

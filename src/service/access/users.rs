@@ -44,7 +44,8 @@ impl Access {
             });
             groups.truncate(limits::USER_GROUPS_MAX);
         }
-        let (id, name) = (UserId { issuer, subject }, jwt.name.unwrap_or_default());
+        let id = UserId { issuer, subject };
+        let name = jwt.name.unwrap_or_default();
         let bindings = identity::bindings_of(&policy.index, &id).unwrap_or_default();
         let claims = (bindings.into_iter().flat_map(|binding| binding.claims))
             .filter(|(claim, value)| jwt.claims.text(claim).as_ref() == Some(value))
@@ -60,22 +61,25 @@ impl Access {
 
     /// Returns the subject token that was created for the user's name.
     pub(crate) fn named_token(&self, policy: &Policy, profile: &Profile) -> Option<Token> {
-        policy
-            .index
-            .subject_token(&profile.name)
-            .filter(|_| self.is_default_issuer(&profile.id.issuer))
+        // Another issuer could give the same name to a different person.
+        if !self.is_default_issuer(&profile.id.issuer) {
+            return None;
+        }
+        policy.index.subject_token(&profile.name)
     }
 
     /// Returns the caller for a JWT or a session, or the reason that it has no access.
     pub(crate) fn user_caller(&self, claims: Arc<Claims>, now_ms: u64) -> Result<Caller, String> {
-        let (policy, profile) = (self.policy(), &claims.profile);
+        let policy = self.policy();
+        let profile = &claims.profile;
         let UserId { issuer, subject } = &profile.id;
         let issuer_name =
             self.issuer().and_then(|jwt| jwt.issuers().find(|(_, url)| url == issuer));
         let (issuer_name, _) =
             issuer_name.ok_or("this node does not trust the session's issuer")?;
         if profile.roles.len() > limits::PRINCIPAL_ROLES_MAX {
-            let (count, max) = (profile.roles.len(), limits::PRINCIPAL_ROLES_MAX);
+            let count = profile.roles.len();
+            let max = limits::PRINCIPAL_ROLES_MAX;
             return Err(format!("the token has too many roles: {count} (maximum {max})"));
         }
         if let Some(UserId { issuer, subject }) = policy.blocked_identity(profile) {
@@ -122,9 +126,10 @@ impl Access {
         }
         Ok(Caller {
             name: assigned_name.unwrap_or(profile.display_name()).into(),
-            principal: match is_default {
-                true => format!("jwt:{subject}").into(),
-                false => format!("jwt@{issuer_name}:{subject}").into(),
+            principal: if is_default {
+                format!("jwt:{subject}").into()
+            } else {
+                format!("jwt@{issuer_name}:{subject}").into()
             },
             rights: Arc::new(access.permissions),
             authority: Some(Arc::new(authority)),
@@ -140,7 +145,8 @@ impl Access {
     }
 
     fn explain(&self, denial: &Denial, claims: &Claims, issuer_name: &str) -> String {
-        let (name, id) = (claims.profile.display_name(), &claims.profile.id);
+        let name = claims.profile.display_name();
+        let id = &claims.profile.id;
         match denial {
             Denial::Blocked => format!("{name} is blocked; contact an administrator"),
             Denial::Expired(token) => {

@@ -57,7 +57,11 @@ impl WatchScope {
 
     /// See [`llm_config_domain::Permissions::exposed_secret`].
     pub(crate) fn exposed_secret(&self, change: &Change) -> Result<Option<Change>> {
-        let Some(replica) = self.replica.as_ref().filter(|_| change.entry.deleted()) else {
+        // Only deleting an override can expose an inherited secret.
+        if !change.entry.deleted() {
+            return Ok(None);
+        }
+        let Some(replica) = &self.replica else {
             return Ok(None);
         };
         Ok(self.caller.rights.exposed_secret(&replica.view(), &change.entry)?.map(Change::of))

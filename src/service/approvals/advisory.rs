@@ -80,7 +80,8 @@ pub(crate) fn entries<R: Reader + ?Sized>(
     namespace: &Namespace,
     environment: Environment,
 ) -> Result<Vec<Entry>> {
-    let (key, mut entries) = (Key::parse(APPROVAL_POLICY_KEY)?, Vec::new());
+    let key = Key::parse(APPROVAL_POLICY_KEY)?;
+    let mut entries = Vec::new();
     for name in namespace.ancestors() {
         if let Ok(changes) = Namespace::parse(name).and_then(|name| name.proposal_namespace()) {
             entries.extend(query::resolve_entry(state, &changes, &key, environment)?);

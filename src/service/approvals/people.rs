@@ -180,7 +180,8 @@ impl Approval {
         if self.by.principal.is_empty() {
             return Ok(environments::all(state)?);
         }
-        let (mut token_id, now_ms) = (self.token.clone(), wall_clock_ms());
+        let mut token_id = self.token.clone();
+        let now_ms = wall_clock_ms();
         // A token created for this user since the approval overrides the identity provider's roles.
         // An expired token locks the user out.
         if token_id.is_none() && self.by.legacy_subject().is_some() {

@@ -102,17 +102,19 @@ impl Requirements {
                 }
             }
         }
-        let (deciding, mut given) = (Vec::from_iter(change.deciding()), Vec::new());
+        let deciding = Vec::from_iter(change.deciding());
+        let mut reviewers = Vec::new();
         for approval in &mut change.proposal.approvals {
             let environments = approval.environments(state, &change.namespace, role_groups)?;
             approval.lapsed = !deciding.iter().any(|at| environments.contains(at));
-            given.push((approval, environments));
+            reviewers.push((approval, environments));
         }
         change.received =
-            self.count(state, given.iter_mut().map(|(approval, _)| &mut **approval))?;
+            self.count(state, reviewers.iter_mut().map(|(approval, _)| &mut **approval))?;
         let mut missing = self.combined.without(&change.received);
         for (environment, required) in reached {
-            let counted = given.iter_mut().filter(|(_, allowed)| allowed.contains(&environment));
+            let counted =
+                reviewers.iter_mut().filter(|(_, allowed)| allowed.contains(&environment));
             let received = self.count(state, counted.map(|(approval, _)| &mut **approval))?;
             missing.combine(&required.without(&received));
         }

@@ -169,7 +169,6 @@ impl Edit {
             TxnOp::Delete(delete) => (EditKind::Delete, None, Details::default(), delete.comment),
             TxnOp::Get(_) => return None,
         };
-        let (inherited, secret) = (0, None);
         Some(Self {
             rollout_users,
             op,
@@ -179,8 +178,8 @@ impl Edit {
             tags,
             comment,
             expected_version,
-            inherited,
-            secret,
+            inherited: 0,
+            secret: None,
         })
     }
 
@@ -188,10 +187,11 @@ impl Edit {
     /// proposal's namespace and environment.
     fn inherited_now<R: Reader + ?Sized>(&self, state: &R, address: &Address) -> Result<u64> {
         let (key, version) = self.rollout().unwrap_or((&self.key, self.expected_version));
-        let next = address.environment.parent();
-        let Some(next) = next.filter(|_| version == 0 || self.value.is_none()) else {
+        // Replacing an existing override neither hides nor exposes an inherited value.
+        if version != 0 && self.value.is_some() {
             return Ok(0);
-        };
+        }
+        let Some(next) = address.environment.parent() else { return Ok(0) };
         let entry = query::resolve_entry(state, &address.namespace, &Key::parse(key)?, next)?;
         Ok(entry.map_or(0, |entry| entry.revision))
     }
@@ -207,7 +207,8 @@ impl Edit {
             Some((entry.created_at_ms, serde_json::to_vec(&plan).ok()?))
         };
         let proposed = query::get_version(state, address, self.expected_version).ok();
-        let (proposed, current) = (proposed.as_ref().and_then(plan), query::get(state, address)?);
+        let proposed = proposed.as_ref().and_then(plan);
+        let current = query::get(state, address)?;
         Ok(current
             .filter(|current| proposed.is_some() && plan(current) == proposed)
             .map(|current| current.version))
@@ -364,7 +365,12 @@ impl Change {
         if self.entry.review.as_ref().is_some_and(|review| review.proposal == self.id()) {
             return Ok(true);
         }
-        for edit in self.proposal.operations.iter().filter(|_| !self.proposal.is_erased) {
+        let has_approval_comment = self.entry.comment.starts_with(APPROVED);
+        // An erased proposal has no values to compare with the histories.
+        if self.proposal.is_erased {
+            return Ok(has_approval_comment);
+        }
+        for edit in &self.proposal.operations {
             let value = edit.value.as_deref().map(RawValue::get);
             if let Some(applied) =
                 wrote(state, self.entry.revision, &self.address(&edit.key)?, value)?
@@ -372,7 +378,7 @@ impl Change {
                 return Ok(applied);
             }
         }
-        Ok(self.entry.comment.starts_with(APPROVED))
+        Ok(has_approval_comment)
     }
 
     /// Returns the entries that have changed since the proposal was created, along with their
@@ -418,7 +424,8 @@ impl Change {
     /// Returns the keys of the rollouts that this proposal promotes and that are paused. A pause
     /// outdates the promotion, although a step does not.
     fn paused_promotions<R: Reader + ?Sized>(&self, state: &R) -> Result<Vec<String>> {
-        let (edits, mut keys) = (&self.proposal.operations, Vec::new());
+        let edits = &self.proposal.operations;
+        let mut keys = Vec::new();
         for edit in edits.iter().filter(|edit| edit.value.is_none()) {
             let Some(stable) = edit.key.strip_prefix(PREFIX) else { continue };
             let Some(entry) = query::get(state, &self.address(&edit.key)?)? else { continue };
@@ -474,7 +481,8 @@ impl Change {
 
     /// Returns the address of `key` in the proposal's namespace and environment.
     pub fn address(&self, key: &str) -> Result<Address> {
-        let (namespace, environment) = (self.namespace.clone(), self.environment());
+        let namespace = self.namespace.clone();
+        let environment = self.environment();
         Ok(Address { namespace, key: Key::parse(key)?, environment })
     }
 
@@ -492,7 +500,8 @@ impl Change {
     /// edit.
     pub(crate) fn transaction(&self, comment: impl Fn(&Edit) -> String) -> Result<Txn> {
         let op = |edit: &Edit| {
-            let (address, comment) = (self.address(&edit.key)?, comment(edit));
+            let address = self.address(&edit.key)?;
+            let comment = comment(edit);
             let expected_version = Some(edit.expected_version);
             let Some(value) = &edit.value else {
                 return Ok(TxnOp::Delete(Delete { address, expected_version, comment }));

@@ -67,7 +67,7 @@ impl Service {
             };
             self.on_view(context, move |view, revision| {
                 let result = audit::records(view, &query)?;
-                let next = result.last_scanned.filter(|_| result.page.more);
+                let next = if result.page.more { result.last_scanned } else { None };
                 let next_cursor = next.map(|at| listing.cursor(&at));
                 Ok(Listed { items: result.page.items, next_cursor, revision })
             })

@@ -239,7 +239,8 @@ impl Service {
         }) else {
             return Ok(None);
         };
-        let (old, name) = (&other.name, binding.name.as_str().min(&other.name));
+        let old = &other.name;
+        let name = binding.name.as_str().min(&other.name);
         let note = format!(
             "binding {old} matches the same jobs, so all of them get the roles of both bindings and the name {name}; use `--claim` to tell them apart"
         );
@@ -295,12 +296,13 @@ impl Service {
                     user.profile.id.subject,
                     format_timestamp(user.last_sign_in_ms())
                 ));
-                (binding.subject, binding.user_name) =
-                    (user.profile.id.subject, normalize_name(&user.profile.name));
+                binding.subject = user.profile.id.subject;
+                binding.user_name = normalize_name(&user.profile.name);
                 note
             }
             None if name.contains('@') => {
-                (binding.subject, binding.user_name) = (String::new(), normalize_name(&name));
+                binding.subject = String::new();
+                binding.user_name = normalize_name(&name);
                 Some(format!(
                     "the binding will belong to the first user who signs in with the name {name} (see --jwt-name-claim)"
                 ))
@@ -339,9 +341,10 @@ impl Service {
             let binding = Binding {
                 roles: request.roles,
                 scope: scope(&request.namespaces, &request.environments)?,
-                expires_at_ms: request
-                    .expires_in_seconds
-                    .map_or(Ok(existing.expires_at_ms), expiration)?,
+                expires_at_ms: match request.expires_in_seconds {
+                    Some(seconds) => expiration(seconds)?,
+                    None => existing.expires_at_ms,
+                },
                 created_at_ms: request.created_at_ms,
                 ..existing
             };

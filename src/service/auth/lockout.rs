@@ -29,7 +29,8 @@ impl Service {
             return Ok(());
         }
         self.catch_up(context.deadline).await?;
-        let (access, now_ms) = (&self.access, wall_clock_ms());
+        let access = &self.access;
+        let now_ms = wall_clock_ms();
         if access.policy().index.leaves_no_administrator(operation, now_ms) {
             return at_risk(
                 "this would leave no token that can manage tokens; create another admin token \
@@ -66,8 +67,12 @@ impl Service {
             // A rejected command changes nothing, and reports its own error when it is submitted.
             apply(&mut after, now_ms, &command)?;
             let preview = Preview { states: [view, &after], now_ms };
-            revoked.map_or(Ok(()), |token| preview.check_subject_token(&token))?;
-            caller.map_or(Ok(()), |profile| preview.check_caller(&profile))?;
+            if let Some(token) = &revoked {
+                preview.check_subject_token(token)?;
+            }
+            if let Some(profile) = &caller {
+                preview.check_caller(profile)?;
+            }
             preview.check_personal_tokens(tokens.into_iter().flatten())
         })
         .await
@@ -172,7 +177,8 @@ impl Preview<'_> {
 
     /// Administrators create tokens for applications, and might have omitted `--service`.
     fn check_personal_tokens(&self, tokens: impl Iterator<Item = Token>) -> Result<()> {
-        let (mut names, mut is_demoted) = (Vec::new(), HashMap::new());
+        let mut names = Vec::new();
+        let mut is_demoted = HashMap::new();
         for token in tokens {
             let Some(owner) = token.personal_owner() else { continue };
             if let Entry::Vacant(entry) = is_demoted.entry(owner.key()) {

@@ -96,6 +96,8 @@ fn approval_kind<R: Reader + ?Sized>(state: &R, caller: &Caller) -> Result<&'sta
 }
 
 impl Service {
+    /// Creates or replaces a role. Fails if the caller is missing `auth` or can't grant the role's
+    /// permissions, or if the change would cause a lockout and isn't forced.
     pub async fn put_role(&self, context: &Context, request: PutRoleRequest) -> Result<Role> {
         let work = async {
             self.authorize(context, &[AUTH]).await?;

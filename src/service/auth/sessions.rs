@@ -72,7 +72,8 @@ impl Service {
         let Some((issuer, sign_in)) = self.issuer().zip(self.sign_in()) else {
             return Err(ServiceError::internal("single sign-on is not configured on this node"));
         };
-        let (access, limits) = (&self.access, &self.inner.guards.limits);
+        let access = &self.access;
+        let limits = &self.inner.guards.limits;
         let client = limits.client(request.peer, request.headers);
         self.admit_unless_banned(&request, client).await.map_err(|denied| denied.error)?;
         // Don't count these toward a ban, or a malicious site could get its visitors banned with a

@@ -52,7 +52,8 @@ impl Service {
             self.catch_up(context.deadline).await?;
             let before = Suspension::read(&self.access.policy().index)?;
             let after = before.after(after_seconds.saturating_mul(1_000));
-            let (known, tokens) = (self.suspended_by(before, None), self.suspended_by(after, None));
+            let known = self.suspended_by(before, None);
+            let tokens = self.suspended_by(after, None);
             if tokens.len() > known.len() && !context.force {
                 let new = tokens.iter().filter(|token| !known.contains(token)).take(NAMES_SHOWN);
                 let reason = format!(

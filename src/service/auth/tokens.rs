@@ -26,6 +26,8 @@ const TOKEN_RESERVE: u64 = 64;
 const REVOCATIONS_MAX: usize = 32;
 
 impl Service {
+    /// Creates a token. Its text is returned once and never stored. Fails if the caller can't grant
+    /// its permissions. Without `auth`, a signed-in user can only create personal tokens.
     pub async fn create_token(
         &self,
         context: &Context,
@@ -116,9 +118,15 @@ impl Service {
         context: &'c Context,
     ) -> Result<Option<&'c UserId>> {
         let caller = &context.caller;
-        let user = caller.signed_in_user().filter(|_| !caller.rights.satisfies(&AUTH));
-        self.authorize(context, if user.is_some() { &[] } else { &[AUTH] }).await?;
-        Ok(user)
+        if let Some(user) = caller.signed_in_user()
+            && !caller.rights.satisfies(&AUTH)
+        {
+            // Users don't need a permission to manage their own tokens.
+            self.authorize(context, &[]).await?;
+            return Ok(Some(user));
+        }
+        self.authorize(context, &[AUTH]).await?;
+        Ok(None)
     }
 
     /// Returns the lifetime of a new personal token, in seconds.
@@ -231,12 +239,15 @@ impl Service {
         &self,
         owner: Option<&UserId>,
     ) -> impl Iterator<Item = Token> + use<> {
-        let (access, now_ms) = (self.access.clone(), wall_clock_ms());
+        let access = self.access.clone();
+        let now_ms = wall_clock_ms();
         let ids = access.policy().index.personal_token_ids(owner);
         let tokens = ids.into_iter().filter_map(move |id| access.policy().index.token(&id));
         tokens.filter(move |token| !token.is_expired(now_ms))
     }
 
+    /// Revokes a token. Without the `auth` permission, a signed-in user can only revoke their
+    /// personal tokens, and any other token is reported as not found.
     pub async fn revoke_token(&self, context: &Context, id: &str) -> Result<()> {
         let work = async {
             let what = format!("token {id} not found");

@@ -86,8 +86,8 @@ impl Service {
             let issuers = self.issuer().into_iter().flat_map(|jwt| jwt.issuers());
             let issuers: Vec<_> = issuers.map(|(_, url)| url.to_owned()).collect();
             self.on_view(context, move |view, revision| {
-                let (mut users, mut next_cursor) =
-                    (identity::users_with_subject(view, &name)?, None);
+                let mut users = identity::users_with_subject(view, &name)?;
+                let mut next_cursor = None;
                 for issuer in &issuers {
                     let named = identity::users_named(view, issuer, &name)?.into_iter();
                     users.extend(named.filter(|user| user.profile.id.subject != name));
@@ -210,8 +210,8 @@ impl Service {
 
     /// Finds a known user by subject or name.
     pub(super) fn find_user(&self, issuer: &str, name: &str) -> Result<Option<User>> {
-        let (view, id) =
-            (self.replica().view(), UserId { issuer: issuer.into(), subject: name.into() });
+        let view = self.replica().view();
+        let id = UserId { issuer: issuer.into(), subject: name.into() };
         if let Some(user) = identity::user(&view, &id.key())? {
             return Ok(Some(user));
         }
@@ -258,7 +258,8 @@ impl Service {
     /// Stores a user if anything has changed. Only a sign-in replaces the stored claims, because
     /// access tokens often omit groups.
     async fn store_user(&self, claims: &Claims, is_sign_in: bool) -> Result<()> {
-        let (access, profile) = (&self.access, &claims.profile);
+        let access = &self.access;
+        let profile = &claims.profile;
         let token = access.named_token(&access.policy(), profile);
         let token = token.as_ref();
         let unpinned = token.filter(|token| token.owner == Owner::Unowned);
@@ -297,7 +298,8 @@ impl Service {
         let profile = Profile { claims: Default::default(), ..profile };
         let put = PutUser { profile, subject_token: unpinned.map(|token| token.id.clone()) };
         let context = Context { deadline: self.deadline(Some(LEADER_TIMEOUT)), ..self.as_system() };
-        let (operation, key) = (IdentityOperation::PutUser(put), uuid::Uuid::now_v7().to_string());
+        let operation = IdentityOperation::PutUser(put);
+        let key = uuid::Uuid::now_v7().to_string();
         self.execute(&context, Operation::Identity(operation), Some(key), String::new()).await?;
         self.catch_up(context.deadline).await
     }

@@ -96,8 +96,12 @@ impl Core {
         let _wait = Wait::start(Stage::Commit);
         let result = self.replica.propose(command, context.deadline).await;
         let reply = result.map_err(|error| ServiceError::from_propose_error(error, idempotent))?;
-        let (revision, replayed) = (reply.revision, reply.replayed);
-        if let Some(sequence) = next_audit_record.filter(|_| !replayed) {
+        let revision = reply.revision;
+        let replayed = reply.replayed;
+        // A replay doesn't bypass the policy again.
+        if let Some(sequence) = next_audit_record
+            && !replayed
+        {
             self.count_bypass(context, sequence);
         }
         Ok(reply.result.map(|outcome| Commit { outcome, revision, replayed, is_unchanged: false }))

@@ -211,7 +211,9 @@ impl Service {
                     let txn = &self.encrypted(context, txn, &prepared.is_secret).await?;
                     let change =
                         self.propose_txn(context, first.address(), why, txn, plan, identity);
-                    revision = proposal.insert(change.await?).entry.revision;
+                    let change = change.await?;
+                    revision = change.entry.revision;
+                    proposal = Some(change);
                 }
                 (Some(_), None) => {
                     match self.commit_plan(context, intent, &prepared, options, identity).await? {

@@ -31,11 +31,15 @@ pub struct DecideRequest {
 }
 
 impl Service {
+    /// Approves, declines or withdraws a pending proposal. The last required approval applies it in
+    /// the same transaction. An approval fails if the caller is the author, uses a personal token
+    /// or is missing the `approve` permission, or if the proposal is outdated.
     pub async fn decide(&self, context: &Context, request: DecideRequest) -> Result<Change> {
         let env_label = named(&request.change.environment);
         let work = async {
             let DecideRequest { change: target, decision, comment, idempotency_key } = request;
-            let (scope, id) = (self.scope_of(context, &target).await?, &target.key);
+            let scope = self.scope_of(context, &target).await?;
+            let id = &target.key;
             let approves = match decision.as_str() {
                 "approve" => true,
                 "decline" => false,
@@ -44,14 +48,16 @@ impl Service {
                 }
             };
             check_comment(&comment)?;
-            let needs = [scope.need(Action::Read), scope.need(Action::Approve)];
+            let mut needs = vec![scope.need(Action::Read)];
             // The reviewers of an environment that inherits the proposal's values may be able to decide.
             let is_reviewer = context.caller.rights.environments().any(|environment| {
                 environment.reads(scope.environment)
                     && context.caller.rights.allow(Action::Approve, &scope.namespace, environment)
             });
-            self.authorize(context, if approves && !is_reviewer { &needs } else { &needs[..1] })
-                .await?;
+            if approves && !is_reviewer {
+                needs.push(scope.need(Action::Approve));
+            }
+            self.authorize(context, &needs).await?;
             let get = Txn { success: vec![TxnOp::Get(scope.change(id)?)], ..Txn::default() };
             let request_command = self.command(context, Operation::Txn(get), None)?;
             let request_command =
@@ -136,8 +142,8 @@ impl Service {
             proposal.approvals.push(Approval::new(caller, comment, wall_clock_ms()));
         }
         let change = self.evaluate_proposal(entry, proposal)?;
-        let (address, expected_version) =
-            (change.entry.address.clone(), Some(change.entry.version));
+        let address = change.entry.address.clone();
+        let expected_version = Some(change.entry.version);
         let step = Some(Step::Approve);
         if !change.waits_for.is_empty() {
             // Don't report success for an approval that no policy counts.

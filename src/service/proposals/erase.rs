@@ -24,6 +24,8 @@ pub struct EraseRequest {
 }
 
 impl Service {
+    /// Erases an entry's old values and their copies in one command. A dry run only reports what
+    /// would be erased. Fails if the entry is not at `expected_version`.
     pub async fn erase(&self, context: &Context, request: EraseRequest) -> Result<v1::Erasure> {
         let work = async {
             let EraseRequest { target, reason, expected_version, dry_run } = request;
@@ -63,7 +65,8 @@ fn find_copies(
         ..Default::default()
     };
     let mut add = |at: &Address| {
-        let (version, mut count) = (query::latest_version(view, at)?, 0);
+        let version = query::latest_version(view, at)?;
+        let mut count = 0;
         visit_erasable(view, at, version, |_| {
             count += 1;
             Ok(())

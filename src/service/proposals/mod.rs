@@ -61,7 +61,8 @@ impl ProposalScope {
     }
 
     fn change(&self, id: &str) -> Result<Address> {
-        let (namespace, key) = (self.namespace.proposal_namespace()?, stored::parse_id(id)?);
+        let namespace = self.namespace.proposal_namespace()?;
+        let key = stored::parse_id(id)?;
         Ok(Address { namespace, key, environment: self.environment })
     }
 
@@ -83,9 +84,10 @@ impl Service {
     ) -> Result<Option<Entry>> {
         let changes_entries = !txn.success.is_empty();
         txn.success.push(last);
-        let events =
-            txn.step_event().into_iter().chain(changes_entries.then_some(AuditKind::ConfigTxn));
-        let events: Vec<_> = events.collect();
+        let mut events = Vec::from_iter(txn.step_event());
+        if changes_entries {
+            events.push(AuditKind::ConfigTxn);
+        }
         self.commit_conditional(context, txn, request_command.request.clone(), &events).await
     }
 
@@ -115,7 +117,9 @@ impl Service {
         scope: &ProposalScope,
         id: &str,
     ) -> Result<Change> {
-        let (scope, id, role_groups) = (scope.clone(), id.to_owned(), self.role_groups());
+        let scope = scope.clone();
+        let id = id.to_owned();
+        let role_groups = self.role_groups();
         self.on_view(context, move |view, _| scope.find(view, &id, role_groups)).await
     }
 
@@ -125,7 +129,8 @@ impl Service {
         if target.namespace != ALL_NAMESPACES {
             return ProposalScope::parse(&target.namespace, &target.environment);
         }
-        let (id, permissions) = (stored::parse_id(&target.key)?, self.rights(context)?);
+        let id = stored::parse_id(&target.key)?;
+        let permissions = self.rights(context)?;
         self.catch_up(context.deadline).await?;
         self.await_published(context, self.replica().applied_revision()).await?;
         let mut scopes = self.proposals_with_id(&id).await?.into_iter().filter_map(|address| {

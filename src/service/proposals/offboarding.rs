@@ -19,6 +19,8 @@ pub struct BlockedUser {
 }
 
 impl Service {
+    /// Blocks a user and their personal tokens, and lists what the block doesn't affect. Requires
+    /// the `auth` permission. A failure to build that list is reported as a note, not as an error.
     pub async fn block_user(
         &self,
         context: &Context,
@@ -27,8 +29,8 @@ impl Service {
         let work = async {
             let (user, disabled_tokens) = self.block(context, request).await?;
             let find = async {
-                let (pending, profile) =
-                    (self.active(Workflow::Proposal).await?, user.profile.clone());
+                let pending = self.active(Workflow::Proposal).await?;
+                let profile = user.profile.clone();
                 let permissions = self.rights(context)?;
                 let read = move |view: &View, _| leftovers(view, &permissions, &profile, &pending);
                 self.on_view(context, read).await
@@ -49,7 +51,8 @@ fn leftovers(
     profile: &Profile,
     pending: &[(Address, u64)],
 ) -> Result<Vec<String>> {
-    let (name, mut notes) = (profile.display_name(), Vec::new());
+    let name = profile.display_name();
+    let mut notes = Vec::new();
     for token in policy::tokens(view)? {
         let creator = creators::of_token(view, &token.id)?;
         if is_creator(profile, creator.as_ref(), &token.created_by)
@@ -57,7 +60,8 @@ fn leftovers(
             && !matches!(token.credential, Credential::Subject(_))
             && !token.is_expired(wall_clock_ms())
         {
-            let (token, id) = (token.name, token.id);
+            let id = token.id;
+            let token = token.name;
             notes.push(format!("the token {token} that {name} created still works; to end that, run `llm-config token revoke {id}`"));
         }
     }

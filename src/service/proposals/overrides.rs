@@ -74,7 +74,8 @@ impl Service {
         }
         reported.sort();
         reported.dedup();
-        let (scope, permissions) = (scope.clone(), self.rights(context)?);
+        let scope = scope.clone();
+        let permissions = self.rights(context)?;
         self.on_view(context, move |view, _| find(view, &permissions, &scope, &keys, reported))
             .await
     }
@@ -122,7 +123,8 @@ fn find(
         }
         for (key, found) in keys.iter().zip(&mut overrides) {
             if found.len() < OVERRIDES_PER_KEY_MAX && has_key(view, &namespace, &policy, key)? {
-                let (key, namespace) = (key.clone(), namespace.clone());
+                let key = key.clone();
+                let namespace = namespace.clone();
                 found.push(Override { key, namespace, policy: policy.clone() });
             }
         }
@@ -134,7 +136,8 @@ fn find(
 fn has_key(view: &View, namespace: &Namespace, policy: &ApprovalPolicy, key: &Key) -> Result<bool> {
     let stable = key.as_str().strip_prefix(PREFIX).and_then(|name| Key::parse(name).ok());
     for environment in policy.scope.environment.lookup_order() {
-        let (namespace, key) = (namespace.clone(), stable.as_ref().unwrap_or(key).clone());
+        let namespace = namespace.clone();
+        let key = stable.as_ref().unwrap_or(key).clone();
         if query::current_version(view, &Address { namespace, key, environment })? > 0 {
             return Ok(true);
         }

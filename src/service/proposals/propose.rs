@@ -67,7 +67,8 @@ impl ProposalScope {
         {
             return out_of_scope("env");
         }
-        (target.namespace, target.environment) = (namespace.to_string(), environment.to_string());
+        target.namespace = namespace.to_string();
+        target.environment = environment.to_string();
         Ok(())
     }
 
@@ -113,6 +114,9 @@ impl ProposalScope {
 }
 
 impl Service {
+    /// Stores a proposal without changing any value, or returns the author's identical pending one.
+    /// Fails without the `read` and `propose` permissions, if a write is invalid, or if the author
+    /// has too many pending proposals.
     pub async fn propose_change(
         &self,
         context: &Context,
@@ -220,9 +224,12 @@ impl Service {
         scope: &ProposalScope,
         proposal: &Proposal,
     ) -> Result<Option<Change>> {
-        let (scope, proposal, role_groups) = (scope.clone(), proposal.clone(), self.role_groups());
+        let scope = scope.clone();
+        let proposal = proposal.clone();
+        let role_groups = self.role_groups();
         self.on_view(context, move |view, _| {
-            let (mut pending, mut duplicate) = (0, None);
+            let mut pending = 0;
+            let mut duplicate: Option<Address> = None;
             each_entry(
                 view,
                 &scope.namespace.proposal_namespace()?,
@@ -236,9 +243,9 @@ impl Service {
                         && stored.by.has_same_account(&proposal.by)
                     {
                         pending += 1;
-                        duplicate = duplicate
-                            .take()
-                            .or_else(|| proposal.is_in(entry).then(|| entry.address.clone()));
+                        if duplicate.is_none() && proposal.is_in(entry) {
+                            duplicate = Some(entry.address.clone());
+                        }
                     }
                     Ok(())
                 },
@@ -261,7 +268,8 @@ impl Service {
     /// Validates the operations like a regular write and records the version that each one
     /// replaces.
     async fn proposal(&self, context: &Context, comment: &str, txn: &Txn) -> Result<Proposal> {
-        let (caller, txn_copy) = (context.caller.clone(), txn.clone());
+        let caller = context.caller.clone();
+        let txn_copy = txn.clone();
         let comment = comment.to_owned();
         let proposal = self.on_view(context, move |view, _| {
             let operations =
@@ -304,12 +312,13 @@ pub(crate) fn check_proposable(
     operation: &Operation,
     new_secrets: &[&Address],
 ) -> Result<()> {
-    let (writes, mut keys) = (operation.writes(), HashSet::new());
+    let writes = operation.writes();
+    let mut keys = HashSet::new();
     let (Operation::Txn(txn), Some((first, _))) = (operation, writes.first()) else {
         return Ok(());
     };
-    let (scope, invalid) =
-        (ProposalScope::of(first), |why| Err(ServiceError::invalid("propose", why)));
+    let scope = ProposalScope::of(first);
+    let invalid = |why| Err(ServiceError::invalid("propose", why));
     if let Some(need) = caller.lacks(&[scope.need(Action::Read), scope.need(Action::Propose)]) {
         return Err(caller.missing_permission(need));
     }

@@ -53,7 +53,8 @@ impl Service {
         };
         // This node may not have applied the latest change to the entry yet.
         self.catch_up(context.deadline).await?;
-        let (environment, environment_name) = (address.environment, address.environment.as_str());
+        let environment = address.environment;
+        let environment_name = address.environment.as_str();
         let view = self.replica().view();
         let entry = query::resolve_entry(&view, &address.namespace, &key, environment)?;
         let Some(entry) = entry else {

@@ -78,7 +78,8 @@ impl Offenses {
         credentials: impl Hash,
         now: Instant,
     ) -> Option<BanOrder> {
-        let (slot, credentials) = (self.slot(now), self.hasher.hash_one(credentials));
+        let slot = self.slot(now);
+        let credentials = self.hasher.hash_one(credentials);
         let should_ban = self.offenders.with(&address, Offender::default, |offender| {
             if offender.rejected.contains(&credentials) {
                 return false;

@@ -69,7 +69,10 @@ impl Limits {
 
     /// Charges one request to the address's rate limit. Returns `None` if no limit applies.
     pub fn take_of_address(&self, client: ClientAddress, now: Instant) -> Option<Decision> {
-        let buckets = self.addresses.as_ref().filter(|_| !client.is_exempt())?;
+        if client.is_exempt() {
+            return None;
+        }
+        let buckets = self.addresses.as_ref()?;
         Some(self.record_decision(buckets.take(&client.bucket_key(), now), "address"))
     }
 
@@ -79,7 +82,10 @@ impl Limits {
         client: ClientAddress,
         now: Instant,
     ) -> Option<Decision> {
-        let buckets = self.principals.as_ref().filter(|_| !client.is_exempt())?;
+        if client.is_exempt() {
+            return None;
+        }
+        let buckets = self.principals.as_ref()?;
         Some(self.record_decision(buckets.take(principal, now), "principal"))
     }
 
@@ -91,14 +97,20 @@ impl Limits {
         credentials: impl Hash,
         now: Instant,
     ) -> Option<BanOrder> {
-        let offenses = self.offenses.as_ref().filter(|_| !client.is_exempt())?;
+        if client.is_exempt() {
+            return None;
+        }
+        let offenses = self.offenses.as_ref()?;
         self.record_ban(offenses.failed(client.bucket_key(), credentials, now))
     }
 
     /// Records a rate-limited request. Returns a ban order if the address has reached the
     /// threshold.
     pub fn note_limited(&self, client: ClientAddress, now: Instant) -> Option<BanOrder> {
-        let offenses = self.offenses.as_ref().filter(|_| !client.is_exempt())?;
+        if client.is_exempt() {
+            return None;
+        }
+        let offenses = self.offenses.as_ref()?;
         self.record_ban(offenses.limited(client.bucket_key(), now))
     }
 

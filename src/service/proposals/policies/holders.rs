@@ -39,10 +39,10 @@ impl Holders<'_> {
     }
 
     pub(super) fn writers(&self) -> Vec<String> {
-        match self.is_protected {
-            true => Vec::new(),
-            false => self.with_action(&[Action::Write, Action::Delete, Action::Rollback]),
+        if self.is_protected {
+            return Vec::new();
         }
+        self.with_action(&[Action::Write, Action::Delete, Action::Rollback])
     }
 
     pub(super) fn secret_rotators(&self) -> Result<Vec<String>> {

@@ -147,8 +147,8 @@ impl Service {
         let work = async {
             self.fresh(context, read, &[]).await?;
             self.await_published(context, self.replica().applied_revision()).await?;
-            let (rules, permissions) =
-                (self.active(Workflow::AdvisoryPolicy).await?, self.rights(context)?);
+            let rules = self.active(Workflow::AdvisoryPolicy).await?;
+            let permissions = self.rights(context)?;
             self.on_view(context, move |view, revision| {
                 let mut enforced = match permissions.readable_roots() {
                     Some(roots) => approvals::within(view, &roots)?,
