@@ -162,6 +162,22 @@ def test_child_starts_watching_after_fork(cluster: Cluster) -> None:
         assert child() == (2, None)
 
 
+def test_first_read_starts_watching_without_fork_hooks(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster.put("n", "k", 1)
+    with Client(cluster.endpoints) as client, LiveConfig(client, "n") as live:
+        # uWSGI forks without running Python's fork hooks.
+        monkeypatch.setattr("llm_config._runner._started", set())
+
+        def work() -> Any:
+            client.set("n", "k", 2)
+            until(lambda: live.values["k"] == 2, "the change")
+            return live.last_error
+
+        assert forked(work)() is None
+
+
 def test_short_lived_child_sends_no_requests(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
