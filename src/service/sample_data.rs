@@ -30,6 +30,8 @@ const AUTHOR: &str = "demo";
 const SEARCH_LIMIT: usize = 100;
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(30);
 const FORMAT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const RETRIES: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Serializes loads, such as those from a double click. All `dev` nodes share one process.
 static LOADING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -59,6 +61,14 @@ impl fmt::Display for Outcome {
     }
 }
 
+/// What the sample namespace already contains.
+struct Existing {
+    entries: Vec<Entry>,
+    schema_keys: Vec<String>,
+    /// Set if nothing may be written.
+    outcome: Option<Outcome>,
+}
+
 impl Service {
     /// Allows [`Self::load_sample_data`]. Call this before building the console's router.
     pub fn enable_sample_data(&self) {
@@ -69,7 +79,7 @@ impl Service {
         self.inner.sample_data.load(Ordering::Relaxed)
     }
 
-    /// Loads the sample data with the permissions of `caller`.
+    /// Loads the sample data with the permissions of `caller`. An election only delays the load.
     pub async fn load_sample_data(&self, caller: &Caller) -> Result<Outcome> {
         if !self.sample_data_enabled() {
             let what = "sample data is only available in `llm-config-manager dev`".to_owned();
@@ -78,9 +88,16 @@ impl Service {
         let _loading = LOADING.lock().await;
         let mut caller = caller.clone();
         caller.name = AUTHOR.into();
-        // Each call gets its own deadline.
-        let context = || self.context(caller.clone(), None);
         self.await_format().await?;
+        if let Some(outcome) = retry(|| self.existing_samples(&caller)).await?.outcome {
+            return Ok(outcome);
+        }
+        retry(|| self.write_missing_samples(&caller)).await?;
+        Ok(Outcome::Loaded)
+    }
+
+    async fn existing_samples(&self, caller: &Caller) -> Result<Existing> {
+        let context = || self.context(caller.clone(), None);
         self.catch_up(context().deadline).await?;
         let entries = self.entries_in_sample_namespace(&context()).await?;
         let request = ListSchemasRequest { namespace: NAMESPACE.into(), ..Default::default() };
@@ -90,14 +107,27 @@ impl Service {
             entries.iter().any(|entry| entry.address.namespace.as_str() != NAMESPACE);
         let mut authors = entries.iter().map(|entry| &entry.updated_by).collect::<Vec<_>>();
         authors.extend(schemas.iter().map(|schema| &schema.updated_by));
+        let mut outcome = None;
         // The proposal is the last write, so it marks a complete load.
         if has_proposal || authors.iter().any(|author| *author != AUTHOR) {
             let has_samples = authors.iter().any(|author| *author == AUTHOR);
-            return Ok(if has_samples { Outcome::AlreadyLoaded } else { Outcome::NamespaceInUse });
+            outcome =
+                Some(if has_samples { Outcome::AlreadyLoaded } else { Outcome::NamespaceInUse });
         }
+        let schema_keys = schemas.iter().map(|schema| schema.key.as_str().to_owned()).collect();
+        Ok(Existing { entries, schema_keys, outcome })
+    }
 
+    /// Reads before it writes, so it can be repeated after a write with an unknown outcome.
+    async fn write_missing_samples(&self, caller: &Caller) -> Result<()> {
+        let Existing { entries, schema_keys, outcome } = self.existing_samples(caller).await?;
+        if outcome.is_some() {
+            return Ok(());
+        }
+        // Each call gets its own deadline.
+        let context = || self.context(caller.clone(), None);
         for (key, schema) in [("model/*", MODEL.to_owned()), ("prompt/*", any_prompt())] {
-            if schemas.iter().all(|stored| stored.key.as_str() != key) {
+            if schema_keys.iter().all(|stored| stored != key) {
                 let request = PutSchemaRequest {
                     namespace: NAMESPACE.into(),
                     key: key.into(),
@@ -122,7 +152,7 @@ impl Service {
         }
         self.propose_change(&context(), proposal()).await?;
         self.catch_up(context().deadline).await?;
-        Ok(Outcome::Loaded)
+        Ok(())
     }
 
     /// Waits for a new cluster to activate the command format that schemas and proposals need. After
@@ -150,6 +180,19 @@ impl Service {
         }
         Ok(entries)
     }
+}
+
+/// Repeats an idempotent step after a transient error.
+async fn retry<T, F: Future<Output = Result<T>>>(step: impl Fn() -> F) -> Result<T> {
+    for _ in 0..RETRIES {
+        match step().await {
+            Err(error) if error.retryable() => {}
+            Err(ServiceError::OutcomeUnknown { .. }) => {}
+            result => return result,
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    step().await
 }
 
 /// Builds the write that creates `version` of an entry. It fails if the entry has changed.
@@ -262,4 +305,23 @@ fn summary_prompt(model: &str) -> Value {
         ],
         "variables": {"conversation": "The transcript of the conversation."},
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn retries_only_transient_errors() {
+        let unknown = ServiceError::OutcomeUnknown { reason: String::new(), idempotent: false };
+        let results =
+            [Err(ServiceError::NoLeader), Err(unknown), Ok(()), Err(ServiceError::conflict(1))];
+        let results = RefCell::new(results.into_iter());
+        let step = || ready(results.borrow_mut().next().unwrap());
+        assert_eq!(retry(step).await, Ok(()));
+        assert_eq!(retry(step).await, Err(ServiceError::conflict(1)));
+    }
 }
