@@ -65,6 +65,9 @@ fn new_key_is_unused_until_every_node_has_it() {
     install(&mut cluster, 0, &["new", "old"]);
     set(&cluster.nodes[0], "during");
     assert_readable(&cluster.nodes[1], "during");
+    let early =
+        call(&cluster.nodes[0], "POST", "admin/keys/rotate", Some(json!({"target": "master"})));
+    assert_contains(&early.body, "only the nodes that have this key can read secrets");
     rotate(&cluster.nodes[0], "", json!({"target": "data"}));
     rotate(&cluster.nodes[0], "", json!({"target": "data", "namespace": "during"}));
     set(&cluster.nodes[0], "during");

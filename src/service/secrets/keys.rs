@@ -15,6 +15,7 @@ use utoipa::ToSchema;
 
 use super::index::KeyStatus;
 use super::values::{master_id, next_key, stored, unavailable, wrapped};
+use super::wrapping::key_problem;
 use super::{DIGEST_OWNER, KeyError, MasterKey, name_of};
 use crate::auth::manage::AUTH;
 use crate::error::{Result, ServiceError};
@@ -307,11 +308,7 @@ impl Service {
         let Some(current) = names.first() else { return Ok(()) };
         let mut problems = Vec::new();
         for (id, names) in self.replica().master_keys_of_others().await {
-            match names {
-                Some(names) if names.contains(current) => {}
-                Some(_) => problems.push(format!("node {id} is missing the key")),
-                None => problems.push(format!("node {id} is unreachable")),
-            }
+            problems.extend(key_problem(id, names.as_deref(), current));
         }
         let hint = "add the new key as the first line of --master-key-file on every node, and \
                     restart any nodes run by systemd or a container runtime, which still see the \
@@ -322,7 +319,8 @@ impl Service {
         }
         if !problems.is_empty() && !context.force {
             let reason = format!(
-                "master key {current} is not available on all nodes: {}; {hint}",
+                "master key {current} is not available on all nodes: {}; {hint}; after a forced \
+                 rotation, only the nodes that have this key can read secrets",
                 problems.join(", ")
             );
             return Err(ServiceError::AccessAtRisk { reason });

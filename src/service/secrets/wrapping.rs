@@ -95,12 +95,19 @@ fn choose(own: &[String], in_use: &[String], members: &[MemberKeys]) -> Option<u
     durable.max_by_key(|&index| (in_use.contains(&own[index]), copies(index), Reverse(index)))
 }
 
-fn not_shared(name: &String, members: &[MemberKeys]) -> ServiceError {
-    let mut problems = Vec::new();
-    for voter in members.iter().filter(|member| member.is_voter && !member.has(name)) {
-        let problem = if voter.names.is_some() { "is missing the key" } else { "is unreachable" };
-        problems.push(format!("node {} {problem}", voter.id));
+/// Describes a node that hasn't confirmed the key `name`. `names` is `None` if it is unreachable.
+pub(super) fn key_problem(id: u64, names: Option<&[String]>, name: &str) -> Option<String> {
+    match names {
+        Some(names) if names.iter().any(|known| known == name) => None,
+        Some(_) => Some(format!("node {id} is missing the key")),
+        None => Some(format!("node {id} is unreachable")),
     }
+}
+
+fn not_shared(name: &str, members: &[MemberKeys]) -> ServiceError {
+    let voters = members.iter().filter(|member| member.is_voter);
+    let problems: Vec<_> =
+        voters.filter_map(|voter| key_problem(voter.id, voter.names.as_deref(), name)).collect();
     let reason = format!(
         "master key {name} is not available on a majority of the voters: {}; install the same \
          --master-key-file on every node",
