@@ -190,9 +190,10 @@ impl DataKeys {
         Ok(key)
     }
 
-    /// Generates a data key and its wrapped record. The record must be replicated before the key is
-    /// used, because another node may have generated the same version.
-    pub fn make(&self, owner: &str, version: u32) -> Result<(DataKey, WrappedKey), KeyError> {
+    /// Generates a data key and its wrapped record. Only for tests, because this node's current
+    /// master key may exist on no other node.
+    #[cfg(test)]
+    fn make(&self, owner: &str, version: u32) -> Result<(DataKey, WrappedKey), KeyError> {
         let masters = self.masters.as_ref().ok_or(KeyError::NoMasterKey)?;
         let key = DataKey::random(version)?;
         let record = wrap(&masters.current(), owner, &key)?;

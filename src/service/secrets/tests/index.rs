@@ -11,7 +11,7 @@ use llm_config_domain::{
 };
 
 use super::*;
-use crate::secrets::MasterKeys;
+use crate::secrets::{DataKey, MasterKeys, wrap};
 
 /// Loads a master key that consists of one repeated byte.
 fn master(byte: u8) -> MasterKeys {
@@ -86,7 +86,7 @@ fn with_100_namespaces(cache: &DataKeys) -> (State, KeyIndex) {
 fn new_key_reads_one_record_and_keeps_other_keys_cached() {
     let cache = DataKeys::new(Some(Arc::new(master(1))));
     let (mut state, mut index) = with_100_namespaces(&cache);
-    let (_, record) = cache.make("ns-0", 1).unwrap();
+    let record = wrap(&master(1).current(), "ns-0", &DataKey::random(1).unwrap()).unwrap();
     let cached = cache.get("ns-0", 1, &record).unwrap();
     let older_state = state.store.clone();
     assert_eq!(state.apply(&mut index, &cache, vec![add("new", 1, 1)]), 1);
