@@ -119,19 +119,25 @@ impl Space {
         let disk_full = free < self.required_free_bytes();
         self.quota_full.store(quota_full, Ordering::Relaxed);
         self.disk_full.store(disk_full, Ordering::Relaxed);
-        if disk_full {
-            Some(format!("has {free} bytes of free disk space and reserves {reserve} bytes"))
+        let usage = if disk_full {
+            format!("has {free} bytes of free disk space and reserves {reserve} bytes")
         } else if quota_full {
-            Some(format!("is using {used_bytes} bytes of its {quota}-byte quota"))
+            format!("is using {used_bytes} bytes of its {quota}-byte quota")
         } else {
-            None
-        }
+            return None;
+        };
+        let shortfall = self.shortfall_at(used_bytes, free);
+        Some(format!("{usage} (free more than {shortfall} bytes to resume writes)"))
     }
 
     /// Returns how much the store must shrink before this node is no longer full.
     pub(crate) fn shortfall_bytes(&self) -> u64 {
         let measurement = self.measured();
         let (used_bytes, free_bytes) = measurement.estimate(measurement.appended_bytes);
+        self.shortfall_at(used_bytes, free_bytes)
+    }
+
+    fn shortfall_at(&self, used_bytes: u64, free_bytes: u64) -> u64 {
         let over_quota =
             self.used_bytes_limit().map_or(0, |limit| used_bytes.saturating_sub(limit));
         over_quota.max(self.required_free_bytes().saturating_sub(free_bytes))
@@ -281,6 +287,15 @@ mod tests {
         space.record(measured(1400, 5000));
         assert_eq!(space.full(0), None);
         assert!(!space.stats().quota_near);
+    }
+
+    #[test]
+    fn reason_includes_the_margin_in_the_shortfall() {
+        let space = space();
+        space.record(measured(1650, 5000));
+        assert!(space.full(0).is_some_and(|reason| reason.contains("free more than 150 bytes")));
+        space.record(measured(1650 - 151, 5000));
+        assert_eq!(space.full(0), None);
     }
 
     #[test]
