@@ -31,6 +31,11 @@ fn explains_inherited_entries() {
 }
 
 #[test]
+fn missing_history_mentions_compaction() {
+    Cli::start().fails("history n k", 1, "if it was deleted, compaction has removed its history");
+}
+
+#[test]
 fn rejects_input_before_connecting() {
     let cli = Cli::offline(1);
     for name in ["f.json", "f.yaml"] {

@@ -6,8 +6,8 @@
 use futures::FutureExt as _;
 use llm_config_domain::query::{self, parent_prefix};
 use llm_config_domain::{
-    Action, Entry, Environment, Key, KeyFilter, ListQuery, Namespace, NamespaceSummary, Need, Page,
-    environments, limits, search,
+    Action, Address, Entry, Environment, Key, KeyFilter, ListQuery, Namespace, NamespaceSummary,
+    Need, Page, environments, limits, search,
 };
 use llm_config_replica::View;
 
@@ -120,10 +120,8 @@ impl Service {
             self.on_view(context, move |view, revision| {
                 let version = |entry: &Entry| entry.version;
                 let page = collect(limit, before, Entry::size, version, |before, limit| {
-                    query::history(view, &address, before, limit).map_err(|error| {
-                        let not_found = || format!("entry {address} has no history; if its value is inherited, specify the environment that defines it");
-                        query_error(error, revision, not_found)
-                    })
+                    query::history(view, &address, before, limit)
+                        .map_err(|error| query_error(error, revision, || no_history(&address)))
                 })?;
                 Ok(listing.listed(page, revision, version))
             })
@@ -131,6 +129,14 @@ impl Service {
         };
         self.counted_in(context, "history", env_label, work.boxed()).await
     }
+}
+
+/// Compaction leaves no trace of a deleted entry, so the message lists both possible causes.
+fn no_history(address: &Address) -> String {
+    format!(
+        "entry {address} has no history; if its value is inherited, specify the environment that \
+         defines it; if it was deleted, compaction has removed its history"
+    )
 }
 
 /// Lists entries across `environments`. If a key exists in several of them, the first environment
