@@ -4,7 +4,7 @@ use std::slice;
 
 use llm_config_api::http::HandlerResult;
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{Intent, Plan, SetRequest, StartRolloutRequest};
+use llm_config_service::{Intent, Plan, StartRolloutRequest};
 use llm_config_values::duration_seconds;
 use llm_config_values::rollout::{Labels, Rollout, labels};
 use maud::{Markup, html};
@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::{preview, secrets};
 use crate::assets::Script;
 use crate::parts::plan::{self, Access, PlanView};
-use crate::parts::{history, policy, proposals, rollouts};
+use crate::parts::{policy, proposals, rollouts};
 use crate::request::ConsoleCall;
 use crate::ui::details;
 use crate::ui::page::Page;
@@ -36,12 +36,7 @@ pub(crate) async fn act(call: &ConsoleCall, draft: &Draft, action: &str) -> Hand
         return plan::submit_entry(call, draft.intent()).await;
     }
     if draft.secret {
-        let set = SetRequest {
-            expected_version: Some(draft.version),
-            idempotency_key: call.form.non_empty("once"),
-            ..draft.set()
-        };
-        return history::saved(call, &call.service.set(&call.context(), set).await?.entry);
+        return secrets::save(call, draft).await;
     }
     if action == "review" {
         return show(call, draft, None).await;

@@ -1,12 +1,14 @@
-//! Validates secrets, and offers to save a plaintext credential as a secret.
+//! Validates and saves secrets, and offers to save a plaintext credential as a secret.
 
+use llm_config_api::http::HandlerResult;
 use llm_config_domain::Action;
 use llm_config_service::error::Violation;
+use llm_config_service::{Intent, ReadOptions, SetRequest, Topic};
 use llm_config_values::import::is_blank;
 use maud::{Markup, html};
 
 use super::draft::Draft;
-use crate::parts::plan;
+use crate::parts::{history, plan};
 use crate::request::ConsoleCall;
 
 /// Renders the offer to encrypt a draft's credential. It must be placed inside the draft's form.
@@ -53,4 +55,22 @@ pub(super) fn validate(call: &ConsoleCall, draft: &Draft) -> Option<Violation> {
     let message = "secret is empty or has leading or trailing whitespace; correct the value or select “Save exactly as typed”";
     let is_invalid = is_blank(&draft.value.compact()) || text.trim() != text;
     is_invalid.then(|| Violation { path: String::new(), message: message.into() })
+}
+
+/// Saves a secret. If the caller has `reveal`, the next page warns about a value that was withdrawn.
+pub(super) async fn save(call: &ConsoleCall, draft: &Draft) -> HandlerResult {
+    let set = SetRequest {
+        expected_version: Some(draft.version),
+        idempotency_key: call.form.non_empty("once"),
+        ..draft.set()
+    };
+    let entry = call.service.set(&call.context(), set).await?.entry;
+    let intent = Intent::RevisionWithSecrets(entry.revision);
+    let read = ReadOptions { min_revision: Some(entry.revision), ..ReadOptions::default() };
+    // The write has succeeded, so a failed comparison must not look like a failed write.
+    let plan = call.service.plan(&call.context(), intent, &read).await.unwrap_or_default();
+    if plan.notices.iter().any(|notice| notice.topic == Some(Topic::Withdrawn)) {
+        return history::saved_with(call, &entry, &[("earlier_secret", "1")]);
+    }
+    history::saved(call, &entry)
 }

@@ -193,6 +193,9 @@ impl<'c> View<'c> {
         let restorable = self.versions.get(1).filter(|_| history::can_roll_back(call, at));
         Ok(html! {
             @if let Some(saved) = call.query.number("saved")? { p.notice.good role="status" { "Saved version " (saved) "." } }
+            @if call.query.has("earlier_secret") {
+                p.notice.warn role="alert" { "The value that you saved is an earlier secret, which may have been revoked." }
+            }
             @if !self.version().is_empty() {
                 p.notice { "You are viewing version " (self.version()) ". " a href=(self.url("e", &[])) { "View current version" } }
             } @else if let Some(deletion) = deletion {

@@ -30,8 +30,19 @@ pub(crate) async fn versions(
 /// Redirects to a newly saved version. The `draft` parameter tells the script to discard the local
 /// draft.
 pub(crate) fn saved(call: &ConsoleCall, entry: &Entry) -> HandlerResult {
+    saved_with(call, entry, &[])
+}
+
+/// Like [`saved`], with `extra` query parameters.
+pub(crate) fn saved_with(
+    call: &ConsoleCall,
+    entry: &Entry,
+    extra: &[(&str, &str)],
+) -> HandlerResult {
     let [version, revision] = [entry.version, entry.revision].map(|number| number.to_string());
-    let query = [("saved", &*version), ("revision", &revision), ("draft", call.form.text("draft"))];
+    let mut query =
+        vec![("saved", &*version), ("revision", &revision), ("draft", call.form.text("draft"))];
+    query.extend_from_slice(extra);
     redirect(&entry_link("e", &Target::of(&entry.address), &query))
 }
 

@@ -28,6 +28,20 @@ async fn editor_offers_to_save_a_credential_as_a_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn secret_editor_warns_about_an_earlier_secret() {
+    let node = secured().await;
+    node.wait_until_upgraded().await;
+    let admin = User::signed_in(&node, ROOT).await;
+    for (secret, is_earlier) in [("sk-leaked", false), ("sk-rotated", false), ("sk-leaked", true)] {
+        let editor = admin.open(&format!("{EDITOR}?kind=secret")).await;
+        let saved = admin.press(&editor, "do=save", &[("whole-text", secret)]).await;
+        let page = admin.open(saved.header("location")).await;
+        assert_eq!(page.contains("an earlier secret"), is_earlier, "{page}");
+        assert!(!page.contains(secret), "{page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn secret_type_applies_to_an_existing_plaintext_entry() {
     let node = secured().await;
     let admin = User::signed_in(&node, ROOT).await;
