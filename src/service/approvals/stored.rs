@@ -486,9 +486,19 @@ impl Change {
         Ok(Address { namespace, key: Key::parse(key)?, environment })
     }
 
+    pub(crate) fn sets_secret(&self, key: &str) -> bool {
+        self.proposal.operations.iter().any(|edit| edit.key == key && edit.secret.is_some())
+    }
+
     /// Fails if any affected entry has changed, since the approvers reviewed a different diff.
     pub(crate) fn check_current(&self) -> Result<()> {
         match self.outdated.first() {
+            Some((key, current_version)) if self.sets_secret(key) => {
+                Err(ServiceError::SecretOutdated {
+                    key: key.clone(),
+                    current_version: *current_version,
+                })
+            }
             Some((key, current_version)) => {
                 Err(ServiceError::Outdated { key: key.clone(), current_version: *current_version })
             }

@@ -46,6 +46,12 @@ pub enum ServiceError {
         "{key} or the value it inherits has changed; review the current value and create a new proposal"
     )]
     Outdated { key: String, current_version: u64 },
+    /// Like `Outdated`, for a proposed secret.
+    #[error(
+        "{key} or the value it inherits has changed, or it has a new schema or data key; review the current value and \
+         create a new proposal"
+    )]
+    SecretOutdated { key: String, current_version: u64 },
     #[error(
         "idempotency_key: already used for a different request in the last 10 minutes; use a new key"
     )]
@@ -223,6 +229,7 @@ impl ServiceError {
             E::NotFound { .. }             => &codes::NOT_FOUND,
             E::VersionConflict { .. }
             | E::Outdated { .. }
+            | E::SecretOutdated { .. }
             | E::PlanConflict { .. }
             | E::PreconditionFailed { .. } => &codes::VERSION_CONFLICT,
             E::IdempotencyKeyReused        => &codes::IDEMPOTENCY_KEY_REUSED,
@@ -404,6 +411,7 @@ impl ServiceError {
         match self {
             ServiceError::VersionConflict { current_version, .. }
             | ServiceError::Outdated { current_version, .. }
+            | ServiceError::SecretOutdated { current_version, .. }
             | ServiceError::PreconditionFailed { current_version, .. } => {
                 vec![("current_version", *current_version)]
             }

@@ -311,7 +311,11 @@ impl Service {
             }
         };
         for (key, _) in &change.outdated {
-            let message = "has changed since the proposal was created";
+            let message = if change.sets_secret(key) {
+                "has changed since the proposal was created, or has a new schema or data key"
+            } else {
+                "has changed since the proposal was created"
+            };
             draft.note(NoticeKind::Error, &change.address(key)?, message);
         }
         for found in self.overrides_of(context, change).await? {

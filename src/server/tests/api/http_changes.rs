@@ -211,6 +211,23 @@ async fn approval_lapses_when_permission_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outdated_secret_mentions_its_schema() {
+    let team = Team::new().await;
+    let set = json!({"op": "set", "namespace": "shop/app", "key": "key", "env": "production", "value": "sk-1", "secret": true});
+    let body = json!({"plan": {"write": {"operations": [set]}}, "propose": "new key"});
+    let proposed = team
+        .node
+        .call(with_token(Method::POST, "/api/v1/plan/apply", ROOT, &body.to_string()))
+        .await;
+    assert!(proposed.status.is_success(), "{}", proposed.text());
+    let proposal = proposal_path(&team.get("/api/v1/changes").await.expect(200)["items"][0]);
+    let schema = json!({"schema": {"type": "string"}});
+    team.node.put_as(ROOT, "/api/v1/schemas/shop%2Fapp/key", &schema).await.expect(201);
+    let problem = team.decide("ben", &proposal, "approve").await.problem(409, "VERSION_CONFLICT");
+    assert_contains(detail(&problem), "a new schema or data key");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outdated_proposal_stays_pending_until_withdrawn() {
     let team = Team::new().await;
     let body = json!({
