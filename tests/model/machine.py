@@ -38,6 +38,9 @@ from model import Expectation
 
 T = TypeVar("T")
 STEPS = 40
+# Every sequence has a backup, a restart and a restore. The last two come late, because they rule out `Wait`.
+BACKUP_STEPS = range(15, 28)
+OUTAGE_STEPS = range(28, 36)
 CALLERS = [caller for caller in GRANTS if caller not in MONITORS]
 NAMED_USERS = [user for user in USERS if user]
 INTERFACES = ("cli", "http", "console")
@@ -144,6 +147,11 @@ class Machine(RuleBasedStateMachine):
         if not self.pick(range(100)):
             return
         self.checker, self.is_started = Checker(), True
+        self.scheduled: list[tuple[int, a.Action]] = [
+            (self.pick(BACKUP_STEPS), a.Backup()),
+            (self.pick(OUTAGE_STEPS), a.Restore()),
+            (self.pick(OUTAGE_STEPS), a.Restart()),
+        ]
         overrides = [Place("shop", env, key) for env in ENVIRONMENTS[1:] for key in KEYS if self.one_in(4)]
         for place in [*(Place("shop", "base", key) for key in KEYS), *overrides, self.place()]:
             self.run(a.Set(place, self.value(place.key), place.key == API_KEY or None))
@@ -170,6 +178,9 @@ class Machine(RuleBasedStateMachine):
         options += [self.run_job, self.canary_with_jobs, self.lock_out] * tracks_silent_clients()
         self.pick(options)()
         self.steps += 1
+        for step, action in self.scheduled:
+            if step == self.steps:
+                self.run(action)
         # Hypothesis counts `set_up` as a step.
         if self.steps == STEPS - 1:
             self.continue_rollout()

@@ -31,6 +31,8 @@ engine.MAX_SHRINKING_SECONDS = 60  # type: ignore[misc, unused-ignore]
 # The SDK uses `random` for its delays, on other threads.
 warnings.filterwarnings("ignore", "Do not use the `random` module")
 
+# Even a short run fails unless these actions succeeded. Every complete sequence has them.
+ALWAYS_REQUIRED = (a.Restart.__name__, a.Restore.__name__)
 
 Counts = Counter[tuple[str, str, bool]]
 
@@ -191,7 +193,9 @@ def main() -> int:
     counts = search.counts_before_shrinking or COUNTS
     print(f"ran {count} sequences with {counts.total()} actions; {len(search.ended_early)} ended at a violation")
     idle = print_counts(counts)
-    if idle and options.minutes and has_plans() and not search.failures:
+    if not (options.minutes and has_plans()):
+        idle = [name for name in idle if name in ALWAYS_REQUIRED]
+    if idle and not search.failures:
         errors.append(f"never succeeded: {', '.join(idle)}")
     for summary, count in search.known_counts.most_common():
         print(f"known failure, seen {count} times: {summary}")
