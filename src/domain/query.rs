@@ -349,6 +349,22 @@ pub fn entries_where<R: Reader + ?Sized>(
     })?)
 }
 
+/// Returns the keys of the entries that start with `prefix`, without reading their values.
+pub fn live_keys<R: Reader + ?Sized>(
+    reader: &R,
+    namespace: &Namespace,
+    environment: Environment,
+    prefix: &str,
+) -> QueryResult<Vec<Key>> {
+    let range = keys::head_range(namespace, environment, prefix, None);
+    let mut found = Vec::new();
+    visit_entries(reader, range, namespace, environment, &mut |address, _| {
+        found.push(address.key);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(found)
+}
+
 /// Returns whether an entry's key or details contain `needle`, which must be lowercase.
 fn matches_text<R: Reader + ?Sized>(
     reader: &R,

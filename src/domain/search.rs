@@ -70,6 +70,20 @@ pub fn entries<R: Reader + ?Sized>(
     search: &Search,
     matches: impl Fn(&Entry) -> bool,
 ) -> QueryResult<SearchResults> {
+    let is_searched = |at: &Address| search.environment.is_none_or(|only| only == at.environment);
+    entries_in(reader, permissions, search, is_searched, |entry| Ok(matches(entry)))
+}
+
+/// Like [`entries`], but `is_searched` replaces the environment filter. If it rejects an address, the
+/// rest of that environment in that namespace is skipped.
+pub fn entries_in<R: Reader + ?Sized>(
+    reader: &R,
+    permissions: &Permissions,
+    search: &Search,
+    is_searched: impl Fn(&Address) -> bool,
+    matches: impl Fn(&Entry) -> QueryResult<bool>,
+) -> QueryResult<SearchResults> {
+    let mut failure = None;
     let (from, to) = keys::all_heads(&search.namespace_prefix, search.after.as_ref());
     let (mut results, mut resume) = (SearchResults::default(), Some(from));
     let (mut records, mut read_bytes, mut result_bytes) = (0, 0, 0);
@@ -87,8 +101,8 @@ pub fn entries<R: Reader + ?Sized>(
             }
             let address = keys::head_address(key)?;
             let Address { namespace, environment, .. } = &address;
-            let is_included = permissions.allow(Action::Read, namespace, *environment)
-                && search.environment.is_none_or(|filter| filter == *environment);
+            let is_included =
+                permissions.allow(Action::Read, namespace, *environment) && is_searched(&address);
             if !is_included {
                 // Skip to the next environment.
                 resume = Some(keys::head_range(namespace, *environment, "", None).1);
@@ -98,7 +112,14 @@ pub fn entries<R: Reader + ?Sized>(
             if head.live != search.deleted && address.key.as_str().starts_with(search.key_prefix) {
                 let entry = referenced_version(reader, &address, head.latest_version)?;
                 read_bytes += entry.size();
-                if matches(&entry) {
+                let is_match = match matches(&entry) {
+                    Ok(is_match) => is_match,
+                    Err(error) => {
+                        failure = Some(error);
+                        return Ok(Break(()));
+                    }
+                };
+                if is_match {
                     results.more =
                         results.entries.len() >= search.limit || result_bytes > RESULT_BYTES_MAX;
                     if results.more {
@@ -111,6 +132,9 @@ pub fn entries<R: Reader + ?Sized>(
             results.next = Some(address);
             Ok(Continue(()))
         })?;
+    }
+    if let Some(error) = failure {
+        return Err(error);
     }
     Ok(results)
 }

@@ -77,10 +77,13 @@ pub use cluster::maintenance::{CacheCleared, CompactAnswer, CompactRequest, Othe
 pub use cluster::members::AddMemberRequest;
 pub use cluster::size::{LearnerState, OrchestratedSize, UpdateMembershipRequest};
 pub use entries::export::Export;
-pub use entries::flags::{Choice, Flag, FlagAnswer, Flags, FlagsAnswer};
+pub use entries::flags::{
+    Choice, Flag, FlagAnswer, Flags, FlagsAnswer, candidate_variant, stable_variant,
+};
 pub use entries::requests::*;
 pub use entries::resolve::{Encoded, Resolution, ResolveAnswer};
 pub use entries::search::{SearchRequest, searched};
+pub use entries::served::{ServedEntry, readable_sources};
 pub use entries::tenants::{TenantEntries, TenantEntriesRequest};
 pub use llm_config_settings as settings;
 pub use notifications::{Notifier, Webhook};

@@ -337,6 +337,18 @@ fn selection(target: Option<&str>) -> impl Fn(&Key, &Audience) -> Choice {
     }
 }
 
+/// Returns the variant that flag evaluations and SDK traces report for a version of an entry.
+#[must_use]
+pub fn stable_variant(source: Environment, version: u64) -> String {
+    format!("{source}@{version}")
+}
+
+/// Returns the variant of a rollout's candidate. Rollouts from older releases have no ID.
+#[must_use]
+pub fn candidate_variant(rollout_id: Option<u64>, version: u64) -> String {
+    format!("rollout@{}", rollout_id.unwrap_or(version))
+}
+
 /// Evaluates one flag. `select` is called only if a rollout applies.
 fn choose(
     stable: FlagValue<'_>,
@@ -349,7 +361,7 @@ fn choose(
         key: stable.key.clone(),
         value: stable.json.map(JsonValue::bytes),
         choice: Choice::Everybody,
-        variant: format!("{}@{}", stable.environment.as_str(), stable.version),
+        variant: stable_variant(stable.environment, stable.version),
         namespace: stable.namespace.clone(),
     };
     let (Some(_), Some(candidate)) = (stable.json, candidate) else {
@@ -369,7 +381,7 @@ fn choose(
         Choice::Candidate => Flag {
             value: Some(Bytes::copy_from_slice(rollout.value.get().as_bytes())),
             choice: Choice::Candidate,
-            variant: format!("rollout@{}", candidate.rollout_id.unwrap_or(candidate.version)),
+            variant: candidate_variant(candidate.rollout_id, candidate.version),
             namespace: candidate.namespace.clone(),
             ..default_flag
         },

@@ -11,6 +11,7 @@ pub(crate) mod requests;
 pub(crate) mod resolve;
 pub(crate) mod resolve_cache;
 pub(crate) mod search;
+pub(crate) mod served;
 pub(crate) mod summaries;
 pub(crate) mod tenants;
 pub(crate) mod write;

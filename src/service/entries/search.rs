@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use llm_config_domain::query::QueryResult;
 use llm_config_domain::search::{self, Search, SearchResults};
 use llm_config_domain::{
     Action, Address, Entry, Environment, Namespace, PerEnvironment, Permissions, Value, limits,
@@ -10,6 +11,7 @@ use llm_config_domain::{
 use llm_config_replica::View;
 use llm_config_values::json::Tree;
 
+use super::served::{is_served, readable_sources};
 use crate::error::{Result, ServiceError};
 use crate::request::cursor::Listing;
 use crate::request::paging::{check_prefix, page_limit};
@@ -30,6 +32,7 @@ pub struct SearchRequest {
 
 impl Service {
     /// Returns the entries that contain `text`, ignoring case. Secret values are not searched.
+    /// An environment filter selects what that environment serves, including inherited entries.
     pub async fn search(
         &self,
         context: &Context,
@@ -39,12 +42,55 @@ impl Service {
         self.check_environments(context, "env", search.environment).await?;
         let matches = contains(text);
         self.readable(context, &ReadOptions::default(), move |view, permissions| {
-            Ok(search::entries(view, permissions, &search, matches)?)
+            let Some(environment) = search.environment else {
+                return Ok(search::entries(view, permissions, &search, matches)?);
+            };
+            let is_source = |at: &Address| {
+                readable_sources(permissions, &at.namespace, environment).contains(&at.environment)
+            };
+            Ok(search::entries_in(view, permissions, &search, is_source, |entry| {
+                Ok(matches(entry) && is_served(view, entry, environment)?)
+            })?)
         })
         .await
     }
 
-    /// Like [`Self::search`], with the cursor and read options of the APIs.
+    /// Like [`Self::search`], but a key that matches in several environments is returned only once
+    /// across all pages.
+    pub async fn search_keys(
+        &self,
+        context: &Context,
+        search: Search,
+        text: &str,
+    ) -> Result<SearchResults> {
+        if search.environment.is_some() {
+            return self.search(context, search, text).await;
+        }
+        let matches = contains(text);
+        self.readable(context, &ReadOptions::default(), move |view, permissions| {
+            let is_first_match = |entry: &Entry| -> QueryResult<bool> {
+                if !matches(entry) {
+                    return Ok(false);
+                }
+                let at = &entry.address;
+                for other in query::counts(view, &at.namespace)?.into_keys() {
+                    if other < at.environment
+                        && permissions.allow(Action::Read, &at.namespace, other)
+                        && let Some(earlier) = query::get(view, &at.in_environment(other))?
+                        && matches(&earlier)
+                    {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
+            };
+            Ok(search::entries_in(view, permissions, &search, |_| true, is_first_match)?)
+        })
+        .await
+    }
+
+    /// Like [`Self::search`], with the cursor and read options of the APIs. Here, an environment
+    /// filter selects only the entries that the environment stores.
     pub async fn search_page(
         &self,
         context: &Context,
@@ -99,7 +145,7 @@ impl Service {
         .await
     }
 
-    /// Counts the entries in each namespace, for the readable environments that have any.
+    /// Counts the entries stored in each namespace, for the readable environments that have any.
     pub async fn counts(
         &self,
         context: &Context,
@@ -118,7 +164,7 @@ impl Service {
         self.readable(context, &ReadOptions::default(), read).await
     }
 
-    async fn readable<T: Send + 'static>(
+    pub(super) async fn readable<T: Send + 'static>(
         &self,
         context: &Context,
         options: &ReadOptions,
