@@ -9,6 +9,7 @@ use llm_config_client::Namespace;
 
 const WRITERS: u32 = 8;
 const INCREMENTS: u32 = 5;
+const RETRIES: u32 = 5;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -52,9 +53,28 @@ async fn increment(app: &Namespace) -> Result<(), llm_config_client::Error> {
     loop {
         let current = app.get::<u32>("counter").linearizable().await?;
         let (value, version) = current.map_or((0, 0), |current| (current.value, current.version));
-        match app.set("counter", &(value + 1)).expected_version(version).await {
+        match compare_and_set(app, version, value + 1).await {
             Err(error) if error.is_version_conflict() => {}
-            result => return result.map(|_| ()),
+            result => return result,
         }
     }
+}
+
+/// Sets the counter if it is still at `version`.
+async fn compare_and_set(
+    app: &Namespace,
+    version: u64,
+    value: u32,
+) -> Result<(), llm_config_client::Error> {
+    let write = || app.set("counter", &value).expected_version(version);
+    let mut result = write().await;
+    for _ in 0..RETRIES {
+        // The write may have been applied, so starting over could count twice. With the same
+        // idempotency key, a write that was applied succeeds without being applied again.
+        let Err(llm_config_client::Error::OutcomeUnknown { idempotency_key, .. }) = &result else {
+            break;
+        };
+        result = write().idempotency_key(idempotency_key.clone()).await;
+    }
+    result.map(|_| ())
 }
