@@ -21,6 +21,7 @@ export const OVERRIDDEN = { "x-config-overridden": "true" };
 type EntryVersion = Address & Pick<Item, "version">;
 
 export abstract class Engine<V extends Status<any>> extends Syncer<V> {
+  protected startedFromCache = false;
   #hasLoaded = false;
   #recheckedAt = -Infinity;
   /** The number of withheld secrets checked so far. If there are too many for one round, they take turns. */
@@ -123,15 +124,15 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
   }
 
   /**
-   * Reads entries. A wanted secret that the token is not allowed to reveal causes `PermissionDenied` if this is the
-   * first load, or if the secret is in use. Otherwise, it is withheld.
+   * Reads entries. A wanted secret that the token is not allowed to reveal causes `PermissionDenied` at startup, while
+   * only the fallback values are known, or if the secret is in use. Otherwise, it is withheld.
    *
    * @param withheldIn - Returns the withheld secrets of a response.
    */
   protected async read<R>(request: Request<R>, withheldIn: (result: R) => readonly EntryVersion[]): Promise<R> {
     if (!request.params.reveal) return this.#send(request, {});
     const headers = { "x-config-secrets": this.view.secrets.header };
-    if (this.#hasLoaded) {
+    if (this.#hasLoaded || this.startedFromCache) {
       const result = await this.#send(request, { ...headers, "x-config-withhold": "true" });
       // A mistake in a role must not take a working key away.
       if (!withheldIn(result).some((secret) => this.#isInUse(secret))) return result;
@@ -148,6 +149,8 @@ export abstract class Engine<V extends Status<any>> extends Syncer<V> {
     return [view.servedEntries(tenant), view.latestEntries(tenant)].some((entries) => {
       const served = entries?.get(key);
       if (served?.layer !== layer || served.env !== env) return false;
+      // An older cache file doesn't mark its secrets.
+      if (!this.#hasLoaded) return true;
       // An older server doesn't mark the secrets that it reveals.
       return served.secret || served.version === version;
     });

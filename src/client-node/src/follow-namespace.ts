@@ -38,6 +38,7 @@ export class NamespaceSyncer<T> extends Engine<View<T>> {
     view.lastGood = cached?.snapshots;
     await this.firstRead((limits) => this.#resolve(limits), startTimeoutMs, view.lastGood?.state);
     if (view.current) return;
+    this.startedFromCache = cached !== undefined;
     if (cached) view.publish(view.lastGood!, cached.savedAt);
     else if (view.fallback) view.publish(view.fallback, -Infinity);
     else throw view.errors.get("state");

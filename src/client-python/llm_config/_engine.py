@@ -47,6 +47,7 @@ class Engine(Updater[V]):
     _save_interval = 0.0
     _saved_at = -math.inf
     _rechecked_at = -math.inf
+    _started_from_cache = False
     #: The pending write of the cache file.
     _write: Callable[[], None] | None = None
     #: Wakes the background tasks. None if no task is waiting.
@@ -91,6 +92,7 @@ class Engine(Updater[V]):
         if self._cache is not None and view._table.is_loaded():
             cached_revision = view._table.revision
         await self._first_read(partial(self._load, 0), cached_revision)
+        self._started_from_cache = view._table.source == "cache"
         await self._finish_start()
         await self._save()
 
@@ -202,13 +204,14 @@ class Engine(Updater[V]):
     ) -> tuple[R, Changes, float]:
         """Returns a response with its entries and its age.
 
-        After the first load, a secret that can't be revealed is withheld. If that secret is in use,
-        the read fails instead, so that a mistake in a role never takes a working key away.
+        After the first load or a start from the cache file, a secret that can't be revealed is
+        withheld. If that secret is in use, the read fails instead, so that a mistake in a role
+        never takes a working key away.
         """
         secrets = self._view._secrets
         if "reveal" in request.params:
             request = with_headers(request, {"x-config-secrets": secrets.header})
-            if self._view._table.is_from_cluster():
+            if self._started_from_cache or self._view._table.is_from_cluster():
                 response, age = await self._send(
                     with_headers(request, {"x-config-withhold": "true"})
                 )

@@ -224,7 +224,9 @@ class Table(Generic[T]):
         # Without an error, `valid` may only be waiting for its next check.
         if tenant and tenant.error and (valid := tenant.valid):
             items.append(self._item_in(valid, address))
-        return any(item and item.secret and not item.is_withheld for item in items)
+        # An older cache file doesn't mark its secrets.
+        is_cached = self.source == "cache"
+        return any(item and (item.secret or is_cached) and not item.is_withheld for item in items)
 
     def _item_in(self, state: State, address: Address) -> Item | None:
         served = self.layout.lookup(state.own, state.shared, address[2])

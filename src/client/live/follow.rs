@@ -129,11 +129,11 @@ impl<T: DeserializeOwned> Updater<T> {
         tokio::join!(self.follow(subscriber, next), report, check, save, recover_secrets);
     }
 
-    /// Returns the reader for a reload. Until the first load from the cluster, a secret that can't
-    /// be revealed is an error.
+    /// Returns the reader for a reload. While only the fallback values are known, a secret that can't
+    /// be revealed is an error, because they may hold the only working key.
     pub(super) fn reloader(&self) -> Reader {
         let state = self.state.borrow();
-        let has_loaded = state.source == Source::Node || state.blocked.is_some();
+        let has_loaded = state.source != Source::Fallback || state.blocked.is_some();
         if has_loaded { self.reader.withholding() } else { self.reader.clone() }
     }
 

@@ -53,7 +53,8 @@ export class TenantSyncer<T> extends Engine<TenantView<T>> {
       view.confirm(table.revision, now() - cached.ageMs);
     }
     await this.firstRead((limits) => this.load(undefined, limits), startTimeoutMs, cached?.state);
-    if (table.source === "cache") view.updateWithheld(table.tenants.keys());
+    this.startedFromCache = table.source === "cache";
+    if (this.startedFromCache) view.updateWithheld(table.tenants.keys());
     if (table.isEmpty && table.cluster) view.warnAboutEmpty();
     await this.#sweep();
     view.retireFallback();
