@@ -10,10 +10,17 @@ Assertions that a string is absent stay exact, because they guard against leaked
 import re
 from pathlib import Path
 
-from snapshot import V0_2
+from snapshot import V0_2, V0_3, V0_4
 
+MASK_HINTS = [
+    ("pass reveal=True to read them", "list those you need in secrets=[...]"),
+    ("pass reveal: true to read them", "list those you need in secrets: [...]"),
+]
 # Maps a release and one of its test files to pairs of old and new wording, spelled as in that file.
-REWORDED: dict[tuple[str, str], list[tuple[str, str]]] = {}
+REWORDED: dict[tuple[str, str], list[tuple[str, str]]] = {
+    (V0_3, "tests/sdk-cases/live.txt"): MASK_HINTS,
+    (V0_4, "tests/sdk-cases/live.txt"): MASK_HINTS,
+}
 
 # The directory and the file pattern for each language.
 SOURCES = [("src/client-python/llm_config", "*.py"), ("src/client-node/src", "*.ts"), ("src", "*.rs")]

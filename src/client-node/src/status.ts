@@ -187,7 +187,7 @@ export abstract class Status<T> {
     if (this.reveal) return;
     const newKeys = masked.filter((key) => !this.#masked.has(key) && this.#masked.add(key)).join(", ");
     if (!newKeys) return;
-    this.#log("warn", `secrets are masked as ${MASK}: ${newKeys}; pass reveal: true to read them`);
+    this.#log("warn", `secrets are masked as ${MASK}: ${newKeys}; list those you need in secrets: [...]`);
   }
 
   /** Replaces the withheld secrets that a tenant stores, and logs those that are newly missing. */

@@ -224,7 +224,7 @@ class Status(Generic[C, T]):
         newly_masked = masked - self._masked
         self._masked |= masked
         if newly_masked:
-            message = "%s: secrets are masked as %s: %s; pass reveal=True to read them"
+            message = "%s: secrets are masked as %s: %s; list those you need in secrets=[...]"
             logger.warning(message, self._namespace, MASK, ", ".join(sorted(newly_masked)))
 
     def _confirm(self, revision: int, confirmed_at: float | None = None) -> None:

@@ -69,7 +69,7 @@ impl Reader {
         let masked = resolved.values.iter().filter(|value| value.secret && !revealed);
         let masked: Vec<&str> = masked.map(|value| value.key.as_str()).collect();
         if !masked.is_empty() {
-            tracing::warn!(keys = ?masked, "secrets are masked; use `reveal` to read their values");
+            tracing::warn!(keys = ?masked, "secrets are masked; use `reveal` to read all of them, or preferably `secrets` for those you need");
         }
         Ok(Resolution { resolved, cluster, revealed, etag })
     }

@@ -102,7 +102,9 @@ impl Load<'_> {
             (entries, cluster, revision) = Self { freshness, ..*self }.entries(reader).await?;
         }
         if !reader.secrets.are_revealed() && entries.iter().any(|entry| entry.secret) {
-            tracing::warn!("secrets are masked; use `reveal` to read their values");
+            tracing::warn!(
+                "secrets are masked; use `reveal` to read all of them, or preferably `secrets` for those you need"
+            );
         }
         let mut store = Store::new(cluster);
         // A deletion on a later page can expose a secret that an earlier page has masked.
