@@ -53,9 +53,33 @@ fn identity(client: &LockedOutClient) -> [&str; 4] {
     [&client.principal, &client.token_id, &client.name, instance]
 }
 
+/// Converts an item of an unfiltered list to an item of a namespace's list. Returns `None` if the
+/// client's token never had access there.
+pub(super) fn in_namespace(
+    client: &LockedOutClient,
+    namespace: &Namespace,
+    environment: Option<Environment>,
+    access: &Access,
+) -> Option<LockedOutClient> {
+    if !client.namespace.is_empty() {
+        return could_read(client, namespace, access).then(|| client.clone());
+    }
+    // A client that doesn't describe itself may use anything that its token could read.
+    let former = access.former_permissions(&client.token_id, wall_clock_ms())?;
+    let had_access = match environment {
+        Some(environment) => former.allow(Action::Read, namespace, environment),
+        None => former.allow_in_some(Action::Read, namespace),
+    };
+    had_access.then(|| LockedOutClient {
+        namespace: namespace.to_string(),
+        environment: environment.map(|at| at.to_string()).unwrap_or_default(),
+        ..client.clone()
+    })
+}
+
 /// Returns whether a client's token used to have access to a namespace that the client claims to read.
 /// An unfiltered list only guarantees this for one of the client's layers.
-pub(super) fn could_read(client: &LockedOutClient, namespace: &Namespace, access: &Access) -> bool {
+fn could_read(client: &LockedOutClient, namespace: &Namespace, access: &Access) -> bool {
     let is_only_layer = client.namespace == namespace.as_str();
     if is_only_layer {
         return true;

@@ -175,11 +175,12 @@ fn summarize(
     items.sort_by_key(|item| Reverse((item.is_rejecting, item.client_count)));
     let mut locked_out = Vec::new();
     for client in &snapshot.locked_out {
-        if let Some(item) = locked_out::visible(client, permissions, namespace, environment)?
-            && namespace.is_none_or(|namespace| locked_out::could_read(client, namespace, access))
-        {
-            locked_out.push(item);
-        }
+        let client = match namespace {
+            Some(namespace) => locked_out::in_namespace(client, namespace, environment, access),
+            None => Some(client.clone()),
+        };
+        let Some(client) = client else { continue };
+        locked_out.extend(locked_out::visible(&client, permissions, namespace, environment)?);
     }
     Ok(ClientProblems {
         items,

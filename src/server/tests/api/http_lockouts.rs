@@ -170,7 +170,9 @@ async fn banner_appears_only_within_the_former_scope() {
     let node = secured().await;
     let token = revoked_token(&node, &["shop"]).await;
     assert_eq!(load(&node, &token, "both", "shop,billing").await, 401);
-    for (namespace, expected) in [("shop", 1), ("billing", 0)] {
+    // An older SDK doesn't describe itself.
+    assert_eq!(node.get_as(&token, "/api/v1/watch?namespace=shop").await.status, 401);
+    for (namespace, expected) in [("shop", 2), ("billing", 0)] {
         let filter = ProblemFilter::Namespace(Namespace::parse(namespace).unwrap(), None);
         let problems = node.service.client_problems(&node.context(), filter).await.unwrap();
         assert_eq!(problems.locked_out.len(), expected, "{namespace}");
