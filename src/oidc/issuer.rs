@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use super::error::to_jwt_error;
 use super::key_cache::{Intervals, KeyCache, RefreshObserver};
+use super::keys::KeySet;
 use super::remote::read_credential;
 use super::unverified::Unverified;
 use super::{JwtError, LEEWAY, SignIn};
@@ -50,8 +51,27 @@ impl Issuer {
     ) -> Result<Map<String, Value>, JwtError> {
         token.check(&self.settings.issuer)?;
         let keys = self.keys.for_token(token).await?;
-        let key = keys.find(token.key_id(), token.algorithm)?;
+        self.decode(token, &keys, Validation::new(token.algorithm))
+    }
+
+    /// Like [`Self::verify`], but accepts an expired token, and never fetches keys.
+    pub(super) fn verify_ignoring_expiry(
+        &self,
+        token: &Unverified<'_>,
+    ) -> Result<Map<String, Value>, JwtError> {
+        token.check_kind()?;
         let mut validation = Validation::new(token.algorithm);
+        validation.validate_exp = false;
+        self.decode(token, &self.keys.current(), validation)
+    }
+
+    fn decode(
+        &self,
+        token: &Unverified<'_>,
+        keys: &KeySet,
+        mut validation: Validation,
+    ) -> Result<Map<String, Value>, JwtError> {
+        let key = keys.find(token.key_id(), token.algorithm)?;
         validation.leeway = LEEWAY.as_secs();
         validation.validate_nbf = true;
         validation.set_issuer(&[&self.settings.issuer]);

@@ -89,11 +89,15 @@ impl KeyCache {
         })
     }
 
+    pub(super) fn current(&self) -> Arc<KeySet> {
+        Arc::clone(&self.keys.read())
+    }
+
     /// Returns a key set that has the token's key. A key is only reported as unknown if it is
     /// missing from a set that was fetched after the token arrived.
     pub(super) async fn for_token(&self, token: &Unverified<'_>) -> Result<Arc<KeySet>, JwtError> {
         let cached = || {
-            let keys = Arc::clone(&self.keys.read());
+            let keys = self.current();
             keys.find(token.key_id(), token.algorithm)?;
             Ok(keys)
         };

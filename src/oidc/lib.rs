@@ -181,6 +181,18 @@ impl JwtVerifier {
         claims::identity(&issuer.verify(&token).await?, &issuer.settings, LEEWAY)
     }
 
+    /// Identifies the holder of a token that has expired but is otherwise valid, without contacting the
+    /// issuer. The result must never authorize a request.
+    pub fn expired_identity(&self, token: &str) -> Option<JwtIdentity> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return None;
+        }
+        let token = Unverified::read(token).ok().filter(Unverified::has_expired)?;
+        let issuer = self.find(token.issuer()?)?;
+        let verified = issuer.verify_ignoring_expiry(&token).ok()?;
+        claims::identity(&verified, &issuer.settings, LEEWAY).ok()
+    }
+
     /// Keeps the key sets up to date until `closing` is canceled.
     pub async fn run(self: Arc<Self>, closing: CancellationToken) {
         let refreshes = self.issuers.iter().map(|issuer| issuer.keys.run());

@@ -92,6 +92,11 @@ impl<'t> Unverified<'t> {
         if self.has_expired() {
             return Err(JwtError::Expired);
         }
+        self.check_kind()
+    }
+
+    /// Rejects a token that was issued for another purpose.
+    pub(super) fn check_kind(&self) -> Result<(), JwtError> {
         // Logout tokens have the same issuer, audience and keys as ID tokens.
         let kind = self.header.typ.as_deref().unwrap_or_default().to_ascii_lowercase();
         let is_event =

@@ -2,6 +2,8 @@
 //!
 //! The result only limits where a lockout is listed. It must never authorize a request.
 
+use std::sync::Arc;
+
 use llm_config_domain::access_history::read_grants;
 use llm_config_domain::{Credential, Permissions, Scope, Token};
 
@@ -9,7 +11,7 @@ use super::caller::Proof;
 use super::history::RevokedToken;
 use super::policy::{Policy, Principal, certificate_credentials};
 use super::token::{bearer, fingerprint};
-use super::{Access, Caller, Credentials};
+use super::{Access, Application, Caller, Credentials};
 
 /// A recognized token that was rejected or denied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +66,21 @@ impl Access {
             names.find_map(|name| policy.history.by_credential(&name))?
         };
         Some(policy.revoked_access(revoked))
+    }
+
+    /// Identifies an application whose JWT would be accepted if it hadn't expired.
+    pub(crate) fn expired_jwt_access(
+        &self,
+        text: &str,
+        application: &Application,
+        now_ms: u64,
+    ) -> Option<FormerAccess> {
+        // JWTs expire routinely, and only a client with an ID is cleared by its next report.
+        application.description()?;
+        let identity = self.issuer()?.expired_identity(text)?;
+        let caller = self.user_caller(Arc::new(self.claims(identity)), now_ms).ok()?;
+        let former = self.former_access_of(&caller, now_ms)?;
+        Some(FormerAccess { reason: LockoutReason::Expired, ..former })
     }
 
     /// Returns what a token can or could read, or `None` if the cluster has no record of the token.

@@ -1,9 +1,9 @@
 //! Remembers the applications that this node has recently locked out.
 //!
 //! Such an application can't report its status, but it keeps serving its old values, including keys
-//! that are about to be revoked. Only tokens that the cluster issued are recorded, and only for the
-//! namespaces that they could read. This table is separate from the client reports, so a rejected
-//! token can't affect a rollout.
+//! that are about to be revoked. Only tokens from the cluster or a trusted issuer are recorded, and only
+//! for the namespaces that they could read. This table is separate from the client reports, so a
+//! rejected token can't affect a rollout.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;

@@ -192,9 +192,10 @@ impl Service {
         now: Instant,
         now_ms: u64,
     ) {
-        if let Some(application) = Application::of(request.headers, request.path)
-            && let Some(former) = self.access.former_access(&request.credentials(), now_ms)
-        {
+        let Some(application) = Application::of(request.headers, request.path) else { return };
+        let token = self.access.former_access(&request.credentials(), now_ms);
+        let jwt = || self.access.expired_jwt_access(request.bearer_token()?, &application, now_ms);
+        if let Some(former) = token.or_else(jwt) {
             let sign = LockoutSign::RejectedRequest;
             self.access.lockouts().record(former, &application, Some(client.ip()), sign, now);
         }

@@ -256,3 +256,25 @@ async fn rotated_client_secret_needs_no_restart() {
         session(&node, &issuer, json!({})).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn application_with_an_expired_jwt_is_listed_as_locked_out() {
+    let (issuer, node) = start().await;
+    // An expired token doesn't make the node fetch the keys.
+    node.get_as(&issuer.token(&json!({})), WHOAMI).await.expect(200);
+    let other = Issuer::start(ClientAuth::Basic).await;
+    for (name, token) in [
+        ("expired", issuer.token(&json!({"exp": 1}))),
+        ("wrong-key", other.token(&json!({"exp": 1, "iss": issuer.url}))),
+        ("wrong-audience", issuer.token(&json!({"exp": 1, "aud": "other"}))),
+        ("no-role", issuer.token(&json!({"exp": 1, "sub": "u-2", "groups": []}))),
+    ] {
+        let bearer = format!("Bearer {token}");
+        let client = format!("id={name}&name={name}&namespace=shop");
+        let headers = [("authorization", &*bearer), ("x-config-client", &*client)];
+        assert_eq!(node.fetch(Method::GET, "/api/v1/resolve/shop", &headers, "").await.status, 401);
+    }
+    let list = node.get_as(ROOT, "/api/v1/clients?namespace=shop").await.expect(200);
+    assert_eq!(column(&list["locked_out"], "name"), ["expired"]);
+    assert_eq!(list["locked_out"][0]["reason"], "expired");
+}
