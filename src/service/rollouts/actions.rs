@@ -13,6 +13,7 @@ use llm_config_values::rollout::{Labels, Next, PREFIX, Rollout, percent};
 use serde_json::Number;
 use serde_json::value::RawValue;
 
+use super::gate::manual_pause_reason;
 use super::status::{RolloutState, RolloutStatus, no_rollout, plan};
 use super::{fingerprint, steps};
 use crate::approvals::stored::Change;
@@ -288,10 +289,9 @@ impl Service {
         let note = request.comment.as_str();
         let next = match action {
             RolloutAction::Abort => return Ok(steps::abort(status, note)),
-            RolloutAction::Pause if note.trim().is_empty() => {
-                return steps::pause(status, &format!("paused by {}", context.caller.name));
+            RolloutAction::Pause => {
+                return steps::pause(status, &manual_pause_reason(&context.caller.name, note));
             }
-            RolloutAction::Pause => return steps::pause(status, note),
             RolloutAction::Resume if status.state == RolloutState::Running => {
                 let status = self.with_schema_check(context, status.clone()).await?;
                 return conflict(match status.state {

@@ -155,6 +155,18 @@ fn was_paused_since(view: &View, status: &RolloutStatus, revision: u64) -> Resul
     Ok(false)
 }
 
+/// Returns the reason for a user's pause. It never reads like a pause for a rejection, which would
+/// dismiss the rejections of clients that have exited.
+pub(super) fn manual_pause_reason(user: &str, note: &str) -> String {
+    if note.trim().is_empty() {
+        format!("paused by {user}")
+    } else if describes_rejection(&note.replace(char::is_control, " ")) {
+        format!("paused by {user}: {note}")
+    } else {
+        note.to_owned()
+    }
+}
+
 /// Recognizes the results of [`describe`].
 fn describes_rejection(reason: &str) -> bool {
     reason.starts_with("client ") && reason.contains(" rejects ")
@@ -188,5 +200,17 @@ fn describe(
     } else {
         // The name of one tenant's service could identify that tenant to the others.
         format!("client {id} rejects a candidate value; {see_clients} name and problem")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn manual_pause_is_not_mistaken_for_a_rejection() {
+        assert!(!describes_rejection(&manual_pause_reason("ada", "client Acme rejects the tone")));
+        assert_eq!(manual_pause_reason("ada", "high latency"), "high latency");
+        assert_eq!(manual_pause_reason("ada", ""), "paused by ada");
     }
 }
