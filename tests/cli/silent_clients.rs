@@ -56,6 +56,30 @@ fn key_rotation_stops_while_three_of_four_applications_are_locked_out() {
 }
 
 #[test]
+fn key_rotation_stops_while_an_application_omits_its_environment() {
+    let cli = start();
+    let runtime = Runtime::new().unwrap();
+    cli.add_token("web", "--app shop --env production");
+    let read_base = |name: &str, token_file: &str| -> Config<Value> {
+        let client =
+            Client::builder().endpoint(&cli.endpoints).token_file(cli.dir().join(token_file));
+        let shop = client.build().unwrap().namespace("shop");
+        runtime.block_on(shop.live().name(name).into_future()).unwrap()
+    };
+    let _running = [
+        application(&cli, &runtime, "web-1", "web"),
+        read_base("forgetful", "web"),
+        read_base("laptop", "token"),
+    ];
+    cli.ok("clients shop --wait --expect 3");
+
+    cli.ok("set shop key sk-new --string --secret --env production");
+    cli.fails(WAIT, 3, "don't receive the values of production: forgetful;");
+    cli.ok(&format!("{WAIT} --client web-1 --client laptop")).says("of production: laptop");
+    cli.ok("clients shop --env production --wait").omits("read base");
+}
+
+#[test]
 fn production_token_that_resolves_base_gets_a_warning() {
     let cli = start();
     cli.add_token("web", "--app shop --env production");

@@ -165,6 +165,7 @@ fn every_node_lists_client_rejections() {
     );
     cluster.nodes[2].serve();
     let output = run(&cluster.nodes[2], "clients --wait=1s", 3);
+    assert!(output.contains("pass --wait=35s or longer"), "{output}");
     assert!(
         output.contains("just restarted") && output.ends_with("clients connected to node 3\n"),
         "{output}"

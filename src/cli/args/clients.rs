@@ -47,7 +47,8 @@ pub(crate) struct Wait {
     #[command(flatten)]
     pub(crate) selection: Selection,
     /// Make --wait exit with code 3, instead of warning, if an application still uses an expired,
-    /// revoked or insufficient token. Such an application keeps its old values and keys.
+    /// revoked or insufficient token. Such an application keeps its old values and keys. With --env, also
+    /// fail if an application reads base with a token for another environment.
     #[arg(long, requires = "wait")]
     pub(crate) fail_on_locked_out: bool,
     /// Ignore the locked-out clients whose token has this name or ID, such as a leaked token that you

@@ -10,6 +10,8 @@ use crate::commands::status::{self, ClusterView, NodeRow};
 
 const CLUSTER: &str = "cluster";
 const HEALTH: &str = "health";
+const NOT_RESPONDING: &str =
+    "/health is not responding; if the node was replaced, run `llm-config cluster remove ID`";
 
 pub(crate) async fn check(global: &Global, options: &Options) -> Vec<Check> {
     let view = match status::collect_status(global, options).await {
@@ -56,12 +58,7 @@ fn node(node: &NodeRow) -> Check {
     let subject = format!("node {}", node.id);
     let Some(health) = &node.health else {
         let reason = node.error.as_deref().filter(|_| node.waiting);
-        return Check::new(
-            HEALTH,
-            subject,
-            Outcome::Failed,
-            reason.unwrap_or("/health is not responding"),
-        );
+        return Check::new(HEALTH, subject, Outcome::Failed, reason.unwrap_or(NOT_RESPONDING));
     };
     let problems = health.checks.iter().filter(|(_, state)| *state != "healthy");
     let problems: Vec<String> = problems.map(|(part, state)| format!("{part}: {state}")).collect();

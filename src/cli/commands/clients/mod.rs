@@ -1,5 +1,6 @@
 //! The `clients` command, which shows whether applications have applied the latest values.
 
+mod base_readers;
 mod lockouts;
 mod reports;
 mod selection;

@@ -8,6 +8,7 @@ use llm_config_api_types::{ClientList, ClientView};
 use llm_config_client::{Client, v1};
 use llm_config_values::rollout::PREFIX;
 
+use super::base_readers::BaseReaders;
 use super::lockouts::LockoutCheck;
 use super::reports::{list, rejections, summary};
 use super::selection::Filter;
@@ -24,6 +25,7 @@ const FAILOVER_TIME: Duration = Duration::from_secs(35);
 /// A client that disappears after being silent for this long has expired rather than shut down
 /// cleanly.
 const NEAR_EXPIRY_MS: u64 = 85_000;
+const REMOVAL_HINT: &str = "if a node was replaced, run `llm-config cluster remove ID`";
 
 /// The entries modified by one revision.
 pub(crate) struct Written {
@@ -116,6 +118,7 @@ pub(super) struct WaitCondition {
     expected: usize,
     filter: Filter,
     lockouts: LockoutCheck,
+    base_readers: BaseReaders,
     /// Clients that were behind in the most recent poll.
     late: Vec<ClientView>,
     /// Clients that were behind and then disappeared without shutting down cleanly.
@@ -134,6 +137,7 @@ impl WaitCondition {
             expected,
             filter,
             lockouts: LockoutCheck::new(wait),
+            base_readers: BaseReaders::new(wait),
             late: Vec::new(),
             lost: Vec::new(),
         })
@@ -162,11 +166,18 @@ impl WaitCondition {
                 || self.lockouts.has_failed(&list, started.elapsed())
                 || started.elapsed() >= self.limit
             {
+                self.base_readers.load(&session.client, &request).await?;
                 return Ok(list);
             }
             if !printed_progress && started.elapsed() > PROGRESS_DELAY {
                 let others = if list.items.is_empty() && self.filter.is_active() {
                     format!("a client that matches {}", self.filter.options())
+                } else if self.late.is_empty() && !list.unanswered.is_empty() {
+                    let nodes = list.unanswered.iter().map(|gap| format!("node {}", gap.node));
+                    format!(
+                        "the clients of {} to report again; {REMOVAL_HINT}",
+                        output::list(nodes)
+                    )
                 } else if self.late.is_empty() {
                     "more clients to report".to_owned()
                 } else {
@@ -224,6 +235,7 @@ impl WaitCondition {
     ) -> anyhow::Result<()> {
         say!("{}", summary(list, request, &self.filter));
         self.lockouts.verdict(list).map_err(WaitFailed)?;
+        self.base_readers.verdict(&request.environment).map_err(WaitFailed)?;
         let responded = list.items.iter().filter(|client| !self.is_late(list, client));
         let rejecting: Vec<_> =
             responded.filter_map(|client| Some((client, self.rejection(list, client)?))).collect();
@@ -263,7 +275,13 @@ impl WaitCondition {
             let prompts = output::list(prompts.into_iter());
             say!("warning: requests fail to render {prompts}; see `llm-config clients`");
         }
-        let missing = list.unanswered.iter().filter(|_| self.limit < FAILOVER_TIME);
+        let missing = if self.limit < FAILOVER_TIME { list.unanswered.as_slice() } else { &[] };
+        if !missing.is_empty() {
+            let time = span(FAILOVER_TIME.as_secs());
+            say!(
+                "pass --wait={time} or longer, so that missing clients can report again; {REMOVAL_HINT}"
+            );
+        }
         let too_few = if list.items.is_empty() && self.filter.is_active() {
             ("no clients match", self.filter.options())
         } else {
@@ -276,7 +294,7 @@ impl WaitCondition {
             ("not applied by clients that stopped responding:".to_owned(), names(&self.lost)),
             (
                 "status unknown for clients connected to".to_owned(),
-                output::list(missing.map(|gap| format!("node {}", gap.node))),
+                output::list(missing.iter().map(|gap| format!("node {}", gap.node))),
             ),
             (label.to_owned(), too_few),
         ];
