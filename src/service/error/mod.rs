@@ -135,7 +135,8 @@ pub enum ServiceError {
     /// `until_ms` is in milliseconds since the Unix epoch.
     #[error(
         "this address is banned until {} due to failed authentication attempts or excessive requests; wait, or ask an \
-         administrator to lift the ban",
+         administrator to lift the ban; a valid token from `llm-config token create` still works, unless the ban is \
+         for excessive requests",
         format_timestamp(*until_ms)
     )]
     Banned { until_ms: u64, retry_after_s: u64 },
@@ -672,6 +673,7 @@ mod tests {
     fn ban_message_includes_expiry() {
         let text = |until_ms| ServiceError::Banned { until_ms, retry_after_s: 1 }.to_string();
         assert!(text(1_700_000_000_999).contains("until 2023-11-14T22:13:20Z"), "{}", text(1));
+        assert!(text(1).contains("`llm-config token create` still works"));
         assert!(!text(u64::MAX).is_empty(), "out-of-range timestamps must still format");
     }
 
