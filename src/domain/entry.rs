@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::approvals::Review;
+use crate::approvals::{self, Review};
 use crate::details::Details;
 use crate::names::Address;
 use crate::rollouts::Lifecycle;
@@ -71,10 +71,7 @@ impl Entry {
 
     /// Returns who requested this version. If a proposal wrote it, `updated_by` is the last approver.
     pub fn author(&self) -> &str {
-        match &self.review {
-            Some(review) if !review.author.is_empty() => &review.author,
-            _ => &self.updated_by,
-        }
+        approvals::author(&self.updated_by, self.review.as_ref().map(|review| &*review.author))
     }
 
     /// Returns whether this version is a tombstone.

@@ -115,6 +115,29 @@ fn live_config_never_sees_part_of_a_reverted_import() {
 }
 
 #[test]
+fn history_shows_the_changed_words_their_author_and_their_approver() {
+    let cli = Cli::secured();
+    cli.add_token("ada", "--role editor");
+    cli.add_token("ben", "--role editor");
+    let prompt = |days: u32| format!("{}within-{days}-days", "Be-kind.".repeat(20));
+    cli.ok(&format!("set n k {} --string", prompt(30)));
+    cli.ok(&format!("set n k {} --string -e prod", prompt(60)));
+    cli.ok(&format!("rollout start n k {} --string -e prod --steps 5,50", prompt(70)));
+    cli.ok("rollout promote n k -e prod");
+    cli.ok("policy set n -e prod --approvals 1");
+    let propose = format!("set n k {} --string -e prod --propose why --token-file ada", prompt(90));
+    cli.ok(&format!("change approve {} --token-file ben", cli.ok(&propose).stdout.trim()));
+
+    for line in ["history n -e prod", "history n k -e prod"] {
+        let history = cli.ok(line).prints("within-[30 → 60]-days").prints("[60 → 70]");
+        let row = history.stdout.lines().find(|row| row.contains("[70 → 90]")).unwrap();
+        assert!(row.contains("  ada  ") && row.ends_with("approved by ben"), "{row}");
+    }
+    cli.ok("history n -e prod").prints("rollout started at 5%: …");
+    assert_eq!(cli.json("history n k -e prod")[0]["updated_by"], "ben");
+}
+
+#[test]
 fn history_leads_to_a_revert() {
     let cli = Cli::secured();
     cli.add_token("ada", "--role viewer -e production");

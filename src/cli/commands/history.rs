@@ -1,22 +1,24 @@
 //! The `history` command, which lists an entry's versions or an environment's revisions.
 
-use comfy_table::Table;
-use llm_config_api_types::{Revision, time};
+use llm_config_api_types::Revision;
 use llm_config_client::v1;
-use llm_config_values::rollout::Rollout;
+use llm_config_client::v1::plan_request::Intent;
 
 use crate::args::{Format, History};
 use crate::commands::rollouts;
-use crate::output::view::{EntryView, hide_unused, history_table, review_cell, views};
-use crate::output::{cell, count, effects, name, or_dash, table};
+use crate::output::history::{
+    Inherited, KEYS_SHOWN, is_truncated, revisions_table, versions_table,
+};
+use crate::output::view::{EntryView, views};
+use crate::output::{count, effects};
 use crate::session::Session;
 use crate::session::hints::{self, Lookup};
 use crate::session::pagination::{self, PAGE_LIMIT};
 
 /// The number of revisions that are listed without `--since`.
 const REVISIONS_DEFAULT: usize = 100;
-/// The number of keys that the table shows for each revision.
-const KEYS_SHOWN: usize = 20;
+/// The number of overrides that are compared with an inherited value. Each costs a request.
+const OVERRIDES_COMPARED: usize = 5;
 
 pub(crate) async fn run(session: &Session, args: History) -> anyhow::Result<()> {
     match &args.key {
@@ -42,9 +44,42 @@ async fn versions(session: &Session, args: &History, key: &str) -> anyhow::Resul
     .await;
     let result =
         hints::explain_missing(session, result, (&args.namespace, key), Lookup::History).await;
-    session.output.print(&EntryView::all(result?)?, |versions| history_table(versions))?;
+    let versions = EntryView::all(result?)?;
+    let inherited = match session.output.format {
+        Format::Table => inherited(session, args, &versions).await,
+        Format::Json | Format::Yaml => Inherited::new(),
+    };
+    session.output.print(&versions, |versions| versions_table(versions, &inherited))?;
     rollouts::list::mention(session, &args.namespace, Some(key), read).await;
     Ok(())
+}
+
+/// Fetches what the environment served before each version that created a long override.
+async fn inherited(session: &Session, args: &History, versions: &[EntryView]) -> Inherited {
+    let overrides = versions.iter().take_while(|entry| !entry.secret).filter(|entry| {
+        let is_created = entry.created_at == entry.updated_at;
+        is_created && entry.env != "base" && is_truncated(entry.value_text())
+    });
+    let overrides: Vec<_> = overrides.take(OVERRIDES_COMPARED).collect();
+    let mut inherited = Inherited::new();
+    for entry in overrides {
+        let intent = Some(Intent::Revision(entry.revision));
+        let request = v1::PlanRequest { intent, read: args.read.options() };
+        // The server may be too old, or the revision compacted. The table then shows the value.
+        let Ok(plan) = session.client.get_plan(request).await else { break };
+        let effect = plan.effects.iter().find(|effect| {
+            effect.namespace == entry.namespace
+                && effect.key == entry.key
+                && effect.environments.contains(&entry.env)
+        });
+        if let Some(effect) = effect
+            && !effect.secret
+            && let [Some(before), _] = effects::stable(effect)
+        {
+            inherited.insert(entry.version, String::from_utf8_lossy(&before.value).into_owned());
+        }
+    }
+    inherited
 }
 
 async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
@@ -66,10 +101,12 @@ async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
     }
     items.iter_mut().flat_map(|item| &mut item.effects).for_each(effects::mask);
     session.output.print(&views::<_, Revision>(items.clone()), |_| revisions_table(&items))?;
-    for item in items.iter().filter(|_| session.output.format == Format::Table) {
-        if let more @ 1.. = item.effects.len().saturating_sub(KEYS_SHOWN) {
-            let more = count(more, "more key");
-            say!("revision {} changed {more}; use --output json to list all", item.revision);
+    if session.output.format == Format::Table {
+        for item in &items {
+            if let more @ 1.. = item.effects.len().saturating_sub(KEYS_SHOWN) {
+                let more = count(more, "more key");
+                say!("revision {} changed {more}; use --output json to list all", item.revision);
+            }
         }
     }
     if items.is_empty() {
@@ -85,37 +122,4 @@ async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
     }
     rollouts::list::mention(session, &args.namespace, None, request.read).await;
     Ok(())
-}
-
-fn revisions_table(revisions: &[v1::Revision]) -> Table {
-    let rows = revisions
-        .iter()
-        .flat_map(|item| item.effects.iter().take(KEYS_SHOWN).map(move |effect| (item, effect)));
-    let header = ["REVISION", "KEY", "CHANGE", "SOURCE", "UPDATED", "BY", "COMMENT", "REVIEW"];
-    let table = table(header, rows, |(item, effect)| {
-        let [before, after] = [&effect.before, &effect.after]
-            .map(|side| side.as_ref().map(served).unwrap_or_default());
-        let source = effects::changed_entries(effect).next();
-        [
-            item.revision.to_string(),
-            name(&effect.key),
-            format!("{before} → {after}"),
-            or_dash(source.map_or("", |entry| &entry.environment)),
-            time(item.time),
-            or_dash(&item.author),
-            cell(&item.comment),
-            review_cell(item.review.clone().map(Into::into).as_ref()),
-        ]
-    });
-    hide_unused(table, &["REVIEW"])
-}
-
-/// Formats the stable value and the candidate, such as `100 (10%: 200)`.
-fn served(served: &v1::Served) -> String {
-    let stable = served.entry.as_ref().map(|entry| cell(&String::from_utf8_lossy(&entry.value)));
-    let stable = stable.unwrap_or_else(|| "(not set)".to_owned());
-    match served.rollout.as_ref().and_then(|entry| Rollout::read(&entry.value)) {
-        Some(rollout) => format!("{stable} ({}%: {})", rollout.share, cell(rollout.value.get())),
-        None => stable,
-    }
 }

@@ -8,6 +8,7 @@ macro_rules! say {
 
 pub(crate) mod diff;
 pub(crate) mod effects;
+pub(crate) mod history;
 pub(crate) mod plan;
 pub(crate) mod proposal;
 pub(crate) mod view;

@@ -5,12 +5,12 @@ use std::ops::Deref;
 
 use anyhow::Context as _;
 use comfy_table::{Cell, ColumnConstraint, Row, Table};
-use llm_config_api_types::{Entry, Json, Review};
+use llm_config_api_types::{Entry, Json};
 use llm_config_client::v1;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::output::{cell, display_or_dash, name, or_dash, table};
+use crate::output::{cell, name, table};
 
 /// Converts protobuf messages to their printable views.
 pub(crate) fn views<M, V: From<M>>(messages: Vec<M>) -> Vec<V> {
@@ -72,35 +72,6 @@ pub(crate) fn entries_table(entries: &[EntryView]) -> Table {
     })
 }
 
-/// Builds the history table.
-pub(crate) fn history_table(versions: &[EntryView]) -> Table {
-    let header = ["VERSION", "REVISION", "VALUE", "UPDATED", "BY", "ROLLOUT", "COMMENT", "REVIEW"];
-    let table = table(header, versions, |entry| {
-        [
-            entry.version.to_string(),
-            entry.revision.to_string(),
-            match &entry.value {
-                None => "(deleted)".to_owned(),
-                Some(_) if entry.erased => "(erased)".to_owned(),
-                Some(value) => cell(value.as_str()),
-            },
-            cell(&entry.updated_at),
-            cell(&entry.updated_by),
-            display_or_dash(entry.rollout_id),
-            cell(&entry.comment),
-            review_cell(entry.review.as_ref()),
-        ]
-    });
-    hide_unused(table, &["ROLLOUT", "REVIEW"])
-}
-
-pub(crate) fn review_cell(review: Option<&Review>) -> String {
-    or_dash(&review.map_or_else(String::new, |review| match &review.bypass {
-        Some(reason) => format!("BYPASS: {reason}"),
-        None => format!("approved by {}", review.approved_by.join(", ")),
-    }))
-}
-
 /// Hides each of these columns if it contains only dashes.
 pub(crate) fn hide_unused(mut table: Table, columns: &[&str]) -> Table {
     let header = table.header().into_iter().flat_map(Row::cell_iter).map(Cell::content);
@@ -118,6 +89,11 @@ pub(crate) fn hide_unused(mut table: Table, columns: &[&str]) -> Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::history::{Inherited, versions_table};
+
+    fn history_table(versions: &[EntryView]) -> Table {
+        versions_table(versions, &Inherited::new())
+    }
 
     fn entry(value: &str) -> v1::Entry {
         v1::Entry {

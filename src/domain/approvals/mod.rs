@@ -249,6 +249,11 @@ pub struct Review {
     pub bypass: String,
 }
 
+/// Returns who requested a change. If a proposal made it, the `writer` is only its last approver.
+pub fn author<'a>(writer: &'a str, proposer: Option<&'a str>) -> &'a str {
+    proposer.filter(|name| !name.is_empty()).unwrap_or(writer)
+}
+
 impl Clearance {
     /// Creates a bypass from the reason that a user entered.
     pub fn bypass(reason: &[u8]) -> Result<Self, InvalidArgument> {

@@ -1,0 +1,156 @@
+//! The tables of `history`. A value that doesn't fit in a cell is replaced by a summary of the change.
+
+use std::collections::HashMap;
+
+use comfy_table::{ColumnConstraint, Table, Width};
+use llm_config_api_types::{Review, time};
+use llm_config_client::v1;
+use llm_config_domain::approvals;
+use llm_config_values::rollout::Rollout;
+use llm_config_values::summary::Summary;
+
+use crate::output::view::{EntryView, hide_unused};
+use crate::output::{CELL_CHARS_MAX, cell, display_or_dash, effects, name, or_dash, table};
+
+/// The number of keys that the table shows for each revision.
+pub(crate) const KEYS_SHOWN: usize = 20;
+/// The position of VALUE and CHANGE in their tables.
+const CHANGE_COLUMN: usize = 2;
+/// If a change is longer than this, its column gets at least [`WIDE_PERCENT`] of the terminal.
+const WIDE_CHARS: usize = 40;
+const WIDE_PERCENT: u16 = 28;
+
+/// The inherited value that an override replaced, by the override's version.
+pub(crate) type Inherited = HashMap<u64, String>;
+
+pub(crate) fn is_truncated(json: &str) -> bool {
+    json.chars().nth(CELL_CHARS_MAX).is_some()
+}
+
+/// Builds the table of an entry's versions, which are ordered newest first.
+pub(crate) fn versions_table(versions: &[EntryView], inherited: &Inherited) -> Table {
+    // Versions from before the entry became a secret may contain that secret.
+    let newest_secret = versions.iter().position(|entry| entry.secret).unwrap_or(versions.len());
+    let comparable = &versions[..newest_secret];
+    let header = ["VERSION", "REVISION", "VALUE", "UPDATED", "BY", "ROLLOUT", "COMMENT", "REVIEW"];
+    let table = table(header, versions.iter().enumerate(), |(index, entry)| {
+        let replaced = match comparable.get(index + 1) {
+            Some(older) if older.value.is_some() && !older.erased => Some(older.value_text()),
+            _ => inherited.get(&entry.version).map(String::as_str),
+        };
+        [
+            entry.version.to_string(),
+            entry.revision.to_string(),
+            value_cell(entry, replaced),
+            cell(&entry.updated_at),
+            cell(author(&entry.updated_by, entry.review.as_ref())),
+            display_or_dash(entry.rollout_id),
+            cell(&entry.comment),
+            review_cell(entry.review.as_ref()),
+        ]
+    });
+    widen_changes(hide_unused(table, &["ROLLOUT", "REVIEW"]))
+}
+
+fn value_cell(entry: &EntryView, replaced: Option<&str>) -> String {
+    if entry.value.is_none() {
+        return "(deleted)".to_owned();
+    }
+    if entry.erased {
+        return "(erased)".to_owned();
+    }
+    let json = entry.value_text();
+    if is_truncated(json)
+        && replaced.is_some()
+        && let Some(summary) = Summary::of(&entry.key, [replaced, Some(json)])
+    {
+        return summary.to_string();
+    }
+    cell(json)
+}
+
+/// Builds the table of an environment's revisions, whose effects must already be masked.
+pub(crate) fn revisions_table(revisions: &[v1::Revision]) -> Table {
+    let rows = revisions
+        .iter()
+        .flat_map(|item| item.effects.iter().take(KEYS_SHOWN).map(move |effect| (item, effect)));
+    let header = ["REVISION", "KEY", "CHANGE", "SOURCE", "UPDATED", "BY", "COMMENT", "REVIEW"];
+    let table = table(header, rows, |(item, effect)| {
+        let source = effects::changed_entries(effect).next();
+        let review = item.review.clone().map(Review::from);
+        [
+            item.revision.to_string(),
+            name(&effect.key),
+            summarized_change(effect).unwrap_or_else(|| whole_change(effect)),
+            or_dash(source.map_or("", |entry| &entry.environment)),
+            time(item.time),
+            or_dash(author(&item.author, review.as_ref())),
+            cell(&item.comment),
+            review_cell(review.as_ref()),
+        ]
+    });
+    widen_changes(hide_unused(table, &["REVIEW"]))
+}
+
+/// Summarizes an effect, unless all of its values fit in a cell.
+fn summarized_change(effect: &v1::Effect) -> Option<String> {
+    let entries = effects::stable(effect);
+    let stable = entries.map(|entry| str::from_utf8(&entry?.value).ok());
+    let rollouts = effects::rollouts(effect).map(|entry| Rollout::read(&entry?.value));
+    let candidates = rollouts.each_ref().map(|rollout| Some(rollout.as_ref()?.value.get()));
+    if !stable.into_iter().chain(candidates).flatten().any(is_truncated) {
+        return None;
+    }
+    let step = match &rollouts {
+        [None, None] => return Some(Summary::of(&effect.key, stable)?.to_string()),
+        [None, Some(new)] => format!("rollout started at {}%", new.share),
+        [Some(old), Some(new)] => format!("rollout {}% → {}%", old.share, new.share),
+        [Some(old), None] => format!("rollout ended at {}%", old.share),
+    };
+    if entries[0] != entries[1] {
+        return Some(format!("{} ({step})", Summary::of(&effect.key, stable)?));
+    }
+    // Only the rollout changed, so show what its users receive instead.
+    let values = match candidates {
+        [old, None] => [old, stable[1]],
+        [_, new] => [stable[1], new],
+    };
+    Some(format!("{step}: {}", Summary::of(&effect.key, values)?))
+}
+
+fn whole_change(effect: &v1::Effect) -> String {
+    let [before, after] =
+        [&effect.before, &effect.after].map(|side| side.as_ref().map(served).unwrap_or_default());
+    format!("{before} → {after}")
+}
+
+/// Formats the stable value and the candidate, such as `100 (10%: 200)`.
+fn served(served: &v1::Served) -> String {
+    let stable = served.entry.as_ref().map(|entry| cell(&String::from_utf8_lossy(&entry.value)));
+    let stable = stable.unwrap_or_else(|| "(not set)".to_owned());
+    match served.rollout.as_ref().and_then(|entry| Rollout::read(&entry.value)) {
+        Some(rollout) => format!("{stable} ({}%: {})", rollout.share, cell(rollout.value.get())),
+        None => stable,
+    }
+}
+
+fn author<'a>(writer: &'a str, review: Option<&'a Review>) -> &'a str {
+    approvals::author(writer, review.and_then(|review| review.proposed_by.as_deref()))
+}
+
+fn review_cell(review: Option<&Review>) -> String {
+    or_dash(&review.map_or_else(String::new, |review| match &review.bypass {
+        Some(reason) => format!("BYPASS: {reason}"),
+        None => format!("approved by {}", review.approved_by.join(", ")),
+    }))
+}
+
+/// Keeps long changes readable on a terminal, where all long columns would get the same width.
+fn widen_changes(mut table: Table) -> Table {
+    let is_long = (table.column_cells_iter(CHANGE_COLUMN).flatten())
+        .any(|cell| cell.content().chars().count() > WIDE_CHARS);
+    if is_long && let Some(column) = table.column_mut(CHANGE_COLUMN) {
+        column.set_constraint(ColumnConstraint::LowerBoundary(Width::Percentage(WIDE_PERCENT)));
+    }
+    table
+}
