@@ -14,7 +14,9 @@ use crate::request::{ConsoleCall, in_environment};
 use crate::ui::details;
 use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
-use crate::ui::widgets::{absolute_time, checkbox, environment_options, input, select, text};
+use crate::ui::widgets::{
+    absolute_time, byline, checkbox, environment_options, input, select, text,
+};
 
 struct Side {
     target: Target,
@@ -70,7 +72,7 @@ impl Side {
                     (input("Version (defaults to current)", field, call.query.text(field)))
                 }
                 @if let Some(entry) = &self.entry {
-                    small { (absolute_time(entry.updated_at_ms)) " by " (text(&entry.updated_by)) ", revision " (entry.revision) }
+                    small { (absolute_time(entry.updated_at_ms)) " by " (byline(&entry.updated_by, entry.review.as_deref())) ", revision " (entry.revision) }
                     (text(&entry.comment))
                 }
             }

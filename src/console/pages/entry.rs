@@ -240,7 +240,7 @@ impl<'c> View<'c> {
             @if let Some(entry) = self.entry { (metadata(self.call, &self.target, entry, value).await?) }
             (other_environments(&self.at, &self.others))
             @if !self.versions.is_empty() {
-                div.card #versions { h2 { "History" } (history::list(self.call, &self.versions)?) (next_page("Older versions", older)) }
+                div.card #versions { h2 { "History" } (history::list(self.call, &self.versions).await?) (next_page("Older versions", older)) }
             }
         })
     }

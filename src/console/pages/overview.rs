@@ -1,6 +1,7 @@
 //! The overview page, which shows whether anything is wrong and what changed.
 
 use llm_config_api::http::HandlerResult;
+use llm_config_domain::effects::Effect;
 use llm_config_domain::rollouts::rollout;
 use llm_config_domain::{Action, Entry};
 use llm_config_service::clients::{ClientProblems, ProblemFilter};
@@ -14,6 +15,7 @@ use crate::parts::attention::{self, Banner, SHOWN, alert_runbook};
 use crate::parts::health::Health;
 use crate::parts::{history, plan, proposals, rollouts};
 use crate::request::{ConsoleCall, from_cursor};
+use crate::ui::change;
 use crate::ui::page::Page;
 use crate::ui::widgets::{
     badge, count, empty_state, entry_location, next_page, relative_time, table, text, truncate,
@@ -130,7 +132,7 @@ async fn recent_changes(call: &ConsoleCall) -> Result<Markup> {
     let recent = call.service.recent(&call.context(), limit + 1).await?;
     let mut rows = Vec::new();
     for (entry, others) in recent.iter().take(limit) {
-        rows.push(change(call, entry, *others).await?);
+        rows.push(row(call, entry, *others).await?);
     }
     let has_more = limit == REVISIONS && recent.len() > limit;
     Ok(html! {
@@ -146,7 +148,7 @@ async fn recent_changes(call: &ConsoleCall) -> Result<Markup> {
     })
 }
 
-async fn change(call: &ConsoleCall, entry: &Entry, others: usize) -> Result<[Markup; 6]> {
+async fn row(call: &ConsoleCall, entry: &Entry, others: usize) -> Result<[Markup; 6]> {
     let (revision, is_proposal) = (entry.revision, proposal_link(&entry.address).is_some());
     // A change to one key writes at most its value and its rollout. Larger plans cost too much here.
     let plan = match others <= 1 && !is_proposal {
@@ -163,10 +165,11 @@ async fn change(call: &ConsoleCall, entry: &Entry, others: usize) -> Result<[Mar
     });
     let entry = written.unwrap_or(entry);
     let is_rollout = rollouts::is_rollout(call, entry).await?;
+    let is_own_step = |effect: &&Effect| effect.after.rollout.as_deref() == Some(entry);
     let summary = html! {
         @if is_proposal { (badge("", "proposal")) }
-        @else if let Some(change) = effect.and_then(plan::short_change) { (change) }
-        @else if let Some(rollout) = rollout(entry) { (rollout.share) "%" }
+        @else if let Some(effect) = effect { (change::summary(effect)) }
+        @else if let Some(rollout) = rollout(entry) { (rollout.share) "%" @if let Some(effect) = plan.effects.iter().find(is_own_step) { (change::candidate(effect)) } }
         @else if is_rollout { (badge("", "ended")) }
         @else if entry.deleted() { (badge("bad", "deleted")) }
         @else { a.word href=(revision_link(revision)) { "Version " (entry.version) } }

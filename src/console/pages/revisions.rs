@@ -1,16 +1,16 @@
 //! The changes to what one environment of a namespace serves, including inherited values.
 
 use llm_config_api::http::HandlerResult;
-use llm_config_domain::effects::Effect;
 use llm_config_service::{Revision, RevisionsRequest};
 use maud::{Markup, html};
 
 use crate::links::{link, revert_link, revision_link};
-use crate::parts::{history, plan};
+use crate::parts::history;
 use crate::request::{ConsoleCall, from_cursor};
+use crate::ui::change;
 use crate::ui::page::Page;
 use crate::ui::widgets::{
-    count, environment_tabs, next_page, relative_time, table, text, truncate,
+    byline, count, environment_tabs, next_page, relative_time, table, text, truncate,
 };
 
 const REVISIONS: u64 = 30;
@@ -50,7 +50,7 @@ fn row(found: &Revision, can_revert: bool) -> [Markup; 5] {
         @for effect in effects.iter().take(KEYS_SHOWN) {
             div {
                 (text(truncate(effect.key.as_str(), 100))) ": "
-                (summary(effect))
+                (change::summary(effect))
             }
         }
         @if effects.len() > KEYS_SHOWN { small { "and " (count(effects.len() - KEYS_SHOWN, "other change")) } }
@@ -59,25 +59,8 @@ fn row(found: &Revision, can_revert: bool) -> [Markup; 5] {
     [
         changes,
         text(truncate(&found.comment, 200)),
-        html! { (relative_time(found.time_ms)) " by " (text(&found.author)) },
+        html! { (relative_time(found.time_ms)) " by " (byline(&found.author, found.review.as_ref())) },
         html! { a href=(revision_link(*revision)) aria-label={ "Revision " (revision) } { (revision) } },
         html! { @if can_revert && has_value { a href=(revert_link(*revision)) aria-label={ "Revert revision " (revision) } { "Revert" } } },
     ]
-}
-
-fn summary(effect: &Effect) -> Markup {
-    let Effect { before, after, .. } = effect;
-    if before.entry == after.entry {
-        return text(match (&before.rollout, &after.rollout) {
-            (None, _) => "rollout started",
-            (_, None) => "rollout ended",
-            _ => "rollout updated",
-        });
-    }
-    let action = match (&before.entry, &after.entry) {
-        (None, _) => "created",
-        (_, None) => "deleted",
-        _ => "changed",
-    };
-    plan::short_change(effect).unwrap_or_else(|| text(action))
 }

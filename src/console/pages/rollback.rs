@@ -48,7 +48,7 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
     };
     let main = html! {
         (form.render(&call, &plan::preview(&call, intent).await?).await)
-        div.columns { div.card { h2 { "History" } (history::list(&call, &versions)?) } }
+        div.columns { div.card { h2 { "History" } (history::list(&call, &versions).await?) } }
     };
     Ok(Page::new(title).for_entry(&target).preserve_input(true).render(&call, &main))
 }

@@ -19,7 +19,7 @@ use crate::ui::difference::DiffView;
 use crate::ui::page::Page;
 use crate::ui::value;
 use crate::ui::widgets::{
-    absolute_time, badge, empty_state, next_page, relative_time, table, text, truncate,
+    absolute_time, badge, byline, empty_state, next_page, relative_time, table, text, truncate,
 };
 
 const ENDED_SHOWN: u64 = 20;
@@ -112,7 +112,7 @@ fn history_row(entry: &Entry) -> [Markup; 5] {
         },
         html! { @if let Some(id) = entry.rollout_id() { a.word href=(rollout_link(&entry.address, Some(id))) { "Rollout " (id) } } },
         absolute_time(entry.updated_at_ms),
-        text(&entry.updated_by),
+        byline(&entry.updated_by, entry.review.as_deref()),
         text(&entry.comment),
     ]
 }

@@ -8,7 +8,8 @@ use maud::{Markup, html};
 
 use crate::links::{entry_link, redirect, rollout_link, version_diff_link};
 use crate::request::{ConsoleCall, from_cursor};
-use crate::ui::widgets::{absolute_time, badge, text};
+use crate::ui::change;
+use crate::ui::widgets::{absolute_time, badge, byline, text};
 
 const VERSIONS: u64 = 10;
 
@@ -59,10 +60,11 @@ pub(crate) fn rollback_link(entry: &Entry) -> String {
 }
 
 /// Renders a page of an entry's versions, newest first.
-pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Markup> {
+pub(crate) async fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Markup> {
+    let changes = call.service.version_changes(&call.context(), versions).await?;
     Ok(html! {
         ol.timeline {
-            @for (index, entry) in versions.iter().enumerate() {
+            @for (index, (entry, changed)) in versions.iter().zip(&changes).enumerate() {
                 @let (version, is_current) = (entry.version.to_string(), index == 0 && !call.query.has("cursor"));
                 li {
                     div.heading {
@@ -76,15 +78,15 @@ pub(crate) fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Markup> {
                             @if !is_current && !entry.deleted() && can_roll_back(call, &entry.address) {
                                 a href=(rollback_link(entry)) aria-label={ "Roll back: version " (version) } { "Roll back" }
                             }
-                            a href=(version_diff_link(entry, call.service.previous_version(entry)?)) aria-label={ "Diff for version " (version) } { "Diff" }
+                            a href=(version_diff_link(entry, changed.previous_version)) aria-label={ "Diff for version " (version) } { "Diff" }
                         }
                     }
+                    @if let Some(effect) = &changed.effect { div { (change::summary(effect)) } }
                     (text(&entry.comment))
                     small {
-                        (absolute_time(entry.updated_at_ms)) " by " (text(&entry.updated_by))
+                        (absolute_time(entry.updated_at_ms)) " by " (byline(&entry.updated_by, entry.review.as_deref()))
+                        @if let Some(reason) = entry.bypass() { ": " (text(reason)) }
                         @if let Some(id) = entry.rollout_id() { ", from " a href=(rollout_link(&entry.address, Some(id))) { "rollout " (id) } }
-                        @if let Some(reason) = entry.bypass() { ", without approval: " (text(reason)) }
-                        @else if let Some(review) = &entry.review { ", approved by " (text(review.approvers.join(", "))) }
                     }
                 }
             }

@@ -1,6 +1,7 @@
 //! UI building blocks: page layout, widgets, and value and diff rendering.
 
 pub(crate) mod advice;
+pub(crate) mod change;
 pub(crate) mod details;
 pub(crate) mod difference;
 pub(crate) mod icons;

@@ -1,7 +1,7 @@
 //! Shared widgets for text, tables, form fields and timestamps.
 
 use llm_config_api::convert::timestamp;
-use llm_config_domain::{Address, Entry, Environment, PerEnvironment};
+use llm_config_domain::{Address, Entry, Environment, PerEnvironment, Review, approvals};
 use llm_config_replica::wall_clock_ms;
 use llm_config_service::Target;
 use llm_config_values::signs;
@@ -244,7 +244,21 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 pub(crate) fn updated_by(entry: &Entry) -> Markup {
-    html! { (relative_time(entry.updated_at_ms)) " by " (text(&entry.updated_by)) }
+    // A proposal is closed by its last approver, not by its author.
+    let is_proposal = proposal_link(&entry.address).is_some();
+    let review = if is_proposal { None } else { entry.review.as_deref() };
+    html! { (relative_time(entry.updated_at_ms)) " by " (byline(&entry.updated_by, review)) }
+}
+
+/// Renders who wrote and who approved a change, such as `ada, approved by ben`.
+pub(crate) fn byline(writer: &str, review: Option<&Review>) -> Markup {
+    html! {
+        (text(approvals::author(writer, review.map(|review| &*review.author))))
+        @if let Some(review) = review {
+            @if review.bypass.is_empty() { ", approved by " (text(review.approvers.join(", "))) }
+            @else { ", without approval" }
+        }
+    }
 }
 
 /// Renders a relative time, with the exact time as a tooltip.

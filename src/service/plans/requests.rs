@@ -143,3 +143,12 @@ pub struct Revisions {
     pub page: Listed<Revision>,
     pub incomplete: bool,
 }
+
+/// What one version of an entry changed.
+#[derive(Debug, Clone)]
+pub struct VersionChange {
+    /// The number of the version before it, or 0 if it is the first.
+    pub previous_version: u64,
+    /// The effect on the entry's environment. `None` if the earlier value is no longer stored.
+    pub effect: Option<Effect>,
+}

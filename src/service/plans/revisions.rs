@@ -1,10 +1,12 @@
 //! Lists the revisions that changed what an environment serves.
 
+use std::sync::Arc;
+
 use llm_config_domain::effects::{Point, RevisionWalk, State, has_purged_since};
-use llm_config_domain::{Action, Address, Namespace, Need, Permissions};
+use llm_config_domain::{Action, Address, Entry, Namespace, Need, Permissions, query};
 use llm_config_replica::View;
 
-use super::requests::{Revision, Revisions, RevisionsRequest};
+use super::requests::{Revision, Revisions, RevisionsRequest, VersionChange};
 use super::{can_read, readable_effects};
 use crate::error::Result;
 use crate::request::cursor::Listing;
@@ -34,6 +36,36 @@ impl Service {
         };
         self.counted(context, "history", work).await
     }
+
+    /// Returns what each version on a page of [`Self::history`] changed, in the same order. A first
+    /// override is compared with the inherited value. Fails unless the caller can read the entry.
+    pub async fn version_changes(
+        &self,
+        context: &Context,
+        versions: &[Entry],
+    ) -> Result<Vec<VersionChange>> {
+        let needs: Vec<_> =
+            versions.iter().map(|entry| Need::at(Action::Read, &entry.address)).collect();
+        self.authorize(context, &needs).await?;
+        let permissions = self.rights(context)?;
+        let versions = versions.to_vec();
+        let read = move |view: &View, _| -> Result<Vec<VersionChange>> {
+            versions.into_iter().map(|entry| version_change(view, &permissions, entry)).collect()
+        };
+        self.on_view(context, read).await
+    }
+}
+
+fn version_change(view: &View, permissions: &Permissions, entry: Entry) -> Result<VersionChange> {
+    let address = entry.address.clone();
+    let previous_version = query::numbering(view, &address)?.before(entry.version, 1);
+    let state = State::at(view, Point::Revision(entry.revision.saturating_sub(1)));
+    let effects = state.effects_in(&[address.environment], &[Arc::new(entry)])?;
+    if state.missing().iter().any(|missing| missing.key == address.key) {
+        return Ok(VersionChange { previous_version, effect: None });
+    }
+    let effect = readable_effects(effects, permissions).pop();
+    Ok(VersionChange { previous_version, effect })
 }
 
 fn list(

@@ -1,10 +1,9 @@
 //! Renders what some environments serve for a key before and after a change.
 
-use llm_config_domain::Entry;
 use llm_config_domain::effects::{Effect, Served};
 use llm_config_domain::rollouts::rollout;
+use llm_config_domain::{Entry, Environment};
 use llm_config_service::Target;
-use llm_config_values::credentials::masked;
 use llm_config_values::json::Tree;
 use maud::{Markup, html};
 
@@ -14,7 +13,7 @@ use crate::request::ConsoleCall;
 use crate::ui::advice::schema_warnings;
 use crate::ui::difference::DiffView;
 use crate::ui::widgets::{badge, text};
-use crate::ui::{details, value};
+use crate::ui::{change, details, value};
 
 /// A value of up to this size fits on one line with its replacement.
 const SHORT_BYTES: usize = 40;
@@ -32,29 +31,35 @@ pub(super) fn size(effect: &Effect) -> usize {
     entries(effect).into_iter().chain(rollouts).flatten().map(Entry::size).sum()
 }
 
-/// Renders a change for a list view, with its credentials masked, unless it needs a diff.
-pub(crate) fn short_change(effect: &Effect) -> Option<Markup> {
-    inline_change(effect, |json| match masked(effect.key.as_str(), json) {
-        Some(json) => text(json),
-        None => text(json),
-    })
-}
-
 /// Renders the change of the stable value as `100 → 0`, unless it needs a diff.
-fn inline_change(effect: &Effect, show: impl Fn(&str) -> Markup) -> Option<Markup> {
-    let [before, after] = entries(effect).map(|entry| match entry.map(value::json) {
-        None => Some(html! { "no value" }),
-        Some(None) => Some(badge("", "secret")),
-        Some(_) if effect.is_secret => Some(badge("", "hidden plaintext")),
-        Some(Some(json)) => (json.len() <= SHORT_BYTES).then(|| html! { code { (show(json)) } }),
-    });
-    Some(html! { (before?) " → " (after?) })
+fn inline_change(effect: &Effect, values: &[Option<Tree>; 2]) -> Option<Markup> {
+    if effect.is_secret {
+        return Some(change::summary(effect));
+    }
+    let [before, after] = entries(effect).map(|entry| entry.and_then(value::json));
+    let is_short = |value: &Tree| matches!(value, Tree::Plain(json) if json.len() <= SHORT_BYTES);
+    if before == after || !values.iter().flatten().all(is_short) {
+        return None;
+    }
+    // A reviewer sees the exact values, so nothing is masked or truncated.
+    Some(html! { (change::side(before)) " → " (change::side(after)) })
 }
 
-pub(super) fn render(effect: &Effect) -> Markup {
+/// Returns the environments to label an effect with. `edge` inherits every change to production, so
+/// it is only worth a label if it is protected or the namespace has entries there.
+fn labels(effect: &Effect, has_edge_entries: bool) -> Vec<Environment> {
+    let mut labels = effect.environments.clone();
+    let is_edge_used = has_edge_entries || effect.protected.contains(&Environment::Edge);
+    if !is_edge_used && labels.contains(&Environment::Production) {
+        labels.retain(|environment| *environment != Environment::Edge);
+    }
+    labels
+}
+
+pub(super) fn render(effect: &Effect, has_edge_entries: bool) -> Markup {
     html! {
         p {
-            @for environment in &effect.environments { (badge(environment.as_str(), environment)) " " }
+            @for environment in &labels(effect, has_edge_entries) { (badge(environment.as_str(), environment)) " " }
             @if effect.before.entry.is_some() && effect.after.entry.is_none() { (badge("bad", "deleted")) }
         }
         @if effect.before.entry != effect.after.entry { (stable_change(effect)) }
@@ -74,13 +79,8 @@ fn stable_change(effect: &Effect) -> Markup {
     let names = [name("Before", before), name("After", after)];
     let diff_view = DiffView([&names[0], &names[1]], false);
     let values = [before, after].map(|entry| entry.and_then(value::tree));
-    let is_scalar = values.iter().flatten().all(|value| matches!(value, Tree::Plain(_)))
-        && before.map(value::json) != after.map(value::json);
-    // A diff only helps with a structured value that can be shown.
-    let inline =
-        if is_scalar || effect.is_secret { inline_change(effect, |json| text(json)) } else { None };
     html! {
-        @match inline {
+        @match inline_change(effect, &values) {
             Some(change) => p.change { (change) small { (names.join(". ")) "." } },
             None => (diff_view.values(values.each_ref().map(Option::as_ref))),
         }

@@ -16,7 +16,6 @@ use super::{history, proposals};
 use crate::links::{entry_link, redirect, revision_link};
 use crate::request::ConsoleCall;
 
-pub(crate) use effect::short_change;
 pub(crate) use form::{Access, PlanForm, buttons, policy_notice, reach};
 pub(crate) use view::{PlanView, notice};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use llm_config_domain::effects::Effect;
 use llm_config_domain::rollouts::subject;
-use llm_config_domain::{Address, Key, Namespace};
+use llm_config_domain::{Address, Environment, Key, Namespace};
 use llm_config_service::{Notice, NoticeKind, Plan, Target, Topic};
 use maud::{Markup, html};
 
@@ -45,10 +45,17 @@ impl<'a> PlanView<'a> {
             bytes += cards[end].effects.iter().copied().map(effect::size).sum::<usize>();
             end += 1;
         }
+        let namespaces =
+            cards[start..end].iter().map(|card| card.address.namespace.clone()).collect();
+        let has_edge_entries = match call.service.counts(&call.context(), namespaces).await {
+            Ok(counts) => counts.iter().any(|counts| counts.contains_key(&Environment::Edge)),
+            // An extra label is better than a missing one.
+            Err(_) => true,
+        };
         html! {
             @for overall in &self.plan.notices { @if overall.address.is_none() { (notice(overall)) } }
             @if end - start < cards.len() { p.notice { "Showing keys " (start + 1) " to " (end) " of the " (cards.len()) " in this change." } }
-            @for card in &cards[start..end] { (self.card(call, card).await) }
+            @for card in &cards[start..end] { (self.card(call, card, has_edge_entries).await) }
             @if start == 0 { (later_notices(&cards[end..])) }
             @match (end < cards.len()).then(|| call.url_with("start", &end.to_string())) {
                 // The plan comes from the submitted form.
@@ -58,7 +65,7 @@ impl<'a> PlanView<'a> {
         }
     }
 
-    async fn card(&self, call: &ConsoleCall, card: &Card<'_>) -> Markup {
+    async fn card(&self, call: &ConsoleCall, card: &Card<'_>, has_edge_entries: bool) -> Markup {
         let target = Target::of(&card.address);
         html! {
             div.card.plan {
@@ -68,8 +75,8 @@ impl<'a> PlanView<'a> {
                     @if !card.effects.is_empty() { ((self.controls)(&target)) }
                 }
                 @for found in &card.notices { (notice(found)) }
-                @if let Some(first) = card.effects.first().filter(|_| !self.is_past) { (effect::advice(call, &target, first).await) }
-                @for change in &card.effects { (effect::render(change)) }
+                @if !self.is_past { @if let Some(first) = card.effects.first() { (effect::advice(call, &target, first).await) } }
+                @for change in &card.effects { (effect::render(change, has_edge_entries)) }
             }
         }
     }

@@ -204,3 +204,36 @@ async fn first_page_of_a_plan_has_every_warning() {
     let page = User::anonymous(&node).open(REVERT).await;
     assert_eq!(page.matches("from a string to a number").count(), 60);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_show_the_words_that_an_override_changed() {
+    let node = secured().await;
+    for (days, env) in [(30, "base"), (60, "production")] {
+        let prompt = format!("{}Refund within {days} days.", "Be kind. ".repeat(20));
+        node.put_as(ROOT, GREETING, &json!({"value": prompt, "env": env})).await.expect(201);
+    }
+    let user = User::signed_in(&node, ROOT).await;
+    let paths = ["", "history/app?env=production", "e/app/greeting?env=production"];
+    for path in paths {
+        let page = user.open(&format!("/console/{path}")).await;
+        assert_contains(&page, "within <del>30</del> → <ins>60</ins> days.");
+    }
+
+    let secret = json!({"value": "hidden", "env": "production", "secret": true});
+    node.put_as(ROOT, GREETING, &secret).await.expect(200);
+    for path in paths {
+        assert!(!user.open(&format!("/console/{path}")).await.contains("<ins>"), "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plans_label_edge_once_it_has_entries() {
+    let node = single_node().await;
+    let user = User::anonymous(&node);
+    for (env, is_labeled) in [("production", false), ("edge", true)] {
+        let path = format!("/api/v1/configs/app/in-{env}");
+        node.put(&path, json!({"value": 1, "env": env})).await.expect(201);
+        let page = user.open("/console/revision?revision=1").await;
+        assert_eq!(page.contains(">edge<"), is_labeled, "{page}");
+    }
+}

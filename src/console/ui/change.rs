@@ -1,0 +1,88 @@
+//! One-line summaries of changes, for lists. Secrets and credentials are never shown.
+
+use llm_config_domain::Entry;
+use llm_config_domain::effects::Effect;
+use llm_config_domain::rollouts::rollout;
+use llm_config_values::summary::{Edit, Excerpt, Summary};
+use maud::{Markup, html};
+
+use super::value;
+use super::widgets::{badge, text};
+
+/// Comparing a larger value would hold up the other tasks on this thread.
+const LARGE_BYTES: usize = 64 << 10;
+
+/// Summarizes the change to the stable value, or else to the rollout.
+pub(crate) fn summary(effect: &Effect) -> Markup {
+    let Effect { before, after, .. } = effect;
+    if before.entry == after.entry {
+        return html! {
+            @match (&before.rollout, &after.rollout) {
+                (None, _) => "rollout started",
+                (_, None) => "rollout ended",
+                _ => "rollout updated",
+            }
+            (candidate(effect))
+        };
+    }
+    let entries = [before.entry.as_deref(), after.entry.as_deref()];
+    if effect.is_secret {
+        return html! { (concealed(entries[0])) " → " (concealed(entries[1])) };
+    }
+    compare(effect, entries.map(|entry| entry.and_then(value::json)))
+}
+
+/// Summarizes how a rollout's candidate differs from the stable value, if there is a rollout.
+pub(crate) fn candidate(effect: &Effect) -> Markup {
+    if effect.is_secret {
+        return html! {};
+    }
+    let stable = effect.after.entry.as_deref().and_then(value::json);
+    html! {
+        @if let Some(running) = effect.after.rollout.as_deref().and_then(rollout) {
+            div { (compare(effect, [stable, Some(running.value.get())])) }
+        }
+    }
+}
+
+fn concealed(entry: Option<&Entry>) -> Markup {
+    match entry {
+        None => side(None),
+        Some(entry) if entry.is_secret() => badge("", "secret"),
+        Some(_) => badge("", "hidden plaintext"),
+    }
+}
+
+/// Renders one side of `100 → 0`.
+pub(crate) fn side(json: Option<&str>) -> Markup {
+    html! { @if let Some(json) = json { code { (text(json)) } } @else { "no value" } }
+}
+
+fn compare(effect: &Effect, values: [Option<&str>; 2]) -> Markup {
+    let summarize = || Summary::of(effect.key.as_str(), values);
+    let is_large = values.iter().flatten().any(|json| json.len() > LARGE_BYTES);
+    let summary = if is_large { tokio::task::block_in_place(summarize) } else { summarize() };
+    let Some(Summary { path, edit, has_more }) = summary else { return text("changed") };
+    html! {
+        @if !path.is_empty() { span.hint { (text(path)) ": " } }
+        @match &edit {
+            Edit::Value { removed, added } => span.exact { (side(removed.as_deref())) " → " (side(added.as_deref())) },
+            Edit::Text(words) => (excerpt(words)),
+            Edit::Reordered => "fields reordered",
+            Edit::Unchanged => "same value",
+        }
+        @if has_more { span.hint { " (and more)" } }
+    }
+}
+
+fn excerpt(Excerpt { leading, removed, added, trailing }: &Excerpt) -> Markup {
+    html! {
+        bdi.long.edited {
+            (leading)
+            @if !removed.is_empty() { del { (removed) } }
+            @if !removed.is_empty() && !added.is_empty() { " → " }
+            @if !added.is_empty() { ins { (added) } }
+            (trailing)
+        }
+    }
+}
