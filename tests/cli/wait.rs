@@ -56,3 +56,33 @@ fn selection_ignores_redacted_clients_and_other_tokens() {
     cli.ok("clients n --wait --client-token production").says("ignored 1 unselected client\n");
     cli.ok("clients --client laptop --client-token production").says("no clients match");
 }
+
+#[test]
+fn set_and_import_wait_for_inheriting_clients() {
+    let cli = Cli::start();
+    cli.ok("set n k 1");
+    let _web = start_client(&cli, "web", "--namespace n --env production");
+    cli.ok("set n k 2 --wait --expect 1").prints("VERSION");
+    assert_eq!(cli.read("web.json"), "{\n  \"k\": 2\n}\n");
+
+    let values = serde_json::Map::from_iter((0..150).map(|n| (format!("k{n}"), json!(n))));
+    cli.write("many.json", json!(values).to_string());
+    cli.ok("import n many.json --replace --yes --wait --expect 1");
+    assert!(cli.read("web.json").contains("k149"));
+    cli.ok("set other k 1");
+    cli.ok("import n many.json --wait --expect 1").says("150 unchanged").says("1 current");
+}
+
+#[test]
+fn retried_write_waits_again() {
+    let cli = Cli::start();
+    cli.ok("set n k 1");
+    let _laptop = start_client(&cli, "laptop", "--namespace n --run false");
+    cli.write("values.json", r#"{"k": 3}"#);
+    for write in ["set n k 2 --idempotency-key once", "import n values.json"] {
+        cli.fails(&format!("{write} --wait"), 3, "rejected by laptop");
+        let revision = cli.revision();
+        cli.fails(&format!("{write} --wait"), 3, "rejected by laptop");
+        assert_eq!(cli.revision(), revision);
+    }
+}

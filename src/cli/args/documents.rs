@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::changes::Propose;
+use super::clients::Wait;
 use super::entries::{Delete, List, ReadTarget};
 use super::shared::{Comment, Namespace, POSITIONAL_NAMESPACE, Target, Write};
 
@@ -34,7 +35,7 @@ change.yaml:
 pub(super) const IMPORT_EXAMPLES: &str = "\
 Examples:
   llm-config import shop/assistant models.yaml --env production --dry-run
-  llm-config import shop/assistant models.yaml --env production --comment 'May prices'
+  llm-config import shop/assistant models.yaml --env production --comment 'May prices' --wait
   llm-config import shop/assistant .env --detect-secrets --replace
   llm-config import shop/assistant models.yaml --replace --prefix bedrock/
   llm-config import gateway config.yaml --format litellm --detect-secrets";
@@ -55,6 +56,7 @@ Examples:
 
 #[derive(Debug, Args)]
 #[command(override_usage = "llm-config import [OPTIONS] <NS> <FILE>")]
+#[command(mut_arg("wait", |arg| arg.conflicts_with_all(["dry_run", "propose"])))]
 pub(crate) struct Import {
     /// Namespace to import into.
     #[arg(value_name = "NS")]
@@ -115,6 +117,8 @@ pub(crate) struct Import {
     /// With `--replace --prefix rollout/`, rollouts that are not in the file are aborted.
     #[arg(long)]
     pub(crate) include_rollouts: bool,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
 }
 
 impl Import {

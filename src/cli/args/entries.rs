@@ -19,7 +19,7 @@ Examples:
   llm-config set shop/assistant temperature 0.2
   llm-config set shop/assistant greeting --string 'Hello there'
   llm-config set shop/assistant greeting - --string < greeting.txt
-  llm-config set shop/assistant prompt/greet greet.yaml -e production
+  llm-config set shop/assistant prompt/greet greet.yaml --env production --wait
   llm-config set shop/assistant temperature 0.3 --expected-version 4
   llm-config set shop/assistant api-key - --string --secret < key.txt";
 
@@ -72,6 +72,7 @@ pub(crate) struct Get {
 }
 
 #[derive(Debug, Args)]
+#[command(mut_arg("wait", |arg| arg.conflicts_with_all(["dry_run", "propose"])))]
 pub(crate) struct Set {
     #[command(flatten)]
     pub(crate) target: Target,
@@ -107,6 +108,8 @@ pub(crate) struct Set {
     pub(crate) propose: Propose,
     #[command(flatten)]
     pub(crate) write: Write,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
 }
 
 /// Entry metadata.

@@ -10,7 +10,8 @@ use anyhow::Context as _;
 use llm_config_client::v1;
 use llm_config_values::json;
 
-use crate::args::{Consistency, Details, Set};
+use crate::args::{Consistency, Details, Set, Wait};
+use crate::commands::clients::{self, Written};
 use crate::commands::plans::{self, report, secrets};
 use crate::commands::{changes, entries, value};
 use crate::error::rejection;
@@ -43,6 +44,7 @@ struct Write<'a> {
     details: Details,
     proposal_reason: Option<String>,
     dry_run: bool,
+    wait: Wait,
 }
 
 pub(crate) async fn run(session: &Session, args: Set) -> anyhow::Result<()> {
@@ -73,8 +75,10 @@ pub(crate) async fn run(session: &Session, args: Set) -> anyhow::Result<()> {
         secret,
         ..Default::default()
     };
-    let Set { details, dry_run, .. } = args;
-    Write { session, request, details, proposal_reason: args.propose.why, dry_run }.run().await
+    let Set { details, dry_run, wait, .. } = args;
+    Write { session, request, details, proposal_reason: args.propose.why, dry_run, wait }
+        .run()
+        .await
 }
 
 impl Write<'_> {
@@ -148,7 +152,8 @@ impl Write<'_> {
                 "warning: replaced the description and tags, because keeping them requires the `read` permission"
             );
         }
-        let plan = report::revision_with_secrets(session, &(&entry).into(), entry.secret).await;
+        let written = Written::from(&entry);
+        let plan = report::revision_with_secrets(session, &written, entry.secret).await;
         if self.request.secret.is_none() && response.created && entry.secret {
             report::implicit_secret(&plan, &entry.key);
         }
@@ -158,7 +163,8 @@ impl Write<'_> {
         if self.request.secret == Some(true) {
             plaintext_history::warn(&session.client, &entry).await;
         }
-        entries::print_entry(EntryView::new(entry)?, session.output)
+        entries::print_entry(EntryView::new(entry)?, session.output)?;
+        Box::pin(clients::wait(session, written, self.wait.clone())).await
     }
 
     /// Repeats the request of an earlier run with the same `--idempotency-key`. The server returns

@@ -15,7 +15,7 @@ use crate::session::Session;
 use reports::{list, rejections, summary};
 use selection::Filter;
 use wait::{WaitCondition, Write};
-pub(crate) use wait::{Written, wait};
+pub(crate) use wait::{Written, wait, wait_for_parts};
 
 pub(crate) async fn run(session: &Session, args: Clients) -> anyhow::Result<()> {
     // A lagging node would report a stale revision to wait for.

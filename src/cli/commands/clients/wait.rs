@@ -1,6 +1,6 @@
 //! The `--wait` option, which blocks until clients have applied or rejected a write.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -13,6 +13,7 @@ use super::lockouts::LockoutCheck;
 use super::reports::{list, rejections, summary};
 use super::selection::Filter;
 use crate::args::Wait;
+use crate::commands::export;
 use crate::error::WaitFailed;
 use crate::output::{self, name, span};
 use crate::session::Session;
@@ -26,8 +27,11 @@ const FAILOVER_TIME: Duration = Duration::from_secs(35);
 /// cleanly.
 const NEAR_EXPIRY_MS: u64 = 85_000;
 const REMOVAL_HINT: &str = "if a node was replaced, run `llm-config cluster remove ID`";
+/// With more keys than this, one export is faster than a read for each key.
+const EXPORT_THRESHOLD: usize = 100;
 
-/// The entries modified by one revision.
+/// The entries modified by one revision, or found to be up to date at that revision.
+#[derive(Debug)]
 pub(crate) struct Written {
     pub(crate) namespace: String,
     pub(crate) environment: String,
@@ -46,32 +50,63 @@ impl From<&v1::Entry> for Written {
 impl Written {
     /// Lists the keys that were overwritten by a later write, ignoring rollout steps.
     pub(crate) async fn replaced(&self, client: &Client) -> anyhow::Result<String> {
-        let mut replaced = Vec::new();
-        for (key, has_value) in &self.keys {
+        let revisions = self.current_revisions(client).await?;
+        let replaced = self.keys.iter().filter(|(key, has_value)| match revisions.get(key) {
+            Some(revision) if *has_value => *revision > self.revision && !key.starts_with(PREFIX),
+            Some(revision) => *revision != self.revision,
+            None => *has_value,
+        });
+        Ok(output::list(replaced.map(|(key, _)| name(key))))
+    }
+
+    /// Returns the revision that last modified each existing entry.
+    async fn current_revisions(&self, client: &Client) -> anyhow::Result<HashMap<String, u64>> {
+        if self.keys.len() > EXPORT_THRESHOLD {
+            let stored =
+                Box::pin(export::snapshot(client, &self.namespace, &self.environment)).await?;
+            return Ok(stored
+                .entries
+                .into_iter()
+                .map(|(key, entry)| (key, entry.revision))
+                .collect());
+        }
+        let mut revisions = HashMap::new();
+        for (key, _) in &self.keys {
             let request = v1::GetRequest {
                 namespace: self.namespace.clone(),
                 key: key.clone(),
                 environment: self.environment.clone(),
                 ..Default::default()
             };
-            let is_current = match client.get(request).await {
-                Err(error) if error.is_not_found() => !has_value,
-                entry => entry?.revision == self.revision || *has_value && key.starts_with(PREFIX),
+            let entry = match client.get(request).await {
+                Err(error) if error.is_not_found() => continue,
+                entry => entry?,
             };
-            replaced.extend((!is_current).then(|| name(key)));
+            revisions.insert(key.clone(), entry.revision);
         }
-        Ok(output::list(replaced.into_iter()))
+        Ok(revisions)
     }
 }
 
 /// Waits until clients have applied a write. Prints only to stderr, since stdout is reserved for
 /// the write's result.
 pub(crate) async fn wait(session: &Session, written: Written, wait: Wait) -> anyhow::Result<()> {
-    let set = written.keys.iter().filter(|(_, has_value)| *has_value);
+    wait_for_parts(session, &[written], &wait).await
+}
+
+/// Like [`wait`], for several writes to the same namespace and environment. Clients apply revisions
+/// in order, so only the latest one is awaited.
+pub(crate) async fn wait_for_parts(
+    session: &Session,
+    parts: &[Written],
+    wait: &Wait,
+) -> anyhow::Result<()> {
+    let Some(written) = parts.iter().max_by_key(|part| part.revision) else { return Ok(()) };
+    let set = parts.iter().flat_map(|part| &part.keys).filter(|(_, has_value)| *has_value);
     let keys: Vec<_> =
         set.filter_map(|(key, _)| key.strip_prefix(PREFIX).map(str::to_owned)).collect();
     let write = if keys.is_empty() { Write::WithoutRollout } else { Write::Rollouts(keys) };
-    let Some(mut condition) = WaitCondition::of(&wait, written.revision, write) else {
+    let Some(mut condition) = WaitCondition::of(wait, written.revision, write) else {
         return Ok(());
     };
     let request = v1::ListClientsRequest {
@@ -82,11 +117,13 @@ pub(crate) async fn wait(session: &Session, written: Written, wait: Wait) -> any
     let result = async {
         let last = condition.poll(session, &request).await?;
         // If the write was rolled back, an up-to-date client may never have applied it.
-        let replaced = written.replaced(&session.client).await?;
-        ensure!(
-            replaced.is_empty(),
-            "{replaced} was overwritten by a later write; see `llm-config history`"
-        );
+        for part in parts {
+            let replaced = part.replaced(&session.client).await?;
+            ensure!(
+                replaced.is_empty(),
+                "{replaced} was overwritten by a later write; see `llm-config history`"
+            );
+        }
         let is_abort = matches!(&written.keys[..], [(key, false)] if key.starts_with(PREFIX));
         if is_abort && last.items.iter().any(|client| condition.rejection(&last, client).is_some())
         {

@@ -17,7 +17,7 @@ use llm_config_values::json::Tree;
 use serde_json::value::RawValue;
 
 use crate::args::{DeleteEntries, FileFormat, Import};
-use crate::commands::clients::Written;
+use crate::commands::clients::{self, Written};
 use crate::commands::export::{self, Snapshot};
 use crate::commands::plans::report;
 use crate::commands::plans::secrets::{Implied, empty_error};
@@ -45,6 +45,8 @@ struct Progress {
     changed: usize,
     deleted: usize,
     revision: u64,
+    /// What `--wait` waits for: each transaction, and the entries that were already up to date.
+    parts: Vec<Written>,
 }
 
 /// Options that control how a document is applied.
@@ -141,7 +143,8 @@ pub(crate) async fn run(session: &Session, import: &Import) -> anyhow::Result<()
     if !import.secret && (result.is_ok() || !progress.keys.is_empty()) {
         credentials::warn_about_plaintext(import, &entries, &progress.secrets);
     }
-    result
+    result?;
+    Box::pin(clients::wait_for_parts(session, &progress.parts, &import.wait)).await
 }
 
 fn warn_about_corruption(entries: &Entries) {
@@ -270,6 +273,8 @@ async fn apply(
             );
         }
         if write(session, destination, parts, progress).await? {
+            // An import that is retried after a failed wait writes nothing, but must still wait.
+            progress.parts.push(already_written(entries, &before, destination, &progress.keys));
             let at = if progress.revision == 0 { before.revision } else { progress.revision };
             let Progress { added, changed, deleted, .. } = progress;
             say!(
@@ -293,6 +298,24 @@ async fn apply(
         }
         say!("entries were modified concurrently; retrying:\n{conflicts}");
         before = after;
+    }
+}
+
+/// Returns the file's entries that are stored, and that the import didn't need to write.
+fn already_written(
+    entries: &Entries,
+    stored: &Snapshot,
+    destination: Destination<'_>,
+    changed_keys: &HashSet<String>,
+) -> Written {
+    let unchanged = entries
+        .iter()
+        .filter(|(key, _)| stored.entries.contains_key(key) && !changed_keys.contains(key));
+    Written {
+        namespace: destination.namespace.to_owned(),
+        environment: destination.environment.to_owned(),
+        revision: stored.revision,
+        keys: unchanged.map(|(key, _)| (key.clone(), true)).collect(),
     }
 }
 
@@ -394,6 +417,7 @@ async fn write(
             say!("part {} of {count}: {entries}, at revision {}", index + 1, response.revision);
         }
         progress.keys.extend(keys);
+        progress.parts.push(written);
     }
     Ok(true)
 }
