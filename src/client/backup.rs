@@ -62,7 +62,8 @@ impl Client {
         off_site_backups, "off-site uploads";
         /// Returns the state of the leader's uploads.
         call(Effect::Read) get_off_site_backups(GetOffSiteBackupsRequest) -> OffSiteBackups;
-        /// Uploads and verifies a backup now. Repeat the call until the response has a backup.
+        /// Uploads and verifies a backup now. Until the response has a backup, repeat the call with the
+        /// response's `upload_id`.
         call(Effect::LeaderRead) upload_backup(UploadBackupRequest) -> UploadBackupResponse;
     }
 

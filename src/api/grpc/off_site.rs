@@ -22,9 +22,12 @@ impl OffSiteBackupService for Handlers {
         request: Request<v1::UploadBackupRequest>,
     ) -> Reply<v1::UploadBackupResponse> {
         let (context, message) = self.open(request)?;
-        let upload = self.ok(self.0.upload_backup(&context, message.allow_other_clusters).await)?;
+        let upload =
+            self.0.upload_backup(&context, message.allow_other_clusters, message.upload_id);
+        let upload = self.ok(upload.await)?;
         Ok(Response::new(v1::UploadBackupResponse {
             node_id: self.0.replica().node_id(),
+            upload_id: upload.id,
             location: upload.location,
             backup: upload.backup.map(convert::backup),
             revision: self.0.replica().applied_revision(),

@@ -147,6 +147,8 @@ pub(super) struct UploadBody {
     /// too. Requires the `cluster` permission.
     #[serde(default)]
     allow_other_clusters: bool,
+    /// The ID in the previous response, to keep waiting for that upload. If omitted, a new upload starts.
+    upload_id: Option<u32>,
 }
 
 /// The result of an upload.
@@ -156,6 +158,7 @@ pub(super) struct UploadResult {
     backup: Option<BackupView>,
     location: String,
     node_id: u64,
+    upload_id: u32,
 }
 
 /// Upload an off-site backup now
@@ -166,17 +169,19 @@ pub(super) struct UploadResult {
     request_body = Option<UploadBody>,
     responses(
         (status = 201, description = "The backup was uploaded and verified", body = UploadResult),
-        (status = 202, description = "The upload is still running. Repeat the request within 30 seconds to wait for it", body = UploadResult),
+        (status = 202, description = "The upload is still running. To wait for it, repeat the request with `upload_id` within 30 seconds", body = UploadResult),
         WriteErrors
     )
 )]
 pub(super) async fn upload(call: Call, body: JsonBody) -> HandlerResult {
-    let UploadBody { allow_other_clusters } = body.optional()?;
-    let upload = call.service.upload_backup(&call.context(), allow_other_clusters).await?;
+    let UploadBody { allow_other_clusters, upload_id } = body.optional()?;
+    let upload =
+        call.service.upload_backup(&call.context(), allow_other_clusters, upload_id).await?;
     let status = if upload.backup.is_some() { StatusCode::CREATED } else { StatusCode::ACCEPTED };
     let result = UploadResult {
         backup: upload.backup.map(|backup| convert::backup(backup).into()),
         location: upload.location,
+        upload_id: upload.id,
         node_id: call.service.replica().node_id(),
     };
     Ok(call.respond(status, &result))

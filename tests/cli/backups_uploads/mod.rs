@@ -4,7 +4,7 @@ mod bucket;
 
 use axum::http::Method;
 use llm_config_tests::{assert_contains, http, succeed, wait_for, wait_until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::bucket::Bucket;
 use super::harness::Cli;
@@ -73,6 +73,14 @@ fn restore(bucket: &Bucket) -> Cli {
     configure(&mut cli, bucket, &[OFTEN]);
     cli.cluster.serve();
     cli
+}
+
+fn request_upload(cli: &Cli, body: &Value, expected_status: u16) -> Value {
+    let address = cli.cluster.nodes[0].ports.http;
+    let reply =
+        http(address, "POST", "/api/v1/admin/off-site-backups", Some(&body.to_string())).unwrap();
+    assert_eq!(reply.status, expected_status, "{}", reply.body);
+    reply.json()
 }
 
 #[test]
@@ -168,16 +176,26 @@ fn requested_upload_can_outlast_the_request_timeout() {
     let cli = start(1, &bucket, &[RARELY, "--request-timeout=2s"]);
     let first = wait_for_status(&cli, |status| status["state"] == "ok");
     let delay = bucket.delay_next(Method::PUT);
-    let node = &cli.cluster.nodes[0];
-    for _ in 0..2 {
-        let reply = http(node.ports.http, "POST", "/api/v1/admin/off-site-backups", None).unwrap();
-        assert_eq!(reply.status, 202);
-    }
+    let resume = json!({"upload_id": request_upload(&cli, &json!({}), 202)["upload_id"]});
+    request_upload(&cli, &resume, 202);
     let audit = cli.json("audit list --type admin.backup").to_string();
     assert_eq!(audit.matches("requested an off-site upload").count(), 1);
     drop(delay);
     let finished = wait_for_status(&cli, |status| status["latest"] != first["latest"]);
-    assert_eq!(cli.json("backup upload")["name"], finished["latest"]);
+    assert_eq!(request_upload(&cli, &resume, 201)["backup"]["name"], finished["latest"]);
+}
+
+#[test]
+fn upload_after_an_abandoned_one_includes_later_writes() {
+    let bucket = Bucket::start();
+    let cli = start(1, &bucket, &[RARELY, "--request-timeout=2s"]);
+    wait_for_status(&cli, |status| status["state"] == "ok");
+    let delay = bucket.delay_next(Method::PUT);
+    request_upload(&cli, &json!({}), 202);
+    wait_until("the upload hangs", || bucket.lock().delay.is_none());
+    cli.ok("set app key 1");
+    drop(delay);
+    assert_eq!(cli.json("backup upload")["revision"], 1);
 }
 
 #[test]

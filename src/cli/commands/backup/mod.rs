@@ -129,7 +129,6 @@ async fn keep(session: &Session) -> anyhow::Result<()> {
 async fn upload(session: &Session, allow_other_clusters: bool) -> anyhow::Result<()> {
     let mut request = v1::UploadBackupRequest::default();
     request.allow_other_clusters = allow_other_clusters;
-    let mut has_waited = false;
     // Each request waits for the same upload, until the request's deadline.
     loop {
         let response = session.client.upload_backup(request).await?;
@@ -141,10 +140,10 @@ async fn upload(session: &Session, allow_other_clusters: bool) -> anyhow::Result
                 .output
                 .print_text(&row, |row| format!("{}\n", output::one_line(&row.backup.name)));
         }
-        if !has_waited {
+        if request.upload_id.is_none() {
             say!("waiting for node {} to finish the upload", response.node_id);
-            has_waited = true;
         }
+        request.upload_id = Some(response.upload_id);
     }
 }
 

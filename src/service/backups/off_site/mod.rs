@@ -12,13 +12,17 @@
 mod status;
 mod uploader;
 
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use futures::future::{FutureExt as _, Shared};
 use llm_config_domain::{Action, AuditKind, Need};
 use llm_config_settings::OffSiteSettings;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use self::uploader::{Request, Uploader};
 use super::Kept;
@@ -31,6 +35,7 @@ const POLL_GRACE: Duration = Duration::from_secs(30);
 
 /// The result of [`Service::upload_backup`].
 pub struct Upload {
+    pub id: u32,
     pub location: String,
     /// `None` if the upload is still running.
     pub backup: Option<Kept>,
@@ -40,14 +45,33 @@ pub struct Upload {
 pub(super) struct Requests {
     location: String,
     sender: mpsc::Sender<Request>,
-    /// An upload can outlast a request's deadline, so a repeated request waits for the same one.
-    pending: Mutex<Option<Pending>>,
+    /// An upload can outlast a request's deadline, so a later request can wait for the same one.
+    pending: Mutex<HashMap<Ticket, Pending>>,
 }
+
+/// Identifies a requested upload.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Ticket {
+    id: u32,
+    has_consent: bool,
+}
+
+type SharedResult = Shared<oneshot::Receiver<Result<Kept>>>;
 
 struct Pending {
     expires_at: Instant,
-    has_consent: bool,
-    result: oneshot::Receiver<Result<Kept>>,
+    result: SharedResult,
+}
+
+impl Requests {
+    /// Forgets abandoned uploads, and keeps this one until `expires_at`.
+    fn resume(&self, ticket: Ticket, expires_at: Instant) -> Option<SharedResult> {
+        let mut pending = self.pending.lock();
+        pending.retain(|_, upload| upload.expires_at > Instant::now());
+        let upload = pending.get_mut(&ticket)?;
+        upload.expires_at = expires_at;
+        Some(upload.result.clone())
+    }
 }
 
 impl Service {
@@ -76,8 +100,12 @@ impl Service {
         }
     }
 
-    /// Uploads a linearizable backup from this node, and verifies the stored copy. At the deadline,
-    /// the upload continues in the background.
+    /// Uploads a backup from this node, and verifies the stored copy. The backup includes every write
+    /// that was acknowledged before the request.
+    ///
+    /// At the deadline, the upload continues in the background, and a request with its `upload_id`
+    /// waits for it. A node that doesn't know the ID starts an upload with it, so that a client behind a
+    /// load balancer causes only one upload per node.
     ///
     /// Fails if the node has no location or can't write to it. Unless `allow_other_clusters` is set,
     /// also fails if the location only has other clusters' backups.
@@ -85,6 +113,7 @@ impl Service {
         &self,
         context: &Context,
         allow_other_clusters: bool,
+        upload_id: Option<u32>,
     ) -> Result<Upload> {
         let work = async {
             self.authorize(context, &[NEED]).await?;
@@ -96,9 +125,12 @@ impl Service {
                     format!("node {} has no --off-site-location", self.replica().node_id());
                 return Err(ServiceError::UploadFailed { reason });
             };
-            let upload = self.join_upload(context, requests, allow_other_clusters);
+            // A counter would repeat the IDs of other nodes. The first field of a UUID is random.
+            let id = upload_id.unwrap_or_else(|| Uuid::new_v4().as_fields().0);
+            let ticket = Ticket { id, has_consent: allow_other_clusters };
+            let upload = self.join_upload(context, requests, ticket);
             let result = tokio::time::timeout_at(context.deadline.into(), upload).await;
-            Ok(Upload { location: requests.location.clone(), backup: result.ok().transpose()? })
+            Ok(Upload { id, location: requests.location.clone(), backup: result.ok().transpose()? })
         };
         self.counted(context, "backup", work).await
     }
@@ -107,30 +139,26 @@ impl Service {
         &self,
         context: &Context,
         requests: &Requests,
-        has_consent: bool,
+        ticket: Ticket,
     ) -> Result<Kept> {
         let stopped = || ServiceError::not_ready("it is shutting down");
-        let mut slot = requests.pending.lock().await;
-        // An abandoned upload can be arbitrarily old, so it must not satisfy a later request.
-        slot.take_if(|pending| {
-            pending.expires_at < Instant::now() || pending.has_consent != has_consent
-        });
         let expires_at = context.deadline + POLL_GRACE;
-        let pending = match &mut *slot {
-            Some(pending) => pending,
-            None => {
-                let permit = requests.sender.reserve().await.map_err(|_| stopped())?;
-                let consent = if has_consent { ", allowing other clusters' backups" } else { "" };
-                let detail = format!("requested an off-site upload{consent}");
-                self.record_audit_event(context, AuditKind::AdminBackup, detail).await;
-                let (reply, result) = oneshot::channel();
-                permit.send(Request { has_consent, reply });
-                slot.insert(Pending { expires_at, has_consent, result })
-            }
+        let result = if let Some(result) = requests.resume(ticket, expires_at) {
+            result
+        } else {
+            let permit = requests.sender.reserve().await.map_err(|_| stopped())?;
+            let has_consent = ticket.has_consent;
+            let consent = if has_consent { ", allowing other clusters' backups" } else { "" };
+            let detail = format!("requested an off-site upload{consent}");
+            self.record_audit_event(context, AuditKind::AdminBackup, detail).await;
+            let (reply, result) = oneshot::channel();
+            permit.send(Request { has_consent, reply });
+            let result = result.shared();
+            requests.pending.lock().insert(ticket, Pending { expires_at, result: result.clone() });
+            result
         };
-        pending.expires_at = expires_at;
-        let result = (&mut pending.result).await;
-        *slot = None;
+        let result = result.await;
+        requests.pending.lock().remove(&ticket);
         result.map_err(|_| stopped())?
     }
 }
