@@ -80,7 +80,7 @@ impl Event<'_> {
 
 /// Creates or updates the record.
 pub(super) async fn write(api: &Api, event: Event<'_>) -> Result<(), String> {
-    let owners = owners(api).await?.map(|owner| {
+    let owners = api.service_and_role().await?.map(|owner| {
         json!({"apiVersion": owner["apiVersion"], "kind": owner["kind"],
             "name": owner["metadata"]["name"], "uid": owner["metadata"]["uid"]})
     });
@@ -98,11 +98,6 @@ pub(super) async fn write(api: &Api, event: Event<'_>) -> Result<(), String> {
 
 fn path(api: &Api) -> String {
     api.path("api", "configmaps", "-cluster")
-}
-
-async fn owners(api: &Api) -> Result<[Value; 2], String> {
-    let service = api.get(&api.path("api", "services", "-headless")).await?;
-    Ok([service, api.get(&api.path("apis/rbac.authorization.k8s.io", "roles", "")).await?])
 }
 
 #[cfg(test)]
