@@ -95,6 +95,10 @@ spec:
               value: /var/run/secrets/llm-config-join/token
             - name: LLM_CONFIG_KUBERNETES_STATEFULSET
               value: llm-config-manager
+            # Kubernetes 1.35 and later copy this label from the machine. Without it, the server has no zone.
+            - name: LLM_CONFIG_ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
             - name: LLM_CONFIG_RETIRED_MEMBERS_FILE
               value: /etc/llm-config/retired-members
             - name: LLM_CONFIG_SHUTDOWN_QUORUM_WAIT

@@ -550,6 +550,11 @@ class Guarantees(unittest.TestCase):
                 self.assertEqual(jobs["extraVolumeMounts"][0] in container["volumeMounts"], is_client)
                 self.assertEqual(jobs["extraVolumes"][0] in spec["volumes"], is_client)
 
+    def test_servers_read_their_zone_from_the_pod(self) -> None:
+        (container,) = pod_specs(self.documents)["node"]["containers"]
+        label = {"fieldRef": {"fieldPath": "metadata.labels['topology.kubernetes.io/zone']"}}
+        self.assertIn({"name": "LLM_CONFIG_ZONE", "valueFrom": label}, container["env"])
+
     def test_backup_deadline_is_configurable(self) -> None:
         s3 = S3["backup"]
         for backup, seconds in ({}, 7200), (s3, 7200), (VALUES_0_2["backup"], 7200), ({**s3, "deadlineSeconds": 9}, 9):
@@ -743,7 +748,7 @@ class Scripts(unittest.TestCase):
             (self.tmp / name).write_text(text)
         container = pod_specs(documents)[component]["initContainers" if init else "containers"][0]
         references = {"POD_NAME": f"llm-config-manager-{ordinal}", "LLM_CONFIG_JOIN": files["bootstrap-urls"],
-                      "JOB_NAME": "manual"}
+                      "JOB_NAME": "manual", "LLM_CONFIG_ZONE": ""}
         environment = {e["name"]: e["value"] if "value" in e else references[e["name"]] for e in container["env"]}
         if "RAFT_TLS_DIR" in environment:
             environment["RAFT_TLS_DIR"] = str(self.tmp)
