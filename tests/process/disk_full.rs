@@ -1,12 +1,12 @@
 //! Tests for the storage quota, the disk reserve and running out of disk space.
 //!
-//! The full disk test mounts a small tmpfs, which requires root. The file size limit test makes the
+//! The full disk tests mount a small tmpfs, which requires root. The file size limit test makes the
 //! same writes fail for any user.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use llm_config_tests::{Cluster, Node, wait_until};
+use llm_config_tests::{Cluster, Node, http, wait_until};
 
 const MIB: usize = 1 << 20;
 
@@ -141,6 +141,21 @@ fn full_disk_stops_node_without_data_loss() {
     node.expect_exit(1);
     std::fs::remove_file(&filler).unwrap();
     assert_recovers(node, count);
+}
+
+#[test]
+#[ignore = "requires root; run `make root-test`"]
+fn backup_checks_the_space_of_a_separate_mount() {
+    let cluster = Cluster::started_with(1, &["--disk-reserve=32MiB"]);
+    let node = &cluster.nodes[0];
+    for (mib, status) in [(16, 507), (256, 201)] {
+        let _disk = Disk::mount(&node.data_dir.join("backups"), mib);
+        // A scheduled backup might be running.
+        wait_until(&format!("a backup to {mib} MiB returns {status}"), || {
+            http(node.ports.http, "POST", "/api/v1/admin/backups", None).unwrap().status == status
+        });
+        node.put_with_retry("key", &mib.to_string());
+    }
 }
 
 #[test]
