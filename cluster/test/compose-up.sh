@@ -30,9 +30,9 @@ trap clean_up EXIT
 
 enter_clone() {
     local seaweedfs
-    seaweedfs=$(realpath --canonicalize-missing "$CARGO_TARGET_DIR/../tools/seaweedfs")
-    [[ -x $seaweedfs/bin/weed ]] ||
-        quietly micromamba create --yes --prefix "$seaweedfs" --override-channels --channel conda-forge seaweedfs=4
+    seaweedfs=$(.ci/seaweedfs)
+    # Mount the whole installation, because the binary might need its libraries.
+    seaweedfs=${seaweedfs%/bin/weed}
     mkdir "$clone"
     git ls-files -z --cached --others --exclude-standard |
         tar --null --files-from - --ignore-failed-read --warning no-failed-read --owner :1234 --numeric-owner -c | tar -C "$clone" -x
