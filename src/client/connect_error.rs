@@ -6,7 +6,7 @@
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
-use llm_config_values::scheme::{USE_HTTP, USE_HTTPS, certificate_hint};
+use llm_config_values::scheme::{USE_HTTP, USE_HTTPS, handshake_hint};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::{ConnectError, Status};
@@ -32,7 +32,7 @@ pub(crate) fn describe(error: &ConnectError, address: &str) -> String {
     // hyper wraps DNS and TCP errors in its own type, so a bare I/O error comes from the handshake.
     if let Some(error) = error.0.downcast_ref::<io::Error>() {
         let hint =
-            if is_plaintext(error) { Some(USE_HTTP) } else { certificate_hint(&error.to_string()) };
+            if has_hung_up(error) { Some(USE_HTTP) } else { handshake_hint(&error.to_string()) };
         let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
         return format!("TLS handshake with {address} failed: {error}{hint}");
     }
@@ -109,16 +109,15 @@ fn describe_hangup(status: &Status) -> Option<&'static str> {
     )
 }
 
-/// Returns whether the server hung up during the handshake or sent something other than TLS.
-/// Certificate errors and TLS alerts prove that the server uses TLS, so they must not match.
-fn is_plaintext(error: &io::Error) -> bool {
-    match error.kind() {
+/// Returns whether the server closed the connection. The messages of these errors vary by platform.
+fn has_hung_up(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
         ErrorKind::ConnectionReset
-        | ErrorKind::ConnectionAborted
-        | ErrorKind::BrokenPipe
-        | ErrorKind::UnexpectedEof => true,
-        _ => error.to_string().contains("corrupt message of type InvalidContentType"),
-    }
+            | ErrorKind::ConnectionAborted
+            | ErrorKind::BrokenPipe
+            | ErrorKind::UnexpectedEof
+    )
 }
 
 #[cfg(test)]

@@ -63,19 +63,15 @@ pub fn explain_http_error(url: &str, error: &str) -> String {
     let Some(cause) = error.strip_prefix("client error (Connect): ") else {
         return error.to_owned();
     };
-    if let Some(hint) = certificate_hint(cause) {
+    if is_https && let Some(hint) = handshake_hint(cause) {
         return format!("TLS handshake failed: {cause}; {hint}");
-    }
-    let plaintext_signs = ["handshake eof", "Connection reset", "InvalidContentType"];
-    if is_https && plaintext_signs.iter().any(|sign| cause.contains(sign)) {
-        return format!("TLS handshake failed: {cause}; {USE_HTTP}");
     }
     error.to_owned()
 }
 
-/// Returns the fix for a rustls error about the server's certificate.
+/// Returns the fix for a failed TLS handshake.
 #[must_use]
-pub fn certificate_hint(error: &str) -> Option<&'static str> {
+pub fn handshake_hint(error: &str) -> Option<&'static str> {
     // A bad signature usually means a different CA with the same name.
     if error.contains("UnknownIssuer") || error.contains("BadSignature") {
         return Some(
@@ -86,7 +82,9 @@ pub fn certificate_hint(error: &str) -> Option<&'static str> {
     if error.contains("not valid for name") {
         return Some("connect to a name that the certificate covers, or reissue the certificate");
     }
-    None
+    // Certificate errors and TLS alerts prove that the server uses TLS, so they must not match.
+    let plaintext_signs = ["handshake eof", "Connection reset", "InvalidContentType"];
+    plaintext_signs.iter().any(|sign| error.contains(sign)).then_some(USE_HTTP)
 }
 
 #[cfg(test)]
