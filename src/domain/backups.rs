@@ -18,6 +18,13 @@ use crate::outcome::{Outcome, Rejection};
 const COPIES_MAX: usize = 4;
 const COPY_BYTES_MAX: usize = 256;
 
+/// Returns true if `text` can be the name of an S3 bucket or region.
+#[must_use]
+pub fn is_s3_name(text: &str) -> bool {
+    text.starts_with(|char: char| char.is_ascii_alphanumeric())
+        && text.chars().all(|char| char.is_ascii_alphanumeric() || "-._".contains(char))
+}
+
 /// The backup state. It is empty until [`Feature::BackupCopies`] is active.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BackupMeta {

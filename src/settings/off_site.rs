@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use llm_config_domain::backups::is_s3_name;
 use serde_json::{Value, json};
 
 use super::issuer::reject_without;
@@ -62,11 +63,9 @@ pub fn off_site_location(text: &str) -> Result<String, String> {
     let location = text.trim().trim_end_matches('/');
     let mut segments = location.strip_prefix("s3://").unwrap_or_default().split('/');
     let bucket = segments.next().unwrap_or_default();
-    let is_bucket = bucket.starts_with(|char: char| char.is_ascii_alphanumeric())
-        && bucket.chars().all(|char| char.is_ascii_alphanumeric() || "-._".contains(char));
     let is_prefix = segments
         .all(|segment| !matches!(segment, "" | "." | "..") && !segment.contains(char::is_control));
-    if !is_bucket || !is_prefix {
+    if !is_s3_name(bucket) || !is_prefix {
         return Err("expected s3://BUCKET/PREFIX; set the server's URL in AWS_ENDPOINT_URL, and the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY".to_owned());
     }
     Ok(location.to_owned())

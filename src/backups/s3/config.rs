@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use llm_config_domain::backups::is_s3_name;
 use llm_config_net::outbound::system_tls_config;
 use llm_config_net::tls::outgoing;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
@@ -94,7 +95,7 @@ fn variables() -> Result<BTreeMap<String, String>, Usage> {
         if !name.starts_with("AWS_") || value.is_empty() {
             continue;
         }
-        if value.contains(char::is_control) || name.ends_with("_REGION") && !is_name(value) {
+        if value.contains(char::is_control) || name.ends_with("_REGION") && !is_s3_name(value) {
             return Err(Usage(format!("{name} contains an invalid character")));
         }
         let is_endpoint =
@@ -114,12 +115,6 @@ fn is_endpoint_url(text: &str) -> bool {
         && uri.authority().is_some_and(|authority| !authority.as_str().contains('@'))
         && !text.contains(['?', '#'])
         && url::Url::parse(text).is_ok()
-}
-
-/// Returns true if `text` can be a bucket or region name.
-pub(super) fn is_name(text: &str) -> bool {
-    text.starts_with(|char: char| char.is_ascii_alphanumeric())
-        && text.chars().all(|char| char.is_ascii_alphanumeric() || "-._".contains(char))
 }
 
 fn tls(ca_file: Option<&String>, encrypted: bool) -> Result<rustls::ClientConfig, Usage> {

@@ -11,6 +11,7 @@ use anyhow::{Context as _, anyhow};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _};
 use llm_config_archive::{ArchiveError, Manifest, Reader, Summary};
+use llm_config_domain::backups::is_s3_name;
 use object_store::aws::AmazonS3;
 use object_store::client::HttpError;
 use object_store::path::Path;
@@ -40,7 +41,7 @@ impl Bucket {
     pub(crate) fn open(path: &str, warn: Warn) -> Result<Self, Usage> {
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         // Don't repeat the location in the error, because it might contain credentials.
-        let (true, Ok(prefix)) = (config::is_name(bucket), Path::parse(prefix)) else {
+        let (true, Ok(prefix)) = (is_s3_name(bucket), Path::parse(prefix)) else {
             return Err(Usage("invalid S3 location; expected s3://BUCKET/PREFIX".to_owned()));
         };
         let (stores, endpoint) = config::stores(bucket)?;
