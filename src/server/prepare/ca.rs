@@ -85,7 +85,8 @@ impl Ca {
         for name in names {
             self.signing.verify(certificate.der(), name).map_err(|reason| {
                 StartError::Usage(format!(
-                    "clients would reject this CA's certificate for {} ({reason}); check the CA's chain and constraints",
+                    "clients would reject this CA's certificate for {} ({reason}); check the CA's chain and \
+                     constraints. A CA whose subject repeats an attribute, such as DC, is not supported",
                     names.join(", ")
                 ))
             })?;
