@@ -200,3 +200,11 @@ fn suggested_command_mentions_approval() {
     cli.ok("policy set n --approvals 1 -e production");
     cli.fails("rollback n k --bypass outage", 1, "base` with `--propose WHY` or `--bypass REASON`");
 }
+
+#[test]
+fn backup_restore_says_that_it_only_prints() {
+    let cli = Cli::start();
+    cli.ok("backup create store.backup");
+    let restore = cli.ok("backup restore store.backup --initial-cluster 1=127.0.0.1:1");
+    restore.says("nothing was restored").prints("llm-config-manager restore");
+}

@@ -221,9 +221,10 @@ pub(crate) enum Backup {
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Verify a backup and print the commands to restore it into a new cluster.
+    /// Print the commands that restore a backup into a new cluster, without running them.
     ///
-    /// Run each command on the corresponding host before starting the node.
+    /// Verifies the backup, but restores nothing. Run each command on the corresponding host before
+    /// starting the node.
     #[command(after_help = RESTORE_EXAMPLES)]
     Restore(RestoreBackup),
 }

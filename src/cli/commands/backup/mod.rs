@@ -222,11 +222,11 @@ fn restore(args: &RestoreBackup) -> anyhow::Result<()> {
     let (summary, _) = llm_config_archive::verify_restorable(&args.file)
         .map_err(|e| archive_error(&args.file, e))?;
     let ids = initial_member_ids(&args.initial_cluster)?;
-    output::say_if_terminal(&format!(
-        "backup verified (revision {} of cluster {}). Copy it to each new node and run:",
+    say!(
+        "backup verified (revision {} of cluster {}), but nothing was restored. Copy it to each new node and run:",
         summary.manifest.revision,
         cell(&summary.manifest.cluster_id),
-    ));
+    );
     for id in ids {
         let mut command = format!(
             "llm-config-manager restore {} --data-dir {} --node-id {id} --initial-cluster {}",
