@@ -32,14 +32,11 @@ fn is_credential(path: &str, text: &str) -> bool {
     let path = path.trim_end_matches(|char: char| char.is_ascii_digit() || "[]_".contains(char));
     let name = path.rsplit('.').next().unwrap_or(path).to_ascii_lowercase();
     let joined = name.replace(['-', '_'], "");
-    let is_opaque = text.len() >= KEY_LENGTH_MIN
-        && text.contains(|char: char| char.is_ascii_digit())
-        && text.chars().all(|char| char.is_ascii_alphanumeric() || "+-./:=_".contains(char));
     // These suffixes also end names such as `SORT_KEY` and `EOS_TOKEN`.
     let is_key = ["key", "token", "_pass", "_pwd"].iter().any(|end| name.ends_with(end))
         && !name.contains("publi")
         && text.parse::<f64>().is_err()
-        && (is_opaque
+        && (is_opaque(text)
             || !(name.ends_with("key") || name.ends_with("token"))
             || PROVIDERS.split(' ').any(|provider| name.contains(provider)));
     let is_header = |field: &str| text.to_ascii_lowercase().contains(field);
@@ -48,9 +45,19 @@ fn is_credential(path: &str, text: &str) -> bool {
             && ["authorization=", "key=", "token="].into_iter().any(is_header))
         || (name.ends_with("dsn") && text.contains('@'))
         || CREDENTIAL_NAMES.split(' ').any(|end| joined.ends_with(end))
-        || (is_opaque && KEY_PREFIXES.split(' ').any(|prefix| text.starts_with(prefix)))
+        || is_provider_key(text)
         || ["PRIVATE KEY-----", ";AccountKey=", ";Password="].iter().any(|part| text.contains(part))
         || has_password(text)
+}
+
+fn is_opaque(text: &str) -> bool {
+    text.len() >= KEY_LENGTH_MIN
+        && text.contains(|char: char| char.is_ascii_digit())
+        && text.chars().all(|char| char.is_ascii_alphanumeric() || "+-./:=_".contains(char))
+}
+
+fn is_provider_key(text: &str) -> bool {
+    is_opaque(text) && KEY_PREFIXES.split(' ').any(|prefix| text.starts_with(prefix))
 }
 
 /// Returns true for a credential whose name could also belong to a setting, such as `NEO4J_AUTH`.
@@ -138,6 +145,37 @@ pub fn mask_credentials(key: &str, values: [Option<&RawValue>; 2]) -> [Option<Bo
         });
         if is_masked { RawValue::from_string(tree.compact()).ok() } else { Some(value.to_owned()) }
     })
+}
+
+/// Masks the API keys within longer text, such as a prompt. `seen` numbers the distinct keys, so that
+/// two values still differ where a key was replaced.
+pub(crate) fn mask_embedded_keys(tree: &mut Tree, seen: &mut HashMap<String, usize>) {
+    match tree {
+        Tree::Plain(_) => {}
+        Tree::String(text) => *text = without_keys(text, seen),
+        Tree::Array(items) => items.iter_mut().for_each(|item| mask_embedded_keys(item, seen)),
+        Tree::Object(fields) => {
+            for (_, value) in fields {
+                mask_embedded_keys(value, seen);
+            }
+        }
+    }
+}
+
+fn without_keys(text: &str, seen: &mut HashMap<String, usize>) -> String {
+    let is_separator = |char: char| !char.is_ascii_alphanumeric() && !"-_".contains(char);
+    let mut shown = String::with_capacity(text.len());
+    for part in text.split_inclusive(is_separator) {
+        let word = part.trim_end_matches(is_separator);
+        if is_provider_key(word) {
+            let next_number = seen.len() + 1;
+            let number = seen.entry(word.to_owned()).or_insert(next_number);
+            shown += &part.replace(word, &format!("(masked key {number})"));
+        } else {
+            shown += part;
+        }
+    }
+    shown
 }
 
 /// Calls `visit` with the path and value of each credential. YAML reads a numeric password as a

@@ -13,7 +13,7 @@ use std::fmt;
 
 use serde_json::value::RawValue;
 
-use crate::credentials::mask_credentials;
+use crate::credentials::{mask_credentials, mask_embedded_keys};
 use crate::json::Tree;
 
 pub use excerpt::Excerpt;
@@ -51,16 +51,19 @@ impl Summary {
     #[must_use]
     pub fn of(key: &str, values: [Option<&str>; 2]) -> Option<Self> {
         let [old, new] = values.map(|json| json.map(serde_json::from_str::<&RawValue>).transpose());
-        let [old, new] = mask_credentials(key, [old.ok()?, new.ok()?]).map(|value| match value {
-            Some(value) => Tree::of(&value).map(Some),
-            None => Some(None),
-        });
-        Some(match (old?, new?) {
-            (Some(old), Some(new)) if !is_short(&old) || !is_short(&new) => {
+        let masked = mask_credentials(key, [old.ok()?, new.ok()?]);
+        let mut seen_keys = HashMap::new();
+        let mut trees = [None, None];
+        for (tree, value) in trees.iter_mut().zip(masked) {
+            let Some(value) = value else { continue };
+            mask_embedded_keys(tree.insert(Tree::of(&value)?), &mut seen_keys);
+        }
+        Some(match trees {
+            [Some(old), Some(new)] if !is_short(&old) || !is_short(&new) => {
                 let summary = compare("", &old, &new);
                 Self { path: visible(&clip(&summary.path)), ..summary }
             }
-            (old, new) => replace("", old.as_ref(), new.as_ref()),
+            [old, new] => replace("", old.as_ref(), new.as_ref()),
         })
     }
 

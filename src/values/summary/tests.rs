@@ -140,3 +140,10 @@ fn random_edits_are_quoted_faithfully() {
         assert!(is_faithful, "seed {seed}: {summary}");
     }
 }
+
+#[test]
+fn masks_a_key_that_was_pasted_into_a_prompt() {
+    let with_key = |key: &str| json!(format!("{POLICY}\nsk-{}.", key.repeat(12)));
+    assert_eq!(line(&json!(POLICY), &with_key("a1")), "…be brief and kind.[+↵(masked key 1).]");
+    assert!(line(&with_key("a1"), &with_key("b2")).ends_with("(masked key [1 → 2])."));
+}
