@@ -154,6 +154,22 @@ fn search_spans_namespaces_and_environments() {
 }
 
 #[test]
+fn search_counts_or_includes_inherited_matches() {
+    let cli = Cli::start();
+    cli.ok("set a inherited gpt-4o --string");
+    cli.ok("set a overridden gpt-4o --string");
+    cli.ok("set a overridden claude --string --env prod");
+    cli.ok("set a own gpt-4o --string --env prod");
+    cli.ok("search gpt-4o --env prod").says("omitted 1 entry that production inherits");
+    assert_eq!(column(&cli.json("search gpt-4o --env prod"), "key"), json!(["own"]));
+    for environment in ["prod", "edge"] {
+        let found = cli.json(&format!("search gpt-4o --env {environment} --resolve"));
+        assert_eq!(column(&found, "key"), json!(["inherited", "own"]));
+    }
+    cli.ok("search claude --env prod").omits("omitted");
+}
+
+#[test]
 fn langfuse_replace_keeps_a_skipped_prompt() {
     let cli = Cli::start();
     cli.ok("set n prompt/draft \"Stored\"");

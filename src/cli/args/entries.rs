@@ -214,6 +214,9 @@ pub(crate) struct Search {
     /// Only search namespaces with this prefix.
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
     pub(crate) namespace_prefix: String,
+    /// Search what the environment serves, including inherited entries.
+    #[arg(long, conflicts_with = "deleted")]
+    pub(crate) resolve: bool,
     /// Search the keys of deleted entries instead.
     #[arg(long)]
     pub(crate) deleted: bool,
