@@ -1,4 +1,4 @@
-"""Test data: a long multilingual prompt, 300 real models, 50 versions, ten namespaces and several rollouts."""
+"""Test data: a long multilingual prompt, 300 real models, 50 versions, many namespaces and several rollouts."""
 
 import json
 from functools import partial
@@ -34,6 +34,27 @@ def greeting(tone: str, days: int) -> str:
         f"- Be kind, and be {tone}.\n- Never invent an order number.\n- Offer a refund within {days} days of delivery."
     )
     return f"You are a support agent for {{{{shop}}}}.\n\nRules:\n{rules}\n\n{RULES[1]}\n{RULES[2]}"
+
+
+def fill_refunds(nodes: Nodes, author: str, approver: str) -> None:
+    """Adds a long prompt that differs between environments only in the middle, and has a running rollout."""
+
+    def refunds(days: int) -> dict[str, Any]:
+        rules = [f"Rule {number}: Explain each charge from {{{{shop}}}} in plain words." for number in range(1, 41)]
+        rules[20] = f"Rule 21: Offer a refund within {days} days of delivery."
+        return prompt("\n".join(rules))
+
+    put = partial(nodes.put, namespace="refunds", token=author)
+    for env, days in (("base", 30), ("staging", 90), ("production", 30)):
+        put("prompt/refund", refunds(days), env=env)
+    edit = {"op": "set", "key": "prompt/refund", "value": refunds(60)}
+    body = {"comment": "extend the refund period", "operations": [edit]}
+    proposal = nodes.call("POST", "changes/refunds?env=production", body, author)
+    nodes.call("POST", f"changes/refunds/{proposal['id']}?env=production", {"decision": "approve"}, approver)
+    rollout = {"value": refunds(90), "from": 2, "share": 10, "steps": [10, 100], "every": 3600}
+    put("rollout/prompt/refund", rollout, env="production")
+    put("model", "gpt-4o")
+    put("model ", "gpt-4o-mini")
 
 
 def fill(nodes: Nodes) -> None:
@@ -82,6 +103,7 @@ def fill(nodes: Nodes) -> None:
     nodes.put("prompt/greet", prompt(greeting("thorough", 14), 0.7), token=ben, comment="initial version")
     nodes.put("prompt/greet", prompt(greeting("brief", 30)), token=ada, comment="shorter responses, new refund policy")
     nodes.put("prompt/greet", prompt(greeting("precise", 30)), token=ada, env="staging")
+    fill_refunds(nodes, ada, nodes.new_token("cleo", "admin")["token"])
     rollout = {
         "from": 1,
         "share": 10,

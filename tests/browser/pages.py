@@ -21,6 +21,12 @@ PAGES = [
     ("history", f"history/{SHOP}?env=production", "Newest first"),
     ("import", f"import/{SHOP}", "Review import"),
     ("prompts", "prompts", "prompt/greet"),
+    ("production-prompts", "prompts?env=production", "Inherited from base"),
+    ("production-search", "search?q=gpt-4o&env=production&namespace=refunds", "Inherited from base"),
+    ("refunds-matrix", "ns/refunds", "differs from staging"),
+    ("refunds-production", "ns/refunds?env=production", "rollout@1 at 10%"),
+    ("refunds-prompt", "e/refunds/prompt%2Frefund?env=production", "production@2"),
+    ("refunds-history", "history/refunds?env=production", "extend the refund period"),
     ("environment-list", "environments", "staging"),
     ("layers", f"layers?layers=billing,{SHOP}", "default-model"),
     ("directories", "ns/models", "azure/"),
@@ -106,6 +112,10 @@ class Inspector:
         page.set_viewport_size({"width": 375, "height": 667})
         page.goto(f"{address}/console/ns/{SHOP}?env=staging")
         expect(page.get_by_role("group", name="Entries").get_by_role("link").first).to_be_in_viewport()
+        page.goto(f"{address}/console/ns/refunds")
+        entries = page.get_by_role("group", name="Entries").bounding_box()
+        if not entries or entries["y"] > 667 / 2:
+            self.report("controls fill more than half of a phone's first screen")
         link = page.get_by_role("navigation", name="Main").get_by_role("link", name="Cluster")
         expect(link).to_be_hidden()
         page.get_by_role("button", name="Menu").click()

@@ -15,7 +15,9 @@ use maud::{Markup, html};
 use crate::links::{entry_link, link, manual_link};
 use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::page::Page;
-use crate::ui::widgets::{absolute_time, input, next_page, select, table, text, truncate};
+use crate::ui::widgets::{
+    absolute_time, input, key_name, next_page, select, table, text, truncate,
+};
 
 /// Maximum number of entries listed per audit record.
 const TARGETS: usize = 5;
@@ -139,7 +141,7 @@ fn row(record: &AuditRecord) -> [Markup; 6] {
         @for audit_target in event.targets.iter().take(TARGETS) {
             @let target = Target::of(&audit_target.address);
             @let url = if target.key == "*" { link(&["ns", &target.namespace], &[]) } else { entry_link("e", &target, &[]) };
-            a href=(url) { (text(&target.namespace)) " " (text(&target.key)) }
+            a href=(url) { (text(&target.namespace)) " " (key_name(&target.key)) }
             small { (target.environment) @if audit_target.version > 0 { ", version " (audit_target.version) } }
         }
         @if event.targets.len() > TARGETS { "and " (event.targets.len() - TARGETS) " more" }

@@ -6,6 +6,7 @@ use llm_config_service::NamespacesRequest;
 use maud::{Markup, html};
 
 use crate::links::link;
+use crate::parts::matrix;
 use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::icons::{Icon, icon};
 use crate::ui::page::Page;
@@ -20,9 +21,10 @@ pub(crate) async fn namespaces(call: ConsoleCall) -> HandlerResult {
     let listing = call.service.namespaces(&call.context(), request).await?;
     let mut names: Vec<_> = listing.items.into_iter().map(|item| item.namespace).collect();
     names.retain(|name| !all.is_empty() || name.proposal_target().is_none());
-    let counts = call.service.counts(&call.context(), names.clone()).await?;
-    let mut environments = call.readable();
-    environments.retain(|environment| counts.iter().any(|counts| counts.contains_key(environment)));
+    let stored = call.service.counts(&call.context(), names.clone()).await?;
+    let environments = matrix::columns(&call, &stored);
+    let counts =
+        call.service.served_counts(&call.context(), names.clone(), environments.clone()).await?;
     let rows = names.iter().zip(counts).map(|(name, counts)| {
         let address = |env| link(&["ns", name.as_str()], &[("env", env)]);
         let cells = environments.iter().map(|env| html! {
@@ -43,7 +45,7 @@ pub(crate) async fn namespaces(call: ConsoleCall) -> HandlerResult {
             button { "Filter" }
         }
         @if !names.is_empty() {
-            (table("Entries by environment", heads, rows))
+            (table("Entries by environment, including inherited ones", heads, rows))
         } @else if listing.next_cursor.is_some() || call.query.has("cursor") {
             p.card { "No namespaces on this page." }
         } @else {

@@ -14,8 +14,8 @@ use crate::parts::{confirmation, policy};
 use crate::request::{ConsoleCall, from_cursor, in_environment};
 use crate::ui::page::Page;
 use crate::ui::widgets::{
-    badge, empty_state, idempotency_input, input, next_page, relative_time, text, truncate,
-    updated_by,
+    badge, empty_state, idempotency_input, input, key_name, next_page, relative_time, text,
+    truncate, updated_by,
 };
 
 const TITLE_CHARS: usize = 120;
@@ -73,7 +73,7 @@ fn summary(change: &Change) -> Markup {
             @if change.entry.deleted() {
                 dt { "Closed" } dd { (updated_by(&change.entry)) ", in " a href=(revision_link(change.entry.revision)) { "revision " (change.entry.revision) } }
             }
-            @for condition in &change.proposal.compare { dt { "Precondition" } dd { (text(&condition.key)) " is at version " (condition.version) } }
+            @for condition in &change.proposal.compare { dt { "Precondition" } dd { (key_name(&condition.key)) " is at version " (condition.version) } }
             dt { "ID" } dd { code { (text(change.id())) } }
         }
     }

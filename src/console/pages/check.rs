@@ -1,5 +1,7 @@
-//! Validates the stored values in a namespace against the current schemas, and warns about
+//! Validates the values that an environment serves against the current schemas, and warns about
 //! plaintext credentials.
+
+use std::collections::BTreeMap;
 
 use llm_config_domain::Value;
 use llm_config_domain::rollouts::rollout;
@@ -9,9 +11,9 @@ use llm_config_values::credentials::has_credential;
 use maud::{Markup, html};
 
 use crate::links::entry_link;
-use crate::request::{ConsoleCall, from_cursor};
+use crate::request::{ConsoleCall, from_cursor, in_environment};
 use crate::ui::value;
-use crate::ui::widgets::{count, table, text};
+use crate::ui::widgets::{count, key_name, table, text};
 
 /// Maximum bytes of values per batch. Each batch is validated as a transaction and must fit within
 /// the transaction size limit.
@@ -25,17 +27,22 @@ pub(crate) async fn report(
 ) -> Result<Markup> {
     let mut errors = Vec::new();
     let mut credentials = Vec::new();
+    let mut inherited = BTreeMap::new();
     let (mut cursor, mut checked) = (None, 0);
     loop {
         let request = ListRequest {
             namespace: namespace.to_owned(),
             environment: environment.to_owned(),
+            resolve: true,
             page: from_cursor(cursor, 1_000),
             ..ListRequest::default()
         };
         let page = call.service.list(&call.context(), request).await?;
         for entry in &page.items {
             let key = entry.address.key.as_str();
+            if entry.address.environment.as_str() != environment {
+                inherited.insert(key.to_owned(), entry.address.environment);
+            }
             if value::json(entry).is_some_and(|json| has_credential(key, json)) {
                 credentials.push(Target::of(&entry.address));
             }
@@ -49,7 +56,8 @@ pub(crate) async fn report(
             }
             bytes += json.as_bytes().len();
             checked += 1;
-            let target = Target::of(&entry.address);
+            // An inherited value's references resolve in the environment that serves it.
+            let target = in_environment(&Target::of(&entry.address), environment);
             batch.push(SetRequest { target, value: json.bytes(), ..SetRequest::default() });
         }
         errors.extend(violations(call, batch).await?);
@@ -58,19 +66,24 @@ pub(crate) async fn report(
             break;
         }
     }
+    let name = |target: &Target| {
+        html! {
+            a href=(entry_link("e", target, &[])) { (key_name(&target.key)) }
+            @if let Some(source) = inherited.get(&target.key) { small { "Inherited from " (source) } }
+        }
+    };
     let rows = errors.iter().map(|(target, violation)| {
-        let key = html! { a href=(entry_link("e", target, &[])) { (text(&target.key)) } };
-        [key, html! { code { (text(&violation.path)) } }, text(&violation.message)]
+        [name(target), html! { code { (text(&violation.path)) } }, text(&violation.message)]
     });
     Ok(html! {
         @if !credentials.is_empty() {
             div.notice.warn {
                 "These entries in " (environment) " appear to contain plaintext credentials. Rotate the credentials, and save the new ones as secrets."
-                ul { @for target in &credentials { li { a href=(entry_link("e", target, &[])) { (text(&target.key)) } } } }
+                ul { @for target in &credentials { li { (name(target)) } } }
             }
         }
         @if errors.is_empty() {
-            p.notice.good role="status" { "Validated " (count(checked, "value")) " in " (environment) " with no errors. Secrets and inherited values were skipped." }
+            p.notice.good role="status" { "Validated " (count(checked, "value")) " in " (environment) " with no errors. Secrets were skipped." }
         } @else {
             (table(&format!("Schema violations in {environment}"), ["Key", "Path", "Error"], rows))
         }

@@ -20,9 +20,9 @@ use crate::ui::advice::schema_warnings;
 use crate::ui::icons::{Icon, icon};
 use crate::ui::page::Page;
 use crate::ui::widgets::{
-    button, copyable, environment_tabs, listing, next_page, table, text, updated_by,
+    button, copyable, environment_tabs, key_name, listing, next_page, table, text, updated_by,
 };
-use crate::ui::{details, snippets, value};
+use crate::ui::{details, snippets, value, variant};
 
 /// Values larger than this are truncated until the user asks to see the full value.
 const FULL_VALUE_BYTES_MAX: usize = 256 << 10;
@@ -302,6 +302,7 @@ async fn metadata(
             dt { "Type" } dd { (value.map_or("secret", value::kind)) }
             dt { "Version" }
             dd { (entry.version) ", revision " (entry.revision) @if !is_local { " · " a href={ (entry_link("e", &source, &[])) "#versions" } { "History" } } }
+            @if let Some(variant) = variant::of(entry) { dt { "Variant" } dd { code { (variant) } small { "Identifies this version in SDK traces." } } }
             dt { "Updated" } dd { (updated_by(entry)) }
             @if !entry.comment.is_empty() { dt { "Comment" } dd { (text(&entry.comment)) } }
             (details::render(&entry.details))
@@ -309,7 +310,7 @@ async fn metadata(
                 dt { "Used by" } dd { a href=(link(&["search"], &[("q", &name), ("namespace", &target.namespace)])) { "Find references" } }
             }
             dt { "Schema" }
-            dd { @if let Some(schema) = schema { a href=(entry_link("schema", target, &[])) { (text(schema.key)) } } @else { "none" } }
+            dd { @if let Some(schema) = schema { a href=(entry_link("schema", target, &[])) { (key_name(schema.key)) } } @else { "none" } }
             dt { "API" }
             dd { code { (entry_url(&target.namespace, &target.key, &target.environment)) @if !is_local { "&resolve=true" } } }
         }

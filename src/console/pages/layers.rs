@@ -12,7 +12,7 @@ use crate::request::ConsoleCall;
 use crate::ui::page::Page;
 use crate::ui::value;
 use crate::ui::widgets::{
-    badge, empty_state, environment_options, input, next_page, select, table, text,
+    badge, empty_state, environment_options, input, key_name, next_page, select, table, text,
 };
 
 const LISTED: usize = 100;
@@ -69,10 +69,10 @@ async fn resolved(call: &ConsoleCall, names: &[&str], environment: Environment) 
         let rollout = item.key.as_str().strip_prefix(PREFIX).and_then(|key| Some((key, Rollout::read(item.value.json()?.as_bytes())?)));
         let (name, value) = match rollout {
             Some((key, rollout)) => (
-                html! { a href=(entry_link("rollout", &source(key), &[])) { "Rollout of " (text(key)) } },
+                html! { a href=(entry_link("rollout", &source(key), &[])) { "Rollout of " (key_name(key)) } },
                 html! { (rollout.share) "% of users get the candidate value" },
             ),
-            None => (html! { a href=(entry_link("e", &source(item.key.as_str()), &[])) { (text(&item.key)) } }, value::excerpt(item.key.as_str(), &item.value)),
+            None => (html! { a href=(entry_link("e", &source(item.key.as_str()), &[])) { (key_name(&item.key)) } }, value::excerpt(item.key.as_str(), &item.value)),
         };
         [name, value, html! { (text(&item.namespace)) " " (badge(item.environment.as_str(), item.environment)) }, text(item.version)]
     });

@@ -5,20 +5,21 @@ use llm_config_domain::query::parent_prefix;
 use llm_config_domain::rollouts::rollout;
 use llm_config_domain::{Action, Entry, Environment, KeyFilter, Namespace, PerEnvironment};
 use llm_config_service::error::Result;
-use llm_config_service::{ListRequest, Listed, Target};
+use llm_config_service::{ListRequest, Listed, ServedEntry, Target};
 use maud::{Markup, html};
 
 use super::check;
 use crate::links::{entry_link, link, policy_link};
+use crate::parts::matrix::{self, Row};
 use crate::parts::{attention, policy, proposals, rollouts};
-use crate::request::{ConsoleCall, from_cursor, in_environment};
+use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::icons::{Icon, icon};
 use crate::ui::page::Page;
-use crate::ui::value;
 use crate::ui::widgets::{
-    empty_state, environment_tabs, hidden, input, next_page, relative_time, table, text, truncate,
-    updated_by,
+    empty_state, environment_tabs, hidden, input, key_name, next_page, short_on_phones, table,
+    text, truncate, updated_by,
 };
+use crate::ui::{value, variant};
 
 const LISTED: u64 = 100;
 
@@ -35,22 +36,20 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         View { call: &call, namespace, environment: call.query.has("env").then_some(default) };
     let counts = call.used().await?;
     let (name, env) = (view.namespace.as_str(), view.environment_name());
-    // An environment without entries only repeats what it inherits.
-    let mut columns = call.readable();
-    columns.retain(|other| counts.contains_key(other) || *other == Environment::Production);
+    let columns = matrix::columns(&call, std::slice::from_ref(&counts));
     let sections = [
         ("proposals", "Pending proposals", proposals::pending(&call, name, env, None).await?),
         ("rollouts", "Rollouts", rollouts::for_namespace(&call, name, env).await?),
     ];
     let sections = sections.iter().filter(|(.., content)| !content.0.is_empty());
     let main = html! {
-        (view.tabs(&counts))
+        (view.tabs(&counts).await?)
         (view.notices(&columns).await?)
         form.row {
             (hidden([("env", env), ("in", call.query.text("in"))]))
             (input("Key, description or tag", "contains", call.query.text("contains")))
             button { "Filter" }
-            @for (id, title, _) in sections.clone() { a.badge.staging href={ "#" (id) } { (title) " ↓" } }
+            @for (id, title, _) in sections.clone() { a.badge.staging.desktop[*id == "rollouts"] href={ "#" (id) } { (title) " ↓" } }
         }
         (view.entries(&columns).await?)
         @for (id, _, content) in sections { div id=(id) { (content) } }
@@ -82,17 +81,24 @@ impl View<'_> {
         parents.fold(page, |page, parent| page.breadcrumb(parent, self.url(&[("in", parent)])))
     }
 
-    fn tabs(&self, counts: &PerEnvironment) -> Markup {
+    async fn tabs(&self, used: &PerEnvironment) -> Result<Markup> {
+        let Self { call, namespace, .. } = self;
+        let readable = call.readable();
+        let mut counts = call
+            .service
+            .served_counts(&call.context(), vec![namespace.clone()], readable.clone())
+            .await?;
+        let counts = counts.pop().unwrap_or_default();
         let url = |other: &str| {
             let [prefix, filter] =
                 ["in", "contains"].map(|name| (name, self.call.query.text(name)));
             link(&["ns", self.namespace.as_str()], &[("env", other), prefix, filter])
         };
-        let all = (text("All environments"), url(""), self.environment.is_none());
-        environment_tabs(Some(all), (&self.call.readable(), counts), self.environment, |other| {
-            let label = html! { (other) @if let Some(entries) = counts.get(&other) { " " span.badge title="Entries defined in this environment" { (entries) } } };
+        let all = (short_on_phones("All environments", "All"), url(""), self.environment.is_none());
+        Ok(environment_tabs(Some(all), (&readable, used), self.environment, |other| {
+            let label = html! { (other) @if let Some(entries) = counts.get(&other) { " " span.badge title="Entries served, including inherited ones" { (entries) } } };
             (label, url(other.as_str()))
-        })
+        }))
     }
 
     /// Renders client problems, the requested validation results and the approval policy.
@@ -120,14 +126,21 @@ impl View<'_> {
             .find(|other| *other == Environment::Production)
             .or(shown.first().copied())
             .unwrap_or(default);
+        // On phones, these links move into the menu.
+        let secondary = |class: &str| {
+            html! {
+                @if call.readable().len() > 1 { a class=(class) href=(link(&["compare", name], &[("in", prefix)])) { "Compare environments" } }
+                a class=(class) href=(link(&["schemas", name], &[])) { "Schemas" }
+                a class=(class) href=(policy_link(namespace, main)) { "Approval policy" }
+            }
+        };
         html! {
-            @if call.readable().len() > 1 { a.button href=(link(&["compare", name], &[("in", prefix)])) { "Compare environments" } }
             a.button href=(link(&["history", name], &[("env", main.as_str())])) { "History" }
-            a.button href=(link(&["schemas", name], &[])) { "Schemas" }
-            a.button href=(policy_link(namespace, main)) { "Approval policy" }
+            (secondary("button desktop"))
             details.menu {
                 summary.button { "More…" }
                 div.card {
+                    (secondary("phone"))
                     a href=(link(&["import", name], &[("env", default.as_str())])) { "Import and export" }
                     a href=(link(&["layers"], &[("layers", name), ("env", main.as_str())])) { "Resolve layers" }
                     a href=(link(&["clients"], &[("namespace", name), ("env", env)])) { "Clients" }
@@ -189,16 +202,25 @@ impl View<'_> {
             }
             let mut row = match (directory, self.environment) {
                 (Some(directory), _) => vec![
-                    html! { (icon(Icon::Folder)) " " a href=(self.url(&[("in", directory)])) { (text(directory)) } },
+                    html! { (icon(Icon::Folder)) " " a href=(self.url(&[("in", directory)])) { (key_name(directory)) } },
                 ],
-                (None, Some(environment)) => single_row(entry, environment),
+                (None, Some(environment)) => {
+                    let row = Row::load(self.call, &entry.address, &[environment]).await?;
+                    match row.served(environment) {
+                        Some(served) if served.entry.address == entry.address => {
+                            single_row(served, environment)
+                        }
+                        // The filter matched an inherited entry, but not its override.
+                        _ => continue,
+                    }
+                }
                 (None, None) => {
-                    let all = self
-                        .call
-                        .service
-                        .everywhere(&self.call.context(), &Target::of(&entry.address))
-                        .await?;
-                    matrix_row(entry, &all, columns)
+                    let row = Row::load(self.call, &entry.address, columns).await?;
+                    let main = row.main().unwrap_or(entry);
+                    [key_cell(main, main.address.environment)]
+                        .into_iter()
+                        .chain(row.cells())
+                        .collect()
                 }
             };
             row.resize(headings.len(), html! {});
@@ -229,41 +251,18 @@ impl View<'_> {
     }
 }
 
-fn entry_url(entry: &Entry, environment: Environment) -> String {
-    entry_link("e", &in_environment(&Target::of(&entry.address), environment), &[])
-}
-
 fn key_cell(entry: &Entry, environment: Environment) -> Markup {
-    html! { a href=(entry_url(entry, environment)) { (text(&entry.address.key)) } small { (text(truncate(&entry.details.description, 80))) } }
+    let url = entry_link("e", &Target::of(&entry.address.in_environment(environment)), &[]);
+    html! { a href=(url) { (key_name(&entry.address.key)) } small { (text(truncate(&entry.details.description, 80))) } }
 }
 
-fn single_row(entry: &Entry, environment: Environment) -> Vec<Markup> {
+fn single_row(served: &ServedEntry, environment: Environment) -> Vec<Markup> {
+    let entry = &served.entry;
     let from = entry.address.environment;
     vec![
         key_cell(entry, environment),
-        value::summary(entry),
-        html! { (entry.version) @if from != environment { small.word { "from " (from) } } },
+        html! { (value::summary(entry)) (matrix::rollout_marker(served)) },
+        html! { (entry.version) @if from != environment { small.word { "from " (from) } } (variant::line(entry)) },
         updated_by(entry),
     ]
-}
-
-/// Renders one key in each environment. The key links to the value that production uses, if any.
-fn matrix_row(first: &Entry, all: &[Entry], columns: &[Environment]) -> Vec<Markup> {
-    let effective = |environment: Environment| {
-        environment
-            .lookup_order()
-            .iter()
-            .find_map(|source| all.iter().find(|entry| entry.address.environment == *source))
-    };
-    let main = effective(Environment::Production).unwrap_or(first);
-    let cells = columns.iter().map(|column| html! {
-        a href=(entry_url(first, *column)) {
-            @match effective(*column) {
-                None => span.hint { "Not set" },
-                Some(entry) if entry.address.environment != *column => span.hint { "Inherited from " (entry.address.environment) },
-                Some(entry) => { (value::summary(entry)) small { "Version " (entry.version) ", " (relative_time(entry.updated_at_ms)) } }
-            }
-        }
-    });
-    [key_cell(main, main.address.environment)].into_iter().chain(cells).collect()
 }

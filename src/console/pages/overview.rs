@@ -18,8 +18,8 @@ use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::change;
 use crate::ui::page::Page;
 use crate::ui::widgets::{
-    badge, count, empty_state, entry_location, next_page, relative_time, table, text, truncate,
-    updated_by,
+    badge, count, empty_state, entry_location, key_name, next_page, relative_time, table, text,
+    truncate, updated_by,
 };
 
 const REVISIONS: usize = 8;
@@ -75,7 +75,7 @@ fn paused_rollouts(active: &RolloutOverview) -> Vec<Banner> {
     let shown = active.paused.iter().take(SHOWN).map(|status| {
         let (at, url) = (&status.address, rollout_link(&status.address, status.step.rollout_id()));
         let title = html! {
-            "Paused: " a href=(url) { "Rollout " (status.id) " of " (text(truncate(at.key.as_str(), 100))) }
+            "Paused: " a href=(url) { "Rollout " (status.id) " of " (key_name(truncate(at.key.as_str(), 100))) }
             " in " (text(&at.namespace)) " " (badge(at.environment.as_str(), at.environment))
         };
         let explanation = html! {

@@ -10,7 +10,7 @@ use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::change;
 use crate::ui::page::Page;
 use crate::ui::widgets::{
-    byline, count, environment_tabs, next_page, relative_time, table, text, truncate,
+    byline, count, environment_tabs, key_name, next_page, relative_time, table, text, truncate,
 };
 
 const REVISIONS: u64 = 30;
@@ -49,7 +49,7 @@ fn row(found: &Revision, can_revert: bool) -> [Markup; 5] {
     let changes = html! {
         @for effect in effects.iter().take(KEYS_SHOWN) {
             div {
-                (text(truncate(effect.key.as_str(), 100))) ": "
+                (key_name(truncate(effect.key.as_str(), 100))) ": "
                 (change::summary(effect))
             }
         }

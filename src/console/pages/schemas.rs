@@ -18,8 +18,8 @@ use crate::ui::difference::DiffView;
 use crate::ui::icons::{Icon, icon};
 use crate::ui::page::Page;
 use crate::ui::widgets::{
-    code_input, comment_input, copyable, empty_state, hidden, idempotency_input, input, next_page,
-    relative_time, table, text,
+    code_input, comment_input, copyable, empty_state, hidden, idempotency_input, input, key_name,
+    next_page, relative_time, table, text,
 };
 
 /// The name, usual key and text of each starting point for a new schema.
@@ -81,7 +81,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     };
     let schemas = call.service.schemas(&call.context(), request).await?;
     let rows = schemas.items.iter().map(|schema| [
-        html! { a href=(url(&namespace, &[("key", schema.key.as_str())])) { (text(&schema.key)) } },
+        html! { a href=(url(&namespace, &[("key", schema.key.as_str())])) { (key_name(&schema.key)) } },
         text(&schema.comment),
         html! { (relative_time(schema.updated_at_ms)) " by " (text(&schema.updated_by)) },
     ]);
@@ -192,7 +192,7 @@ pub(crate) async fn save(call: ConsoleCall) -> HandlerResult {
 async fn delete(call: &ConsoleCall, request: DeleteSchemaRequest) -> HandlerResult {
     let namespace = scope(call)?;
     if !confirmation::is_given(call) {
-        let content = html! { p { "New values for " code { (text(&request.key)) } " will no longer be checked against this schema in any environment. This can't be undone." } };
+        let content = html! { p { "New values for " code { (key_name(&request.key)) } " will no longer be checked against this schema in any environment. This can't be undone." } };
         let main =
             confirmation::destructive(call, &url(&namespace, &[]), &content, "Delete schema");
         return Ok(page("Delete schema?", &namespace).render(call, &main));

@@ -29,9 +29,10 @@ const CONTEXT: usize = 50;
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let (term, deleted) = (call.query.text("q").trim(), call.query.has("deleted"));
     let environment = call.query.non_empty("env").map(|name| Environment::parse(&name));
+    let environment = environment.transpose().map_err(ServiceError::from)?;
     let search = Search {
         namespace_prefix: call.query.text("namespace").trim().to_owned(),
-        environment: environment.transpose().map_err(ServiceError::from)?,
+        environment,
         deleted,
         after: after(&call)?,
         limit: RESULTS,
@@ -59,7 +60,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             } @else if deleted {
                 (table(&caption, ["Entry", "Deleted", "Comment", "Action"], entries.into_iter().map(deletion)))
             } @else {
-                (table(&caption, ["Entry", "Match", "Updated"], entries.iter().map(|entry| [entry_location(&entry.address), excerpt(entry, term), updated_by(entry)])))
+                (table(&caption, ["Entry", "Match", "Updated"], entries.iter().map(|entry| [location(entry, environment), excerpt(entry, term), updated_by(entry)])))
             }
             (next_page_link(&call, "search", &results))
         }
@@ -79,6 +80,15 @@ async fn listed<'e>(call: &ConsoleCall, entries: &'e [Entry]) -> Result<Vec<&'e 
         }
     }
     Ok(listed)
+}
+
+fn location(entry: &Entry, selected: Option<Environment>) -> Markup {
+    let source = entry.address.environment;
+    let environment = selected.unwrap_or(source);
+    html! {
+        (entry_location(&entry.address.in_environment(environment)))
+        @if source != environment { small { "Inherited from " (source) } }
+    }
 }
 
 fn deletion(entry: &Entry) -> [Markup; 4] {

@@ -1,4 +1,4 @@
-//! Exports and imports the entries that a namespace stores in one environment.
+//! Exports and imports the entries of a namespace in one environment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use llm_config_domain::rollouts::rollout;
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{
     Consistency, DeleteRequest, ExportRequest, ImportRules, ImportScope, Intent, Plan, ReadOptions,
-    SetRequest, Target, TxnOpRequest, WriteOptions,
+    SetRequest, Target, TxnOpRequest, WriteOptions, readable_sources,
 };
 use llm_config_values::dotenv::{self, Variable};
 use llm_config_values::json::Tree;
@@ -23,10 +23,12 @@ use maud::{Markup, html};
 use crate::links::link;
 use crate::parts::errors::correctable;
 use crate::parts::plan::{self, PlanForm};
-use crate::request::ConsoleCall;
+use crate::request::{ConsoleCall, in_environment};
 use crate::ui::page::Page;
 use crate::ui::value;
-use crate::ui::widgets::{checkbox, code_input, environment_options, hidden, select, text};
+use crate::ui::widgets::{
+    checkbox, code_input, environment_options, hidden, key_name, select, text,
+};
 
 const FIELDS: [&str; 4] = ["document", "expand", "replace", "plaintext"];
 
@@ -64,7 +66,17 @@ fn exported(entry: &Entry) -> Option<Tree> {
 
 pub(crate) async fn export(call: ConsoleCall) -> HandlerResult {
     let scope = scope(&call)?;
-    let entries = stored(&call, &scope).await?.into_iter();
+    let mut entries = stored(&call, &scope).await?;
+    if call.query.has("resolve") {
+        let sources =
+            readable_sources(&call.caller.rights, &call.namespace()?, call.environment()?);
+        for source in sources.into_iter().skip(1) {
+            for (key, entry) in stored(&call, &in_environment(&scope, source)).await? {
+                entries.entry(key).or_insert(entry);
+            }
+        }
+    }
+    let entries = entries.into_iter();
     let document =
         Tree::Object(entries.filter_map(|(key, entry)| Some((key, exported(&entry)?))).collect());
     let name = format!("{}.{}.json", scope.namespace.replace('/', "-"), scope.environment);
@@ -96,9 +108,10 @@ fn form(call: &ConsoleCall, problem: Option<String>) -> HandlerResult {
         form.card action=(link(&["export", &scope.namespace], &[])) {
             div.row {
                 label { "Export from " select name="env" { @for option in &readable { option selected[option.as_str() == scope.environment] { (option) } } } }
+                (checkbox("Include inherited values", "resolve", true))
                 button { "Download JSON" }
             }
-            p.hint { "The file omits inherited values, secrets and rollouts." }
+            p.hint { "The file omits secrets and rollouts. If you plan to import it again, exclude inherited values, so that they don't become overrides." }
         }
     };
     Ok(Page::new("Import and export").in_namespace(&scope.namespace, "").render(call, &main))
@@ -138,7 +151,7 @@ fn plaintext_history(plan: &Plan) -> Markup {
         @for Write { before, after } in &plan.writes {
             @if after.is_secret() && before.as_deref().and_then(value::tree).is_some() {
                 p.notice.warn {
-                    (text(after.address.key.as_str())) " stays readable in its earlier versions. Rotate it, then run "
+                    (key_name(after.address.key.as_str())) " stays readable in its earlier versions. Rotate it, then run "
                     code { "llm-config erase" } "."
                 }
             }

@@ -14,7 +14,7 @@ use super::history::can_roll_back;
 use crate::links::{entry_link, link, manual_link, rollout_link};
 use crate::request::ConsoleCall;
 use crate::ui::icons::{Icon, icon};
-use crate::ui::widgets::{badge, count, duration, relative_time, text, truncate};
+use crate::ui::widgets::{badge, count, duration, key_name, relative_time, text, truncate};
 
 /// The number of banners of one kind to show before linking to the full list.
 pub(crate) const SHOWN: usize = 3;
@@ -96,7 +96,7 @@ fn prompt_banner((address, prompt): (&Address, &FailingPrompt)) -> Banner {
     Banner {
         is_critical: true,
         title: html! {
-            (text(truncate(key.as_str(), 100))) " fails to render in " (text(namespace)) " " (badge(environment.as_str(), environment))
+            (key_name(truncate(key.as_str(), 100))) " fails to render in " (text(namespace)) " " (badge(environment.as_str(), environment))
         },
         explanation: html! {
             a href=(list) { (count(prompt.clients.len(), "client")) } ": " code { (text(truncate(&prompt.problem, 120))) }
@@ -200,7 +200,7 @@ fn describe(cause: &Cause, is_only_cause: bool) -> Markup {
     let Address { namespace, key, environment } = &cause.address;
     html! {
         (if cause.is_reported && is_only_cause { "Cause: " } else { "Possible cause: " })
-        a href=(entry_link("e", &Target::of(&cause.address), &[])) { (text(truncate(key.as_str(), 100))) }
+        a href=(entry_link("e", &Target::of(&cause.address), &[])) { (key_name(truncate(key.as_str(), 100))) }
         " in " @if !is_only_cause { (text(namespace)) ", " } (environment) ", "
         @match cause.fix {
             Fix::AbortRollout(_) => "rollout updated ",

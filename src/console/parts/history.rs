@@ -9,6 +9,7 @@ use maud::{Markup, html};
 use crate::links::{entry_link, redirect, rollout_link, version_diff_link};
 use crate::request::{ConsoleCall, from_cursor};
 use crate::ui::change;
+use crate::ui::variant;
 use crate::ui::widgets::{absolute_time, badge, byline, text};
 
 const VERSIONS: u64 = 10;
@@ -83,6 +84,7 @@ pub(crate) async fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Marku
                     }
                     @if let Some(effect) = &changed.effect { div { (change::summary(effect)) } }
                     (text(&entry.comment))
+                    (variant::line(entry))
                     small {
                         (absolute_time(entry.updated_at_ms)) " by " (byline(&entry.updated_by, entry.review.as_deref()))
                         @if let Some(reason) = entry.bypass() { ": " (text(reason)) }

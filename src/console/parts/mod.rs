@@ -5,6 +5,7 @@ pub(crate) mod confirmation;
 pub(crate) mod errors;
 pub(crate) mod health;
 pub(crate) mod history;
+pub(crate) mod matrix;
 pub(crate) mod paging;
 pub(crate) mod plan;
 pub(crate) mod policy;

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use crate::links::policy_link;
 use crate::request::ConsoleCall;
-use crate::ui::widgets::{input, text};
+use crate::ui::widgets::{input, key_name, text};
 
 const REASON: &str = "Reason for bypassing approval (recorded in the audit log)";
 
@@ -48,6 +48,6 @@ pub(crate) async fn layer_warnings(call: &ConsoleCall, at: &Address) -> Result<M
     let request = GetPolicyRequest { omit_holders: true, ..request(at, vec![at.key.to_string()]) };
     let overrides = call.service.effective_policy(&call.context(), request).await?.overrides;
     Ok(
-        html! { @for found in overrides { p.notice.warn { strong { (text(&found.key)) } ": " (text(found.warning())) "." } } },
+        html! { @for found in overrides { p.notice.warn { strong { (key_name(&found.key)) } ": " (text(found.warning())) "." } } },
     )
 }

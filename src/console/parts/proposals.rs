@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use crate::links::{entry_link, redirect};
 use crate::request::{ConsoleCall, from_cursor};
-use crate::ui::widgets::{badge, relative_time, table, text, truncate};
+use crate::ui::widgets::{badge, key_name, relative_time, table, text, truncate};
 
 const LISTED: u64 = 100;
 const KEYS_SHOWN_MAX: usize = 3;
@@ -52,7 +52,7 @@ pub(crate) fn list(caption: &str, changes: &[Change]) -> Markup {
                 a href=(entry_link("change", &target, &[])) { (text(truncate(&change.proposal.comment, 200))) }
                 small { (text(&target.namespace)) " " (badge(&target.environment, &target.environment)) }
             },
-            html! { (text(keys.join(", "))) @if edits.len() > KEYS_SHOWN_MAX { " and " (edits.len() - KEYS_SHOWN_MAX) " more" } },
+            html! { @for (index, key) in keys.iter().enumerate() { @if index > 0 { ", " } (key_name(key)) } @if edits.len() > KEYS_SHOWN_MAX { " and " (edits.len() - KEYS_SHOWN_MAX) " more" } },
             state(change),
             html! { (relative_time(change.entry.created_at_ms)) " by " (text(&change.proposal.by.name)) },
         ]

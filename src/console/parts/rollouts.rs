@@ -15,7 +15,9 @@ use serde_json::Number;
 use super::proposals;
 use crate::links::{entry_link, link, redirect, rollout_link};
 use crate::request::{ConsoleCall, from_cursor};
-use crate::ui::widgets::{badge, duration, relative_time, table, text, truncate, visible};
+use crate::ui::widgets::{
+    badge, duration, key_name, relative_time, table, text, truncate, visible,
+};
 
 const LISTED: u64 = 100;
 
@@ -96,7 +98,7 @@ pub(crate) fn name(address: &Address, id: Option<u64>) -> Markup {
     let Address { namespace, key, environment } =
         subject(address).unwrap_or_else(|| address.clone());
     html! {
-        a href=(rollout_link(address, id)) { "Rollout " @if let Some(id) = id { (id) " " } "of " (text(truncate(key.as_str(), 100))) }
+        a href=(rollout_link(address, id)) { "Rollout " @if let Some(id) = id { (id) " " } "of " (key_name(truncate(key.as_str(), 100))) }
         small { (text(namespace)) " " (badge(environment.as_str(), environment)) }
     }
 }

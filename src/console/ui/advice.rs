@@ -9,7 +9,7 @@ use llm_config_values::variables::PREFIX;
 use maud::{Markup, html};
 
 use super::value;
-use super::widgets::text;
+use super::widgets::{key_name, text};
 use crate::links::link;
 use crate::request::{ConsoleCall, from_cursor};
 
@@ -46,7 +46,7 @@ pub(crate) async fn schema_warnings(call: &ConsoleCall, target: &Target, value: 
             div.notice.warn {
                 "Possible problems with this " (kind) ":"
                 ul { @for warning in &warnings { li { (text(label(&warning.path))) ": " (text(&warning.message)) } } }
-                small { "To enforce these checks, " a href=(link(&["schemas", &target.namespace], &[])) { "add a schema" } " that matches the key " code { (text(&target.key)) } "." }
+                small { "To enforce these checks, " a href=(link(&["schemas", &target.namespace], &[])) { "add a schema" } " that matches the key " code { (key_name(&target.key)) } "." }
             }
         }
     }

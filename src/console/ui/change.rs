@@ -3,6 +3,7 @@
 use llm_config_domain::Entry;
 use llm_config_domain::effects::Effect;
 use llm_config_domain::rollouts::rollout;
+use llm_config_values::json::same_text;
 use llm_config_values::summary::{Edit, Excerpt, Summary};
 use maud::{Markup, html};
 
@@ -29,7 +30,7 @@ pub(crate) fn summary(effect: &Effect) -> Markup {
     if effect.is_secret {
         return html! { (concealed(entries[0])) " → " (concealed(entries[1])) };
     }
-    compare(effect, entries.map(|entry| entry.and_then(value::json)))
+    compare(effect.key.as_str(), entries.map(|entry| entry.and_then(value::json)))
 }
 
 /// Summarizes how a rollout's candidate differs from the stable value, if there is a rollout.
@@ -40,7 +41,7 @@ pub(crate) fn candidate(effect: &Effect) -> Markup {
     let stable = effect.after.entry.as_deref().and_then(value::json);
     html! {
         @if let Some(running) = effect.after.rollout.as_deref().and_then(rollout) {
-            div { (compare(effect, [stable, Some(running.value.get())])) }
+            div { (compare(effect.key.as_str(), [stable, Some(running.value.get())])) }
         }
     }
 }
@@ -58,8 +59,19 @@ pub(crate) fn side(json: Option<&str>) -> Markup {
     html! { @if let Some(json) = json { code { (text(json)) } } @else { "no value" } }
 }
 
-fn compare(effect: &Effect, values: [Option<&str>; 2]) -> Markup {
-    let summarize = || Summary::of(effect.key.as_str(), values);
+/// Returns whether two JSON values are equal, regardless of their formatting.
+pub(crate) fn is_same(one: &str, other: &str) -> bool {
+    let is_large = one.len().max(other.len()) > LARGE_BYTES;
+    if is_large {
+        tokio::task::block_in_place(|| same_text(one, other))
+    } else {
+        same_text(one, other)
+    }
+}
+
+/// Summarizes the first difference between two plaintext values of `key`.
+pub(crate) fn compare(key: &str, values: [Option<&str>; 2]) -> Markup {
+    let summarize = || Summary::of(key, values);
     let is_large = values.iter().flatten().any(|json| json.len() > LARGE_BYTES);
     let summary = if is_large { tokio::task::block_in_place(summarize) } else { summarize() };
     let Some(Summary { path, edit, has_more }) = summary else { return text("changed") };

@@ -11,4 +11,5 @@ pub(crate) mod page;
 pub(crate) mod prompt;
 pub(crate) mod snippets;
 pub(crate) mod value;
+pub(crate) mod variant;
 pub(crate) mod widgets;

@@ -8,7 +8,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::icons::{Icon, icon};
 use super::navigation::navigation;
-use super::widgets::{badge, text};
+use super::widgets::{badge, key_name};
 use crate::assets::{STYLESHEET_HASH, Script};
 use crate::links::{entry_link, link};
 use crate::request::ConsoleCall;
@@ -115,11 +115,11 @@ impl Page {
                     main #main tabindex="-1" {
                         @if !self.breadcrumbs.is_empty() {
                             nav.above aria-label="Breadcrumb" {
-                                @for (name, address) in &self.breadcrumbs { a href=(address) { (text(name)) } " / " }
+                                @for (name, address) in &self.breadcrumbs { a href=(address) { (key_name(name)) } " / " }
                             }
                         }
                         div.heading {
-                            h1 { (text(&self.title)) }
+                            h1 { (key_name(&self.title)) }
                             @if !self.environment.is_empty() { (badge(&self.environment, &self.environment)) }
                             div.actions { (self.actions) }
                         }

@@ -34,6 +34,32 @@ pub(crate) fn text(text: impl ToString) -> Markup {
     html! { @if is_long || !text.is_ascii() { bdi.long[is_long] { (visible(&text)) } } @else { (visible(&text)) } }
 }
 
+/// Renders a key like [`text`], and also marks the whitespace that would make it look like another
+/// key. Only a single space between words is left as is.
+pub(crate) fn key_name(key: impl ToString) -> Markup {
+    let key = key.to_string();
+    let mut out = String::new();
+    let mut start = 0;
+    for (at, space) in key.match_indices(char::is_whitespace) {
+        let end = at + space.len();
+        let is_between_words = at > 0 && end < key.len() && !key[..at].ends_with(' ');
+        if space == " " && is_between_words {
+            continue;
+        }
+        let sign = if space == " " { "␣".to_owned() } else { space.escape_unicode().to_string() };
+        html! { (visible(&key[start..at])) span.sign { (sign) } }.render_to(&mut out);
+        start = end;
+    }
+    if out.is_empty() {
+        return text(key);
+    }
+    html! { bdi.long { (maud::PreEscaped(out)) (visible(&key[start..])) } }
+}
+
+pub(crate) fn short_on_phones(label: &str, short: &str) -> Markup {
+    html! { span.desktop { (label) } span.phone { (short) } }
+}
+
 /// Truncates text to `chars` characters, appending an ellipsis if it was longer.
 pub(crate) fn truncate(text: &str, chars: usize) -> String {
     text.char_indices()
@@ -59,8 +85,8 @@ pub(crate) fn entry_location(address: &Address) -> Markup {
     let (target, change) = (Target::of(address), proposal_link(address));
     let namespace = address.namespace.proposal_target().filter(|_| change.is_some());
     html! {
-        @if let Some(change) = change { a href=(change) { "Proposal " (text(truncate(&target.key, 100))) } }
-        @else { a href=(entry_link("e", &target, &[])) { (text(truncate(&target.key, 100))) } }
+        @if let Some(change) = change { a href=(change) { "Proposal " (key_name(truncate(&target.key, 100))) } }
+        @else { a href=(entry_link("e", &target, &[])) { (key_name(truncate(&target.key, 100))) } }
         small { (text(namespace.as_ref().unwrap_or(&address.namespace))) " " (badge(&target.environment, &target.environment)) }
     }
 }
@@ -212,7 +238,7 @@ pub(crate) fn environment_tabs(
             (tabs("Environment", first.into_iter().chain(shown)))
             @if !others.is_empty() {
                 details.menu {
-                    summary { "Other environments" }
+                    summary { (short_on_phones("Other environments", "Other")) }
                     div.card { @for (label, url) in others.into_iter().map(&tab) { a href=(url) { (label) } } }
                 }
             }

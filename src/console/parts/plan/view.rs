@@ -11,7 +11,7 @@ use maud::{Markup, html};
 use super::effect;
 use crate::links::entry_link;
 use crate::request::ConsoleCall;
-use crate::ui::widgets::{hidden, next_page, text};
+use crate::ui::widgets::{hidden, key_name, next_page, text};
 
 const KEYS_MAX: usize = 50;
 /// A page ends after the key whose values exceed this total.
@@ -70,7 +70,7 @@ impl<'a> PlanView<'a> {
         html! {
             div.card.plan {
                 div.heading {
-                    h2 { a href=(entry_link("e", &target, &[])) { (text(&target.key)) } }
+                    h2 { a href=(entry_link("e", &target, &[])) { (key_name(&target.key)) } }
                     span.hint { (text(&target.namespace)) }
                     @if !card.effects.is_empty() { ((self.controls)(&target)) }
                 }

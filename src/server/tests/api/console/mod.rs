@@ -11,6 +11,7 @@ mod overview_rollouts;
 mod plans;
 mod prefix;
 mod prompts;
+mod served;
 mod signed_out;
 
 use crate::support::*;
