@@ -7,7 +7,7 @@ use llm_config_api::http::HandlerResult;
 use llm_config_service::error::ServiceError;
 use maud::{Markup, html};
 
-use crate::links::{link, manual_link};
+use crate::links::{link, manual_link, redirect};
 use crate::request::ConsoleCall;
 use crate::ui::markdown;
 use crate::ui::page::Page;
@@ -44,6 +44,31 @@ macro_rules! source_path {
 static CHAPTERS: &[Chapter] = include!(concat!(env!("OUT_DIR"), "/chapters.rs"));
 const SUMMARY: &str = include_str!("../../../docs/SUMMARY.md");
 
+/// Paths below `/console/manual` that earlier releases served, and the sections that replace them.
+const MOVED: &[(&str, &str)] = &[
+    ("/decisions/access", "decisions/README#access"),
+    ("/decisions/audit", "decisions/README#audit"),
+    ("/decisions/backups", "decisions/README#backups"),
+    ("/decisions/clients", "decisions/README#clients"),
+    ("/decisions/full-disks", "decisions/README#full-disks"),
+    ("/decisions/membership", "decisions/README#membership"),
+    ("/decisions/node-identity", "decisions/README#node-identity"),
+    ("/decisions/openraft", "decisions/README#openraft"),
+    ("/decisions/reads", "decisions/README#reads"),
+    ("/decisions/retries", "decisions/README#retries"),
+    ("/decisions/schemas", "decisions/README#schemas"),
+    ("/decisions/secrets", "decisions/README#secrets"),
+    ("/decisions/storage", "decisions/README#storage"),
+    ("/operations/daily-tasks", "MONITORING#routine-checks"),
+    ("/operations/monitoring", "MONITORING#queries"),
+    ("/operations/runbooks/health-checks", "operations/runbooks/common-issues#health-checks"),
+    (
+        "/operations/runbooks/performance-troubleshooting",
+        "operations/runbooks/common-issues#performance",
+    ),
+    ("/operations/upgrade-0.3", "operations/upgrade#from-02-to-03"),
+];
+
 pub(crate) async fn index(call: ConsoleCall) -> HandlerResult {
     // The preamble and the section for contributors mostly list files that are not embedded.
     let sections = SUMMARY.split("\n# ").skip(1).filter(|section| !section.starts_with("Project"));
@@ -53,6 +78,9 @@ pub(crate) async fn index(call: ConsoleCall) -> HandlerResult {
 
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
     let name = call.uri.path().splitn(4, '/').last();
+    if let Some((_, section)) = MOVED.iter().find(|(path, _)| path.strip_prefix('/') == name) {
+        return redirect(&manual_link(section));
+    }
     let chapter = CHAPTERS.iter().find(|chapter| Some(chapter.name) == name).ok_or_else(|| {
         let what = "This page is not in the manual. Select “Manual” to see the contents.".into();
         ServiceError::NotFound { what, revision: None }

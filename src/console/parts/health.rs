@@ -64,7 +64,7 @@ impl Health {
                 title: html! { "The " (component) " check is failing on node " (self.cluster.status.node_id) },
                 explanation: text(state.message()),
                 actions: html! {},
-                runbook: "operations/runbooks/health-checks#health-messages".into(),
+                runbook: "operations/runbooks/common-issues#health-messages".into(),
             })
             .collect();
         let lagging = self.nodes(NodeHealth::is_lagging).map(|nodes| {
