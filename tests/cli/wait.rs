@@ -86,3 +86,21 @@ fn retried_write_waits_again() {
         assert_eq!(cli.revision(), revision);
     }
 }
+
+#[test]
+fn retried_promotion_or_revert_waits_again() {
+    let cli = Cli::start();
+    cli.ok("set n k 1");
+    cli.ok("set n k 2 -e staging");
+    let _laptop = start_client(&cli, "laptop", "--namespace n -e production --run false");
+    for write in [
+        "promote n --from staging --to production",
+        "revert --revision 3",
+        "revert n --to 2 -e production",
+    ] {
+        cli.fails(&format!("{write} --wait"), 3, "rejected by laptop");
+        let revision = cli.revision();
+        cli.fails(&format!("{write} --wait"), 3, "rejected by laptop");
+        assert_eq!(cli.revision(), revision);
+    }
+}

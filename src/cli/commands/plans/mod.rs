@@ -3,8 +3,7 @@
 pub(crate) mod fallback;
 pub(crate) mod report;
 pub(crate) mod secrets;
-
-use std::collections::BTreeMap;
+mod wait;
 
 use anyhow::{bail, ensure};
 use llm_config_api_types::Change;
@@ -13,7 +12,6 @@ use llm_config_client::v1::txn_op::Op;
 use llm_config_client::{Client, v1};
 
 use crate::args::{Apply, Consistency};
-use crate::commands::clients::{self, Written};
 use crate::error::{at_path, is_too_large, is_unimplemented};
 use crate::output::plan::Preview;
 use crate::output::proposal::print_pending;
@@ -189,7 +187,7 @@ pub(crate) async fn run(
         fingerprint: plan.fingerprint.clone(),
         comment: args.comment.text,
         propose: args.delivery.propose.why,
-        ..apply_request(intent)
+        ..apply_request(intent.clone())
     };
     let applied = apply_with(&session.client, request, options).await?;
     if is_proposal {
@@ -202,10 +200,7 @@ pub(crate) async fn run(
         say!("no changes; nothing was written");
     }
     report::print(&plan, applied.revision);
-    for written in written(plan, applied.revision) {
-        clients::wait(session, written, args.delivery.wait.clone()).await?;
-    }
-    Ok(())
+    wait::for_plan(session, plan, intent, applied.revision, &args.delivery.wait).await
 }
 
 fn accept(plan: &v1::Plan, conflicts: Conflicts, needs_approval: bool) -> anyhow::Result<()> {
@@ -225,22 +220,6 @@ fn accept(plan: &v1::Plan, conflicts: Conflicts, needs_approval: bool) -> anyhow
     }
     let hint = if needs_approval { ". It also needs --propose or --bypass" } else { "" };
     bail!("the plan has {found}; nothing was written. Use {option} to apply it anyway{hint}")
-}
-
-/// Groups the writes by namespace and environment.
-fn written(plan: v1::Plan, revision: u64) -> impl Iterator<Item = Written> {
-    let mut scopes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for entry in plan.writes.into_iter().filter_map(|write| write.after) {
-        let keys = scopes.entry((entry.namespace, entry.environment)).or_default();
-        keys.push((entry.key, !entry.deleted));
-    }
-    let scopes = scopes.into_iter();
-    scopes.map(move |((namespace, environment), keys)| Written {
-        namespace,
-        environment,
-        revision,
-        keys,
-    })
 }
 
 fn report_superseded(applied: &v1::ApplyPlanResponse, successor: &str) {
