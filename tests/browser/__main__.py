@@ -60,7 +60,7 @@ def main(chromium_path: str, firefox_path: str, glewlwyd_path: str, directory: s
             sign_in.with_mock_issuer(chromium, inspector)
             proxy.works_under_prefix(chromium, inspector)
             sso_guide.follow(chromium, inspector)
-            approvals.run_recipe(chromium, inspector)
+            approvals.review_prompt_change(chromium, inspector)
         # Disable the back/forward cache to verify that back navigation works without it.
         preferences: dict[str, str | float | bool] = {"browser.sessionhistory.max_total_viewers": 0}
         with playwright.firefox.launch(
