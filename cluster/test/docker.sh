@@ -264,7 +264,7 @@ run_documented() {
 # Runs the documented daily check without a TTY.
 verify_health() {
     local status=0
-    run_documented docs/operations/daily-tasks.md 'docker compose exec' 's/exec/exec -T/' || status=$?
+    run_documented docs/MONITORING.md 'docker compose exec' 's/exec/exec -T/' || status=$?
     cluster/test/daily-check "$status" <"$work/documented.log"
 }
 

@@ -45,7 +45,7 @@ run_routine_commands() {
     follow access.md 'token create grace'
     follow access.md 'audit verify'
     follow backup.md 'backup create store.backup'
-    run_documented 1 daily-tasks.md /health '/grep/d'
+    run_documented 1 ../MONITORING.md /health '/grep/d'
     wait_for "the daily check to pass" passes_daily_check as_operator
 
     archive=$(follow incident-response.md 'llm-config debug' 's/$/ --interval 1s/')
