@@ -24,6 +24,15 @@ def test_server_library_paths_compile(tmp_path: Path) -> None:
     run("rustc", source, "--crate-type=lib", "--emit=metadata", "--out-dir", tmp_path, *libraries, cwd=ROOT)
 
 
+def test_released_alerts_keep_their_runbook_sections() -> None:
+    """Installed rules link to the current runbook, even after an alert is renamed or removed."""
+    runbook = "docs/operations/runbooks/alerts.md"
+    links = run("git", "grep", "-ohE", f"{runbook}#[a-z]+", *RELEASES, "--", "monitoring", "src", cwd=ROOT)
+    headings = {f"## {link.partition('#')[2]}" for link in links.split()}
+    assert "## servicedown" in headings
+    assert headings - set((ROOT / runbook).read_text().lower().splitlines()) == set()
+
+
 @pytest.mark.parametrize(
     ("subject", "before", "after", "is_break"),
     [
