@@ -177,7 +177,7 @@ smoke-test: build ## run the README and documentation examples against temporary
 	@PATH="$(BIN):$$PATH" cluster/test/walk.sh
 
 .PHONY: model-short
-model-short: build ## run the reference model with fixed seeds (under 2 minutes)
+model-short: build ## run the reference model with fixed seeds (2 to 3 minutes)
 	@tests/model/run --seed 1 --sequences 4
 
 .PHONY: jepsen-short
