@@ -555,6 +555,12 @@ class Guarantees(unittest.TestCase):
         label = {"fieldRef": {"fieldPath": "metadata.labels['topology.kubernetes.io/zone']"}}
         self.assertIn({"name": "LLM_CONFIG_ZONE", "valueFrom": label}, container["env"])
 
+    def test_configured_zone_replaces_the_pod_label(self) -> None:
+        zone = {"name": "LLM_CONFIG_ZONE", "value": "a"}
+        for values, expected in ({"config": {"zone": "a"}}, []), ({"extraEnv": [zone]}, [zone]):
+            (container,) = pod_specs(render(values))["node"]["containers"]
+            self.assertEqual([entry for entry in container["env"] if entry["name"] == zone["name"]], expected)
+
     def test_backup_deadline_is_configurable(self) -> None:
         s3 = S3["backup"]
         for backup, seconds in ({}, 7200), (s3, 7200), (VALUES_0_2["backup"], 7200), ({**s3, "deadlineSeconds": 9}, 9):

@@ -19,6 +19,10 @@
 {{- end -}}
 {{- $quorumWait := int (dig "quorumWaitSeconds" 86400 .Values.shutdown) -}}
 {{- $offSite := .Values.backup.offSite | default dict -}}
+{{- $hasZone := (.Values.config).zone -}}
+{{- range .Values.extraEnv -}}
+{{- $hasZone = or $hasZone (eq .name "LLM_CONFIG_ZONE") -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -131,10 +135,12 @@ spec:
             - name: LLM_CONFIG_KUBERNETES_STATEFULSET
               value: {{ include "lcm.fullname" . }}
             {{- end }}
+            {{- if not $hasZone }}
             # Kubernetes 1.35 and later copy this label from the machine. Without it, the server has no zone.
             - name: LLM_CONFIG_ZONE
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            {{- end }}
             - name: LLM_CONFIG_RETIRED_MEMBERS_FILE
               value: /etc/llm-config/retired-members
             - name: LLM_CONFIG_SHUTDOWN_QUORUM_WAIT
