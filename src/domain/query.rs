@@ -200,6 +200,29 @@ pub fn is_secret<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryResu
     Ok(own_secrecy(reader, address)? == Some(true))
 }
 
+/// Returns the number of the newest stored version that is a secret.
+pub fn last_secret_version<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+) -> QueryResult<Option<u64>> {
+    let Some(head) = head(reader, address)?.filter(|head| head.had_secrets) else {
+        return Ok(None);
+    };
+    let from = keys::version(address, 0);
+    let to = keys::version(address, head.latest_version + 1);
+    let mut found = None;
+    reader.scan(&from, &to, Order::Descending, &mut |key, value| {
+        let record = Version::from_bytes(Bytes::copy_from_slice(value))?;
+        let entry = record.into_entry(address.clone(), keys::version_number(key)?)?;
+        if entry.is_secret() {
+            found = Some(entry.version);
+            return Ok(ControlFlow::Break(()));
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(found)
+}
+
 /// Like [`is_secret`], but returns `None` if the entry neither exists nor was a secret. A write then
 /// takes its secrecy from the inherited value.
 pub fn own_secrecy<R: Reader + ?Sized>(reader: &R, address: &Address) -> QueryResult<Option<bool>> {
@@ -349,16 +372,20 @@ pub fn entries_where<R: Reader + ?Sized>(
     })?)
 }
 
-/// Returns the keys of the entries that start with `prefix`, without reading their values.
+/// Returns the first `limit` keys that start with `prefix`, without reading their values.
 pub fn live_keys<R: Reader + ?Sized>(
     reader: &R,
     namespace: &Namespace,
     environment: Environment,
     prefix: &str,
+    limit: usize,
 ) -> QueryResult<Vec<Key>> {
     let range = keys::head_range(namespace, environment, prefix, None);
     let mut found = Vec::new();
     visit_entries(reader, range, namespace, environment, &mut |address, _| {
+        if found.len() == limit {
+            return Ok(ControlFlow::Break(()));
+        }
         found.push(address.key);
         Ok(ControlFlow::Continue(()))
     })?;

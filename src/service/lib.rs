@@ -83,7 +83,7 @@ pub use entries::flags::{
 pub use entries::requests::*;
 pub use entries::resolve::{Encoded, Resolution, ResolveAnswer};
 pub use entries::search::{SearchRequest, searched};
-pub use entries::served::{ServedEntry, readable_sources};
+pub use entries::served::{EntryCount, ServedEntry, readable_sources};
 pub use entries::tenants::{TenantEntries, TenantEntriesRequest};
 pub use llm_config_settings as settings;
 pub use notifications::{Notifier, Webhook};

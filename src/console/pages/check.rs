@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use llm_config_domain::Value;
 use llm_config_domain::rollouts::rollout;
+use llm_config_domain::{Action, Environment, Namespace, Value};
 use llm_config_service::error::{Result, ServiceError, Violation};
 use llm_config_service::{ListRequest, SetRequest, Target, TxnOpRequest, TxnRequest};
 use llm_config_values::credentials::has_credential;
@@ -75,7 +75,10 @@ pub(crate) async fn report(
     let rows = errors.iter().map(|(target, violation)| {
         [name(target), html! { code { (text(&violation.path)) } }, text(&violation.message)]
     });
+    let skipped =
+        skipped_sources(call, &Namespace::parse(namespace)?, Environment::parse(environment)?);
     Ok(html! {
+        (skipped)
         @if !credentials.is_empty() {
             div.notice.warn {
                 "These entries in " (environment) " appear to contain plaintext credentials. Rotate the credentials, and save the new ones as secrets."
@@ -88,6 +91,17 @@ pub(crate) async fn report(
             (table(&format!("Schema violations in {environment}"), ["Key", "Path", "Error"], rows))
         }
     })
+}
+
+/// Warns if the caller's permissions exclude inherited values from the report.
+fn skipped_sources(call: &ConsoleCall, namespace: &Namespace, environment: Environment) -> Markup {
+    html! {
+        @for source in environment.lookup_order() {
+            @if !call.can(Action::Read, namespace, source) {
+                p.notice.warn { "Skipped any values that " (environment) " inherits from " (source) ", which you are not allowed to read." }
+            }
+        }
+    }
 }
 
 async fn violations(call: &ConsoleCall, sets: Vec<SetRequest>) -> Result<Vec<(Target, Violation)>> {

@@ -88,11 +88,17 @@ pub(crate) async fn export(call: ConsoleCall) -> HandlerResult {
 }
 
 pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
-    form(&call, None)
+    form(&call, None).await
 }
 
-fn form(call: &ConsoleCall, problem: Option<String>) -> HandlerResult {
-    let (scope, readable) = (scope(call)?, call.readable());
+async fn form(call: &ConsoleCall, problem: Option<String>) -> HandlerResult {
+    let scope = scope(call)?;
+    let readable = call.readable();
+    let namespace = call.namespace()?;
+    let inherited =
+        call.service.inherited_counts(&call.context(), namespace, readable.clone()).await?;
+    let omitted: Vec<_> =
+        inherited.iter().map(|(environment, count)| format!("{count} in {environment}")).collect();
     let main = html! {
         @if let Some(problem) = problem { p.notice.bad role="alert" { "Nothing was imported. " (text(problem)) } }
         form.card method="post" action=(link(&["import", &scope.namespace], &[])) {
@@ -108,9 +114,10 @@ fn form(call: &ConsoleCall, problem: Option<String>) -> HandlerResult {
         form.card action=(link(&["export", &scope.namespace], &[])) {
             div.row {
                 label { "Export from " select name="env" { @for option in &readable { option selected[option.as_str() == scope.environment] { (option) } } } }
-                (checkbox("Include inherited values", "resolve", true))
+                (checkbox("Include inherited values", "resolve", false))
                 button { "Download JSON" }
             }
+            @if !omitted.is_empty() { p.hint { "Inherited entries that are omitted by default: " (omitted.join(", ")) "." } }
             p.hint { "The file omits secrets and rollouts. If you plan to import it again, exclude inherited values, so that they don't become overrides." }
         }
     };
@@ -122,14 +129,14 @@ pub(crate) async fn import(call: ConsoleCall) -> HandlerResult {
     let previous = link(&["ns", &scope.namespace], &[("env", &scope.environment)]);
     let intent = match intent(&call, &scope, call.form.text("do") == "propose").await {
         Ok(intent) => intent,
-        Err(error) => return form(&call, Some(correctable(error)?)),
+        Err(error) => return form(&call, Some(correctable(error)?)).await,
     };
     if call.form.text("do") != "review" {
         return plan::submit(&call, intent, &previous).await;
     }
     let plan = match plan::preview(&call, intent).await {
         Ok(plan) => plan,
-        Err(error) => return form(&call, Some(correctable(error)?)),
+        Err(error) => return form(&call, Some(correctable(error)?)).await,
     };
     let fields = FIELDS.map(|name| (name, call.form.text(name)));
     let form = PlanForm {

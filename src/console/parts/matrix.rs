@@ -101,7 +101,8 @@ fn compared(entry: &Entry, earlier: &[&Entry]) -> Markup {
             small { "Same as " (variant::of(equal).unwrap_or_else(|| equal.address.environment.to_string())) }
         } @else if let Some(previous) = previous {
             div { (badge("warn", format!("differs from {}", previous.address.environment))) }
-            (change::compare(entry.address.key.as_str(), [value::json(previous), Some(json)]))
+            @let values = [value::json(previous), Some(json)];
+            @if !values.into_iter().flatten().any(change::is_large) { (change::compare(entry.address.key.as_str(), values)) }
         }
     }
 }

@@ -30,6 +30,10 @@ pub(crate) fn summary(effect: &Effect) -> Markup {
     if effect.is_secret {
         return html! { (concealed(entries[0])) " → " (concealed(entries[1])) };
     }
+    if entries.iter().flatten().any(|entry| entry.is_erased) {
+        let [old, new] = entries.map(|entry| entry.map_or_else(|| side(None), value::summary));
+        return html! { (old) " → " (new) };
+    }
     compare(effect.key.as_str(), entries.map(|entry| entry.and_then(value::json)))
 }
 
@@ -37,6 +41,11 @@ pub(crate) fn summary(effect: &Effect) -> Markup {
 pub(crate) fn candidate(effect: &Effect) -> Markup {
     if effect.is_secret {
         return html! {};
+    }
+    if let Some(step) = &effect.after.rollout
+        && (step.is_erased || effect.after.entry.as_ref().is_some_and(|entry| entry.is_erased))
+    {
+        return html! { div { (badge("", "erased")) } };
     }
     let stable = effect.after.entry.as_deref().and_then(value::json);
     html! {
@@ -49,6 +58,7 @@ pub(crate) fn candidate(effect: &Effect) -> Markup {
 fn concealed(entry: Option<&Entry>) -> Markup {
     match entry {
         None => side(None),
+        Some(entry) if entry.is_erased => badge("", "erased"),
         Some(entry) if entry.is_secret() => badge("", "secret"),
         Some(_) => badge("", "hidden plaintext"),
     }
@@ -59,21 +69,20 @@ pub(crate) fn side(json: Option<&str>) -> Markup {
     html! { @if let Some(json) = json { code { (text(json)) } } @else { "no value" } }
 }
 
-/// Returns whether two JSON values are equal, regardless of their formatting.
+pub(crate) fn is_large(json: &str) -> bool {
+    json.len() > LARGE_BYTES
+}
+
+/// Returns whether two JSON values are equal. Formatting is ignored unless a value is large.
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
-    let is_large = one.len().max(other.len()) > LARGE_BYTES;
-    if is_large {
-        tokio::task::block_in_place(|| same_text(one, other))
-    } else {
-        same_text(one, other)
-    }
+    if is_large(one) || is_large(other) { one == other } else { same_text(one, other) }
 }
 
 /// Summarizes the first difference between two plaintext values of `key`.
 pub(crate) fn compare(key: &str, values: [Option<&str>; 2]) -> Markup {
     let summarize = || Summary::of(key, values);
-    let is_large = values.iter().flatten().any(|json| json.len() > LARGE_BYTES);
-    let summary = if is_large { tokio::task::block_in_place(summarize) } else { summarize() };
+    let is_slow = values.into_iter().flatten().any(is_large);
+    let summary = if is_slow { tokio::task::block_in_place(summarize) } else { summarize() };
     let Some(Summary { path, edit, has_more }) = summary else { return text("changed") };
     html! {
         @if !path.is_empty() { span.hint { (text(path)) ": " } }

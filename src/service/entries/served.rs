@@ -1,20 +1,41 @@
 //! What an environment serves: its own entries, and the inherited entries that it doesn't override.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 use llm_config_domain::effects::{Point, State, reaches};
 use llm_config_domain::query::{self, QueryResult};
 use llm_config_domain::rollouts::{rollout, subject};
-use llm_config_domain::{
-    Action, Address, Entry, Environment, Namespace, PerEnvironment, Permissions,
-};
+use llm_config_domain::{Action, Address, Entry, Environment, Namespace, Permissions};
 use llm_config_replica::View;
 use llm_config_values::rollout::PREFIX;
 
 use crate::error::Result;
 use crate::request::ReadOptions;
 use crate::{Context, Service};
+
+/// The number of keys that a count scans in each environment.
+const SCANNED_KEYS_MAX: usize = 500;
+
+/// A number of entries, displayed as `12`, or as `500+` if counting stopped early.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EntryCount {
+    entries: u64,
+    is_lower_bound: bool,
+}
+
+impl EntryCount {
+    fn is_zero(self) -> bool {
+        self.entries == 0 && !self.is_lower_bound
+    }
+}
+
+impl fmt::Display for EntryCount {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}{}", self.entries, if self.is_lower_bound { "+" } else { "" })
+    }
+}
 
 /// What one environment serves for a key.
 #[derive(Debug)]
@@ -58,19 +79,32 @@ impl Service {
         context: &Context,
         namespaces: Vec<Namespace>,
         environments: Vec<Environment>,
-    ) -> Result<Vec<PerEnvironment>> {
+    ) -> Result<Vec<BTreeMap<Environment, EntryCount>>> {
         self.readable(context, &ReadOptions::default(), move |view, permissions| {
             let mut all = Vec::new();
             for namespace in &namespaces {
-                let mut counts = PerEnvironment::new();
-                for environment in &environments {
-                    let sources = readable_sources(permissions, namespace, *environment);
-                    counts.insert(*environment, count(view, namespace, sources)?);
-                }
-                counts.retain(|_, count| *count > 0);
-                all.push(counts);
+                all.push(count_each(view, permissions, namespace, &environments)?);
             }
             Ok(all)
+        })
+        .await
+    }
+
+    /// Like [`Self::served_counts`], but counts only the inherited entries of one namespace.
+    pub async fn inherited_counts(
+        &self,
+        context: &Context,
+        namespace: Namespace,
+        environments: Vec<Environment>,
+    ) -> Result<BTreeMap<Environment, EntryCount>> {
+        self.readable(context, &ReadOptions::default(), move |view, permissions| {
+            let mut counts = count_each(view, permissions, &namespace, &environments)?;
+            for (environment, served) in &mut counts {
+                let own = count(view, &namespace, &[*environment])?;
+                served.entries = served.entries.saturating_sub(own.entries);
+            }
+            counts.retain(|_, count| !count.is_zero());
+            Ok(counts)
         })
         .await
     }
@@ -113,20 +147,51 @@ fn nearest(view: &View, address: &Address, sources: &[Environment]) -> QueryResu
     Ok(None)
 }
 
+/// Counts what each environment serves. Environments with the same non-empty sources share a scan.
+fn count_each(
+    view: &View,
+    permissions: &Permissions,
+    namespace: &Namespace,
+    environments: &[Environment],
+) -> QueryResult<BTreeMap<Environment, EntryCount>> {
+    let stored = query::counts(view, namespace)?;
+    let mut groups: BTreeMap<Vec<Environment>, Vec<Environment>> = BTreeMap::new();
+    for environment in environments {
+        let mut sources = readable_sources(permissions, namespace, *environment);
+        sources.retain(|source| stored.get(source).is_some_and(|size| *size > 0));
+        groups.entry(sources).or_default().push(*environment);
+    }
+    let mut counts = BTreeMap::new();
+    for (sources, group) in groups {
+        let served = count(view, namespace, &sources)?;
+        if !served.is_zero() {
+            counts.extend(group.into_iter().map(|environment| (environment, served)));
+        }
+    }
+    Ok(counts)
+}
+
 /// Counts the distinct keys in `sources`, without rollouts.
-fn count(view: &View, namespace: &Namespace, mut sources: Vec<Environment>) -> QueryResult<u64> {
+fn count(view: &View, namespace: &Namespace, sources: &[Environment]) -> QueryResult<EntryCount> {
     let stored = query::counts(view, namespace)?;
     let size = |source: &Environment| stored.get(source).copied().unwrap_or(0);
-    sources.retain(|source| size(source) > 0);
     // Start from the stored count of the largest environment, so that only the others are scanned.
-    let Some(largest) = sources.iter().copied().max_by_key(size) else { return Ok(0) };
+    let Some(largest) = sources.iter().copied().max_by_key(size) else {
+        return Ok(EntryCount::default());
+    };
     let mut other_keys = BTreeSet::new();
     let mut rollout_keys = BTreeSet::new();
-    for source in &sources {
-        rollout_keys.extend(query::live_keys(view, namespace, *source, PREFIX)?);
+    let mut is_lower_bound = false;
+    for source in sources {
+        rollout_keys.extend(query::live_keys(view, namespace, *source, PREFIX, SCANNED_KEYS_MAX)?);
         if *source != largest {
-            other_keys.extend(query::live_keys(view, namespace, *source, "")?);
+            other_keys.extend(query::live_keys(view, namespace, *source, "", SCANNED_KEYS_MAX)?);
+            is_lower_bound |= size(source) > SCANNED_KEYS_MAX as u64;
         }
+    }
+    if rollout_keys.len() >= SCANNED_KEYS_MAX {
+        // The number of rollouts to subtract is unknown, but each one belongs to an entry.
+        return Ok(EntryCount { entries: SCANNED_KEYS_MAX as u64, is_lower_bound: true });
     }
     let address = |key| Address { namespace: namespace.clone(), key, environment: largest };
     let mut total = size(&largest);
@@ -136,9 +201,9 @@ fn count(view: &View, namespace: &Namespace, mut sources: Vec<Environment>) -> Q
         }
     }
     for key in rollout_keys {
-        if nearest(view, &address(key), &sources)?.is_some_and(|entry| rollout(&entry).is_some()) {
+        if nearest(view, &address(key), sources)?.is_some_and(|entry| rollout(&entry).is_some()) {
             total = total.saturating_sub(1);
         }
     }
-    Ok(total)
+    Ok(EntryCount { entries: total, is_lower_bound })
 }

@@ -31,6 +31,9 @@ async fn filters_and_counts_follow_inheritance() {
     assert_contains(&production, "Validated 2 values in production");
     assert!(!production.contains("rollout@"), "{production}");
     assert_contains(&user.open("/console/ns/app?env=staging").await, "rollout@1 at 5%");
+    let transfer = user.open("/console/import/app?env=production").await;
+    contains_all(&transfer, &["omitted by default", "2 in staging", "1 in production"]);
+    assert!(!transfer.contains(" checked"), "{transfer}");
     let export = user.send(Method::GET, "/console/export/app?env=production&resolve=1", "").await;
     assert_eq!(export.json(), json!({"prompt/kept": "gpt-4o", "prompt/replaced": "claude"}));
 }
@@ -58,6 +61,10 @@ async fn inherited_entries_require_permission_to_resolve() {
         }
         let page = user.open("/console/namespaces").await;
         assert_eq!(page.contains("1 in production"), is_visible, "{role}");
+        if role == "production" {
+            let page = user.open("/console/ns/app?env=production&check=1").await;
+            assert_contains(&page, "Skipped any values that production inherits from base");
+        }
     }
 }
 
@@ -115,4 +122,26 @@ async fn keys_show_trailing_spaces() {
         let page = User::anonymous(&node).open(&format!("/console/{path}")).await;
         assert_contains(&page, r#"model<span class="sign">␣</span>"#);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_counts_are_lower_bounds() {
+    let node = single_node().await;
+    for env in ["base", "production"] {
+        let set = |n: u32| merged(set_op(&format!("{env}{n}"), json!(1)), &json!({"env": env}));
+        let sets: Vec<_> = (0..600).map(set).collect();
+        node.post("/api/v1/txn", json!({"success": sets})).await.expect(200);
+    }
+    let page = User::anonymous(&node).open("/console/namespaces").await;
+    contains_all(&page, &["600 in base", "1100+ in production"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn matrix_has_no_excerpt_for_large_values() {
+    let node = single_node().await;
+    for env in ["base", "production"] {
+        node.create("app/large", env, json!("filler ".repeat(10_000) + env)).await;
+    }
+    let page = User::anonymous(&node).open("/console/ns/app").await;
+    assert!(page.contains("differs from base") && !page.contains("filler"), "{page}");
 }
