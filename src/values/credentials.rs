@@ -126,6 +126,18 @@ pub fn masked(key: &str, json: &str) -> Option<String> {
     (shown.get() != value.get()).then(|| shown.get().to_owned())
 }
 
+/// Like [`masked`], but also masks the keys within longer text, such as a prompt.
+#[must_use]
+pub fn masked_preview(key: &str, json: &str) -> Option<String> {
+    let original = Tree::parse(json)?;
+    let mut shown = original.clone();
+    visit_credentials(&mut shown, key, &mut |_, credential| {
+        *credential = Tree::String(MASK.trim_matches('"').to_owned());
+    });
+    mask_embedded_keys(&mut shown, &mut HashMap::new());
+    (shown != original).then(|| shown.compact())
+}
+
 /// Masks the credentials in an entry's old and new value. A credential that differs between the two
 /// is marked, so that the diff still shows the change.
 #[must_use]
@@ -163,11 +175,31 @@ pub(crate) fn mask_embedded_keys(tree: &mut Tree, seen: &mut HashMap<String, usi
 }
 
 fn without_keys(text: &str, seen: &mut HashMap<String, usize>) -> String {
-    let is_separator = |char: char| !char.is_ascii_alphanumeric() && !"-_".contains(char);
+    // URLs come first, because they contain the punctuation that ends a key.
+    let text = mask_words(text, char::is_whitespace, has_secret_url, seen);
+    let ends_key = |char: char| !char.is_ascii_alphanumeric() && !"-_".contains(char);
+    mask_words(&text, ends_key, is_provider_key, seen)
+}
+
+/// Returns true if a word contains a webhook URL or a URL with a password, even within punctuation.
+fn has_secret_url(word: &str) -> bool {
+    let ends_url = |char: char| !char.is_ascii_alphanumeric() && !"-./:_".contains(char);
+    has_password(word)
+        || word
+            .split(ends_url)
+            .any(|part| part.find("https://").is_some_and(|start| is_provider_key(&part[start..])))
+}
+
+fn mask_words(
+    text: &str,
+    is_separator: fn(char) -> bool,
+    is_secret: fn(&str) -> bool,
+    seen: &mut HashMap<String, usize>,
+) -> String {
     let mut shown = String::with_capacity(text.len());
     for part in text.split_inclusive(is_separator) {
         let word = part.trim_end_matches(is_separator);
-        if is_provider_key(word) {
+        if is_secret(word) {
             let next_number = seen.len() + 1;
             let number = seen.entry(word.to_owned()).or_insert(next_number);
             shown += &part.replace(word, &format!("(masked key {number})"));
@@ -276,6 +308,21 @@ mod tests {
         ] {
             assert!(!has_credential(key, json), "{key}={json}");
         }
+    }
+
+    #[test]
+    fn previews_mask_keys_and_urls_within_text() {
+        for word in [
+            "sk-planted-0123456789",
+            "(https://hooks.slack.com/services/T0/B0/x),",
+            "postgres://me:hunter@db/x",
+        ] {
+            let json = format!(r#""See https://example.com/ and {word} now""#);
+            let expected = r#""See https://example.com/ and (masked key 1) now""#;
+            assert_eq!(masked_preview("note", &json).as_deref(), Some(expected));
+            assert!(!has_credential("note", &json), "{json}");
+        }
+        assert_eq!(masked_preview("note", r#""See https://example.com/""#), None);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use llm_config_domain::search::Search;
 use llm_config_domain::{Entry, Environment};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{Target, searched};
-use llm_config_values::credentials::masked;
+use llm_config_values::credentials::masked_preview;
 use llm_config_values::json::quoted;
 use maud::{Markup, html};
 
@@ -124,7 +124,8 @@ fn excerpt(entry: &Entry, term: &str) -> Markup {
     let term = term.to_lowercase();
     let mut parts: Vec<_> = searched(entry).collect();
     // The context of any match in the value could include a credential.
-    if let Some(json) = value::json(entry).and_then(|json| masked(entry.address.key.as_str(), json))
+    if let Some(json) =
+        value::json(entry).and_then(|json| masked_preview(entry.address.key.as_str(), json))
     {
         parts.retain(|(name, _)| *name != "value");
         parts.insert(0, ("value", Cow::Owned(json)));

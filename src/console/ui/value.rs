@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use llm_config_domain::{Entry, Value};
-use llm_config_values::credentials::masked;
+use llm_config_values::credentials::masked_preview;
 use llm_config_values::json::Tree;
 pub(crate) use llm_config_values::variables::{messages, placeholder};
 use llm_config_values::yaml;
@@ -66,6 +66,7 @@ pub(crate) fn kind(value: &Tree) -> &'static str {
 /// Renders a value's type and a short excerpt for list views, with its credentials masked.
 pub(crate) fn summary(entry: &Entry) -> Markup {
     match &entry.value {
+        Some(_) if entry.is_erased => badge("", "erased"),
         Some(value) => excerpt(entry.address.key.as_str(), value),
         None => badge("bad", "deleted"),
     }
@@ -77,7 +78,9 @@ pub(crate) fn excerpt(key: &str, value: &Value) -> Markup {
         Some(_) if value.size() > SUMMARY_BYTES_MAX => {
             return badge("", format!("{} KiB", value.size() >> 10));
         }
-        Some(json) => Tree::parse(masked(key, json.as_str()).as_deref().unwrap_or(json.as_str())),
+        Some(json) => {
+            Tree::parse(masked_preview(key, json.as_str()).as_deref().unwrap_or(json.as_str()))
+        }
     };
     let Some(value) = value else { return html! {} };
     let model = |item: &'_ Tree| {

@@ -50,13 +50,23 @@ impl Service {
         let permissions = self.rights(context)?;
         let versions = versions.to_vec();
         let read = move |view: &View, _| -> Result<Vec<VersionChange>> {
-            versions.into_iter().map(|entry| version_change(view, &permissions, entry)).collect()
+            let Some(newest) = versions.first() else { return Ok(Vec::new()) };
+            let last_secret = query::last_secret_version(view, &newest.address)?;
+            let change = |entry| version_change(view, &permissions, entry, last_secret);
+            versions.into_iter().map(change).collect()
         };
         self.on_view(context, read).await
     }
 }
 
-fn version_change(view: &View, permissions: &Permissions, entry: Entry) -> Result<VersionChange> {
+fn version_change(
+    view: &View,
+    permissions: &Permissions,
+    entry: Entry,
+    last_secret: Option<u64>,
+) -> Result<VersionChange> {
+    // Versions from before the entry became a secret may contain that secret.
+    let precedes_secret = last_secret.is_some_and(|version| entry.version < version);
     let address = entry.address.clone();
     let previous_version = query::numbering(view, &address)?.before(entry.version, 1);
     let state = State::at(view, Point::Revision(entry.revision.saturating_sub(1)));
@@ -64,7 +74,10 @@ fn version_change(view: &View, permissions: &Permissions, entry: Entry) -> Resul
     if state.missing().iter().any(|missing| missing.key == address.key) {
         return Ok(VersionChange { previous_version, effect: None });
     }
-    let effect = readable_effects(effects, permissions).pop();
+    let mut effect = readable_effects(effects, permissions).pop();
+    if let Some(effect) = &mut effect {
+        effect.is_secret |= precedes_secret;
+    }
     Ok(VersionChange { previous_version, effect })
 }
 

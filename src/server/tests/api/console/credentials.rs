@@ -121,3 +121,32 @@ async fn editor_proposes_a_secret_in_a_protected_environment() {
     let revealed = node.get_as(ROOT, &format!("{API_KEY}?reveal=true")).await.expect(200);
     assert_eq!((&revealed["value"], &revealed["secret"]), (&json!(CREDENTIAL), &json!(true)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn previews_mask_embedded_keys() {
+    let node = single_node().await;
+    node.create("app/prompt%2Fa", "base", json!(format!("Send {CREDENTIAL} along"))).await;
+    for path in ["ns/app", "prompts", "search?q=along"] {
+        let page = User::anonymous(&node).open(&format!("/console/{path}")).await;
+        assert!(page.contains("(masked key 1)") && !page.contains(CREDENTIAL), "{path}: {page}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_list_hides_former_secrets_and_labels_erased_values() {
+    let node = secured().await;
+    node.wait_until_upgraded().await;
+    let admin = User::signed_in(&node, ROOT).await;
+    let path = "/api/v1/configs/app/word";
+    for (value, secret, status) in
+        [("hunter", false, 201), ("hunter", true, 200), ("public", false, 200)]
+    {
+        node.put_as(ROOT, path, &json!({"value": value, "secret": secret})).await.expect(status);
+    }
+    let page = admin.open("/console/e/app/word").await;
+    assert!(page.contains("Version 1") && !page.contains("hunter"), "{page}");
+
+    node.post_as(ROOT, &format!("{path}/erase"), &json!({"reason": "leak"})).await.expect(200);
+    let page = admin.open("/console/history/app").await;
+    assert!(page.contains(">erased<") && !page.contains("********"), "{page}");
+}
