@@ -92,9 +92,12 @@ pub(crate) fn revisions_table(revisions: &[v1::Revision]) -> Table {
     widen_changes(hide_unused(table, &["REVIEW"]))
 }
 
-/// Summarizes an effect, unless all of its values fit in a cell.
+/// Summarizes an effect, unless all of its values fit in a cell or one was erased.
 fn summarized_change(effect: &v1::Effect) -> Option<String> {
     let entries = effects::stable(effect);
+    if entries.into_iter().chain(effects::rollouts(effect)).flatten().any(|entry| entry.erased) {
+        return None;
+    }
     let stable = entries.map(|entry| str::from_utf8(&entry?.value).ok());
     let rollouts = effects::rollouts(effect).map(|entry| Rollout::read(&entry?.value));
     let candidates = rollouts.each_ref().map(|rollout| Some(rollout.as_ref()?.value.get()));
@@ -126,10 +129,17 @@ fn whole_change(effect: &v1::Effect) -> String {
 
 /// Formats the stable value and the candidate, such as `100 (10%: 200)`.
 fn served(served: &v1::Served) -> String {
-    let stable = served.entry.as_ref().map(|entry| cell(&String::from_utf8_lossy(&entry.value)));
+    let shown = |entry: &v1::Entry, json: &str| {
+        if entry.erased { "(erased)".to_owned() } else { cell(json) }
+    };
+    let stable =
+        served.entry.as_ref().map(|entry| shown(entry, &String::from_utf8_lossy(&entry.value)));
     let stable = stable.unwrap_or_else(|| "(not set)".to_owned());
-    match served.rollout.as_ref().and_then(|entry| Rollout::read(&entry.value)) {
-        Some(rollout) => format!("{stable} ({}%: {})", rollout.share, cell(rollout.value.get())),
+    let Some(step) = &served.rollout else { return stable };
+    match Rollout::read(&step.value) {
+        Some(rollout) => {
+            format!("{stable} ({}%: {})", rollout.share, shown(step, rollout.value.get()))
+        }
         None => stable,
     }
 }
@@ -153,4 +163,21 @@ fn widen_changes(mut table: Table) -> Table {
         column.set_constraint(ColumnConstraint::LowerBoundary(Width::Percentage(WIDE_PERCENT)));
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn erased_values_are_not_compared() {
+        let mut effect = v1::Effect::default();
+        effect.before.get_or_insert_default().entry =
+            Some(v1::Entry { value: r#""********""#.into(), erased: true, ..Default::default() });
+        let long = format!("{:?}", "word ".repeat(CELL_CHARS_MAX));
+        effect.after.get_or_insert_default().entry =
+            Some(v1::Entry { value: long.into(), ..Default::default() });
+        assert_eq!(summarized_change(&effect), None);
+        assert!(whole_change(&effect).starts_with("(erased) → "));
+    }
 }
