@@ -144,8 +144,8 @@ fn large_import_requires_in_parts() {
     let file = format!("{{{}}}", fields.join(","));
     cli.pipe(IMPORT, &file).exits(1, "--in-parts");
     assert_eq!(cli.revision(), 0);
-    let import = cli.pipe(&format!("{IMPORT} --in-parts"), &file);
-    import.exits(0, "part 2 of 2: 1 entry").says("10001 added");
+    let import = cli.pipe(&format!("{IMPORT} --in-parts --wait"), &file);
+    import.exits(0, "part 2 of 2: 1 entry").says("10001 added").says("no client confirmed");
     assert_eq!(cli.revision(), 2);
 }
 

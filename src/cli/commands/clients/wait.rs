@@ -26,7 +26,7 @@ const FAILOVER_TIME: Duration = Duration::from_secs(35);
 /// A client that disappears after being silent for this long has expired rather than shut down
 /// cleanly.
 const NEAR_EXPIRY_MS: u64 = 85_000;
-const REMOVAL_HINT: &str = "if a node was replaced, run `llm-config cluster remove ID`";
+const REMOVAL_HINT: &str = "if a node is permanently down, run `llm-config cluster remove ID`";
 /// With more keys than this, one export is faster than a read for each key.
 const EXPORT_THRESHOLD: usize = 100;
 
@@ -50,18 +50,26 @@ impl From<&v1::Entry> for Written {
 impl Written {
     /// Lists the keys that were overwritten by a later write, ignoring rollout steps.
     pub(crate) async fn replaced(&self, client: &Client) -> anyhow::Result<String> {
-        let revisions = self.current_revisions(client).await?;
+        let keys: Vec<_> = self.keys.iter().map(|(key, _)| key).collect();
+        Ok(self.replaced_in(&self.current_revisions(client, keys).await?))
+    }
+
+    fn replaced_in(&self, revisions: &HashMap<String, u64>) -> String {
         let replaced = self.keys.iter().filter(|(key, has_value)| match revisions.get(key) {
             Some(revision) if *has_value => *revision > self.revision && !key.starts_with(PREFIX),
             Some(revision) => *revision != self.revision,
             None => *has_value,
         });
-        Ok(output::list(replaced.map(|(key, _)| name(key))))
+        output::list(replaced.map(|(key, _)| name(key)))
     }
 
-    /// Returns the revision that last modified each existing entry.
-    async fn current_revisions(&self, client: &Client) -> anyhow::Result<HashMap<String, u64>> {
-        if self.keys.len() > EXPORT_THRESHOLD {
+    /// Returns the revision that last modified each of `keys` that exists in this environment.
+    async fn current_revisions(
+        &self,
+        client: &Client,
+        keys: Vec<&String>,
+    ) -> anyhow::Result<HashMap<String, u64>> {
+        if keys.len() > EXPORT_THRESHOLD {
             let stored =
                 Box::pin(export::snapshot(client, &self.namespace, &self.environment)).await?;
             return Ok(stored
@@ -71,7 +79,7 @@ impl Written {
                 .collect());
         }
         let mut revisions = HashMap::new();
-        for (key, _) in &self.keys {
+        for key in keys {
             let request = v1::GetRequest {
                 namespace: self.namespace.clone(),
                 key: key.clone(),
@@ -117,8 +125,10 @@ pub(crate) async fn wait_for_parts(
     let result = async {
         let last = condition.poll(session, &request).await?;
         // If the write was rolled back, an up-to-date client may never have applied it.
+        let keys: Vec<_> = parts.iter().flat_map(|part| &part.keys).map(|(key, _)| key).collect();
+        let revisions = written.current_revisions(&session.client, keys).await?;
         for part in parts {
-            let replaced = part.replaced(&session.client).await?;
+            let replaced = part.replaced_in(&revisions);
             ensure!(
                 replaced.is_empty(),
                 "{replaced} was overwritten by a later write; see `llm-config history`"
