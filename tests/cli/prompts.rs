@@ -170,6 +170,31 @@ fn search_counts_or_includes_inherited_matches() {
 }
 
 #[test]
+fn resolved_search_follows_overrides_and_permissions() {
+    let cli = Cli::secured();
+    cli.ok("set n model gpt-4 --string");
+    cli.ok(r#"rollout start n model "gpt-5""#);
+    cli.ok("set n model gpt-4o --string --env prod");
+    cli.ok("role put narrow --grant read@n:production --grant read@n:edge");
+    cli.add_token("ada", "--role narrow");
+    for options in ["--resolve", "--resolve --token-file ada"] {
+        let found = cli.json(&format!("search gpt --env edge {options}"));
+        assert_eq!(column(&found, "value"), json!(["gpt-4o"]), "{options}");
+    }
+}
+
+#[test]
+fn notes_do_not_count_many_inherited_entries() {
+    let cli = Cli::start();
+    let fields: Vec<_> = (0..600).map(|n| format!(r#""k{n:03}":"gpt""#)).collect();
+    cli.write("all.json", format!("{{{}}}", fields.join(",")));
+    cli.ok("import n all.json");
+    cli.ok("list n --env prod").says("omitted any entries");
+    cli.ok("list n --env prod --prefix k00").says("omitted 10 entries");
+    cli.ok("search gpt --env prod").says("--env skips inherited values");
+}
+
+#[test]
 fn langfuse_replace_keeps_a_skipped_prompt() {
     let cli = Cli::start();
     cli.ok("set n prompt/draft \"Stored\"");

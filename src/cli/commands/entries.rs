@@ -132,8 +132,8 @@ pub(crate) async fn list(session: &Session, args: args::ListEntries) -> anyhow::
         });
     }
     session.output.print(&EntryView::all(entries)?, |entries| entries_table(entries))?;
-    let is_selected = |value: &v1::ResolvedValue| value.key.starts_with(&args.prefix);
-    hints::mention_inherited(session, &args.namespace, "run `resolve`", is_selected).await;
+    hints::mention_inherited(session, &args.namespace, &args.prefix, "run `resolve`", |_| true)
+        .await;
     Ok(())
 }
 

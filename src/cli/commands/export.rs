@@ -31,7 +31,7 @@ pub(crate) async fn run(session: &Session, export: &Export) -> anyhow::Result<()
     }
     if !export.resolve {
         // Secrets are omitted even with --resolve.
-        hints::mention_inherited(session, namespace, "add `--resolve`", |value| !value.secret)
+        hints::mention_inherited(session, namespace, "", "add `--resolve`", |value| !value.secret)
             .await;
     }
     Ok(())

@@ -3,6 +3,7 @@
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use llm_config_api_types::Entry;
 use llm_config_client::{Client, Environment, Error, v1};
+use llm_config_values::rollout::{PREFIX, is_rollout};
 use tokio::time::timeout;
 
 use crate::args::Search;
@@ -13,6 +14,8 @@ use crate::session::pagination::{self, PAGE_LIMIT};
 use crate::session::{Session, hints, permissions};
 
 const CONCURRENT_READS: usize = 8;
+/// A note has no count above this many matches in a parent environment, since each costs a read.
+const MATCHES_COUNTED: u32 = 50;
 
 pub(crate) async fn run(session: &Session, args: Search) -> anyhow::Result<()> {
     let is_filtered = session.global.env.is_some() || args.resolve;
@@ -45,9 +48,10 @@ pub(crate) async fn run(session: &Session, args: Search) -> anyhow::Result<()> {
         })
     })?;
     if is_filtered && !args.resolve && !args.deleted {
-        let omitted = timeout(hints::NOTE_TIMEOUT, Box::pin(inherited(&session.client, &request)));
-        if let Ok(Ok(omitted)) = omitted.await {
-            hints::mention_omitted(omitted.len(), &request.environment, "add `--resolve`");
+        let omitted =
+            timeout(hints::NOTE_TIMEOUT, Box::pin(count_inherited(&session.client, &request)));
+        if let Ok(Ok(Some(count))) = omitted.await {
+            hints::mention_omitted(count, &request.environment, "add `--resolve`");
         } else {
             say!("note: --env skips inherited values; add `--resolve` to include them");
         }
@@ -73,17 +77,53 @@ async fn inherited(client: &Client, request: &v1::SearchRequest) -> anyhow::Resu
         let request = v1::SearchRequest { environment: (*source).to_owned(), ..request.clone() };
         matches.extend(stored(client, &request).await?);
     }
+    served(client, request, matches).await
+}
+
+/// Counts the matches that [`inherited`] would return, unless that takes too many reads.
+async fn count_inherited(
+    client: &Client,
+    request: &v1::SearchRequest,
+) -> anyhow::Result<Option<usize>> {
+    let mut matches = Vec::new();
+    for source in Environment::fallback_of(&request.environment).into_iter().skip(1) {
+        let environment = source.to_owned();
+        let request = v1::SearchRequest { environment, limit: MATCHES_COUNTED, ..request.clone() };
+        let page = client.search(request).await?;
+        if !page.next_cursor.is_empty() {
+            return Ok(None);
+        }
+        matches.extend(page.items);
+    }
+    matches.retain(|entry| !is_proposal_namespace(&entry.namespace));
+    Ok(Some(served(client, request, matches).await?.len()))
+}
+
+/// Keeps the matches from parent environments that the request's environment serves.
+async fn served(
+    client: &Client,
+    request: &v1::SearchRequest,
+    mut matches: Vec<v1::Entry>,
+) -> anyhow::Result<Vec<v1::Entry>> {
     if matches.is_empty() {
         return Ok(matches);
     }
-    // A denied read would be audited, so skip the namespaces that the caller can't resolve.
+    // A denied read would be audited, so skip a match if the caller can't read its overrides.
     let caller = client.who_am_i(v1::WhoAmIRequest {}).await?;
     matches.retain(|entry| {
-        sources.iter().all(|source| permissions::allows(&caller, "read", &entry.namespace, source))
+        nearer_sources(request, entry)
+            .iter()
+            .all(|source| permissions::allows(&caller, "read", &entry.namespace, source))
     });
     let reads = stream::iter(matches).map(|entry| unless_overridden(client, request, entry));
     let served: Vec<_> = reads.buffered(CONCURRENT_READS).try_collect().await?;
     Ok(served.into_iter().flatten().collect())
+}
+
+/// Returns the environments that can override an inherited entry.
+fn nearer_sources<'s>(search: &'s v1::SearchRequest, entry: &v1::Entry) -> Vec<&'s str> {
+    let sources = Environment::fallback_of(&search.environment).into_iter();
+    sources.take_while(|source| *source != entry.environment).collect()
 }
 
 async fn unless_overridden(
@@ -91,17 +131,26 @@ async fn unless_overridden(
     search: &v1::SearchRequest,
     entry: v1::Entry,
 ) -> Result<Option<v1::Entry>, Error> {
-    let request = v1::GetRequest {
-        namespace: entry.namespace.clone(),
-        key: entry.key.clone(),
-        environment: search.environment.clone(),
-        read: search.read,
-        resolve: true,
-        ..Default::default()
-    };
-    match client.get(request).await {
-        // The entry was deleted after the search.
-        Err(Error::Rejected(rejection)) if rejection.code == "NOT_FOUND" => Ok(None),
-        served => Ok((served?.environment == entry.environment).then_some(entry)),
+    let mut keys = vec![entry.key.clone()];
+    // Overriding an entry also overrides its rollout.
+    if is_rollout(&entry.key, &entry.value) {
+        keys.extend(entry.key.strip_prefix(PREFIX).map(str::to_owned));
     }
+    for source in nearer_sources(search, &entry) {
+        for key in &keys {
+            let request = v1::GetRequest {
+                namespace: entry.namespace.clone(),
+                key: key.clone(),
+                environment: source.to_owned(),
+                read: search.read,
+                ..Default::default()
+            };
+            match client.get(request).await {
+                Ok(_) => return Ok(None),
+                Err(error) if error.is_not_found() => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(Some(entry))
 }

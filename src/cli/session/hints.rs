@@ -3,6 +3,7 @@
 //! Hints come from normal reads with the caller's credentials, so they reveal nothing that the
 //! caller cannot already read. A hint is omitted if its reads fail.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use llm_config_client::{Client, Environment, Error, v1};
@@ -19,6 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Shorter than [`NOTE_TIMEOUT`], because the note is still useful without its count.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A note has no count if an environment has more matching entries than this.
+const ENTRIES_COUNTED: u32 = 500;
 const NAMESPACES_COMPARED: u32 = 1000;
 
 /// The request that failed, which determines the hint.
@@ -99,15 +102,16 @@ fn mention_omitted_items(count: usize, items: &str, environment: &str, how_to_in
 pub(crate) async fn mention_inherited(
     session: &Session,
     namespace: &str,
+    prefix: &str,
     how_to_include: &str,
-    is_selected: impl Fn(&v1::ResolvedValue) -> bool,
+    is_selected: impl Fn(&v1::Entry) -> bool,
 ) {
     let environment = session.global.environment_name();
     if environment == Environment::Base.as_str() {
         return;
     }
-    let values = Box::pin(inherited_values(&session.client, namespace, &environment));
-    if let Ok(Ok(values)) = timeout(COUNT_TIMEOUT, values).await {
+    let values = Box::pin(inherited_values(&session.client, namespace, &environment, prefix));
+    if let Ok(Ok(Some(values))) = timeout(COUNT_TIMEOUT, values).await {
         let count = values.into_iter().filter(is_selected).count();
         mention_omitted(count, &environment, how_to_include);
     } else {
@@ -124,9 +128,15 @@ pub(crate) async fn mention_still_inherited(session: &Session, namespace: &str, 
     if environment == Environment::Base.as_str() {
         return;
     }
-    let values = Box::pin(inherited_values(&session.client, namespace, &environment));
+    let values = Box::pin(inherited_values(&session.client, namespace, &environment, prefix));
     let Ok(Ok(values)) = timeout(NOTE_TIMEOUT, values).await else { return };
-    let count = values.iter().filter(|value| value.key.starts_with(prefix)).count();
+    let Some(values) = values else {
+        say!(
+            "note: {environment} still serves any entries that it inherits; see `llm-config resolve`"
+        );
+        return;
+    };
+    let count = values.len();
     if count > 0 {
         say!(
             "note: {environment} still inherits {}; see `llm-config resolve`",
@@ -135,26 +145,40 @@ pub(crate) async fn mention_still_inherited(session: &Session, namespace: &str, 
     }
 }
 
-/// Omits rollouts. Returns no values if the caller is not allowed to resolve the environment.
+/// Returns the readable inherited entries with a key prefix, without rollouts. Returns `None` if an
+/// environment has more than one page of entries.
 async fn inherited_values(
     client: &Client,
     namespace: &str,
     environment: &str,
-) -> Result<Vec<v1::ResolvedValue>, Error> {
-    let readable = permissions::readable_sources(client, namespace, environment).await?;
-    if readable != Environment::fallback_of(environment) {
-        return Ok(Vec::new());
+    prefix: &str,
+) -> Result<Option<Vec<v1::Entry>>, Error> {
+    let sources = permissions::readable_sources(client, namespace, environment).await?;
+    let mut served: HashMap<String, v1::Entry> = HashMap::new();
+    // Nearer environments come last, so that their entries replace the ones that they override.
+    for source in sources.into_iter().rev() {
+        if source == environment && served.is_empty() {
+            break;
+        }
+        let request = v1::ListRequest {
+            namespace: namespace.to_owned(),
+            environment: source.to_owned(),
+            prefix: prefix.to_owned(),
+            limit: ENTRIES_COUNTED,
+            cursor: String::new(),
+            // A note must not wait for a quorum.
+            read: Some(Consistency::Cached.options()),
+        };
+        let page = client.list(request).await?;
+        if !page.next_cursor.is_empty() {
+            return Ok(None);
+        }
+        served.extend(page.items.into_iter().map(|entry| (entry.key.clone(), entry)));
     }
-    let request = v1::ResolveRequest {
-        namespace: namespace.to_owned(),
-        environment: environment.to_owned(),
-        // A note must not wait for a quorum.
-        read: Some(Consistency::Cached.options()),
-        reveal: false,
+    let is_inherited = |entry: &v1::Entry| {
+        entry.environment != environment && !is_rollout(&entry.key, &entry.value)
     };
-    let mut values = client.resolve(request).await?.values;
-    values.retain(|value| value.source != environment && !is_rollout(&value.key, &value.value));
-    Ok(values)
+    Ok(Some(served.into_values().filter(is_inherited).collect()))
 }
 
 /// Prints the hints for a command that selected no key in a namespace.
