@@ -78,12 +78,16 @@ pub struct Denied {
 }
 
 impl Service {
+    /// Identifies the caller and charges the request to its rate limits. Handlers must still call
+    /// `authorize`. Fails if a ban or rate limit applies, the credentials are invalid or can't be
+    /// verified yet, or the caller has no role.
     pub async fn authenticate(&self, request: AuthRequest<'_>) -> Result<Admitted, Denied> {
         let _wait = Wait::start(Stage::Auth);
         let guards = &self.inner.guards;
         let client = guards.limits.client(request.peer, request.headers);
         note_source(client.ip());
-        let (now, now_ms) = (Instant::now(), wall_clock_ms());
+        let now = Instant::now();
+        let now_ms = wall_clock_ms();
         let AddressAdmission { rate_limit: address_limit, verified } =
             self.admit_address(&request, client, now, now_ms).await?;
         let source = Some(client.ip());
@@ -233,7 +237,8 @@ impl Service {
             return Err(Denied { error, rate_limit });
         }
         let mut caller = Caller::anyone().on(Some(client.ip()), request.request_id);
-        (caller.name, caller.rights) = (JOIN_ACTOR.into(), Arc::default());
+        caller.name = JOIN_ACTOR.into();
+        caller.rights = Arc::default();
         Ok(Admitted { caller, rate_limit })
     }
 
