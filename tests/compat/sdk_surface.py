@@ -77,7 +77,14 @@ def rust(tree: Path, work: Path) -> Iterator[Line]:
 
 
 def rust_requests(tree: Path) -> Iterator[Line]:
-    """Yields the fields of the `v1` structs that callers build. A new field breaks their struct literals."""
+    """Yields the fields of the `v1` structs that callers build. A new field breaks their struct literals.
+
+    The `EXTENSIBLE` requests have no literals. They get another subject, so that adding a released request to that
+    list is reported as a removal.
+    """
+    script = tree / "proto/build.rs"
+    listed = re.search(r"const EXTENSIBLE\b.*?=(.*?);", script.read_text(), re.S) if script.exists() else None
+    extensible = re.findall(r'"([\w.]+)"', listed[1]) if listed else []
     definitions = {
         subject.partition(".v1.")[2]: list(facts) for subject, facts in grpc(tree) if " enum " not in subject
     }
@@ -91,7 +98,10 @@ def rust_requests(tree: Path) -> Iterator[Line]:
     for name in sorted(requests):
         # All members of a `oneof` share one field.
         fields = (fact.partition(" in ")[2] or fact.split()[1].rstrip(":") for fact in definitions[name])
-        yield f"rust v1::{name}", [f"{field}!" for field in dict.fromkeys(fields)]
+        if name in extensible:
+            yield f"rust non_exhaustive v1::{name}", list(dict.fromkeys(fields))
+        else:
+            yield f"rust v1::{name}", [f"{field}!" for field in dict.fromkeys(fields)]
 
 
 def python_attributes(owner: type) -> dict[str, Any]:

@@ -6,9 +6,10 @@ import accepted
 import behavior
 import duplicates
 import pytest
+import sdk_surface
 import timing
 import wording
-from snapshot import RELEASES, SNAPSHOTS, V0_2
+from snapshot import RELEASES, SNAPSHOTS, V0_2, breaks, render
 
 
 def test_every_recorded_release_is_tested() -> None:
@@ -115,3 +116,20 @@ def test_only_unchanged_tests_are_duplicates(before: str, after: str, expected: 
     tests = [name for file in selected for name in duplicates.split(file).tests if name not in selected[file]]
     cases = duplicates.split(released / "tests/sdk-cases/calls.txt").tests
     assert [*tests, *cases] == expected.split()
+
+
+def test_only_extensible_requests_can_gain_fields(tmp_path: Path) -> None:
+    protos = tmp_path / "proto/llmconfig/v1"
+    protos.mkdir(parents=True)
+
+    def surface(extensible: str, fields: str) -> str:
+        (tmp_path / "proto/build.rs").write_text(f'const EXTENSIBLE: [&str; 1] = ["{extensible}"];')
+        service = "package llmconfig.v1; service Api { rpc Call(Get) returns (Get); }"
+        (protos / "api.proto").write_text(f"{service} message Get {{ {fields} }}")
+        return render(sdk_surface.rust_requests(tmp_path))
+
+    one, two = "bool a = 1;", "bool a = 1; bool b = 2;"
+    assert not list(breaks(surface("Get", one), surface("Get", two)))
+    assert list(breaks(surface("Get", two), surface("Get", one)))
+    assert list(breaks(surface("Other", one), surface("Other", two)))
+    assert list(breaks(surface("Other", one), surface("Get", one)))
