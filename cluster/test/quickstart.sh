@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests docs/get-started/quickstart.md. The commands that keep a terminal busy run in the background,
-# and cluster/smoke.sh runs the rest.
+# Tests docs/get-started/quickstart.md and the README's application. The commands that keep a terminal
+# busy run in the background, and cluster/smoke.sh runs the rest.
 #
 # Runs in separate network and PID namespaces, so the documented ports are free and all child
 # processes exit with the test.
@@ -31,6 +31,8 @@ wait_for() {
     done
 }
 
+python_block() { awk '/^```/ { inside = /python/; next } inside' "$1"; }
+
 ip link set lo up
 start cluster bash -c "$(cluster/test/block "$page" 'llm-config-manager dev --demo')"
 wait_for cluster 'Loaded sample data.*Press Ctrl-C'
@@ -40,8 +42,13 @@ diff <(awk '/^```/ { inside = /text/ && !seen++; next } inside' "$page") "$STATE
 cluster/smoke.sh "$page" "$STATE"
 wait_for application '30 days.*60 days.*30 days'
 
-start python python -c "$(awk '/^```/ { inside = /python/; next } inside' "$page")"
+start python python -c "$(python_block "$page")"
 wait_for python '30 days'
 bash -euo pipefail -c "$(cluster/test/block "$page" 'llm-config set')" >"$STATE/change.log" 2>&1
 wait_for python '60 days'
 echo "quickstart: both applications picked up the changed prompt"
+
+bash -euo pipefail -c "$(cluster/test/block README.md 'llm-config resolve')" >"$STATE/override.log" 2>&1
+start readme python -c "$(python_block README.md)"
+wait_for readme '^0\.2'
+echo "quickstart: the README's application read the production value"
