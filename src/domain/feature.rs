@@ -164,8 +164,10 @@ mod tests {
             "[Finalization, RestoreJumps, TargetSize, BackupCopies, Effects, Reviews, Erasure, ProposedSecrets, \
              TokenSuspension, UserDeletion, WorkloadClaims, AuditNotifications, CustomEnvironments, RolloutUsers, \
              ChildSchemas]",
+            "[Standbys, RestoreEvents, Creators, ValueOrigins, SecretComparisons, BanEscalation, UnchangedPuts, \
+             BindingReplacement, AccessHistory]",
         ];
-        assert_eq!([3, 4, 5, 6, 7].map(introduced_by), released);
+        assert_eq!([3, 4, 5, 6, 7, 8].map(introduced_by), released);
         assert_eq!(Feature::ALL.last().unwrap().format(), crate::COMMAND_FORMAT);
     }
 }

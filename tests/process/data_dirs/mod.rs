@@ -3,6 +3,7 @@
 
 mod format_6;
 mod format_7;
+mod format_8;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -215,7 +216,7 @@ pub fn generate_fixture(fixture: &Path) {
         "/api/v1/rollouts?ended=true",
         "/api/v1/configs/test/promoted/history",
     ];
-    for path in paths.into_iter().chain(format_7::PATHS) {
+    for path in paths.into_iter().chain(format_7::PATHS).chain(format_8::PATHS) {
         let reply = node.get(path).unwrap();
         assert_eq!(reply.status, 200, "{}", reply.body);
         responses.insert(path, json!([reply.status, reply.json()]));
@@ -226,7 +227,7 @@ pub fn generate_fixture(fixture: &Path) {
     fs::write(fixture.join("expected.json"), text).unwrap();
 }
 
-async fn write_directory(data_dir: &Path) {
+async fn start_replica(data_dir: &Path) -> Replica {
     let raft_listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let raft = raft_listener.local_addr().unwrap().to_string();
     let config = Config {
@@ -252,12 +253,18 @@ async fn write_directory(data_dir: &Path) {
         assert!(Instant::now() < ready_deadline, "timed out waiting for bootstrap");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let propose = async |operation| {
+    replica
+}
+
+async fn write_directory(data_dir: &Path) {
+    let replica = start_replica(data_dir).await;
+    let submit = async |command| {
         let deadline = Instant::now() + Duration::from_secs(30);
+        replica.propose(command, deadline).await.unwrap().result.unwrap();
+    };
+    let propose = async |operation| {
         let origin = Origin { source: "192.0.2.1".into(), node: 1, ..Origin::default() };
-        let command = Command::new("test", operation).from_origin(origin);
-        let outcome = replica.propose(command, deadline).await.unwrap();
-        outcome.result.unwrap();
+        submit(Command::new("test", operation).from_origin(origin)).await;
     };
     propose(Operation::Upgrade(COMMAND_FORMAT)).await;
     for operation in
@@ -268,8 +275,7 @@ async fn write_directory(data_dir: &Path) {
     }
     let bypass =
         Origin { clearance: Some(Clearance::Bypass("incident".into())), ..Origin::default() };
-    let command = Command::new("test", format_7::protected_write()).from_origin(bypass);
-    replica.propose(command, ready_deadline).await.unwrap().result.unwrap();
+    submit(Command::new("test", format_7::protected_write()).from_origin(bypass)).await;
     for version in 1..=4 {
         propose(set("deep", &format!("{{\"n\":{version},\"list\":[1,2.50,\"ü\"]}}"))).await;
     }
@@ -293,6 +299,10 @@ async fn write_directory(data_dir: &Path) {
         resealed: None,
     };
     propose(Operation::Rollback(rollback)).await;
+    let meta = query::meta(&replica.view()).unwrap();
+    for command in format_8::commands(&meta) {
+        submit(command).await;
+    }
     for number in 0..3 {
         propose(set("tail", &number.to_string())).await;
     }
