@@ -21,6 +21,15 @@ use excerpt::{clip, visible};
 
 /// Values of up to this length are shown whole.
 const SHORT_CHARS: usize = 40;
+/// In the diff of a longer value, the edit can be hard to find.
+const LONG_CHARS: usize = 100;
+
+/// Returns whether a plan shows a summary along with the diff of these JSON values.
+#[must_use]
+pub fn accompanies_diff(values: [Option<&str>; 2]) -> bool {
+    let [Some(old), Some(new)] = values else { return false };
+    old != new && [old, new].iter().all(|json| json.chars().nth(LONG_CHARS).is_some())
+}
 
 /// The first difference between two values. All text is short, printable and on one line.
 #[derive(Debug, Clone, PartialEq, Eq)]

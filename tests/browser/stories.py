@@ -62,11 +62,11 @@ def edits_and_rolls_back(user: User) -> None:
     user.expect_text("You are a support agent for Ada's Books.", "#result")
     user.inspect(user.page, "try")
     user.press("Review changes")
-    expect(user.page.locator("del, ins")).to_have_text(["brief", "cheerful"])
+    expect(user.page.locator(".difference").locator("del, ins")).to_have_text(["brief", "cheerful"])
     user.inspect(user.page, "review")
     user.press("Save to base")
     user.press("Roll back")
-    expect(user.page.locator(".plan").locator("del, ins")).to_have_text(["cheerful", "brief"])
+    expect(user.page.locator(".difference").locator("del, ins")).to_have_text(["cheerful", "brief"])
     user.press("Roll back to version 2")
     user.expect_text("Be kind, and be brief.")
 

@@ -121,7 +121,9 @@ fn history_shows_the_changed_words_their_author_and_their_approver() {
     cli.add_token("ben", "--role editor");
     let prompt = |days: u32| format!("{}within-{days}-days", "Be-kind.".repeat(20));
     cli.ok(&format!("set n k {} --string", prompt(30)));
-    cli.ok(&format!("set n k {} --string -e prod", prompt(60)));
+    let edit = format!("set n k {} --string -e prod", prompt(60));
+    cli.ok(&format!("{edit} --dry-run")).prints("summary: …").prints("within-[30 → 60]-days");
+    cli.ok(&edit);
     cli.ok(&format!("rollout start n k {} --string -e prod --steps 5,50", prompt(70)));
     cli.ok("rollout promote n k -e prod");
     cli.ok("policy set n -e prod --approvals 1");

@@ -7,6 +7,7 @@ use llm_config_client::v1;
 use llm_config_values::credentials::mask_credentials;
 use llm_config_values::json;
 use llm_config_values::rollout::{PREFIX, Rollout, is_rollout};
+use llm_config_values::summary::{self, Summary};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -238,10 +239,11 @@ impl Change {
         is_review: bool,
     ) -> String {
         let lines = |key: &str, mut values: [Option<Box<RawValue>>; 2]| {
+            let summary = summary_line(key, &values).unwrap_or_default();
             if !is_review {
                 values = mask_credentials(key, values.each_ref().map(Option::as_deref));
             }
-            diff::values(values[0].as_deref(), values[1].as_deref(), paint)
+            diff::values(values[0].as_deref(), values[1].as_deref(), paint) + &summary
         };
         let [old, new] = entries.map(value);
         let Some((stable, rollout)) = stable.zip(Rollout::read(&self.new.value)) else {
@@ -260,6 +262,14 @@ impl Change {
 
 fn value(entry: Option<&v1::Entry>) -> Option<Box<RawValue>> {
     raw(&entry.filter(|entry| !entry.secret && !entry.deleted)?.value).ok()
+}
+
+fn summary_line(key: &str, values: &[Option<Box<RawValue>>; 2]) -> Option<String> {
+    let values = values.each_ref().map(|value| value.as_deref().map(RawValue::get));
+    if !summary::accompanies_diff(values) {
+        return None;
+    }
+    Some(format!("summary: {}\n", Summary::of(key, values)?))
 }
 
 /// Describes the changes to the description and tags.

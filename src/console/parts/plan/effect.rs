@@ -5,6 +5,7 @@ use llm_config_domain::rollouts::rollout;
 use llm_config_domain::{Entry, Environment};
 use llm_config_service::Target;
 use llm_config_values::json::Tree;
+use llm_config_values::summary;
 use maud::{Markup, html};
 
 use crate::links::rollout_link;
@@ -79,10 +80,14 @@ fn stable_change(effect: &Effect) -> Markup {
     let names = [name("Before", before), name("After", after)];
     let diff_view = DiffView([&names[0], &names[1]], false);
     let values = [before, after].map(|entry| entry.and_then(value::tree));
+    let texts = [before, after].map(|entry| entry.and_then(value::json));
     html! {
         @match inline_change(effect, &values) {
             Some(change) => p.change { (change) small { (names.join(". ")) "." } },
-            None => (diff_view.values(values.each_ref().map(Option::as_ref))),
+            None => {
+                @if summary::accompanies_diff(texts) { p { (change::summary(effect)) } }
+                (diff_view.values(values.each_ref().map(Option::as_ref)))
+            }
         }
         @if let Some(after) = after {
             (details::render_diff(diff_view, [&before.map(|entry| entry.details.clone()).unwrap_or_default(), &after.details]))

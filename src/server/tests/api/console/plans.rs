@@ -213,7 +213,8 @@ async fn lists_show_the_words_that_an_override_changed() {
         node.put_as(ROOT, GREETING, &json!({"value": prompt, "env": env})).await.expect(201);
     }
     let user = User::signed_in(&node, ROOT).await;
-    let paths = ["", "history/app?env=production", "e/app/greeting?env=production"];
+    let paths =
+        ["", "history/app?env=production", "e/app/greeting?env=production", "revision?revision=2"];
     for path in paths {
         let page = user.open(&format!("/console/{path}")).await;
         assert_contains(&page, "within <del>30</del> → <ins>60</ins> days.");
