@@ -94,7 +94,7 @@ impl fmt::Display for Summary {
             }
             Edit::Text(excerpt) => write!(f, "{excerpt}")?,
             Edit::Reordered => f.write_str("(fields reordered)")?,
-            Edit::Unchanged => f.write_str("(same value)")?,
+            Edit::Unchanged => f.write_str("(same value as before)")?,
         }
         if self.has_more {
             f.write_str(" (and more)")?;

@@ -94,16 +94,19 @@ fn compared(entry: &Entry, earlier: &[&Entry]) -> Markup {
     let equal = earlier
         .iter()
         .find(|other| value::json(other).is_some_and(|other| change::is_same(other, json)));
-    let previous = earlier.iter().rfind(|other| !other.is_secret());
+    let preview = value::summary(entry);
+    if let Some(equal) = equal {
+        let name = variant::of(equal).unwrap_or_else(|| equal.address.environment.to_string());
+        return html! { (preview) small { "Same as " (name) } };
+    }
+    let Some(previous) = earlier.iter().rfind(|other| !other.is_secret()) else { return preview };
+    let values = [value::json(previous), Some(json)];
+    // Long values often start alike, and repeating that start would hide their difference.
+    let starts_alike = preview.0 == value::summary(previous).0;
     html! {
-        (value::summary(entry))
-        @if let Some(equal) = equal {
-            small { "Same as " (variant::of(equal).unwrap_or_else(|| equal.address.environment.to_string())) }
-        } @else if let Some(previous) = previous {
-            div { (badge("warn", format!("differs from {}", previous.address.environment))) }
-            @let values = [value::json(previous), Some(json)];
-            @if !values.into_iter().flatten().any(change::is_large) { (change::compare(entry.address.key.as_str(), values)) }
-        }
+        @if !starts_alike { (preview) }
+        div { (badge("warn", format!("differs from {}", previous.address.environment))) }
+        @if !values.into_iter().flatten().any(change::is_large) { (change::compare(entry.address.key.as_str(), values)) }
     }
 }
 

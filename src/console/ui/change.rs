@@ -90,7 +90,7 @@ pub(crate) fn compare(key: &str, values: [Option<&str>; 2]) -> Markup {
             Edit::Value { removed, added } => span.exact { (side(removed.as_deref())) " → " (side(added.as_deref())) },
             Edit::Text(words) => (excerpt(words)),
             Edit::Reordered => "fields reordered",
-            Edit::Unchanged => "same value",
+            Edit::Unchanged => "same value as before",
         }
         @if has_more { span.hint { " (and more)" } }
     }

@@ -38,7 +38,7 @@ impl Excerpt {
         let omitted = start - context_length(leading.iter().rev());
         let mut leading = visible(&leading[omitted..].concat());
         if omitted > 0 {
-            leading = format!("…{}", leading.trim_start());
+            leading = format!("…{}", leading.trim_start_matches([' ', '↵']));
         }
 
         // The context ends where the next edit starts.
@@ -48,7 +48,7 @@ impl Excerpt {
         let shown = context_length(common.map(|(token, _)| token));
         let mut trailing = visible(&old_rest[..shown].concat());
         if shown < old_rest.len().max(new_rest.len()) {
-            trailing = format!("{}…", trailing.trim_end());
+            trailing = format!("{}…", trailing.trim_end_matches([' ', '↵']));
         }
 
         let edit = [&removed[..removed_count], &added[..added_count]];

@@ -25,7 +25,7 @@ fn shows_the_words_that_changed() {
         (" help", "\u{a0}help", "You[␣ → \\u{a0}]help our customers.…"),
         ("kind.", "kind.\u{1b}", "…be brief and kind.[+\\u{1b}]"),
         (".", "!", "…help our customers[. → !] Refunds are… (and more)"),
-        ("30", "30", "(same value)"),
+        ("30", "30", "(same value as before)"),
     ] {
         assert_eq!(line(&json!(POLICY), &json!(POLICY.replace(from, to))), expected);
     }
