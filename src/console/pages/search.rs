@@ -54,6 +54,7 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
         } @else {
             @let results = call.service.search(&call.context(), search, term).await?;
             @let entries = listed(&call, &results.entries).await?;
+            @let omitted = results.entries.len() - entries.len();
             @let caption = count(entries.len(), "result") + if results.more { " so far" } else { "" };
             @if entries.is_empty() {
                 p.card { "No results found" @if results.more { " so far" } "." @if term.contains(' ') { " Multiple words are matched as an exact phrase." } }
@@ -62,20 +63,29 @@ pub(crate) async fn show(call: ConsoleCall) -> HandlerResult {
             } @else {
                 (table(&caption, ["Entry", "Match", "Updated"], entries.iter().map(|entry| [location(entry, environment), excerpt(entry, term), updated_by(entry)])))
             }
+            @if omitted > 0 && !deleted { p.hint { "Select “Include rollouts and proposals” to see " (count(omitted, "more result")) "." } }
             (next_page_link(&call, "search", &results))
         }
     };
     Ok(Page::new(if deleted { "Deleted entries" } else { "Search" }).render(&call, &main))
 }
 
-/// Omits rollouts and proposals, which have their own pages, unless the user asked for them. They
-/// can't be restored, so they are never listed as deleted entries.
+/// Omits rollouts and proposals, which have their own pages, unless the user asked for them. An
+/// environment serves its rollouts' candidates, so selecting one includes them. Neither can be
+/// restored, so they are never listed as deleted entries.
 async fn listed<'e>(call: &ConsoleCall, entries: &'e [Entry]) -> Result<Vec<&'e Entry>> {
+    let includes_proposals = call.query.has("all");
+    let includes_rollouts = includes_proposals || call.query.non_empty("env").is_some();
     let mut listed = Vec::new();
     for entry in entries {
-        let is_workflow =
-            proposal_link(&entry.address).is_some() || is_rollout(call, entry).await?;
-        if !is_workflow || call.query.has("all") && !entry.deleted() {
+        let is_listed = if proposal_link(&entry.address).is_some() {
+            includes_proposals && !entry.deleted()
+        } else if is_rollout(call, entry).await? {
+            includes_rollouts && !entry.deleted()
+        } else {
+            true
+        };
+        if is_listed {
             listed.push(entry);
         }
     }

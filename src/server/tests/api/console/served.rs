@@ -24,6 +24,9 @@ async fn filters_and_counts_follow_inheritance() {
         contains_all(&page, &[">prompt/kept<", "Inherited from base"]);
         assert!(!page.contains("prompt/replaced"), "{path}: {page}");
     }
+    let candidates = "/console/search?q=gpt-4o-mini";
+    assert_contains(&user.open(&format!("{candidates}&env=staging")).await, "1 result");
+    assert_contains(&user.open(candidates).await, "to see 1 more result");
     let filtered = user.open("/console/ns/app?env=production&contains=legacy").await;
     assert_contains(&filtered, "No entries match");
     contains_all(&user.open("/console/namespaces").await, &["2 in base", "2 in production"]);
