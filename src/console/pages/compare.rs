@@ -55,7 +55,10 @@ impl Side {
             (Some(entry), _) if entry.address.environment.as_str() == environment => {
                 format!("{environment}, version {}", entry.version)
             }
-            (Some(entry), _) => {
+            (Some(entry), Some(_)) => {
+                format!("{}, version {}", entry.address.environment, entry.version)
+            }
+            (Some(entry), None) => {
                 format!("{environment}, currently inherited from {}", entry.address.environment)
             }
         }
