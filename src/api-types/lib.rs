@@ -38,7 +38,9 @@ pub use entry::{
 pub use environment::{EnvironmentList, EnvironmentView};
 pub use identity::{BindingView, SuspensionView, UserBlockView, UserView};
 pub use json::{Json, JsonObject, present};
-pub use plan::{AppliedPlan, Effect, Notice, Plan, PlannedWrite, Revision, RevisionList, Served};
+pub use plan::{
+    AppliedPlan, Effect, Notice, Plan, PlannedWrite, Revision, RevisionList, Served, ValueSource,
+};
 pub use policy::{EffectivePolicyView, OverrideView, PolicyList, PolicyView};
 pub use rollout::{RolloutResult, RolloutView};
 pub use schema::Schema;

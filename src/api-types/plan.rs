@@ -105,6 +105,22 @@ document! {
         effects: Vec<Effect> => all,
         /// Null unless a proposal or a bypass wrote the revision.
         review: Option<crate::Review> => crate::some,
+        /// The likely sources of promoted values, for the first 20 effects. Omitted if there are none.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        #[schema(required = false)]
+        sources: Vec<ValueSource> => all,
+    }
+}
+
+document! {
+    /// An earlier version in another environment that has the same value as a promoted one. It is
+    /// inferred from the history that the caller can read, so it may not be the version that was copied.
+    ValueSource of ValueSource {
+        key: String,
+        environment: String,
+        version: u64,
+        /// The user who wrote or proposed that version.
+        author: String,
     }
 }
 

@@ -135,8 +135,40 @@ fn history_shows_the_changed_words_their_author_and_their_approver() {
         let row = history.stdout.lines().find(|row| row.contains("[70 → 90]")).unwrap();
         assert!(row.contains("  ada  ") && row.ends_with("approved by ben"), "{row}");
     }
-    cli.ok("history n -e prod").prints("rollout started at 5%: …");
+    cli.ok("history n -e prod").prints("rollout started at 5%: …").prints("(rollout promoted)");
     assert_eq!(cli.json("history n k -e prod")[0]["updated_by"], "ben");
+}
+
+#[test]
+fn history_shows_who_wrote_a_promoted_value() {
+    let cli = Cli::secured();
+    for name in ["ada", "ben", "cleo"] {
+        cli.add_token(name, "--role editor");
+    }
+    cli.add_token("dan", "--role viewer -e production");
+    let prompt = |days: u32| format!("{days}-{}within-{days}-days", "Be-kind.".repeat(40));
+    cli.ok(&format!("set n k {} --string", prompt(30)));
+    for days in [45, 60] {
+        cli.ok(&format!("set n k {} --string -e staging --token-file ben", prompt(days)));
+    }
+    cli.ok("set n short 1 -e staging");
+    // This copy is newer than the edit, but isn't the source.
+    cli.ok("promote n --from staging --to development --yes");
+    cli.ok("policy set n -e prod --approvals 1");
+    let id = cli.ok(&format!("{PROMOTE} --propose why --token-file ada")).stdout;
+    cli.ok(&format!("change approve {} --token-file cleo", id.trim()));
+
+    for line in ["history n -e prod", "history n k -e prod"] {
+        let history = cli.ok(line).prints("(same as staging@2 by ben)").omits("staging@1");
+        history.prints("(and more)").says("`history n --output json`");
+        cli.ok(&format!("{line} --token-file dan")).omits("same as");
+    }
+    cli.ok("history n short -e prod").omits("same as").omits("every edit");
+    let source = json!({"key": "k", "environment": "staging", "version": 2, "author": "ben"});
+    assert_eq!(cli.json("history n -e prod")[0]["sources"][0], source);
+
+    cli.ok("set n k hunter2 --string --secret -e staging");
+    cli.ok("history n -e prod").omits("same as staging");
 }
 
 #[test]

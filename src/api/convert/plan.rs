@@ -6,7 +6,7 @@ use llm_config_domain::effects::{Effect, Served, Write};
 use llm_config_domain::{Entry, Environment};
 use llm_config_proto::v1;
 use llm_config_service::error::ServiceError;
-use llm_config_service::{AppliedPlan, Notice, Plan, Revision, Revisions};
+use llm_config_service::{AppliedPlan, Notice, Plan, Revision, Revisions, ValueSource};
 
 use super::change::change;
 use super::{review, shared, timestamp};
@@ -41,6 +41,12 @@ pub(crate) fn applied(applied: AppliedPlan) -> v1::ApplyPlanResponse {
 }
 
 pub(crate) fn revisions(Revisions { page, incomplete }: Revisions) -> v1::ListRevisionsResponse {
+    let source = |ValueSource { address, version, author }| v1::ValueSource {
+        key: address.key.as_str().to_owned(),
+        environment: address.environment.to_string(),
+        version,
+        author,
+    };
     let revision = |item: Revision| v1::Revision {
         revision: item.revision,
         time: Some(timestamp(item.time_ms)),
@@ -48,6 +54,7 @@ pub(crate) fn revisions(Revisions { page, incomplete }: Revisions) -> v1::ListRe
         comment: item.comment,
         effects: item.effects.into_iter().map(effect).collect(),
         review: item.review.map(review),
+        sources: item.sources.into_iter().map(source).collect(),
     };
     v1::ListRevisionsResponse {
         items: page.items.into_iter().map(revision).collect(),

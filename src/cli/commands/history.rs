@@ -1,13 +1,15 @@
 //! The `history` command, which lists an entry's versions or an environment's revisions.
 
+use comfy_table::Table;
 use llm_config_api_types::Revision;
 use llm_config_client::v1;
 use llm_config_client::v1::plan_request::Intent;
+use serde::Serialize;
 
 use crate::args::{Format, History};
 use crate::commands::rollouts;
 use crate::output::history::{
-    Inherited, KEYS_SHOWN, is_truncated, revisions_table, versions_table,
+    Inherited, KEYS_SHOWN, Sources, is_truncated, omits_edits, revisions_table, versions_table,
 };
 use crate::output::view::{EntryView, views};
 use crate::output::{count, effects};
@@ -19,6 +21,8 @@ use crate::session::pagination::{self, PAGE_LIMIT};
 const REVISIONS_DEFAULT: usize = 100;
 /// The number of overrides that are compared with an inherited value. Each costs a request.
 const OVERRIDES_COMPARED: usize = 5;
+/// The number of pages of revisions that are searched for the sources of an entry's versions.
+const SOURCE_PAGES: usize = 3;
 
 pub(crate) async fn run(session: &Session, args: History) -> anyhow::Result<()> {
     match &args.key {
@@ -45,11 +49,13 @@ async fn versions(session: &Session, args: &History, key: &str) -> anyhow::Resul
     let result =
         hints::explain_missing(session, result, (&args.namespace, key), Lookup::History).await;
     let versions = EntryView::all(result?)?;
-    let inherited = match session.output.format {
-        Format::Table => inherited(session, args, &versions).await,
-        Format::Json | Format::Yaml => Inherited::new(),
+    let (inherited, sources) = match session.output.format {
+        Format::Table => {
+            (inherited(session, args, &versions).await, sources(session, args, &versions).await)
+        }
+        Format::Json | Format::Yaml => (Inherited::new(), Sources::new()),
     };
-    session.output.print(&versions, |versions| versions_table(versions, &inherited))?;
+    print(session, args, &versions, || versions_table(&versions, &inherited, &sources))?;
     rollouts::list::mention(session, &args.namespace, Some(key), read).await;
     Ok(())
 }
@@ -82,6 +88,37 @@ async fn inherited(session: &Session, args: &History, versions: &[EntryView]) ->
     inherited
 }
 
+/// Fetches the sources of long promoted values, which only the environment's revisions report.
+async fn sources(session: &Session, args: &History, versions: &[EntryView]) -> Sources {
+    let mut sources = Sources::new();
+    let comparable = versions.iter().take_while(|entry| !entry.secret);
+    let Some(oldest) = comparable.filter(|entry| is_truncated(entry.value_text())).last() else {
+        return sources;
+    };
+    let since = v1::point::At::Revision(oldest.revision.saturating_sub(1));
+    let mut request = v1::ListRevisionsRequest {
+        namespace: args.namespace.clone(),
+        environment: session.global.environment(),
+        since: Some(v1::Point { at: Some(since) }),
+        read: args.read.options(),
+        ..Default::default()
+    };
+    for _ in 0..SOURCE_PAGES {
+        // The server may be too old. The table is still useful without sources.
+        let Ok(page) = session.client.list_revisions(request.clone()).await else { break };
+        for item in page.items {
+            if let Some(source) = item.sources.into_iter().find(|source| source.key == oldest.key) {
+                sources.insert(item.revision, source);
+            }
+        }
+        if page.next_cursor.is_empty() {
+            break;
+        }
+        request.cursor = page.next_cursor;
+    }
+    sources
+}
+
 async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
     let mut request = v1::ListRevisionsRequest {
         namespace: args.namespace.clone(),
@@ -100,7 +137,7 @@ async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
         has_more = pagination::advance(&mut request.cursor, page.next_cursor)?;
     }
     items.iter_mut().flat_map(|item| &mut item.effects).for_each(effects::mask);
-    session.output.print(&views::<_, Revision>(items.clone()), |_| revisions_table(&items))?;
+    print(session, args, &views::<_, Revision>(items.clone()), || revisions_table(&items))?;
     if session.output.format == Format::Table {
         for item in &items {
             if let more @ 1.. = item.effects.len().saturating_sub(KEYS_SHOWN) {
@@ -121,5 +158,29 @@ async fn revisions(session: &Session, args: &History) -> anyhow::Result<()> {
         say!("warning: some history was removed, so changes or earlier values may be missing");
     }
     rollouts::list::mention(session, &args.namespace, None, request.read).await;
+    Ok(())
+}
+
+/// Prints a history. If its table leaves out some edits, explains how to see them.
+fn print(
+    session: &Session,
+    args: &History,
+    data: &impl Serialize,
+    build_table: impl FnOnce() -> Table,
+) -> anyhow::Result<()> {
+    let mut is_partial = false;
+    session.output.print(data, |_| {
+        let table = build_table();
+        is_partial = omits_edits(&table);
+        table
+    })?;
+    if is_partial {
+        // `diff` can't compare a first override with the value that was inherited at the time.
+        let namespace = &args.namespace;
+        say!(
+            "to see every edit, compare two versions with `diff`, or print the values before and \
+             after each change with `history {namespace} --output json` in the same environment"
+        );
+    }
     Ok(())
 }

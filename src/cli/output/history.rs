@@ -22,13 +22,25 @@ const WIDE_PERCENT: u16 = 28;
 
 /// The inherited value that an override replaced, by the override's version.
 pub(crate) type Inherited = HashMap<u64, String>;
+/// The likely source of each promoted version, by the revision that promoted it.
+pub(crate) type Sources = HashMap<u64, v1::ValueSource>;
 
 pub(crate) fn is_truncated(json: &str) -> bool {
     json.chars().nth(CELL_CHARS_MAX).is_some()
 }
 
+/// Returns whether a summary in the table leaves out some edits.
+pub(crate) fn omits_edits(table: &Table) -> bool {
+    let mut changes = table.column_cells_iter(CHANGE_COLUMN).flatten();
+    changes.any(|cell| cell.content().contains(" (and more)"))
+}
+
 /// Builds the table of an entry's versions, which are ordered newest first.
-pub(crate) fn versions_table(versions: &[EntryView], inherited: &Inherited) -> Table {
+pub(crate) fn versions_table(
+    versions: &[EntryView],
+    inherited: &Inherited,
+    sources: &Sources,
+) -> Table {
     // Versions from before the entry became a secret may contain that secret.
     let newest_secret = versions.iter().position(|entry| entry.secret).unwrap_or(versions.len());
     let comparable = &versions[..newest_secret];
@@ -41,7 +53,7 @@ pub(crate) fn versions_table(versions: &[EntryView], inherited: &Inherited) -> T
         [
             entry.version.to_string(),
             entry.revision.to_string(),
-            value_cell(entry, replaced),
+            value_cell(entry, replaced, sources.get(&entry.revision)),
             cell(&entry.updated_at),
             cell(author(&entry.updated_by, entry.review.as_ref())),
             display_or_dash(entry.rollout_id),
@@ -52,7 +64,11 @@ pub(crate) fn versions_table(versions: &[EntryView], inherited: &Inherited) -> T
     widen_changes(hide_unused(table, &["ROLLOUT", "REVIEW"]))
 }
 
-fn value_cell(entry: &EntryView, replaced: Option<&str>) -> String {
+fn value_cell(
+    entry: &EntryView,
+    replaced: Option<&str>,
+    source: Option<&v1::ValueSource>,
+) -> String {
     if entry.value.is_none() {
         return "(deleted)".to_owned();
     }
@@ -60,13 +76,20 @@ fn value_cell(entry: &EntryView, replaced: Option<&str>) -> String {
         return "(erased)".to_owned();
     }
     let json = entry.value_text();
-    if is_truncated(json)
-        && replaced.is_some()
+    if !is_truncated(json) {
+        return cell(json);
+    }
+    if replaced.is_some()
         && let Some(summary) = Summary::of(&entry.key, [replaced, Some(json)])
     {
-        return summary.to_string();
+        return with_source(summary.to_string(), source);
     }
-    cell(json)
+    with_source(cell(json), source)
+}
+
+fn with_source(change: String, source: Option<&v1::ValueSource>) -> String {
+    let Some(v1::ValueSource { environment, version, author, .. }) = source else { return change };
+    format!("{change} (same as {}@{version} by {})", cell(environment), cell(author))
 }
 
 /// Builds the table of an environment's revisions, whose effects must already be masked.
@@ -81,7 +104,7 @@ pub(crate) fn revisions_table(revisions: &[v1::Revision]) -> Table {
         [
             item.revision.to_string(),
             name(&effect.key),
-            summarized_change(effect).unwrap_or_else(|| whole_change(effect)),
+            change_cell(effect, &item.sources),
             or_dash(source.map_or("", |entry| &entry.environment)),
             time(item.time),
             or_dash(author(&item.author, review.as_ref())),
@@ -90,6 +113,11 @@ pub(crate) fn revisions_table(revisions: &[v1::Revision]) -> Table {
         ]
     });
     widen_changes(hide_unused(table, &["REVIEW"]))
+}
+
+fn change_cell(effect: &v1::Effect, sources: &[v1::ValueSource]) -> String {
+    let Some(summary) = summarized_change(effect) else { return whole_change(effect) };
+    with_source(summary, sources.iter().find(|source| source.key == effect.key))
 }
 
 /// Summarizes an effect, unless all of its values fit in a cell or one was erased.
@@ -108,6 +136,7 @@ fn summarized_change(effect: &v1::Effect) -> Option<String> {
         [None, None] => return Some(Summary::of(&effect.key, stable)?.to_string()),
         [None, Some(new)] => format!("rollout started at {}%", new.share),
         [Some(old), Some(new)] => format!("rollout {}% → {}%", old.share, new.share),
+        [Some(_), None] if promotes_rollout(effect) => "rollout promoted".to_owned(),
         [Some(old), None] => format!("rollout ended at {}%", old.share),
     };
     if entries[0] != entries[1] {
@@ -119,6 +148,12 @@ fn summarized_change(effect: &v1::Effect) -> Option<String> {
         [_, new] => [stable[1], new],
     };
     Some(format!("{step}: {}", Summary::of(&effect.key, values)?))
+}
+
+fn promotes_rollout(effect: &v1::Effect) -> bool {
+    let [Some(rollout), _] = effects::rollouts(effect) else { return false };
+    let [_, Some(stable)] = effects::stable(effect) else { return false };
+    rollout.rollout_id != 0 && stable.rollout_id == rollout.rollout_id
 }
 
 fn whole_change(effect: &v1::Effect) -> String {

@@ -89,10 +89,10 @@ pub(crate) fn hide_unused(mut table: Table, columns: &[&str]) -> Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::history::{Inherited, versions_table};
+    use crate::output::history::{Inherited, Sources, versions_table};
 
     fn history_table(versions: &[EntryView]) -> Table {
-        versions_table(versions, &Inherited::new())
+        versions_table(versions, &Inherited::new(), &Sources::new())
     }
 
     fn entry(value: &str) -> v1::Entry {

@@ -51,6 +51,7 @@ fn row(found: &Revision, can_revert: bool) -> [Markup; 5] {
             div {
                 (key_name(truncate(effect.key.as_str(), 100))) ": "
                 (change::summary(effect))
+                @if let Some(source) = found.sources.iter().find(|source| source.address.key == effect.key) { (history::same_as(source)) }
             }
         }
         @if effects.len() > KEYS_SHOWN { small { "and " (count(effects.len() - KEYS_SHOWN, "other change")) } }

@@ -3,7 +3,7 @@
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::{Action, Address, Entry};
 use llm_config_service::error::{Result, ServiceError};
-use llm_config_service::{HistoryRequest, Target};
+use llm_config_service::{HistoryRequest, Target, ValueSource};
 use maud::{Markup, html};
 
 use crate::links::{entry_link, redirect, rollout_link, version_diff_link};
@@ -60,6 +60,14 @@ pub(crate) fn rollback_link(entry: &Entry) -> String {
     entry_link("rollback", &Target::of(&entry.address), &[("version", &entry.version.to_string())])
 }
 
+/// Renders a link to the likely source of a promoted value, with its author.
+pub(crate) fn same_as(ValueSource { address, version, author }: &ValueSource) -> Markup {
+    let url = entry_link("e", &Target::of(address), &[("version", &version.to_string())]);
+    html! {
+        div.hint { "same as " a href=(url) { (address.environment.as_str()) "@" (version) } " by " (text(author)) }
+    }
+}
+
 /// Renders a page of an entry's versions, newest first.
 pub(crate) async fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Markup> {
     let changes = call.service.version_changes(&call.context(), versions).await?;
@@ -83,6 +91,7 @@ pub(crate) async fn list(call: &ConsoleCall, versions: &[Entry]) -> Result<Marku
                         }
                     }
                     @if let Some(effect) = &changed.effect { div { (change::summary(effect)) } }
+                    @if let Some(source) = &changed.source { (same_as(source)) }
                     (text(&entry.comment))
                     (variant::line(entry))
                     small {

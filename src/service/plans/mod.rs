@@ -17,6 +17,7 @@ mod revert;
 mod revisions;
 mod rollback;
 mod shapes;
+mod sources;
 mod stale;
 mod supersede;
 mod undo;

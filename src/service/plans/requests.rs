@@ -1,7 +1,7 @@
 //! Request and response types for plans. Their fields are documented in `plan.proto`.
 
-use llm_config_domain::Review;
 use llm_config_domain::effects::{Effect, Point, Write};
+use llm_config_domain::{Address, Review};
 
 use super::notices::{Notice, NoticeKind};
 use crate::approvals::stored::Change;
@@ -136,6 +136,14 @@ pub struct Revision {
     pub comment: String,
     pub effects: Vec<Effect>,
     pub review: Option<Review>,
+    pub sources: Vec<ValueSource>,
+}
+
+#[derive(Debug, Clone)]
+pub struct ValueSource {
+    pub address: Address,
+    pub version: u64,
+    pub author: String,
 }
 
 #[derive(Debug, Clone)]
@@ -151,4 +159,6 @@ pub struct VersionChange {
     pub previous_version: u64,
     /// The effect on the entry's environment. `None` if the earlier value is no longer stored.
     pub effect: Option<Effect>,
+    /// The likely source, if the version was promoted from another environment.
+    pub source: Option<ValueSource>,
 }

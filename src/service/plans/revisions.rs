@@ -7,12 +7,16 @@ use llm_config_domain::{Action, Address, Entry, Namespace, Need, Permissions, qu
 use llm_config_replica::View;
 
 use super::requests::{Revision, Revisions, RevisionsRequest, VersionChange};
+use super::sources::SourceSearch;
 use super::{can_read, readable_effects};
 use crate::error::Result;
 use crate::request::cursor::Listing;
 use crate::request::paging::{PAGE_BYTES, page_limit};
 use crate::request::{Listed, environment};
 use crate::{Context, Service};
+
+/// The number of keys in each revision whose source is looked up.
+const KEYS_TRACED: usize = 20;
 
 impl Service {
     pub async fn revisions(
@@ -68,17 +72,20 @@ fn version_change(
     // Versions from before the entry became a secret may contain that secret.
     let precedes_secret = last_secret.is_some_and(|version| entry.version < version);
     let address = entry.address.clone();
+    let revision = entry.revision;
     let previous_version = query::numbering(view, &address)?.before(entry.version, 1);
-    let state = State::at(view, Point::Revision(entry.revision.saturating_sub(1)));
+    let state = State::at(view, Point::Revision(revision.saturating_sub(1)));
     let effects = state.effects_in(&[address.environment], &[Arc::new(entry)])?;
     if state.missing().iter().any(|missing| missing.key == address.key) {
-        return Ok(VersionChange { previous_version, effect: None });
+        return Ok(VersionChange { previous_version, effect: None, source: None });
     }
     let mut effect = readable_effects(effects, permissions).pop();
+    let mut source = None;
     if let Some(effect) = &mut effect {
         effect.is_secret |= precedes_secret;
+        source = SourceSearch::new(view, permissions).find(effect, revision)?;
     }
-    Ok(VersionChange { previous_version, effect })
+    Ok(VersionChange { previous_version, effect, source })
 }
 
 fn list(
@@ -107,6 +114,12 @@ fn list(
         let order = environment.lookup_order();
         incomplete |= state.missing().iter().any(|address| order.contains(&address.environment));
         let effects = readable_effects(effects, permissions);
+        let mut search = SourceSearch::new(view, permissions);
+        let mut sources = Vec::new();
+        for effect in effects.iter().take(KEYS_TRACED) {
+            sources.extend(search.find(effect, first.revision)?);
+        }
+        bytes += search.bytes_read;
         versions.retain(|entry| can_read(permissions, &entry.address));
         let review = versions.iter().find_map(|entry| entry.review.as_deref()).cloned();
         versions.retain(|entry| !entry.comment.is_empty());
@@ -118,6 +131,7 @@ fn list(
                 comment: versions.first().map(|entry| entry.comment.clone()).unwrap_or_default(),
                 effects,
                 review,
+                sources,
             });
         }
     }

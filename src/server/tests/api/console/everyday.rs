@@ -82,3 +82,18 @@ async fn history_lists_what_one_environment_served() {
     let page = user.open("/console/history/app?env=base").await;
     contains_all(&page, &["limit: rollout started", "limit: rollout ended"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_links_a_promoted_value_to_its_source() {
+    let node = secured().await;
+    node.wait_until_upgraded().await;
+    let body = json!({"value": 1, "env": "staging"});
+    node.put_as(ROOT, "/api/v1/configs/app/k", &body).await.expect(201);
+    let plan = json!({"promote": {"namespace": "app", "from": "staging", "to": "production"}});
+    node.post_as(ROOT, "/api/v1/plan/apply", &json!({"plan": plan})).await.expect(200);
+    let user = User::signed_in(&node, ROOT).await;
+    for path in ["history/app", "e/app/k"] {
+        let page = user.open(&format!("/console/{path}?env=production")).await;
+        assert_eq!(href(&page, "staging@1"), "/console/e/app/k?env=staging&version=1");
+    }
+}
