@@ -35,11 +35,11 @@ def changes_of(state: State, write: a.EntryWrite | a.BulkWrite, require: Callabl
                     promote(state, changes, write, source, target)
             known = keys or used_keys(state, scope) | used_keys(state, (scope[0], environment))
             require(set(write.exclude) <= set(known), "an excluded key is not in the promotion")
-        case a.Rollback(place, None) if not state.before_latest(place).stored(place):
+        case a.Rollback(place, None) if not state.before_change(place).stored(place):
             if require(state.versions(place), "the entry has no history"):
-                serve_again(state, changes, state.before_latest(place), place)
+                serve_again(state, changes, state.before_change(place), place)
         case a.Rollback(place, version):
-            version = version or len(state.versions(place)) - 1
+            version = version or len(state.before_change(place).versions(place))
             if require(old := dict(enumerate(state.versions(place), 1)).get(version), "the version has no value"):
                 require(not (old and old.is_erased), "the version was erased")
                 require(restore(state, changes, place, old), "a secret becomes plaintext", 3)

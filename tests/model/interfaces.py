@@ -107,7 +107,7 @@ def cli(action: a.Action, state: State) -> str | None:
     run = f"cli {action.by}"
     match action:
         # The CLI refers the user to `delete` instead of removing a key.
-        case a.Rollback(place, None) if not state.before_latest(place).stable(place):
+        case a.Rollback(place, None) if not state.before_change(place).stable(place):
             return None
         # In the CLI, `--propose` confirms a promotion, so an unconfirmed proposal can't be expressed.
         case a.PromoteFrom(force=False, accept_routine=False) if action.propose:

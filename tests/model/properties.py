@@ -14,6 +14,8 @@ from deployment import Deployment
 from timeline import ABSENT, Snapshot, Timeline, encode, take_snapshot
 from world import KEYS, Place, is_granted
 
+from features import has_origins
+
 # Each fault has a guarantee, a symptom and details.
 Faults = Iterator[tuple[int, str, str]]
 # The commands that print the warnings of their plan.
@@ -64,6 +66,8 @@ class Properties:
         except (HTTPError, ValueError):
             # The entry or the version doesn't exist.
             return attempt
+        if version == "latest" and has_origins():
+            revision = self.skip_repeats(action.place, revision)
         before = self.timeline.before(revision)
         after = self.timeline.after(revision)
         places = [Place(*action.scope, key) for key in KEYS]
@@ -77,6 +81,16 @@ class Properties:
         attempt.targets = {place: target.served[place] for place in places}
         attempt.undoes_edit = target is before and not isinstance(after.cause, a.UNDOING)
         return attempt
+
+    def skip_repeats(self, place: Place, revision: int) -> int:
+        """Returns the revision that introduced the plaintext value that `revision` wrote to an entry."""
+        old = self.timeline.before(revision).served[place]
+        new = self.timeline.after(revision).served[place]
+        if new.is_secret or old.stable != new.stable:
+            return revision
+        if not (old.source and new.source and old.source[0] == new.source[0] == place):
+            return revision
+        return self.skip_repeats(place, int(self.deployment.revision(*place, str(old.source[1]))))
 
     def check_success(self, attempt: Attempt) -> Faults:
         """Observes the result of an action that succeeded."""

@@ -9,6 +9,8 @@ from actions import BulkWrite, EntryWrite
 from assignment import receives_candidate
 from world import ENVIRONMENTS, KEYS, LAYERS, MASK, PLACES, PROTECTS, UNUSABLE, USERS, Place, is_granted
 
+from features import has_origins
+
 
 class Value(NamedTuple):
     data: Any
@@ -177,6 +179,14 @@ class State:
     def before_latest(self, place: Place) -> "State":
         """Returns the state before the entry's latest version."""
         return self.at(max(self.last_written(place) - 1, 0))
+
+    def before_change(self, place: Place) -> "State":
+        """Returns the state that a rollback returns to by default. It skips repeated plaintext values."""
+        value = self.stored(place)
+        before = self.before_latest(place)
+        while has_origins() and value and not value.is_secret and value == before.stored(place):
+            before = self.at(self.revision_of(place, len(before.versions(place))) - 1)
+        return before
 
     def shares_rollout(self, other: "State", place: Place) -> bool:
         ours, theirs = self.rollouts.get(place), other.rollouts.get(place)

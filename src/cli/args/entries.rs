@@ -257,7 +257,7 @@ pub(crate) struct ReadTarget {
 pub(crate) struct Rollback {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// Version to restore [default: what was served before the latest version].
+    /// Version to restore [default: what was served before the latest change].
     #[arg(value_name = "VERSION")]
     pub(crate) version: Option<u64>,
     /// Preview the change without writing it.

@@ -13,16 +13,16 @@ use crate::request::ConsoleCall;
 use crate::ui::page::Page;
 use crate::ui::widgets::hidden;
 
-/// Previews a rollback to `version`. Without one, the plan undoes the latest version.
+/// Previews a rollback to `version`. Without one, the plan undoes the latest change.
 pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
     let target = call.target()?;
     let versions = history::versions(&call, &target.parse()?).await?.0;
     let Some(latest) = versions.first() else { return redirect(&entry_link("e", &target, &[])) };
     let named = call.query.number("version")?;
-    let previous = call.service.previous_version(latest)?;
+    let previous = call.service.default_rollback_version(latest)?;
     let version = named.unwrap_or(previous);
     if version == 0 || versions.iter().any(|old| old.version == version && old.deleted()) {
-        // Returning to an older deletion is not an undo of the latest version.
+        // Returning to an older deletion is not an undo of the latest change.
         return deletion_page(&call, version == previous).await;
     }
     let (title, verb, expected) = match latest.deleted() {
@@ -34,6 +34,11 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
         version: named,
         expected_version: Some(expected),
     };
+    let preview = plan::preview(&call, intent).await?;
+    // After many repeated writes, the deletion is beyond the first page of the history.
+    if named.is_none() && preview.writes.first().is_some_and(|write| write.after.deleted()) {
+        return deletion_page(&call, true).await;
+    }
     let label = format!("{verb} version {version}");
     let form = PlanForm {
         action_url: entry_link("difference", &target, &[]),
@@ -47,7 +52,7 @@ pub(crate) async fn confirm(call: ConsoleCall) -> HandlerResult {
         },
     };
     let main = html! {
-        (form.render(&call, &plan::preview(&call, intent).await?).await)
+        (form.render(&call, &preview).await)
         div.columns { div.card { h2 { "History" } (history::list(&call, &versions).await?) } }
     };
     Ok(Page::new(title).for_entry(&target).preserve_input(true).render(&call, &main))

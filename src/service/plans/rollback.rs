@@ -1,14 +1,30 @@
-//! Drafts the writes that restore a version of one entry, or undo its latest version.
+//! Drafts the writes that restore a version of one entry, or undo its latest change.
 
-use llm_config_domain::effects::{Point, version_at};
-use llm_config_domain::{Address, Entry, Permissions, query};
+use llm_config_domain::effects::{Point, recent_versions, version_at};
+use llm_config_domain::query::QueryError;
+use llm_config_domain::rollouts::rollout;
+use llm_config_domain::{Address, Entry, Permissions, Rejection, query};
 use llm_config_replica::View;
 use llm_config_values::shell_quoted;
+use tokio::task::block_in_place;
 
-use super::draft::Draft;
+use super::draft::{Draft, is_same, plaintext};
 use super::undo::{Undo, exposes_secret};
+use crate::Service;
 use crate::error::{Result, ServiceError};
 use crate::request::query_error;
+
+/// The number of versions that are searched for the latest change, unless the history limit is lower.
+const LOOKBACK_VERSIONS: usize = 1_000;
+
+impl Service {
+    /// Returns the number of the version that a rollback returns to by default, which may be a
+    /// deletion, or 0 if there is none. `latest` is the entry's latest version.
+    pub fn default_rollback_version(&self, latest: &Entry) -> Result<u64> {
+        let change = block_in_place(|| latest_change(&self.replica().view(), latest))?;
+        self.previous_version(&change)
+    }
+}
 
 pub(super) fn draft(
     view: &View,
@@ -57,23 +73,57 @@ fn restore(view: &View, permissions: &Permissions, old: Entry) -> Result<Draft> 
     Ok(Draft { restored_version: Some(version), ..undo.finish()? })
 }
 
+/// Returns whether `later` only wrote `earlier` again, as a retried job does.
+fn is_repeat(earlier: &Entry, later: &Entry) -> bool {
+    // Comparing secrets requires `reveal`, and a rollout has state outside its value.
+    let is_comparable = plaintext(later).is_some() && rollout(later).is_none();
+    is_comparable && is_same(Some(earlier), Some(later))
+}
+
+/// Returns the version that introduced the value of `latest`, or the oldest version searched.
+fn latest_change(view: &View, latest: &Entry) -> Result<Entry> {
+    let mut change = latest.clone();
+    for earlier in recent_versions(view, latest)?.take(LOOKBACK_VERSIONS) {
+        let earlier = earlier?;
+        // Only the last version of each revision was ever served.
+        if earlier.revision == change.revision {
+            continue;
+        }
+        if !is_repeat(&earlier, &change) {
+            break;
+        }
+        change = earlier;
+    }
+    Ok(change)
+}
+
 fn undo_latest(view: &View, permissions: &Permissions, address: &Address) -> Result<Draft> {
     let not_found = |what| ServiceError::NotFound { what, revision: None };
     let Some(latest) = version_at(view, address, Point::NOW)? else {
         return Err(not_found(format!("entry {address} not found")));
     };
-    let before = Point::Revision(latest.revision - 1);
+    let change = latest_change(view, &latest)?;
+    let before = Point::Revision(change.revision - 1);
     let mut undo = Undo::new(view, permissions, before, "rollback of the new entry".into());
     let previous = undo.then.stored(address)?;
     let is_retained = match &previous {
         // The change log can keep a version that is no longer part of the history.
-        Some(_) => query::meta(view)?.history_limit > 1,
+        Some(entry) => !matches!(
+            query::get_version(view, address, entry.version),
+            Err(QueryError::Rejected(Rejection::Compacted { .. }))
+        ),
         None => undo.then.missing().is_empty(),
     };
     if !is_retained {
         let what =
             "the entry's previous version is no longer retained; use `set` to change its value";
         return Err(not_found(what.into()));
+    }
+    if previous.as_ref().is_some_and(|entry| is_repeat(entry, &change)) {
+        let reason = format!(
+            "is required, because the last {LOOKBACK_VERSIONS} versions have the same value"
+        );
+        return Err(ServiceError::invalid("version", reason));
     }
     let Some(version) = previous.map(|entry| entry.version) else {
         undo.serve_again(address)?;

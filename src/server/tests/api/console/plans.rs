@@ -238,3 +238,16 @@ async fn plans_label_edge_once_it_has_entries() {
         assert_eq!(page.contains(">edge<"), is_labeled, "{page}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rollback_page_skips_repeated_versions() {
+    let node = single_node().await;
+    let user = User::anonymous(&node);
+    for greeting in ["good", "bad", "bad"] {
+        node.put(GREETING, json!({"value": greeting})).await;
+    }
+    let page = user.open("/console/rollback/app/greeting").await;
+    assert!(page.contains("The value from version 1 will be saved"));
+    assert_eq!(user.press(&page, "do=save", &[]).await.status, 303);
+    assert_eq!(value(&node, GREETING).await, "good");
+}

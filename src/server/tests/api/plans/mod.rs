@@ -3,6 +3,7 @@
 mod guards;
 mod notices;
 mod proposed_promotions;
+mod repeated_writes;
 mod revert;
 
 use crate::support::*;
