@@ -304,7 +304,7 @@ pub(crate) enum Kind {
     Router,
     /// Message templates with a model and parameters. Use for `prompt/*`.
     Prompt,
-    /// Like `prompt`, but also accepts text prompts, which SDKs before 0.4 can't render.
+    /// Like `prompt`, but also accepts text prompts.
     AnyPrompt,
 }
 
