@@ -187,6 +187,16 @@ fn undo_keeps_a_rotated_secret_out() {
 }
 
 #[test]
+fn undo_warns_before_it_inherits_a_rewritten_secret() {
+    let cli = Cli::start();
+    for write in ["leaked", "rotated -e production", "leaked"] {
+        cli.ok(&format!("set n k {write} --string --secret"));
+    }
+    cli.fails("revert --revision 2", 1, "may be an earlier secret").omits("leaked");
+    assert_eq!(served(&cli, "k"), "rotated");
+}
+
+#[test]
 fn long_plan_shows_the_warnings_of_its_last_key() {
     let cli = Cli::start();
     import_50(&cli, "staging", 1);

@@ -18,6 +18,8 @@ use crate::error::Result;
 use crate::secrets::compare::Comparisons;
 
 const EARLIER_SECRET: &str = "restores an earlier secret, which may have been revoked";
+const INHERITED_SECRET: &str =
+    "inherits a value that may be an earlier secret, and may have been revoked";
 const SUGGESTION: &str = "if you intend this, run";
 
 struct Search<'a> {
@@ -60,8 +62,11 @@ pub(super) fn notices(
                 if !used.contains(&environment) && environment != effect.environments[0] {
                     continue;
                 }
-                if let Some(notice) = search.notice(effect, &address)? {
-                    notices.push(notice);
+                let Some(notice) = search.notice(effect, &address)? else { continue };
+                // A warning must not hide the conflict of another environment.
+                let is_conflict = notice.kind == NoticeKind::Conflict;
+                notices.push(notice);
+                if is_conflict {
                     break;
                 }
             }
@@ -110,15 +115,23 @@ impl Search<'_> {
                 return Ok(Some(self.describe(address, new, &withdrawal)));
             }
         }
-        // A secret can also be revoked without being replaced.
-        let writes_secret =
-            self.written.get(address).copied().flatten().is_some_and(Value::is_secret);
-        if writes_secret && self.draft.origin == ValueOrigin::Undo {
-            return Ok(Some(
-                NoticeKind::Warning.at(address, EARLIER_SECRET).about(Topic::Withdrawn),
-            ));
+        Ok(self.uncompared_secret(address, after.entry.as_deref()))
+    }
+
+    /// Warns about any secret that an undo starts to serve. An undo doesn't decrypt secrets, so it
+    /// misses one that was encrypted again. A secret can also be revoked without being replaced.
+    fn uncompared_secret(&self, address: &Address, served: Option<&Entry>) -> Option<Notice> {
+        if self.draft.origin != ValueOrigin::Undo {
+            return None;
         }
-        Ok(None)
+        let is_visible_secret =
+            |entry: &Entry| entry.is_secret() && can_read(self.permissions, &entry.address);
+        let message = match self.written.get(address)? {
+            Some(value) if value.is_secret() => EARLIER_SECRET,
+            None if served.is_some_and(is_visible_secret) => INHERITED_SECRET,
+            _ => return None,
+        };
+        Some(NoticeKind::Warning.at(address, message).about(Topic::Withdrawn))
     }
 
     fn has_same_value(&self, old: &Entry, new: &Entry) -> bool {
