@@ -175,15 +175,15 @@ pub(super) fn membership_notes(target: Option<u32>, members: &[MemberView]) -> V
 }
 
 async fn finalize(session: &Session, skip_backup: bool) -> anyhow::Result<()> {
+    const OLDER_MEMBER: &str =
+        "cannot finalize the upgrade: a member runs an older release; see `llm-config status`";
     // Find the leader first, so that every request waits for the same backup.
-    session.client.status().await?;
+    let members = session.client.status().await?.members;
     let upgrade = loop {
         let response = session.client.finalize_upgrade(v1::FinalizeUpgradeRequest { skip_backup });
         let upgrade = match response.await {
             Err(error) if error.rejection().is_some_and(|it| it.code == "UNIMPLEMENTED") => {
-                anyhow::bail!(
-                    "cannot finalize the upgrade: a member runs an older release; see `llm-config status`"
-                )
+                anyhow::bail!(OLDER_MEMBER)
             }
             result => UpgradeView::from(result?),
         };
@@ -191,6 +191,13 @@ async fn finalize(session: &Session, skip_backup: bool) -> anyhow::Result<()> {
             break upgrade;
         }
     };
+    // A leader that isn't upgraded yet doesn't know the new format, and reports its own as finalized.
+    let is_older_leader = upgrade.supported_format < u32::from(llm_config_domain::COMMAND_FORMAT);
+    let mut versions = members.iter().map(|member| &member.version).filter(|text| !text.is_empty());
+    let is_mixed = versions.next().is_some_and(|first| versions.any(|other| other != first));
+    if is_older_leader && is_mixed {
+        anyhow::bail!(OLDER_MEMBER);
+    }
     if let Some(name) = &upgrade.backup {
         say!(
             "node {} saved backups/{name}, which the previous release can restore",

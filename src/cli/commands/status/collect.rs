@@ -105,7 +105,9 @@ pub(crate) async fn collect_status(
         Some(((backups.state != UNKNOWN, rank), backups))
     });
     let (upgrades, uploads) = futures::join!(join_all(upgrades), join_all(uploads));
-    let upgrade = upgrades.into_iter().flatten().max_by_key(|(rank, _)| *rank);
+    // Only an upgraded node knows that there is an upgrade to finalize.
+    let upgrades = upgrades.into_iter().flatten();
+    let upgrade = upgrades.max_by_key(|(rank, upgrade)| (upgrade.supported_format, *rank));
     let uploads = uploads.into_iter().flatten().max_by_key(|(rank, _)| *rank);
     let (mut view, waiting) = (view(responses, &details), waiting.borrow());
     view.upgrade = upgrade.map(|(_, upgrade)| upgrade.into());
