@@ -85,6 +85,10 @@ ACCEPTED: dict[str, list[str]] = {
         "3cb22cb2 released node: *rollouts are listed across namespaces*",
         "3cb22cb2 current rust: *rollouts are listed across namespaces*",
     ],
+    "`backup verify` promises that the same release can restore the file, so success would be wrong for format 8.": [
+        "3cb22cb2 released cli: */backup.md #2 `llm-config backup verify store.backup` no longer exits with 0",
+        "3cb22cb2 released cli: */backup.md #2 `llm-config backup verify store.backup` now exits with 1",
+    ],
     "A restarted rollout served a candidate that needs a variable that the application never passes.": [
         f"3cb22cb2 current {sdk}: *a rejection lasts until the rollout ends or its candidate changes*"
         for sdk in ("python", "node", "rust")

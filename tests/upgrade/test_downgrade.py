@@ -1,4 +1,4 @@
-"""Under load, upgrades a cluster, downgrades it and upgrades it again. The upgrade from 0.3 is then finalized."""
+"""Under load, upgrades a cluster, downgrades it, upgrades it again and finalizes the upgrade."""
 
 import json
 from pathlib import Path
@@ -12,7 +12,7 @@ from launcher import TIMEOUT, Cluster, Node, Ports, cli, free_ports, server, unt
 from load import COUNTERS, check_counters, writers
 from rolling import VARIABLES, check_states_match, metrics, restart, start
 
-OLD_FORMAT, NEW_FORMAT = 6, 8
+NEW_FORMAT = 8
 
 
 def use_features(company: Company, name: str, binary: Path) -> dict[str, tuple[int, int, int]]:
@@ -94,6 +94,14 @@ def active_formats(cluster: Cluster) -> set[float]:
     return {metrics(node, "llm_config_format_active")[0] for node in cluster.nodes}
 
 
+def wait_for_applications(applications: list[released.Application], acknowledged: dict[str, int]) -> None:
+    def has_caught_up(application: released.Application) -> bool:
+        values = application.values_for(["user"])["user"]
+        return all(values.get(key, 0) >= count for key, count in acknowledged.items())
+
+    until(lambda: all(map(has_caught_up, applications)), "the released SDKs receive the acknowledged writes")
+
+
 def use_format_7(company: Company, name: str, binary: Path) -> None:
     """Adds the records that 0.4 introduced to those of `use_features`."""
     for line in (
@@ -106,38 +114,12 @@ def use_format_7(company: Company, name: str, binary: Path) -> None:
         company.run(line, binary=binary)
 
 
-@pytest.mark.parametrize("release", [released.V0_4], ids=["3cb22cb2"])
-def test_upgrade_from_format_7_can_be_undone(company: Company, release: released.Release) -> None:
-    cluster = company.cluster
-    until(lambda: active_formats(cluster) == {7}, "format 7 is active")
-    for line in ("lab key 1", "lab key 1 --env production"):
-        company.run(f"set {line}")
-    counts = dict.fromkeys(COUNTERS[:2], 0)
-    callers: dict[str, tuple[int, int, int]] = {}
-    stages: dict[str, dict[str, Any]] = {}
-
-    with writers(company, counts) as wait_for_writes:
-        for name, cli_binary, next_server in (
-            ("released", release.cli, server()),
-            ("upgraded", cli(), release.server),
-            ("downgraded", release.cli, server()),
-        ):
-            callers |= use_features(company, name, cli_binary)
-            use_format_7(company, name, cli_binary)
-            stages[name] = read_features(company, cluster.leader(), name)
-            for node in cluster.nodes:
-                restart(node, next_server)
-                wait_for_writes()
-                check_states_match(cluster, node)
-            assert {stage: read_features(company, cluster.leader(), stage) for stage in stages} == stages
-            company.check_access(callers)
-            company.run("audit verify")
-    check_counters(company, counts)
-
-
-@pytest.mark.parametrize("release", [released.V0_3], ids=["9a9eae1d"])
-def test_upgrade_can_be_undone_until_finalized(company: Company, release: released.Release) -> None:
+@pytest.mark.parametrize(
+    ("release", "old_format"), [(released.V0_3, 6), (released.V0_4, 7)], ids=["9a9eae1d", "3cb22cb2"]
+)
+def test_upgrade_can_be_undone_until_finalized(company: Company, release: released.Release, old_format: int) -> None:
     cluster, run, directory = company.cluster, company.run, company.cluster.directory
+    until(lambda: active_formats(cluster) == {old_format}, "the release's format is active")
     for line in ("lab key 1", "lab key 1 --env production", "shop model 1"):
         run(f"set {line}")
     released.build_applications(directory, release)
@@ -147,6 +129,8 @@ def test_upgrade_can_be_undone_until_finalized(company: Company, release: releas
 
     def write_stage(name: str, binary: Path) -> None:
         callers.update(use_features(company, name, binary))
+        if old_format >= 7:
+            use_format_7(company, name, binary)
         stages[name] = read_features(company, cluster.leader(), name)
 
     def check_stages(node: Node) -> None:
@@ -160,6 +144,7 @@ def test_upgrade_can_be_undone_until_finalized(company: Company, release: releas
         for node in nodes:
             restart(node, binary)
             wait_for_writes()
+            wait_for_applications(applications, dict(counts))
             check_states_match(cluster, node)
         check_stages(nodes[0])
 
@@ -176,7 +161,7 @@ def test_upgrade_can_be_undone_until_finalized(company: Company, release: releas
             join_from_snapshot(company)
             backups = {directory / "manual.backup": checkpoint()}
             run("backup create manual.backup", binary=cli())
-            assert active_formats(cluster) == {OLD_FORMAT}
+            assert active_formats(cluster) == {old_format}
 
             # A crash makes the old binary replay a log that the new binary wrote.
             *others, joined = cluster.nodes
@@ -188,9 +173,13 @@ def test_upgrade_can_be_undone_until_finalized(company: Company, release: releas
 
             switch(others, server())
             write_stage("mixed", cli())
-            run(f"cluster finalize --yes --endpoints {others[0].address}", binary=cli(), fails=True)
+            for leader in (others[0], joined):
+                if cluster.leader() is not leader:
+                    run(f"cluster transfer-leader --to {leader.number}")
+                run(f"cluster finalize --yes --endpoints {others[0].address}", binary=cli(), fails=True)
+                assert "not finalized" in run("status", binary=cli())
             switch([joined], server())
-            assert active_formats(cluster) == {OLD_FORMAT}
+            assert active_formats(cluster) == {old_format}
 
             earlier, contents = set(directory.glob("node-*/backups/*.backup")), checkpoint()
             for _ in range(2):
@@ -201,6 +190,7 @@ def test_upgrade_can_be_undone_until_finalized(company: Company, release: releas
             until(lambda: active_formats(cluster) == {NEW_FORMAT}, "every node uses the new format")
             assert cluster.call("GET", "cluster")["upgrade"]["active_format"] == NEW_FORMAT
             write_stage("finalized", cli())
+            write_stage("final-old-cli", release.cli)
             wait_for_writes()
 
         check_counters(company, counts)
