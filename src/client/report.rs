@@ -58,6 +58,7 @@ struct State {
     report: Report,
     /// Whether there is anything to report yet.
     is_ready: bool,
+    is_stopped: bool,
     schedule: Schedule,
     /// The last report that a node accepted, or that was flushed.
     delivered: Report,
@@ -85,6 +86,7 @@ impl Reporter {
         let state = State {
             report: Report::default(),
             is_ready: false,
+            is_stopped: false,
             schedule: Schedule::new(Instant::now()),
             delivered: Report::default(),
             node: None,
@@ -149,7 +151,9 @@ impl Reporter {
             let report = self.next_report().await;
             let token = self.client.credential();
             let node = self.pick_node(failed_node.as_deref());
-            self.state().node.clone_from(&node);
+            if !self.register(node.clone()) {
+                std::future::pending::<()>().await;
+            }
             let result = self.send(node.as_deref(), TIMEOUT, &report).await;
             let mut state = self.state();
             match result {
@@ -165,6 +169,22 @@ impl Reporter {
                 }
             }
         }
+    }
+
+    /// Prevents further reports from [`Self::run`]. An aborted task can still be running on another
+    /// thread, and would register the client again while it departs.
+    pub(crate) fn stop(&self) {
+        self.state().is_stopped = true;
+    }
+
+    /// Records the node that receives the next report. Returns `false` after [`Self::stop`].
+    fn register(&self, node: Option<Arc<str>>) -> bool {
+        let mut state = self.state();
+        if state.is_stopped {
+            return false;
+        }
+        state.node = node;
+        true
     }
 
     /// Waits until a report is due, and records that it is being sent.

@@ -41,7 +41,12 @@ impl Task {
         let is_dropped = Arc::default();
         let running = Mutex::new(spawn(&subscriber, &is_dropped, first));
         let flushed = Arc::clone(&subscriber);
-        let flush = Box::new(move || flush(&*flushed));
+        let flush = Box::new(move || {
+            if let Some(reporter) = &flushed.updater().reporter {
+                reporter.stop();
+            }
+            flush(&*flushed);
+        });
         let flag = Arc::clone(&is_dropped);
         let start = Box::new(move || {
             Handle::try_current().ok()?;
