@@ -153,7 +153,8 @@ pub(crate) async fn run(session: &Session, args: Status) -> anyhow::Result<()> {
         }
         return Ok(());
     };
-    let (output, paint) = (session.output, session.output.paint);
+    let output = session.output;
+    let paint = output.paint;
     let redraws = output.format == Format::Table && io::stdout().is_terminal();
     loop {
         let view = collect_status(&session.global, &session.options).await?;
