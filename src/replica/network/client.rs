@@ -26,6 +26,7 @@ use tonic::{Code, Request, Status};
 use super::connections::{Link, PeerClient, Purpose};
 use super::peer_identity;
 use crate::cluster::confirmed;
+use crate::cluster::ping::root_cause;
 use crate::format::ENTRIES_FORMAT;
 use crate::format::codec::{
     entry_to_proto, log_id_from_proto, log_id_to_proto, required_vote, vote_to_proto,
@@ -303,7 +304,7 @@ fn timed_out(operation: &str) -> RPCError<Types> {
 /// Maps every RPC failure to `Unreachable` so that openraft backs off. Retrying immediately
 /// wouldn't help even if the peer was reached and rejected the request.
 pub(crate) fn rpc_error(status: &Status) -> RPCError<Types> {
-    unreachable(&format!("{}: {}", status.code(), status.message()))
+    unreachable(&format!("{}: {}", status.code(), root_cause(status)))
 }
 
 impl NetBackoff<Types> for Peer {

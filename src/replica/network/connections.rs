@@ -80,16 +80,35 @@ struct Errors {
     /// See `cluster::links`.
     link_check: Option<String>,
     drops_large_messages: bool,
-    /// The last failed call on a connection other than the control connection, and when it expires.
-    call: Option<(Instant, String)>,
+    calls: Option<FailedCalls>,
     /// When the last failure of a forwarded write expires.
     forward_failing_until: Option<Instant>,
 }
 
+/// A series of failed calls on connections other than the control connection.
+struct FailedCalls {
+    last_error: String,
+    expires_at: Instant,
+    /// The first failure after this time is logged. `None` once it has been.
+    log_after: Option<Instant>,
+}
+
 impl Errors {
     fn recent_call(&self) -> Option<&String> {
-        let (expires_at, error) = self.call.as_ref()?;
-        (Instant::now() < *expires_at).then_some(error)
+        let calls = self.calls.as_ref()?;
+        (Instant::now() < calls.expires_at).then_some(&calls.last_error)
+    }
+
+    /// Adds a failure to the current series, or starts a new one. Returns whether to log it.
+    fn add_call(&mut self, mut failure: FailedCalls, now: Instant) -> bool {
+        if let Some(series) = &self.calls
+            && now < series.expires_at
+        {
+            failure.log_after = series.log_after;
+        }
+        let should_log = failure.log_after.take_if(|time| *time <= now).is_some();
+        self.calls = Some(failure);
+        should_log
     }
 }
 
@@ -178,26 +197,32 @@ impl Connections {
         errors.link_check = problem.map(|problem| format!("{address}: {problem}"));
     }
 
-    /// Records a failed call to a peer that responds to pings, and logs the first in a series.
+    /// Records a failed call to a peer that responds to pings, and logs a lasting series once.
     pub(crate) fn call_failed(&self, link: &Link, purpose: Purpose, error: &str) {
         let Dialer { target, address, .. } = &*link.dialer;
         let mut errors = self.errors.lock();
         let Some(errors) = errors.get_mut(target).filter(|errors| errors.ping.is_none()) else {
             return;
         };
-        if errors.recent_call().is_none() {
-            tracing::info!(
-                peer = target,
-                address,
-                reason = error,
-                "call on the {purpose} connection failed"
-            );
-        }
-        let expires_at = Instant::now() + self.call_error_lifetime;
+        let now = Instant::now();
+        let expires_at = now + self.call_error_lifetime;
         if purpose == Purpose::Request {
             errors.forward_failing_until = Some(expires_at);
         }
-        errors.call = Some((expires_at, format!("{address}: {purpose} connection: {error}")));
+        let failure = FailedCalls {
+            last_error: format!("{address}: {purpose} connection: {error}"),
+            expires_at,
+            // Calls also fail when a peer restarts, until a failed ping ends the series.
+            log_after: Some(now + self.call_error_lifetime / 2),
+        };
+        if errors.add_call(failure, now) {
+            tracing::warn!(
+                peer = target,
+                address,
+                reason = error,
+                "calls on the {purpose} connection keep failing"
+            );
+        }
     }
 
     /// Returns whether writes for node `id` are failing, and a new connection wouldn't help.
@@ -384,5 +409,39 @@ impl Dialer {
         // The TLS handshake takes up to two round trips, plus CPU time on both sides.
         let handshake = peer_tls::connect(secure, self.target, &self.address, socket);
         Ok(Box::new(tokio::time::timeout(self.timeout * 2, handshake).await??))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the times of the failures that are logged, in seconds.
+    fn logged(failures: &[u64]) -> Vec<u64> {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut errors = Errors::default();
+        let mut logged = Vec::new();
+        for &time in failures {
+            let failure = FailedCalls {
+                last_error: String::new(),
+                expires_at: at(time + 10),
+                log_after: Some(at(time + 5)),
+            };
+            if errors.add_call(failure, at(time)) {
+                logged.push(time);
+            }
+        }
+        logged
+    }
+
+    #[test]
+    fn brief_call_failures_are_not_logged() {
+        assert!(logged(&[0, 0, 1, 60, 61]).is_empty());
+    }
+
+    #[test]
+    fn lasting_call_failures_are_logged_once_per_series() {
+        assert_eq!(logged(&[0, 3, 6, 9, 18, 27, 60, 66, 69]), [6, 66]);
     }
 }
