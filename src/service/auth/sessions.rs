@@ -103,7 +103,10 @@ impl Service {
         match session.await {
             Err(error) if !matches!(error, ServiceError::Unauthenticated { .. }) => {
                 // Operators need the console most when the cluster can't accept writes.
-                tracing::info!(%error, "cannot store the session; using the ID token instead");
+                tracing::info!(
+                    reason = %error,
+                    "cannot store the session; using the ID token instead"
+                );
                 Ok(id_token)
             }
             result => result,
