@@ -44,7 +44,7 @@ document! {
         environments: Vec<String>,
         before: Served => required,
         after: Served => required,
-        /// Whether the key is a secret before the change, after it or now. Don't display its values.
+        /// Whether the key is a secret before the change, or at any time since. Don't display its values.
         secret: bool,
         /// The `environments` that an enforced approval policy protects.
         protected_environments: Vec<String>,

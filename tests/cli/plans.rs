@@ -172,6 +172,17 @@ fn history_shows_who_wrote_a_promoted_value() {
 }
 
 #[test]
+fn namespace_history_hides_the_plaintext_before_a_former_secret() {
+    let cli = Cli::secured();
+    for value in ["hunter2", "hunter2 --secret", "public --secret=false", "newer"] {
+        cli.ok(&format!("set n k {value} --string"));
+    }
+    for line in ["history n", "history n -e prod", "history n --output json"] {
+        cli.ok(line).omits("hunter2").prints("newer");
+    }
+}
+
+#[test]
 fn history_leads_to_a_revert() {
     let cli = Cli::secured();
     cli.add_token("ada", "--role viewer -e production");

@@ -10,6 +10,7 @@ mod apply;
 mod draft;
 mod import;
 pub(crate) mod notices;
+mod past_secrets;
 mod promote;
 mod providers;
 pub(crate) mod requests;

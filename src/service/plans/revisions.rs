@@ -6,6 +6,7 @@ use llm_config_domain::effects::{Point, RevisionWalk, State, has_purged_since};
 use llm_config_domain::{Action, Address, Entry, Namespace, Need, Permissions, query};
 use llm_config_replica::View;
 
+use super::past_secrets::PastSecrets;
 use super::requests::{Revision, Revisions, RevisionsRequest, VersionChange};
 use super::sources::SourceSearch;
 use super::{can_read, readable_effects};
@@ -54,9 +55,8 @@ impl Service {
         let permissions = self.rights(context)?;
         let versions = versions.to_vec();
         let read = move |view: &View, _| -> Result<Vec<VersionChange>> {
-            let Some(newest) = versions.first() else { return Ok(Vec::new()) };
-            let last_secret = query::last_secret_version(view, &newest.address)?;
-            let change = |entry| version_change(view, &permissions, entry, last_secret);
+            let mut secrets = PastSecrets::new(view);
+            let change = |entry| version_change(view, &permissions, entry, &mut secrets);
             versions.into_iter().map(change).collect()
         };
         self.on_view(context, read).await
@@ -67,10 +67,8 @@ fn version_change(
     view: &View,
     permissions: &Permissions,
     entry: Entry,
-    last_secret: Option<u64>,
+    secrets: &mut PastSecrets<'_>,
 ) -> Result<VersionChange> {
-    // Versions from before the entry became a secret may contain that secret.
-    let precedes_secret = last_secret.is_some_and(|version| entry.version < version);
     let address = entry.address.clone();
     let revision = entry.revision;
     let previous_version = query::numbering(view, &address)?.before(entry.version, 1);
@@ -82,7 +80,7 @@ fn version_change(
     let mut effect = readable_effects(effects, permissions).pop();
     let mut source = None;
     if let Some(effect) = &mut effect {
-        effect.is_secret |= precedes_secret;
+        secrets.mark(effect)?;
         source = SourceSearch::new(view, permissions).find(effect, revision)?;
     }
     Ok(VersionChange { previous_version, effect, source })
@@ -99,6 +97,7 @@ fn list(
     let mut walk = RevisionWalk::new(view, namespace, *environment, start)?;
     let mut page = Listed { items: Vec::new(), next_cursor: None, revision: view.revision()? };
     let (mut incomplete, mut bytes) = (has_purged_since(view, namespace, *environment, since)?, 0);
+    let mut secrets = PastSecrets::new(view);
     loop {
         let mut versions = walk.next_revision()?;
         let Some(first) = versions.first().filter(|first| !since.includes(first)).cloned() else {
@@ -113,7 +112,10 @@ fn list(
         bytes += state.bytes_read() + versions.iter().map(|entry| entry.size()).sum::<usize>();
         let order = environment.lookup_order();
         incomplete |= state.missing().iter().any(|address| order.contains(&address.environment));
-        let effects = readable_effects(effects, permissions);
+        let mut effects = readable_effects(effects, permissions);
+        for effect in &mut effects {
+            secrets.mark(effect)?;
+        }
         let mut search = SourceSearch::new(view, permissions);
         let mut sources = Vec::new();
         for effect in effects.iter().take(KEYS_TRACED) {

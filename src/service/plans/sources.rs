@@ -1,14 +1,13 @@
 //! Infers where a promoted value came from. A version records that it was promoted, but not its source.
 
 use llm_config_domain::effects::{Effect, Point, recent_versions, version_at};
-use llm_config_domain::{
-    Address, Entry, Permissions, QueryError, ValueOrigin, environments, query,
-};
+use llm_config_domain::{Address, Entry, Permissions, QueryError, ValueOrigin, environments};
 use llm_config_replica::View;
 use llm_config_values::json::same_text;
 
 use super::can_read;
 use super::draft::plaintext;
+use super::past_secrets::PastSecrets;
 use super::requests::ValueSource;
 use crate::error::Result;
 
@@ -63,13 +62,12 @@ impl<'a> SourceSearch<'a> {
         let (Some(newest), Some(value)) = (newest, plaintext(promoted)) else {
             return Ok(Vec::new());
         };
-        let last_secret = query::last_secret_version(self.view, address)?;
+        let mut secrets = PastSecrets::new(self.view);
         let mut matches = Vec::new();
         for entry in recent_versions(self.view, &newest)?.take(VERSIONS_SEARCHED) {
             let entry = entry?;
             self.bytes_read += entry.size();
-            // Versions from before the entry became a secret may contain that secret.
-            if last_secret.is_some_and(|version| entry.version <= version) {
+            if secrets.covers(&entry)? {
                 break;
             }
             if !entry.is_erased && plaintext(&entry).is_some_and(|json| same_text(json, value)) {
