@@ -98,7 +98,7 @@ pub(crate) struct Material {
     pub(crate) info: CertificateInfo,
     /// The certificate that limits the life of the chain, which may be a CA.
     pub(crate) first_to_expire: CertificateInfo,
-    /// The CA that expires next, unless `first_to_expire` is already a CA.
+    /// The CA that needs a renewal first, apart from `first_to_expire`.
     pub(crate) later_issuer: Option<CertificateInfo>,
     pub(crate) roots: Option<Arc<RootCertStore>>,
 }
@@ -142,12 +142,9 @@ impl FileSet {
             trusted
                 .extend(file.certificates(&bytes, CA_HINT)?.iter().flat_map(CertificateInfo::of));
         }
-        let mut by_expiry = CertificateInfo::by_expiry(&infos, &trusted).into_iter();
-        let first_to_expire = by_expiry.next().unwrap_or(&info).clone();
-        let mut later_issuer = None;
-        if first_to_expire.expires_at_s == infos[0].expires_at_s {
-            later_issuer = by_expiry.next().cloned();
-        }
+        let by_expiry = CertificateInfo::by_expiry(&infos, &trusted);
+        let first_to_expire = by_expiry.first().copied().unwrap_or(&info).clone();
+        let later_issuer = CertificateInfo::most_urgent_later_issuer(&by_expiry).cloned();
         Ok(Material { identity, info, first_to_expire, later_issuer, roots })
     }
 }

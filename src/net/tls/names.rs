@@ -161,6 +161,18 @@ impl CertificateInfo {
         path
     }
 
+    /// Returns the CA that `CertificateExpiring` warns about first, skipping the first certificate.
+    /// That may not be the next one to expire, because a short-lived intermediate warns late.
+    pub(crate) fn most_urgent_later_issuer<'a>(by_expiry: &[&'a Self]) -> Option<&'a Self> {
+        const LONGEST_WARNING_S: i64 = 21 * 86_400;
+        let (first, later) = by_expiry.split_first()?;
+        let is_other_issuer = |ca: &&Self| {
+            ca.subject != first.subject && by_expiry.iter().any(|info| info.issuer == ca.subject)
+        };
+        let issuers = later.iter().copied().filter(is_other_issuer);
+        issuers.min_by_key(|ca| ca.expires_at_s - LONGEST_WARNING_S.min(ca.lifetime_s() / 4))
+    }
+
     pub(crate) fn lifetime_s(&self) -> i64 {
         self.expires_at_s - self.begins_at_s
     }
@@ -179,6 +191,34 @@ impl CertificateInfo {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn certificate(subject: &str, issuer: &str, days: std::ops::Range<i64>) -> CertificateInfo {
+        CertificateInfo {
+            names: Names::default(),
+            begins_at_s: days.start * 86_400,
+            expires_at_s: days.end * 86_400,
+            begins: String::new(),
+            expires: String::new(),
+            subject: subject.into(),
+            issuer: issuer.into(),
+        }
+    }
+
+    #[test]
+    fn short_lived_intermediate_does_not_hide_an_expiring_root() {
+        for (leaf_end, root_end, expected) in
+            [(1, 15, "root"), (1, 900, "intermediate"), (8, 15, "root")]
+        {
+            let chain = [
+                certificate("leaf", "intermediate", 0..leaf_end),
+                certificate("intermediate", "root", 0..7),
+            ];
+            let trusted = [certificate("root", "root", -3000..root_end)];
+            let by_expiry = CertificateInfo::by_expiry(&chain, &trusted);
+            let issuer = CertificateInfo::most_urgent_later_issuer(&by_expiry).unwrap();
+            assert_eq!(issuer.subject, expected.as_bytes(), "{leaf_end}, {root_end}");
+        }
+    }
 
     #[test]
     fn accepts_only_canonical_node_names() {

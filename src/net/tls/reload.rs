@@ -203,9 +203,9 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         self.current.read().first_to_expire.lifetime_s()
     }
 
-    /// Returns the expiry time and the validity period of the first CA to expire, unless
-    /// [`Self::expires_at_s`] already reports it. A short-lived certificate would otherwise hide that CA
-    /// until its last renewal.
+    /// Returns the expiry time and the validity period of the CA that needs a renewal first, apart
+    /// from the one that [`Self::expires_at_s`] reports. A short-lived certificate would otherwise hide
+    /// that CA until its last renewal.
     #[must_use]
     pub fn issuer_expiry_and_lifetime_s(&self) -> Option<(i64, i64)> {
         self.current.read().later_issuer.as_ref().map(|ca| (ca.expires_at_s, ca.lifetime_s()))
