@@ -7,6 +7,6 @@ kubectl taint nodes --all dedicated=config:NoSchedule
 trap 'kubectl taint nodes --all dedicated-' EXIT
 install_options+=(--set-json 'placement.tolerations=[{"key": "dedicated", "operator": "Exists"}]')
 ensure_cluster
-guide --from=cronjob
+cron_job_guide --from=cronjob
 uninstall
 delete_namespace
