@@ -60,7 +60,7 @@ impl OffSiteSettings {
 /// Parses `s3://BUCKET/PREFIX`. A directory is rejected, because a node can't tell whether it is
 /// off-site, or whether the next leader has the same one.
 pub fn off_site_location(text: &str) -> Result<String, String> {
-    let location = text.trim().trim_end_matches('/');
+    let location = text.trim_start().trim_end_matches(|c: char| c == '/' || c.is_whitespace());
     let mut segments = location.strip_prefix("s3://").unwrap_or_default().split('/');
     let bucket = segments.next().unwrap_or_default();
     let is_prefix = segments
