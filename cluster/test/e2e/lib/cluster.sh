@@ -104,6 +104,8 @@ replace_volume() {
     assert_equal "IDs of pods 0 and 2" "${old_ids[0]} ${old_ids[2]}" "${new_ids[0]} ${new_ids[2]}"
 }
 
+active_format() { lcm status --output json | jq .upgrade.active_format; }
+
 join_token() { kube get secret llm-config-manager-join-token -o json | jq -er .data.token; }
 
 newest_bootstrap_job() { kube get jobs -l $bootstrap_jobs --sort-by .metadata.creationTimestamp -o name | tail -n 1; }

@@ -3,8 +3,6 @@
 # shellcheck source=cluster/test/e2e/lib/scenario.sh
 source "$(dirname "$0")/../lib/scenario.sh"
 
-active_format() { lcm status --output json | jq .upgrade.active_format; }
-
 install_previous
 token=$(join_token)
 start_writes
