@@ -81,7 +81,7 @@ fn version_change(
     let mut source = None;
     if let Some(effect) = &mut effect {
         secrets.mark(effect)?;
-        source = SourceSearch::new(view, permissions).find(effect, revision)?;
+        source = SourceSearch::new(view, permissions, secrets).find(effect, revision)?;
     }
     Ok(VersionChange { previous_version, effect, source })
 }
@@ -116,7 +116,7 @@ fn list(
         for effect in &mut effects {
             secrets.mark(effect)?;
         }
-        let mut search = SourceSearch::new(view, permissions);
+        let mut search = SourceSearch::new(view, permissions, &mut secrets);
         let mut sources = Vec::new();
         for effect in effects.iter().take(KEYS_TRACED) {
             sources.extend(search.find(effect, first.revision)?);

@@ -14,16 +14,21 @@ use crate::error::Result;
 /// The number of versions that are compared in each environment.
 const VERSIONS_SEARCHED: usize = 10;
 
-pub(super) struct SourceSearch<'a> {
+pub(super) struct SourceSearch<'a, 'view> {
     view: &'a View,
     permissions: &'a Permissions,
+    secrets: &'a mut PastSecrets<'view>,
     /// The total size of the versions that were compared.
     pub(super) bytes_read: usize,
 }
 
-impl<'a> SourceSearch<'a> {
-    pub(super) fn new(view: &'a View, permissions: &'a Permissions) -> Self {
-        Self { view, permissions, bytes_read: 0 }
+impl<'a, 'view> SourceSearch<'a, 'view> {
+    pub(super) fn new(
+        view: &'a View,
+        permissions: &'a Permissions,
+        secrets: &'a mut PastSecrets<'view>,
+    ) -> Self {
+        Self { view, permissions, secrets, bytes_read: 0 }
     }
 
     /// If `revision` promoted the effect's new value, returns the newest earlier version with that
@@ -62,12 +67,11 @@ impl<'a> SourceSearch<'a> {
         let (Some(newest), Some(value)) = (newest, plaintext(promoted)) else {
             return Ok(Vec::new());
         };
-        let mut secrets = PastSecrets::new(self.view);
         let mut matches = Vec::new();
         for entry in recent_versions(self.view, &newest)?.take(VERSIONS_SEARCHED) {
             let entry = entry?;
             self.bytes_read += entry.size();
-            if secrets.covers(&entry)? {
+            if self.secrets.covers(&entry)? {
                 break;
             }
             if !entry.is_erased && plaintext(&entry).is_some_and(|json| same_text(json, value)) {
