@@ -131,15 +131,13 @@ assert_no_new_cluster() {
     throughout 15 "no ready pod" no_pod_is_ready
 }
 
-# Installs the chart and image of 0.3.0.
-install_previous() { RELEASE_TREE=${PREVIOUS_TREE:?} release_tag=previous install_release; }
-
-# Installs the chart and image of 0.2.0.
+# Usage: install_release VERSION [IMAGE_VERSION]
+# Installs the chart of an older release, by default with its own image.
 install_release() {
     create_namespace
-    helm install llm-config-manager "${RELEASE_TREE:?}/cluster/helm/llm-config-manager" -n "$NAMESPACE" \
-        --set "image.repository=registry.example/llm-config-manager,image.tag=${release_tag:-released}"
-    wait_for 180 "the previous release to start" has_voters 3
+    helm install llm-config-manager "$LAB/release-$1/cluster/helm/llm-config-manager" -n "$NAMESPACE" \
+        --set "image.repository=registry.example/llm-config-manager,image.tag=${2:-$1}"
+    wait_for 180 "release $1 to start" has_voters 3
 }
 
 # Upgrades to the current chart and image. Every pod must keep its node ID.

@@ -3,7 +3,7 @@
 # shellcheck source=cluster/test/e2e/lib/scenario.sh
 source "$(dirname "$0")/../lib/scenario.sh"
 
-install_previous
+install_release 0.3.0
 token=$(join_token)
 start_writes
 upgrade

@@ -3,7 +3,7 @@
 # shellcheck source=cluster/test/e2e/lib/scenario.sh
 source "$(dirname "$0")/../lib/scenario.sh"
 
-install_previous
+install_release 0.3.0
 lose_all_volumes
 change --set image.tag=0.5.0
 wait_for 180 "the Job to fail" bootstrap_job_logged "nothing was created or restored"

@@ -6,7 +6,7 @@ source "$(dirname "$0")/../lib/scenario.sh"
 
 record() { kube get configmap llm-config-manager-cluster --ignore-not-found -o 'jsonpath={.data}'; }
 
-install_previous
+install_release 0.3.0
 lcm set app key value --string
 cron_job_guide --from=cronjob
 change --set image.tag=0.5.0,restore.from=latest

@@ -1,13 +1,12 @@
 # shellcheck shell=bash
-# Upgrades an installation of the previous release in which a disk was replaced with the `disks`
-# value.
+# Upgrades an installation of 0.2.0 in which a disk was replaced with the `disks` value.
 # shellcheck source=cluster/test/e2e/lib/scenario.sh
 source "$(dirname "$0")/../lib/scenario.sh"
 
 # In a subshell, because the previous guide defines its own functions.
 replace_disk_manually() (
-    GUIDE=$RELEASE_TREE/docs/operations/kubernetes.md
-    guide 'lcm()' "s| cluster/helm| $RELEASE_TREE/cluster/helm|"
+    GUIDE=$LAB/release-0.2.0/docs/operations/kubernetes.md
+    guide 'lcm()' "s| cluster/helm| $LAB/release-0.2.0/cluster/helm|"
     # That guide's `add` hangs unless the new node is already reachable.
     guide disks.1=1 '/^add/d'
     host=llm-config-manager-1.llm-config-manager-headless.$NAMESPACE.svc.cluster.local
@@ -15,7 +14,7 @@ replace_disk_manually() (
     wait_for 60 "node 102 to be promoted" lcm cluster promote 102
 )
 
-install_release
+install_release 0.2.0
 start_writes
 replace_disk_manually
 wait_for 60 "three healthy voters" has_voters 3

@@ -1,10 +1,9 @@
 # shellcheck shell=bash
-# Upgrades from the chart and image of the previous release. The upgraded cluster must replace a
-# lost volume automatically.
+# Upgrades from 0.2.0. The upgraded cluster must replace a lost volume automatically.
 # shellcheck source=cluster/test/e2e/lib/scenario.sh
 source "$(dirname "$0")/../lib/scenario.sh"
 
-install_release
+install_release 0.2.0
 start_writes
 upgrade
 replace_volume
