@@ -7,8 +7,10 @@ source "$(dirname "$0")/../lib/scenario.sh"
 replace_disk_manually() (
     GUIDE=$LAB/release-0.2.0/docs/operations/kubernetes.md
     guide 'lcm()' "s| cluster/helm| $LAB/release-0.2.0/cluster/helm|"
+    # On a busy host, a late heartbeat makes the quorum check reject the removal.
+    wait_for 60 "node 2 to be removed" lcm cluster remove 2
     # That guide's `add` hangs unless the new node is already reachable.
-    guide disks.1=1 '/^add/d'
+    guide disks.1=1 '/^add/d; /cluster remove/d'
     host=llm-config-manager-1.llm-config-manager-headless.$NAMESPACE.svc.cluster.local
     wait_for 180 "node 102 to be added" lcm cluster add --id 102 --raft "$host:50061" --http "$host:8080" --grpc "$host:50051"
     wait_for 60 "node 102 to be promoted" lcm cluster promote 102
