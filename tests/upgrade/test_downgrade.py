@@ -119,7 +119,9 @@ def use_format_7(company: Company, name: str, binary: Path) -> None:
 )
 def test_upgrade_can_be_undone_until_finalized(company: Company, release: released.Release, old_format: int) -> None:
     cluster, run, directory = company.cluster, company.run, company.cluster.directory
-    until(lambda: active_formats(cluster) == {old_format}, "the release's format is active")
+    # 0.3 doesn't report its format, so that is only checked after the upgrade.
+    if old_format >= 7:
+        until(lambda: active_formats(cluster) == {old_format}, "the release's format is active")
     for line in ("lab key 1", "lab key 1 --env production", "shop model 1"):
         run(f"set {line}")
     released.build_applications(directory, release)
