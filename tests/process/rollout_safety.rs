@@ -1,7 +1,8 @@
 //! Checks that a rollout never spreads a value that was aborted, rejected or superseded.
 //!
 //! These tests use only commands and routes that release 9e52a908 also has. To see them fail, point
-//! `LLM_CONFIG_SERVER` and `LLM_CONFIG_CLI` at the binaries from `cluster/test/e2e/build-release`.
+//! `LLM_CONFIG_SERVER` and `LLM_CONFIG_CLI` at the binaries from
+//! `cluster/test/e2e/build-release 9e52a908`.
 
 use std::fs;
 use std::process::Command;
