@@ -9,6 +9,7 @@ use super::outage::{Writes, is_healthy};
 use super::{ActiveFault, Evidence, Nemesis, Outcome, format_slots, sum};
 use crate::lab::shim::Field;
 use crate::lab::{Expectation, Lab};
+use crate::observer;
 
 const HOUR_US: i64 = 3_600_000_000;
 /// How long syncs hang before other faults can be injected.
@@ -104,11 +105,21 @@ pub(super) fn slow_disks(nemesis: &mut Nemesis<'_>) -> anyhow::Result<Outcome> {
     let (timeout, limit) = (Duration::from_secs(5), Duration::from_secs(25));
     let writes = Writes { except: leader, large: false, timeout, limit };
     let gap = writes.longest_gap(lab, Duration::ZERO)?;
+    let append_timeout = reported_append_timeout(lab);
     lab.start(leader)?;
     let name =
         format!("delay syncs on {} by {millis} ms and kill leader {leader}", format_slots(&slots));
-    let violation = writes.too_long(gap, &name).filter(|_| healthy);
+    let violation = writes.too_long(gap, &name).or(append_timeout).filter(|_| healthy);
     Outcome::installed(name, &slots.clone(), SlowDisks { slots, before, gap, violation })
+}
+
+/// Returns a violation if the leader has given up on an append to a slow disk. That restarts the
+/// stream and blames the connection, which the probe's writes don't show.
+fn reported_append_timeout(lab: &Lab) -> Option<String> {
+    let targets = lab.targets.now();
+    let mut samples = targets.iter().filter_map(|target| observer::claims(target).ok());
+    let sample = samples.find(|sample| sample.problems.contains("append request timed out"))?;
+    Some(format!("node {} didn't wait for a slow disk: {}", sample.node, sample.problems))
 }
 
 impl ActiveFault for SlowDisks {

@@ -125,12 +125,14 @@ impl Peer {
     /// Returns the timeout for the next response, which prevents a hung peer from stalling
     /// replication forever. Responses arrive in order, so only the oldest in-flight message
     /// matters.
+    ///
+    /// A peer only responds once the entries are durable, so the timeout allows for slow disks.
     fn response_timeout(&self, in_flight: &VecDeque<InFlight>) -> Duration {
         let bytes = awaited(in_flight).map_or(0, |in_flight| in_flight.bytes);
         let transfer = Duration::from_secs((bytes / MIN_BYTES_PER_SECOND) as u64);
         self.local.tuning.election_timeout_min * 2
             + transfer
-            + self.local.progress.allowances.network()
+            + self.local.progress.allowances.total()
     }
 
     /// Fails the stream if it is reading log entries that must be purged to free space. openraft
