@@ -138,7 +138,11 @@ impl SentBatch {
             if Instant::now() < due {
                 tokio::time::sleep_until(due.into()).await;
             }
-            node.log.wait_durable(node.log.position().last_log_id).await;
+            // On a slow disk, waiting for another round of syncs would make the held writes time
+            // out. The log writer still syncs them together.
+            if node.log.stats().last_sync() < node.local.tuning.heartbeat_interval {
+                node.log.wait_durable(node.log.position().last_log_id).await;
+            }
         };
         // A Raft core that is blocked on disk I/O doesn't notice that it has been deposed.
         let is_stalled = async {
