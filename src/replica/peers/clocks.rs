@@ -3,6 +3,10 @@
 //! Members exchange wall-clock readings in every ping. Between pings, readings are extrapolated
 //! using the monotonic clock, so stepping the local wall clock affects neither cluster time nor the
 //! readings of peer clocks.
+//!
+//! A jump in cluster time expires audit records and idempotency keys, which can't be undone. An old
+//! reading may come from a clock that has since been corrected, so a jump only counts once a
+//! majority confirms it in a later round of pings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -38,6 +42,8 @@ struct State {
     /// The latest reading of each peer's clock.
     others: BTreeMap<u64, Reading>,
     cluster: Option<Reading>,
+    /// Whether a majority has agreed on `cluster`, and no jump is awaiting confirmation.
+    is_settled: bool,
     /// How far the local clock is ahead of the majority, in milliseconds.
     ahead_ms: i64,
 }
@@ -72,9 +78,15 @@ impl State {
         self.others.retain(|id, _| others.contains(id));
         let others_now = self.others.values().map(|reading| reading.at_instant(own.at));
         let clocks: Vec<u64> = std::iter::once(own.ms).chain(others_now).collect();
-        match majority(others.len() + 1, &clocks) {
+        let mut agreed_ms = majority(others.len() + 1, &clocks);
+        if self.is_settled && agreed_ms.is_some_and(|ms| self.is_jump(Reading { ms, ..own })) {
+            self.is_settled = false;
+            agreed_ms = None;
+        }
+        match agreed_ms {
             Some(ms) => {
                 self.cluster = Some(Reading { ms, ..own });
+                self.is_settled = true;
                 self.ahead_ms = own.ms.cast_signed().wrapping_sub(ms.cast_signed());
             }
             // Without a majority, keep extrapolating the previous cluster time.
@@ -83,7 +95,16 @@ impl State {
                 self.ahead_ms = 0;
             }
         }
+        // The next majority can move cluster time, so all of its readings must be new.
+        if !self.is_settled {
+            self.others.clear();
+        }
         self.ahead_ms
+    }
+
+    fn is_jump(&self, agreed: Reading) -> bool {
+        let Some(cluster) = self.cluster else { return false };
+        cluster.at_instant(agreed.at).abs_diff(agreed.ms) >= AGREE_MS
     }
 }
 
@@ -158,5 +179,60 @@ mod tests {
         // Nodes 2 and 3 were replaced, and the new members have not responded yet.
         assert_eq!(state.compare(&BTreeSet::from([4, 5]), reading(63, HOUR)), 0);
         assert_eq!(time(&state, 64), NOW + 64_000);
+    }
+
+    /// Compares the clocks of a three-node cluster `seconds` after `start`. Each clock is an offset
+    /// from the correct time, and a peer that is not in `responses` didn't respond. Returns the
+    /// offset of cluster time.
+    fn ping_round(
+        state: &mut State,
+        start: Instant,
+        seconds: u64,
+        own_offset_ms: i64,
+        responses: &[(u64, i64)],
+    ) -> i64 {
+        let at = start + Duration::from_secs(seconds);
+        let correct_ms = NOW + seconds * 1000;
+        let reading = |offset_ms| Reading { ms: correct_ms.saturating_add_signed(offset_ms), at };
+        for (id, offset_ms) in responses {
+            state.others.insert(*id, reading(*offset_ms));
+        }
+        state.compare(&BTreeSet::from([2, 3]), reading(own_offset_ms));
+        state.cluster.unwrap().at_instant(at).cast_signed() - correct_ms.cast_signed()
+    }
+
+    #[test]
+    fn old_reading_of_a_skewed_clock_does_not_move_cluster_time() {
+        for skew in [HOUR.cast_signed(), -HOUR.cast_signed()] {
+            let start = Instant::now();
+            let mut state = State::default();
+            assert_eq!(ping_round(&mut state, start, 0, 0, &[(2, skew), (3, 0)]), 0);
+            // Node 2 stops responding, and the local clock later makes the same jump.
+            for seconds in 1..5 {
+                assert_eq!(ping_round(&mut state, start, seconds, skew, &[(3, 0)]), 0);
+            }
+            // The two clocks take turns being wrong, but never in the same round.
+            assert_eq!(ping_round(&mut state, start, 5, 0, &[(2, skew)]), 0);
+            assert_eq!(ping_round(&mut state, start, 6, skew, &[]), 0);
+        }
+    }
+
+    #[test]
+    fn cluster_time_follows_a_jump_that_the_next_round_confirms() {
+        let start = Instant::now();
+        let jump = HOUR.cast_signed();
+        let mut state = State::default();
+        assert_eq!(ping_round(&mut state, start, 0, 0, &[(2, 0), (3, 0)]), 0);
+        assert_eq!(ping_round(&mut state, start, 1, jump, &[(2, jump)]), 0);
+        assert_eq!(ping_round(&mut state, start, 2, jump, &[(2, jump)]), jump);
+    }
+
+    #[test]
+    fn first_majority_corrects_a_starting_node_immediately() {
+        let start = Instant::now();
+        let skew = HOUR.cast_signed();
+        let mut state = State::default();
+        assert_eq!(ping_round(&mut state, start, 0, skew, &[]), skew);
+        assert_eq!(ping_round(&mut state, start, 1, skew, &[(2, 0), (3, 0)]), 0);
     }
 }
