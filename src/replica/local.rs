@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use llm_config_domain::query;
 use llm_config_net::tls::{Failures, NodeTls};
 use llm_config_proto::internal::NodeReport;
 use llm_config_proto::internal::identify_reply::StopState;
@@ -112,6 +113,8 @@ impl Local {
             && identity.cluster_id.is_none()
             && !identity.founding.is_empty();
         let upgrade = Mutex::new(Upgrade::new(tuning.auto_finalize_after, is_new_cluster));
+        // The log time only helps to choose between clocks, so the node can start without it.
+        let log_time_ms = query::meta(&state.view()).map_or(0, |meta| meta.last_time_ms);
         Self {
             connections: Connections::new(secure.clone(), &tuning),
             progress: Tracker::default(),
@@ -126,7 +129,7 @@ impl Local {
             contacts: Contacts::new(),
             leader_silence: LeaderSilence::default(),
             leader_change_reason: Mutex::default(),
-            clocks: Clocks::default(),
+            clocks: Clocks::new(log_time_ms),
             reports: Mutex::default(),
             upgrade,
             addresses,

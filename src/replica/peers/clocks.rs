@@ -6,7 +6,8 @@
 //!
 //! A jump in cluster time expires audit records and idempotency keys, which can't be undone. An old
 //! reading may come from a clock that has since been corrected, so a jump only counts once a
-//! majority confirms it in a later round of pings.
+//! majority confirms it in a later round of pings. For the same reason, a node that hasn't seen a
+//! majority since it started uses the earliest plausible clock, which need not be its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -37,18 +38,34 @@ impl Reading {
     }
 }
 
+/// The evidence for the current cluster time.
+#[derive(Default, Clone, Copy, PartialEq)]
+enum Basis {
+    /// No majority has agreed since this node started.
+    #[default]
+    Guess,
+    Majority,
+    /// A majority appears to have jumped. The previous time applies until that is confirmed.
+    UnconfirmedJump,
+}
+
 #[derive(Default)]
 struct State {
     /// The latest reading of each peer's clock.
     others: BTreeMap<u64, Reading>,
     cluster: Option<Reading>,
-    /// Whether a majority has agreed on `cluster`, and no jump is awaiting confirmation.
-    is_settled: bool,
+    basis: Basis,
+    /// The timestamp of the last entry that this node had applied when it started.
+    log_time_ms: u64,
     /// How far the local clock is ahead of the majority, in milliseconds.
     ahead_ms: i64,
 }
 
 impl Clocks {
+    pub(crate) fn new(log_time_ms: u64) -> Self {
+        Self(Mutex::new(State { log_time_ms, ..State::default() }))
+    }
+
     /// Records the clock reading that node `id` returned for a request sent at `sent_at`.
     pub(crate) fn record(&self, id: u64, sent_at: Instant, clock_ms: u64) {
         let reading = Reading { ms: clock_ms, at: sent_at + sent_at.elapsed() / 2 };
@@ -78,28 +95,35 @@ impl State {
         self.others.retain(|id, _| others.contains(id));
         let others_now = self.others.values().map(|reading| reading.at_instant(own.at));
         let clocks: Vec<u64> = std::iter::once(own.ms).chain(others_now).collect();
-        let mut agreed_ms = majority(others.len() + 1, &clocks);
-        if self.is_settled && agreed_ms.is_some_and(|ms| self.is_jump(Reading { ms, ..own })) {
-            self.is_settled = false;
-            agreed_ms = None;
-        }
-        match agreed_ms {
-            Some(ms) => {
-                self.cluster = Some(Reading { ms, ..own });
-                self.is_settled = true;
-                self.ahead_ms = own.ms.cast_signed().wrapping_sub(ms.cast_signed());
+        let agreed = majority(others.len() + 1, &clocks).map(|ms| Reading { ms, ..own });
+        self.ahead_ms = 0;
+        match agreed {
+            Some(agreed) if self.basis == Basis::Majority && self.is_jump(agreed) => {
+                self.basis = Basis::UnconfirmedJump;
             }
+            Some(agreed) => {
+                self.cluster = Some(agreed);
+                self.basis = Basis::Majority;
+                self.ahead_ms = own.ms.cast_signed().wrapping_sub(agreed.ms.cast_signed());
+            }
+            None if self.basis == Basis::Guess => self.cluster = Some(self.guess(own, &clocks)),
             // Without a majority, keep extrapolating the previous cluster time.
-            None => {
-                self.cluster.get_or_insert(own);
-                self.ahead_ms = 0;
-            }
+            None => {}
         }
         // The next majority can move cluster time, so all of its readings must be new.
-        if !self.is_settled {
+        if self.basis != Basis::Majority {
             self.others.clear();
         }
         self.ahead_ms
+    }
+
+    /// Returns the earliest of `clocks` and the previous guess, because a time that is too late
+    /// expires records. A clock that is behind the log is also wrong, so it doesn't count.
+    fn guess(&self, own: Reading, clocks: &[u64]) -> Reading {
+        let previous_ms = self.cluster.unwrap_or(own).at_instant(own.at);
+        let candidates = clocks.iter().copied().chain([previous_ms]);
+        let plausible = candidates.filter(|ms| ms.saturating_add(AGREE_MS) > self.log_time_ms);
+        Reading { ms: plausible.min().unwrap_or(previous_ms), ..own }
     }
 
     fn is_jump(&self, agreed: Reading) -> bool {
@@ -234,5 +258,18 @@ mod tests {
         let mut state = State::default();
         assert_eq!(ping_round(&mut state, start, 0, skew, &[]), skew);
         assert_eq!(ping_round(&mut state, start, 1, skew, &[(2, 0), (3, 0)]), 0);
+    }
+
+    #[test]
+    fn starting_node_without_a_majority_uses_the_earliest_plausible_clock() {
+        let hour = HOUR.cast_signed();
+        for (own, peer) in [(hour, 0), (0, hour), (-hour, 0), (0, -hour)] {
+            let start = Instant::now();
+            let mut state = State { log_time_ms: NOW - 60_000, ..State::default() };
+            assert_eq!(ping_round(&mut state, start, 0, own, &[]), own);
+            // Node 3 is down, so the two clocks can't form a majority.
+            assert_eq!(ping_round(&mut state, start, 1, own, &[(2, peer)]), 0, "{own} {peer}");
+            assert_eq!(ping_round(&mut state, start, 2, own, &[]), 0, "{own} {peer}");
+        }
     }
 }
