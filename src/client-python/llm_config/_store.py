@@ -15,7 +15,7 @@ from ._renders import Renders
 from ._report import PROBLEM_BYTES_MAX, problem_lists, truncate
 from ._snapshot import RejectedRollout, Snapshot, T
 from ._status import C, Status, logger
-from ._table import Table
+from ._table import Rejections, Table
 from .errors import ParseError
 from .prompt import Prompt
 
@@ -141,6 +141,9 @@ class Store(Status[C, T]):
     def _render_rejections(self) -> list[RejectedRollout]:
         return self._renders.rejections(self._table)
 
+    def _rejections(self) -> Rejections:
+        return self._table.rejections(self._render_rejections())
+
     def _update_errors(self) -> None:
         """Logs each newly rejected candidate, and passes its error to `on_error`."""
         errors = {each.candidate.rollout: each.error for each in self._render_rejections()}
@@ -148,7 +151,7 @@ class Store(Status[C, T]):
         for rollout in errors.keys() - logged:
             self._announce(errors[rollout])
 
-    def _report_details(self) -> dict[str, Any]:
+    def _report_details(self, rollouts: list[RejectedRollout]) -> dict[str, Any]:
         """Builds the optional fields of a report."""
 
         def variant_of(tenant: str, key: str) -> str | None:
@@ -156,9 +159,8 @@ class Store(Status[C, T]):
                 return self._prompt_snapshots(tenant, key, None)[0].variant(key)
             return None
 
-        rejections = (*self._table.rejected_rollouts(), *self._render_rejections())
         details = problem_lists(
-            rejections, self._renders.failures(variant_of), self._secrets.missing(self._table)
+            rollouts, self._renders.failures(variant_of), self._secrets.missing(self._table)
         )
         if error := self._errors.get("link"):
             details["sync_error"] = truncate(str(error), PROBLEM_BYTES_MAX)

@@ -68,6 +68,16 @@ class Saved(NamedTuple):
         return list({id(layer): layer for layer in layers}.values())
 
 
+class Rejections(NamedTuple):
+    """The result of one audit. A read can find another rejection at any time, so a report that
+    combined two audits could contradict itself.
+    """
+
+    #: Each rejection with its tenant and the revision that the tenant is served.
+    tenants: list[tuple[str, Rejection, int]]
+    rollouts: list[RejectedRollout]
+
+
 @dataclass(slots=True)
 class _Tenant:
     own: Layer
@@ -323,12 +333,12 @@ class Table(Generic[T]):
         """Returns the revision up to which all tenants have been checked."""
         return self._swept_revision if self.needs_sweep() else self.revision
 
-    def rejections(self, others: Sequence[RejectedRollout]) -> list[tuple[str, Rejection, int]]:
-        """Returns each rejection with its tenant and the revision that the tenant is served.
+    def rejections(self, others: Sequence[RejectedRollout]) -> Rejections:
+        """Audits the pending tenants, and returns all rejections.
 
         Each rollout in `others` counts as rejected by the tenant that stores it.
         """
-        result = []
+        tenants = []
         with self._lock():
             self._audit_pending()
             rejections = dict(self._rejections)
@@ -340,13 +350,9 @@ class Table(Generic[T]):
                 if not isinstance(rejection, RejectedRollout):
                     valid = self._tenants[name].valid
                     revision = valid.revision if valid and valid.cluster == self.cluster else 0
-                result.append((name, rejection, revision))
-        return result
-
-    def rejected_rollouts(self) -> list[RejectedRollout]:
-        with self._lock():
-            self._audit_pending()
-            return [each for name in sorted(self._rollouts) for each in self._rollouts[name]]
+                tenants.append((name, rejection, revision))
+            rollouts = [each for name in sorted(self._rollouts) for each in self._rollouts[name]]
+        return Rejections(tenants, [*rollouts, *others])
 
     def take_new_errors(self) -> dict[str, ParseError]:
         """Returns the errors that have appeared since the last call."""

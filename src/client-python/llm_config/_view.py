@@ -218,11 +218,12 @@ class View(Store[C, T]):
         super()._update_errors()
 
     def _report(self) -> dict[str, Any]:
+        rejections = self._rejections()
         problem = None
         if self._lost_revision is not None:
             problem = LOST_PROBLEM, self._lost_revision
-        elif rejections := self._table.rejections(self._render_rejections()):
-            _, rejection, _ = rejections[0]
+        elif rejections.tenants:
+            _, rejection, _ = rejections.tenants[0]
             is_blocked = "state" in self._errors
             revision = rejection.error.revision if is_blocked else self.snapshot.revision
             problem = rejection.problem, revision
@@ -230,7 +231,8 @@ class View(Store[C, T]):
             problem = self._callback_failure[0], self._confirmed_revision
         # Listing the rejections has parsed the remaining candidates.
         self._update_errors()
-        return report_of(self._name, *self._applied(), problem) | self._report_details()
+        report = report_of(self._name, *self._applied(), problem)
+        return report | self._report_details(rejections.rollouts)
 
     def _applied(self) -> tuple[str, int]:
         """Returns the cluster ID and revision of the values that the application is using."""

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 from pydantic import ValidationInfo, create_model, field_validator, model_validator
 
-from llm_config import LiveConfig, ParseError, Prompt, _dataclass, _frozen
+from llm_config import LiveConfig, LiveTenants, ParseError, Prompt, _dataclass, _frozen
 from llm_config._parse import parser
 
 NUMBERS = [f"n{index}" for index in range(20)]
@@ -108,3 +108,29 @@ def test_only_the_conflicting_rollouts_are_rejected() -> None:
             live.value_for(user)
         live.replace_values(values_with(10) | {"unrelated": 1})
         assert [each["key"] for each in live._report()["rejected_rollouts"]] == ["n0", "n1"]
+
+
+@pytest.mark.parametrize("has_tenants", [False, True])
+def test_report_is_consistent_if_a_read_finds_a_conflict_meanwhile(
+    has_tenants: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    values, parse = values_with(2), dataclass_with(exclusive)
+    live: Any = LiveConfig(values, "n", parse=parse)
+    if has_tenants:
+        live = LiveTenants({"n": values}, "t/*,n", parse=parse)
+    tenant = ["x"] if has_tenants else []
+
+    def rejections_then_read(*arguments: Any) -> Any:
+        found = rejections(*arguments)
+        # Reads take no lock, so another thread can make them at this point.
+        for user in range(100):
+            live.value_for(*tenant, user)
+        return found
+
+    with live:
+        rejections = live._table.rejections
+        monkeypatch.setattr(live._table, "rejections", rejections_then_read)
+        reports = [live._report(), live._report()]
+    # Older nodes only read the problem, so it must be sent together with the list.
+    problems = [bool(each.get("problem") or each.get("rejections")) for each in reports]
+    assert problems == ["rejected_rollouts" in each for each in reports] == [False, True]

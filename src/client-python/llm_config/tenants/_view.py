@@ -76,8 +76,7 @@ class TenantView(Store[C, T]):
         list can lag behind `revision`. `last_error` doesn't include these errors.
         """
         self._before_read()
-        rejections = self._table.rejections(self._render_rejections())
-        return {name: rejection.error for name, rejection, _ in rejections}
+        return {name: rejection.error for name, rejection, _ in self._rejections().tenants}
 
     @property
     def source(self) -> Literal["cluster", "cache"] | Literal["fallback"]:
@@ -160,10 +159,11 @@ class TenantView(Store[C, T]):
             self._announce(error)
 
     def _report(self) -> dict[str, Any]:
+        tenants, rollouts = self._rejections()
         # Rejected candidates come first, because the cluster must pause their rollouts.
         rejections = sorted(
             (not rejection.problem.startswith(PREFIX), name, rejection.problem, revision)
-            for name, rejection, revision in self._table.rejections(self._render_rejections())
+            for name, rejection, revision in tenants
         )
         revision, overall = self._table.checked_revision(), None
         if self._lost_revision is not None:
@@ -177,4 +177,4 @@ class TenantView(Store[C, T]):
             for _, name, problem, served in rejections[:REJECTIONS_MAX]
         ]
         report = report_of(self._name, self._table.cluster, revision, overall)
-        return {**report, "rejections": listed, **self._report_details()}
+        return {**report, "rejections": listed, **self._report_details(rollouts)}
