@@ -40,6 +40,7 @@ mod rollouts;
 mod sdk;
 mod secrets;
 mod standbys;
+mod startup_clock;
 mod stored_formats;
 mod target_size;
 mod tenants;

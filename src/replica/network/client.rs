@@ -451,7 +451,13 @@ impl Peer {
         let call = async {
             if pre_vote { client.pre_vote(request).await } else { client.vote(request).await }
         };
-        let reply = vote_reply(tokio::time::timeout(VOTE_TIMEOUT, call).await);
+        let outcome = tokio::time::timeout(VOTE_TIMEOUT, call).await;
+        if let Ok(Ok(response)) = &outcome
+            && response.get_ref().wall_clock_ms > 0
+        {
+            self.local.clocks.record_vote(response.get_ref().wall_clock_ms);
+        }
+        let reply = vote_reply(outcome);
         self.count(Rpc::Vote, reply.is_ok(), started_at);
         reply
     }

@@ -7,7 +7,8 @@
 //! A jump in cluster time expires audit records and idempotency keys, which can't be undone. An old
 //! reading may come from a clock that has since been corrected, so a jump only counts once a
 //! majority confirms it in a later round of pings. For the same reason, a node that hasn't seen a
-//! majority since it started uses the earliest plausible clock, which need not be its own.
+//! majority since it started uses the earliest plausible clock, which need not be its own. It can win
+//! an election before a round of pings ends, so vote responses also carry a reading.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -31,6 +32,10 @@ struct Reading {
 }
 
 impl Reading {
+    fn of_local_clock() -> Self {
+        Self { ms: wall_clock_ms(), at: Instant::now() }
+    }
+
     /// Extrapolates the reading to `now`, assuming that the clock has not been stepped.
     fn at_instant(self, now: Instant) -> u64 {
         let age = now.saturating_duration_since(self.at);
@@ -72,10 +77,15 @@ impl Clocks {
         self.0.lock().others.insert(id, reading);
     }
 
+    /// Records the clock reading in a vote response that has just arrived.
+    pub(crate) fn record_vote(&self, clock_ms: u64) {
+        self.0.lock().record_vote(Reading::of_local_clock(), clock_ms);
+    }
+
     /// Compares the local clock with peer clocks. Returns how far it is ahead of the majority, or 0
     /// if no majority agrees.
     pub(crate) fn compare(&self, others: &BTreeSet<u64>) -> i64 {
-        self.0.lock().compare(others, Reading { ms: wall_clock_ms(), at: Instant::now() })
+        self.0.lock().compare(others, Reading::of_local_clock())
     }
 
     /// Returns how far the local clock was ahead of the majority at the last comparison.
@@ -91,6 +101,13 @@ impl Clocks {
 }
 
 impl State {
+    fn record_vote(&mut self, own: Reading, clock_ms: u64) {
+        // The reading isn't corrected for the network delay, so it only replaces a clock that differs.
+        if self.basis == Basis::Guess && own.ms.abs_diff(clock_ms) >= AGREE_MS {
+            self.cluster = Some(self.guess(own, &[clock_ms]));
+        }
+    }
+
     fn compare(&mut self, others: &BTreeSet<u64>, own: Reading) -> i64 {
         self.others.retain(|id, _| others.contains(id));
         let others_now = self.others.values().map(|reading| reading.at_instant(own.at));
@@ -258,6 +275,20 @@ mod tests {
         let mut state = State::default();
         assert_eq!(ping_round(&mut state, start, 0, skew, &[]), skew);
         assert_eq!(ping_round(&mut state, start, 1, skew, &[(2, 0), (3, 0)]), 0);
+    }
+
+    #[test]
+    fn vote_corrects_a_starting_node_until_a_majority_agrees() {
+        let start = Instant::now();
+        for (own_ms, voter_ms) in [(NOW + HOUR, NOW), (NOW, NOW + HOUR), (NOW - HOUR, NOW)] {
+            let mut state = State { log_time_ms: NOW - 60_000, ..State::default() };
+            state.record_vote(Reading { ms: own_ms, at: start }, voter_ms);
+            assert_eq!(state.cluster.unwrap().at_instant(start), NOW, "{own_ms} {voter_ms}");
+        }
+        let mut state = State::default();
+        assert_eq!(ping_round(&mut state, start, 0, 0, &[(2, 0)]), 0);
+        state.record_vote(Reading { ms: NOW, at: start }, NOW - HOUR);
+        assert_eq!(state.cluster.unwrap().at_instant(start), NOW);
     }
 
     #[test]

@@ -329,6 +329,7 @@ fn vote_reply(reply: &VoteResponse<Types>) -> Response<pb::VoteReply> {
         vote: Some(vote_to_proto(&reply.vote)),
         granted: reply.vote_granted,
         last_log_id: reply.last_log_id.as_ref().map(log_id_to_proto),
+        wall_clock_ms: platform::wall_clock_ms(),
     })
 }
 

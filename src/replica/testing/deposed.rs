@@ -77,7 +77,7 @@ fn accept() -> pb::AppendReply {
 
 fn grant_vote(request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteReply>, Status> {
     let pb::VoteRequest { vote, .. } = request.into_inner();
-    Ok(Response::new(pb::VoteReply { vote, granted: true, last_log_id: None }))
+    Ok(Response::new(pb::VoteReply { vote, granted: true, ..Default::default() }))
 }
 
 fn not_implemented<T>() -> Result<Response<T>, Status> {

@@ -8,6 +8,7 @@
 mod address;
 mod assert;
 mod binaries;
+mod clock;
 mod cluster;
 mod http;
 mod node;
@@ -17,6 +18,7 @@ mod requests;
 pub use address::{Ports, free_port, own_ip, refused};
 pub use assert::{assert_contains, has, wait_for, wait_until};
 pub use binaries::{ROOT, cli_path, example_path, server_path};
+pub use clock::Clock;
 pub use cluster::Cluster;
 pub use http::{Reply, http, http_with};
 pub use node::{Node, write_master_key};
