@@ -148,7 +148,7 @@ pub struct Stats {
     pub leader_changes: u64,
     /// The number of elections this node has started.
     pub elections: u64,
-    /// How far this node's wall clock is ahead of the majority, or 0 if the clocks agree.
+    /// How far this node's wall clock is ahead of cluster time, or 0 if they agree.
     pub clock_ahead_ms: i64,
     /// The number of failed TLS handshakes on inbound connections.
     pub tls_handshake_failures: u64,

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use llm_config_tests::{Clock, Cluster, Node, wait_for};
+use llm_config_tests::{Clock, Cluster, Node, wait_for, wait_until};
 
 fn audit_records(node: &Node) -> Vec<Value> {
     let path = "/api/v1/audit?limit=100&consistency=linearizable";
@@ -32,4 +32,7 @@ fn leader_that_starts_with_a_fast_clock_keeps_the_audit_log() {
 
     let kept = audit_records(skewed);
     assert!(records.iter().all(|record| kept.contains(record)), "{records:?} became {kept:?}");
+    wait_until("node 1 reports its clock", || {
+        skewed.metric("llm_config_clock_ahead_seconds") > Some(0.0)
+    });
 }

@@ -41,6 +41,10 @@ impl Reading {
         let age = now.saturating_duration_since(self.at);
         self.ms + u64::try_from(age.as_millis()).unwrap_or_default()
     }
+
+    fn ahead_of(self, other: Self) -> i64 {
+        self.ms.cast_signed().wrapping_sub(other.at_instant(self.at).cast_signed())
+    }
 }
 
 /// The evidence for the current cluster time.
@@ -62,7 +66,7 @@ struct State {
     basis: Basis,
     /// The timestamp of the last entry that this node had applied when it started.
     log_time_ms: u64,
-    /// How far the local clock is ahead of the majority, in milliseconds.
+    /// How far the local clock is ahead of cluster time, in milliseconds, or 0 if they agree.
     ahead_ms: i64,
 }
 
@@ -83,12 +87,12 @@ impl Clocks {
     }
 
     /// Compares the local clock with peer clocks. Returns how far it is ahead of the majority, or 0
-    /// if no majority agrees.
+    /// if no majority agrees, because another node's clock is then no more trustworthy.
     pub(crate) fn compare(&self, others: &BTreeSet<u64>) -> i64 {
         self.0.lock().compare(others, Reading::of_local_clock())
     }
 
-    /// Returns how far the local clock was ahead of the majority at the last comparison.
+    /// Returns how far the local clock was ahead of cluster time at the last comparison.
     pub(crate) fn ahead_ms(&self) -> i64 {
         self.0.lock().ahead_ms
     }
@@ -113,7 +117,7 @@ impl State {
         let others_now = self.others.values().map(|reading| reading.at_instant(own.at));
         let clocks: Vec<u64> = std::iter::once(own.ms).chain(others_now).collect();
         let agreed = majority(others.len() + 1, &clocks).map(|ms| Reading { ms, ..own });
-        self.ahead_ms = 0;
+        let mut ahead_of_majority_ms = 0;
         match agreed {
             Some(agreed) if self.basis == Basis::Majority && self.is_jump(agreed) => {
                 self.basis = Basis::UnconfirmedJump;
@@ -121,7 +125,7 @@ impl State {
             Some(agreed) => {
                 self.cluster = Some(agreed);
                 self.basis = Basis::Majority;
-                self.ahead_ms = own.ms.cast_signed().wrapping_sub(agreed.ms.cast_signed());
+                ahead_of_majority_ms = own.ahead_of(agreed);
             }
             None if self.basis == Basis::Guess => self.cluster = Some(self.guess(own, &clocks)),
             // Without a majority, keep extrapolating the previous cluster time.
@@ -131,7 +135,10 @@ impl State {
         if self.basis != Basis::Majority {
             self.others.clear();
         }
-        self.ahead_ms
+        // Report the offset even without a majority, or clocks that all differ would raise no alert.
+        let ahead_ms = self.cluster.map_or(0, |cluster| own.ahead_of(cluster));
+        self.ahead_ms = if ahead_ms.unsigned_abs() < AGREE_MS { 0 } else { ahead_ms };
+        ahead_of_majority_ms
     }
 
     /// Returns the earliest of `clocks` and the previous guess, because a time that is too late
@@ -144,8 +151,7 @@ impl State {
     }
 
     fn is_jump(&self, agreed: Reading) -> bool {
-        let Some(cluster) = self.cluster else { return false };
-        cluster.at_instant(agreed.at).abs_diff(agreed.ms) >= AGREE_MS
+        self.cluster.is_some_and(|cluster| agreed.ahead_of(cluster).unsigned_abs() >= AGREE_MS)
     }
 }
 
@@ -301,6 +307,7 @@ mod tests {
             // Node 3 is down, so the two clocks can't form a majority.
             assert_eq!(ping_round(&mut state, start, 1, own, &[(2, peer)]), 0, "{own} {peer}");
             assert_eq!(ping_round(&mut state, start, 2, own, &[]), 0, "{own} {peer}");
+            assert_eq!(state.ahead_ms, own, "the wrong clock is reported");
         }
     }
 }
