@@ -19,7 +19,7 @@ fn leader_that_starts_with_a_fast_clock_keeps_the_audit_log() {
     skewed.put_with_retry("before", "1");
     let records = audit_records(skewed);
     assert!(!records.is_empty());
-    // Each round of pings now waits for node 3, so the election ends before the round does.
+    // Each round of pings now waits for node 3, so the election can end before the round does.
     silent.pause();
     skewed.kill();
 
