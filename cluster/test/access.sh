@@ -28,7 +28,7 @@ END
 systemctl daemon-reload
 systemctl restart llm-config-manager
 
-llm-config --timeout 60 set team/app openai-key '"sk-1"' --secret
+llm-config --timeout 60 set team/app openai-key '"sk-1"' --secret --env production
 for guess in {1..10}; do
     curl --silent --output /dev/null --header "Authorization: Bearer guess-$guess" 192.0.2.7:8080/api/v1/namespaces
 done
