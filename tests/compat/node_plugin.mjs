@@ -7,9 +7,13 @@ import { inspect } from "node:util";
 
 const { skipped } = JSON.parse(readFileSync(process.env.COMPAT_SETTINGS, "utf8"));
 
+// A test in a loop is listed by its template, in which `${...}` stands for any text.
+const escape = (text) => text.replace(/[^\w ]/g, "\\$&");
+const patterns = skipped.map((name) => new RegExp(`^${name.split(/\$\{.*?\}/).map(escape).join(".*")}$`));
+
 // Node 18 and 20 have no option to skip tests by name.
 const runner = createRequire(import.meta.url)("node:test");
-runner.test = (name, ...rest) => !skipped.includes(name) && runner(name, ...rest);
+runner.test = (name, ...rest) => !patterns.some((pattern) => pattern.test(name)) && runner(name, ...rest);
 
 export default async function* report(events) {
   for await (const { type, data } of events) {

@@ -10,6 +10,7 @@ import sdk_surface
 import timing
 import wording
 from snapshot import RELEASES, SNAPSHOTS, V0_2, breaks, render
+from test_sdks import node_tests
 
 
 def test_every_recorded_release_is_tested() -> None:
@@ -30,6 +31,17 @@ def test_stale_and_unlisted_differences_fail(monkeypatch: pytest.MonkeyPatch) ->
     for differences in ({}, {"test[1]": "", "other": ""}):
         with pytest.raises(pytest.fail.Exception):
             accepted.check("release", "suite", differences)
+
+
+def test_node_tests_of_private_modules_are_skipped() -> None:
+    source = """import { Nodes } from "../dist/nodes.js";
+function start() { return new Nodes(); }
+test("private", () => start());
+test("public", () => {});
+for (const kind of kinds) test(`private ${kind}`, () => start());
+for (const kind of kinds) test(`public ${kind}`, () => {});
+"""
+    assert node_tests(source, "current") == {"private": False, "public": True, "private ${kind}": False}
 
 
 def test_only_new_messages_count_as_reworded(tmp_path: Path) -> None:

@@ -121,7 +121,10 @@ def test_python(commit: str, sdk: str, tmp_path: Path) -> None:
 
 
 def node_tests(source: str, sdk: str) -> dict[str, bool]:
-    """Returns whether to run each test that a file declares with a literal name."""
+    """Returns whether to run each test that a file declares with a literal name.
+
+    The result also lists the name templates of the loops that use private modules, which never run.
+    """
     private = re.findall(r"\w+", " ".join(re.findall(r'import \{(.*)\} from "../dist/(?!index)', source)))
     real = ["RealCluster"]
 
@@ -132,6 +135,8 @@ def node_tests(source: str, sdk: str) -> dict[str, bool]:
     for statement in re.split(r"\n(?=[a-z])", source):
         if test := re.match(r'test\(\s*"(.*?)",', statement):
             tests[test[1]] = not uses(statement, private) and uses(statement, real) == (sdk == "released")
+        elif statement.startswith("for ") and uses(statement, private):
+            tests |= dict.fromkeys(re.findall(r"\btest\(\s*`(.*?)`,", statement), False)
         elif helper := re.match(r"(?:const|function|async function) (\w+)", statement):
             for names in (private, real):
                 names += [helper[1]] * uses(statement, names)
