@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from issuer import issuer_options
 from launcher import TIMEOUT, Cluster, clean_environment, cli
-from snapshot import RELEASES, V0_3, V0_4
+from snapshot import RELEASES, V0_3, V0_4, V0_5
 
 # Maps the release that introduced the commands to their grants. A command runs with `--env production` if it uses `NS`,
 # which is a new namespace each time. `ID` is a pending proposal, and `REVISION` is the last write of `model`.
@@ -87,6 +87,22 @@ COMMANDS: dict[str, dict[str, list[str]]] = {
         "read,reveal@NS:base,production": ["run NS -- true"],
         "auth delete@NS:production": ["erase NS model --reason leak --yes"],
         "": ["env list", "search model"],
+    },
+    V0_5: {
+        "read@NS:production": [
+            "rollout list NS --include-inherited",
+            "change list NS --include-inherited",
+            "clients NS --wait --fail-on-locked-out",
+        ],
+        "read@NS:staging,production write@NS:production": [
+            "promote NS --from staging --to production --accept-routine --yes --exclude canary --exclude paused",
+        ],
+        "read,write@NS:production": ["set NS model 3 --wait", "import NS values.json --wait"],
+        "auth read,reveal@NS:base,production": ["token create app --app NS"],
+        "auth read@NS": ["binding put team --group team --role viewer --namespace NS"],
+        # The previous command created this binding.
+        "auth": ["binding get team"],
+        "": ["search model --resolve"],
     },
 }
 # The commands for which a release wrongly required a larger role.

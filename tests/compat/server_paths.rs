@@ -24,6 +24,7 @@ use llm_config_server::{
     node::{Addresses, CLIENT_CONNECTIONS_MAX, Node, NodeError, Parts, Sockets},
     offline::{Backup, Recover, Restore, backup, recover, restore},
     peer::{ClientCertificate, Peer, PeerAddress},
+    prepare::Prepare,
     schemas::{Contract, Element, Ids, Name, Schemas, VIOLATIONS_MAX, too_costly},
     secrets::{DIGEST_OWNER, DataKey, DataKeys, Fault, KEYS_MAX, KeyError, MasterKey, MasterKeyError, MasterKeyId,
         MasterKeys, Place, Plaintext, SEALED_BYTES_MAX, Sealed, SecretError, WrappedKey, generate_file, keyed_digest,

@@ -15,8 +15,9 @@ SNAPSHOTS = Path(__file__).with_name("snapshots")
 V0_2 = "9e52a908"
 V0_3 = "9a9eae1d"
 V0_4 = "3cb22cb2"
+V0_5 = "ce19740c"
 # The commit of each release, oldest first.
-RELEASES = [V0_2, V0_3, V0_4]
+RELEASES = [V0_2, V0_3, V0_4, V0_5]
 
 
 def path(commit: str, suite: str) -> Path:

@@ -14,7 +14,7 @@ import pytest
 from launcher import ROOT
 from ruamel.yaml import YAML
 from server_surface import run
-from snapshot import RELEASES, V0_2, V0_3, V0_4
+from snapshot import RELEASES, V0_2, V0_3, V0_4, V0_5
 
 S3 = {"url": "s3://backups/llm-config"}
 NO_EGRESS = {"networkPolicy": {"automaticEgress": False}}
@@ -33,6 +33,13 @@ VALUES: dict[str, dict[str, dict[str, Any]]] = {
         "no-egress-restore": NO_EGRESS | {"restore": {"file": "store.backup", "token": "first"}},
     },
     V0_4: {"no-rbac": {"rbac": {"create": False}, "auth": {"joinTokenSecret": "join-token"}}},
+    V0_5: {
+        "off-site": {"backup": {"enabled": False, "offSite": S3}},
+        "off-site-endpoint": {"backup": {"offSite": S3 | {"endpoint": "https://s3.example:9000"}}},
+        "s3-frequent": {"backup": {"s3": S3, "frequentSchedule": "*/5 * * * *", "deadlineSeconds": 600}},
+        "jobs": {"jobs": {"podLabels": {"team": "platform"}, "extraEnv": [{"name": "NO_PROXY", "value": ".svc"}]}},
+        "no-rbac-generated-token": {"rbac": {"create": False}},
+    },
 }
 # The values files that a release wrongly rejected. They must render, but there is nothing to compare them with.
 REGRESSIONS = {V0_4: ["no-egress-argo-cd", "no-egress-restore"]}

@@ -20,6 +20,9 @@ TIMING_TESTS: dict[str, list[str]] = {
         "* current *: *reads avoid the node whose stream went silent*",
         "* current *: *unresponsive nodes are skipped*",
     ],
+    "A closing client has only two seconds to report its problem and deregister.": [
+        "* released *: *a short job pauses a canary with a renamed variable at its first step*",
+    ],
 }
 
 

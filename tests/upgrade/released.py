@@ -37,6 +37,7 @@ class Release:
 V0_2 = Release(snapshot.V0_2)
 V0_3 = Release(snapshot.V0_3)
 V0_4 = Release(snapshot.V0_4)
+V0_5 = Release(snapshot.V0_5)
 
 
 class Application:

@@ -12,7 +12,8 @@ from launcher import TIMEOUT, Cluster, Node, Ports, cli, free_ports, server, unt
 from load import COUNTERS, check_counters, writers
 from rolling import VARIABLES, check_states_match, metrics, restart, start
 
-NEW_FORMAT = 8
+# Maps each release to its newest command format.
+FORMATS = {released.V0_3: 6, released.V0_4: 7, released.V0_5: 8}
 
 
 def use_features(company: Company, name: str, binary: Path) -> dict[str, tuple[int, int, int]]:
@@ -114,9 +115,30 @@ def use_format_7(company: Company, name: str, binary: Path) -> None:
         company.run(line, binary=binary)
 
 
-@pytest.mark.parametrize(
-    ("release", "old_format"), [(released.V0_3, 6), (released.V0_4, 7)], ids=["9a9eae1d", "3cb22cb2"]
-)
+def use_format_8(company: Company, name: str, binary: Path) -> None:
+    """Adds the records that 0.5 introduced to those of `use_format_7`."""
+    (company.cluster.directory / "secret.json").write_text(json.dumps({"api-key": f"sk-{name}"}))
+    promote = f"promote {name} routine --from {name} --to staging --accept-routine"
+    for line in (
+        f"set {name} routine 1 --env {name}",
+        promote,
+        f"set {name} routine 2 --env {name}",
+        # This promotion is routine only if the first one stored its origin.
+        promote,
+        f"rollback {name} routine --env staging",
+        # The secret and the role are unchanged.
+        f"import {name} secret.json --secret",
+        f"role put {name} --grant read,reveal@lab",
+        # The second command moves the binding to another group.
+        f"binding put {name}-moved --group {name}-before --role admin",
+        f"binding put {name}-moved --group {name}-after --role admin",
+    ):
+        company.run(line, binary=binary)
+    # A token that a user creates stores its creator.
+    company.run(f"token create {name}-job --service --role viewer", jwt("grace", f"{name}-after"), binary)
+
+
+@pytest.mark.parametrize(("release", "old_format"), FORMATS.items(), ids=[release.commit for release in FORMATS])
 def test_upgrade_can_be_undone_until_finalized(company: Company, release: released.Release, old_format: int) -> None:
     cluster, run, directory = company.cluster, company.run, company.cluster.directory
     # 0.3 doesn't report its format, so that is only checked after the upgrade.
@@ -133,6 +155,8 @@ def test_upgrade_can_be_undone_until_finalized(company: Company, release: releas
         callers.update(use_features(company, name, binary))
         if old_format >= 7:
             use_format_7(company, name, binary)
+        if old_format >= 8:
+            use_format_8(company, name, binary)
         stages[name] = read_features(company, cluster.leader(), name)
 
     def check_stages(node: Node) -> None:
@@ -158,6 +182,8 @@ def test_upgrade_can_be_undone_until_finalized(company: Company, release: releas
         with writers(company, counts) as wait_for_writes:
             write_stage("released", release.cli)
             switch(cluster.nodes, server())
+            (new_format,) = metrics(cluster.nodes[0], "llm_config_format_supported")
+            assert new_format > old_format, "the current tree has no newer format to finalize"
             write_stage("upgraded", cli())
             write_stage("old-cli", release.cli)
             join_from_snapshot(company)
@@ -189,8 +215,8 @@ def test_upgrade_can_be_undone_until_finalized(company: Company, release: releas
             automatic = set(directory.glob("node-*/backups/*.backup")) - earlier
             assert automatic, "the leader took no backup before finalizing"
             backups[min(automatic, key=lambda file: file.stat().st_mtime).rename(directory / "auto.backup")] = contents
-            until(lambda: active_formats(cluster) == {NEW_FORMAT}, "every node uses the new format")
-            assert cluster.call("GET", "cluster")["upgrade"]["active_format"] == NEW_FORMAT
+            until(lambda: active_formats(cluster) == {new_format}, "every node uses the new format")
+            assert cluster.call("GET", "cluster")["upgrade"]["active_format"] == new_format
             write_stage("finalized", cli())
             write_stage("final-old-cli", release.cli)
             wait_for_writes()

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 from launcher import Cluster, private_file, server, until
-from released import V0_3, V0_4, Release
+from released import V0_3, V0_4, V0_5, Release
 from rolling import restart, start
 
 
-@pytest.mark.parametrize("release", [V0_3, V0_4], ids=lambda release: release.commit)
+@pytest.mark.parametrize("release", [V0_3, V0_4, V0_5], ids=lambda release: release.commit)
 @pytest.mark.parametrize("upgraded", ["members", "joiner"])
 def test_empty_node_becomes_a_voter(release: Release, upgraded: str, tmp_path: Path) -> None:
     token = private_file(tmp_path / "join-token", secrets.token_hex(24))

@@ -7,7 +7,7 @@ from launcher import cli, server, until
 from rolling import check_states_match, restart
 
 
-@pytest.mark.parametrize("release", [released.V0_3, released.V0_4], ids=lambda release: release.commit)
+@pytest.mark.parametrize("release", [released.V0_3, released.V0_4, released.V0_5], ids=lambda release: release.commit)
 def test_released_sdks_follow_restores(company: Company, release: released.Release) -> None:
     cluster, run, directory = company.cluster, company.run, company.cluster.directory
     run("set shop model 1")
