@@ -105,6 +105,7 @@ replace_volume() {
 }
 
 active_format() { lcm status --output json | jq .upgrade.active_format; }
+supported_format() { lcm status --output json | jq .upgrade.supported_format; }
 
 join_token() { kube get secret llm-config-manager-join-token -o json | jq -er .data.token; }
 

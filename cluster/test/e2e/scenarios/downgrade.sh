@@ -19,7 +19,7 @@ assert_equal "format that the previous release reports" null "$(active_format)"
 change --wait --wait-for-jobs --timeout 10m
 upgrade
 wait_for 30 "finalization" lcm cluster finalize --yes
-assert_equal "format after finalization" 8 "$(active_format)"
+assert_equal "format after finalization" "$(supported_format)" "$(active_format)"
 replace_volume
 finish_writes
 uninstall
