@@ -213,6 +213,8 @@ pub(crate) fn managed<'a>(
         .filter(move |backup| !backup.is_postdated(now_s))
 }
 
+/// Returns the time on the machine that runs a backup job or a restore. A node's uploads don't read
+/// this clock, because the manifest has the cluster's time.
 pub(crate) fn now_s() -> u64 {
     Timestamp::now().as_second().try_into().unwrap_or_default()
 }

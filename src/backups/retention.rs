@@ -36,7 +36,7 @@ pub(crate) fn expired<'a>(
             backups.filter(|backup| backup.is_frequent() && !keeps(backup.created_at_s)).collect()
         }
         Retention::Age(age) => {
-            // A backup must be old by both the node's clock and this machine's.
+            // A backup must be old by both the cluster's clock and this machine's.
             let oldest_s = created_at_s.min(now_s()).saturating_sub(age.as_secs());
             backups
                 .skip(MINIMUM_COUNT - 1)

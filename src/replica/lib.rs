@@ -54,6 +54,7 @@ pub use cluster::upgrade::UpgradeStatus;
 pub use config::{Advertise, Config, Join, Tuning};
 pub use error::{ProposeError, ReadError, StartError};
 pub use observer::Observer;
+pub use peers::clocks::ClusterClock;
 pub use platform::wall_clock_ms;
 pub use progress::{ClusterProgress, WriteStall};
 pub use replica::Replica;

@@ -35,6 +35,7 @@ use crate::network::client::Network;
 use crate::node::Node;
 use crate::observer::Observer;
 use crate::peers::addresses::Addresses;
+use crate::peers::clocks::ClusterClock;
 use crate::progress::{self, ClusterProgress};
 use crate::requests::{propose, read};
 use crate::status::{Member, Probe, Readings, Replay, Role, SpaceStats, Stats, Status};
@@ -497,7 +498,13 @@ impl Replica {
     /// Returns the time that most members agree on, which is the time that commands are stamped with.
     #[must_use]
     pub fn cluster_time_ms(&self) -> u64 {
-        self.inner.node.local.clocks.now_ms()
+        self.clock().now_ms()
+    }
+
+    /// Returns a handle for reading cluster time. A clone doesn't keep the node running.
+    #[must_use]
+    pub fn clock(&self) -> &ClusterClock {
+        self.inner.node.local.clocks.handle()
     }
 
     /// Returns the path to this node's data directory.
@@ -823,7 +830,7 @@ impl Replica {
         if self.replay() == Replay::Running {
             return Err(BackupError::NotReady);
         }
-        backup::write(&self.view(), self.node_id(), compress, out)
+        backup::write(&self.view(), self.node_id(), self.cluster_time_ms(), compress, out)
     }
 
     /// Returns the estimated size of a backup of the current state.

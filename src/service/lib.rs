@@ -197,6 +197,8 @@ impl Service {
             shared.guards().access.lockouts().restarted(Instant::now());
         }
         let guards = Arc::clone(shared.guards());
+        guards.access.attach_clock(replica.clock());
+        metrics.clock.attach(replica.clock());
         shared.access_changed(&replica.view(), None);
         let recorder = Recorder::new(replica.clone(), metrics.clone());
         let admission = Admission::new(limits.requests, limits.request_bytes, metrics.clone());

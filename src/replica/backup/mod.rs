@@ -18,7 +18,6 @@ use llm_config_domain::{Feature, Reader, StoreError, key_ring, query};
 use thiserror::Error;
 
 use crate::format::codec::log_id_to_proto;
-use crate::platform::wall_clock_ms;
 use crate::storage::snapshot;
 use crate::storage::view::View;
 use crate::types::SnapshotMeta;
@@ -44,7 +43,11 @@ impl From<StoreError> for BackupError {
 }
 
 /// Builds the backup manifest for `view`.
-pub(crate) fn manifest(view: &View, node_id: u64) -> Result<Manifest, BackupError> {
+pub(crate) fn manifest(
+    view: &View,
+    node_id: u64,
+    created_at_ms: u64,
+) -> Result<Manifest, BackupError> {
     let storage = |error: &dyn std::fmt::Display| BackupError::Storage(error.to_string());
     let meta = query::meta(view).map_err(|error| storage(&error))?;
     let snapshot_meta: SnapshotMeta =
@@ -60,7 +63,7 @@ pub(crate) fn manifest(view: &View, node_id: u64) -> Result<Manifest, BackupErro
         revision: meta.revision,
         applied_term: log_id_to_proto(&position).term,
         applied_index: position.index,
-        created_at_ms: wall_clock_ms(),
+        created_at_ms,
         history_limit: meta.history_limit,
         voters: voters(&snapshot_meta),
         master_keys: master_keys(view)?.into_iter().collect(),
@@ -84,13 +87,15 @@ pub(crate) fn voters(position: &SnapshotMeta) -> BTreeMap<u64, String> {
 pub(crate) fn write(
     view: &View,
     node_id: u64,
+    created_at_ms: u64,
     compress: bool,
     out: &mut dyn Write,
 ) -> Result<Summary, BackupError> {
     let meta = query::meta(view).map_err(|error| BackupError::Storage(error.to_string()))?;
     let compress = compress && meta.supports(Feature::BackupCopies);
     let start = if compress { Writer::compressed } else { Writer::new };
-    let mut writer = start(out, &manifest(view, node_id)?).map_err(BackupError::Output)?;
+    let mut writer =
+        start(out, &manifest(view, node_id, created_at_ms)?).map_err(BackupError::Output)?;
     let mut output_error = None;
     view.scan_domain(&[DOMAIN_FIRST], &mut |key, value| match writer.pair(key, value) {
         Ok(()) => Ok(ControlFlow::Continue(())),

@@ -332,13 +332,13 @@ fn save(
     replay(engine, &state, base).map_err(data_dir_error)?;
     let partial = work_dir.path.join("backup");
     let mut file = owner_only().open(&partial).map_err(output_error)?;
-    let summary =
-        backup::write(&View::new(state), identity.node_id, true, &mut file).map_err(|error| {
-            match error {
-                BackupError::Output(_) => output_error(io::Error::other(error)),
-                BackupError::NotReady | BackupError::Storage(_) => {
-                    data_dir_error(io::Error::other(error))
-                }
+    // The cluster is stopped, so the local clock is the only one.
+    let now_ms = crate::wall_clock_ms();
+    let summary = backup::write(&View::new(state), identity.node_id, now_ms, true, &mut file)
+        .map_err(|error| match error {
+            BackupError::Output(_) => output_error(io::Error::other(error)),
+            BackupError::NotReady | BackupError::Storage(_) => {
+                data_dir_error(io::Error::other(error))
             }
         })?;
     file.sync_all().map_err(output_error)?;

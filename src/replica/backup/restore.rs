@@ -370,7 +370,8 @@ fn populate_state(state: &StateDb, plan: &Plan<'_>) -> Result<Option<u32>, Resto
     batch.write()?;
     let mut meta = query::meta(state).map_err(|error| mismatch(error.to_string()))?;
     if !meta.is_restore_pending {
-        // Several members can only agree on the time in the backup.
+        // A single member's clock is the cluster's. Several members can only agree on the time in the
+        // backup.
         let time_ms = match plan.position.last_membership.nodes().count() {
             1 => crate::wall_clock_ms(),
             _ => plan.source.manifest.created_at_ms,

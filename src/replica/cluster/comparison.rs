@@ -21,7 +21,6 @@ use parking_lot::Mutex;
 
 use crate::node::Node;
 use crate::peers::voters::Voters;
-use crate::platform;
 use crate::requests::propose;
 use crate::storage::checksum::{self, DIGESTS_MAX};
 
@@ -68,6 +67,7 @@ impl Comparison {
         (own_id, own_checksums): (u64, Vec<pb::StateChecksum>),
         members: &BTreeSet<u64>,
         voters: &Voters,
+        now_ms: u64,
     ) -> (Verdict, Verdict) {
         let mut reported = self.reported.lock();
         reported.retain(|id, _| members.contains(id));
@@ -83,7 +83,7 @@ impl Comparison {
             let majority = verdict.evaluate(index, &digests, voters);
             if majority.contains(&own_id) && verdict.last_agreement.is_none_or(|(at, _)| at < index)
             {
-                verdict.last_agreement = Some((index, platform::wall_clock_ms()));
+                verdict.last_agreement = Some((index, now_ms));
             }
         }
         (previous, verdict.clone())
@@ -122,7 +122,8 @@ impl Verdict {
 pub(crate) fn compare(node: &Node, members: &BTreeSet<u64>) {
     let local = &node.local;
     let own = (local.node_id(), local.state.checksums.to_proto());
-    let (previous, verdict) = local.comparison.update(own, members, &node.voters());
+    let (previous, verdict) =
+        local.comparison.update(own, members, &node.voters(), local.clocks.now_ms());
     for (&id, &index) in &verdict.differing {
         if !verdict.diverged.contains(&id) {
             if !previous.differing.contains_key(&id) {

@@ -11,8 +11,10 @@
 //! an election before a round of pings ends, so vote responses also carry a reading.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Instant;
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use crate::platform::wall_clock_ms;
@@ -22,7 +24,41 @@ use crate::platform::wall_clock_ms;
 const AGREE_MS: u64 = 5_000;
 
 #[derive(Default)]
-pub(crate) struct Clocks(Mutex<State>);
+pub(crate) struct Clocks {
+    state: Mutex<State>,
+    published: ClusterClock,
+}
+
+/// A handle for reading cluster time. Clones share the estimate, and reading it takes no lock.
+///
+/// The time is not monotonic. Each round of pings can adjust it slightly, and it follows a majority
+/// of clocks that step back. Use [`Instant`] to measure durations.
+#[derive(Debug, Clone, Default)]
+pub struct ClusterClock(Arc<Published>);
+
+#[derive(Debug, Default)]
+struct Published {
+    estimate: ArcSwap<Estimate>,
+}
+
+#[derive(Debug, Default)]
+struct Estimate {
+    /// `None` until this node has compared clocks for the first time.
+    reading: Option<Reading>,
+}
+
+impl ClusterClock {
+    /// Returns the cluster time in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn now_ms(&self) -> u64 {
+        let reading = self.0.estimate.load().reading;
+        reading.map_or_else(wall_clock_ms, |reading| reading.at_instant(Instant::now()))
+    }
+
+    fn publish(&self, estimate: Estimate) {
+        self.0.estimate.store(Arc::new(estimate));
+    }
+}
 
 /// A wall-clock reading and the monotonic instant at which it was taken.
 #[derive(Debug, Clone, Copy)]
@@ -72,35 +108,47 @@ struct State {
 
 impl Clocks {
     pub(crate) fn new(log_time_ms: u64) -> Self {
-        Self(Mutex::new(State { log_time_ms, ..State::default() }))
+        let state = State { log_time_ms, ..State::default() };
+        Self { state: Mutex::new(state), published: ClusterClock::default() }
     }
 
     /// Records the clock reading that node `id` returned for a request sent at `sent_at`.
     pub(crate) fn record(&self, id: u64, sent_at: Instant, clock_ms: u64) {
         let reading = Reading { ms: clock_ms, at: sent_at + sent_at.elapsed() / 2 };
-        self.0.lock().others.insert(id, reading);
+        self.state.lock().others.insert(id, reading);
     }
 
     /// Records the clock reading in a vote response that has just arrived.
     pub(crate) fn record_vote(&self, clock_ms: u64) {
-        self.0.lock().record_vote(Reading::of_local_clock(), clock_ms);
+        self.update(|state| state.record_vote(Reading::of_local_clock(), clock_ms));
     }
 
     /// Compares the local clock with peer clocks. Returns how far it is ahead of the majority, or 0
     /// if no majority agrees, because another node's clock is then no more trustworthy.
     pub(crate) fn compare(&self, others: &BTreeSet<u64>) -> i64 {
-        self.0.lock().compare(others, Reading::of_local_clock())
+        self.update(|state| state.compare(others, Reading::of_local_clock()))
     }
 
     /// Returns how far the local clock was ahead of cluster time at the last comparison.
     pub(crate) fn ahead_ms(&self) -> i64 {
-        self.0.lock().ahead_ms
+        self.state.lock().ahead_ms
     }
 
     /// Returns the cluster time in milliseconds since the Unix epoch.
     pub(crate) fn now_ms(&self) -> u64 {
-        let cluster = self.0.lock().cluster;
-        cluster.map_or_else(wall_clock_ms, |cluster| cluster.at_instant(Instant::now()))
+        self.published.now_ms()
+    }
+
+    pub(crate) fn handle(&self) -> &ClusterClock {
+        &self.published
+    }
+
+    /// Changes the state and publishes the new estimate. The lock keeps the estimates in order.
+    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        self.published.publish(Estimate { reading: state.cluster });
+        result
     }
 }
 

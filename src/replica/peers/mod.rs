@@ -23,8 +23,8 @@
 //! response. Queuing delays and process pauses can therefore make a node overestimate its
 //! staleness, but never underestimate it.
 //!
-//! Wall clocks are only used to timestamp log entries, with the time that a majority of members
-//! agree on ([`clocks`]).
+//! Wall clocks only serve to compute the time that a majority of members agree on ([`clocks`]). That
+//! time is stamped on log entries, and the service uses it for every expiry.
 
 pub(crate) mod addresses;
 pub(crate) mod clocks;

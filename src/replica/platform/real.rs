@@ -94,8 +94,8 @@ pub(crate) fn reserve(file: &fs::File, from: u64, to: u64) {
     let _ = rustix::fs::fallocate(file, flags, from, to.saturating_sub(from));
 }
 
-/// Returns the local wall clock time in milliseconds since the Unix epoch. Log entries use cluster
-/// time instead (see `clocks`).
+/// Returns the local wall clock time in milliseconds since the Unix epoch. This clock can be wrong,
+/// so use [`crate::ClusterClock`] for anything that is stored or compared with a stored time.
 #[must_use]
 pub fn wall_clock_ms() -> u64 {
     let since =

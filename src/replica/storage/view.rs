@@ -84,6 +84,7 @@ impl StateDb {
     pub(crate) fn has_long_lived_view(&self) -> bool {
         match self.db().property_int_value("rocksdb.oldest-snapshot-time") {
             Ok(Some(0) | None) | Err(_) => false,
+            // RocksDB reads the local clock.
             Ok(Some(opened_at_s)) => opened_at_s + 1 < platform::wall_clock_ms() / 1_000,
         }
     }

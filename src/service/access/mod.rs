@@ -29,12 +29,13 @@ use std::sync::Arc;
 
 use llm_config_domain::{Need, Reader, identity};
 use llm_config_oidc::JwtVerifier;
-use llm_config_replica::wall_clock_ms;
+use llm_config_replica::ClusterClock;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
 use crate::error::{Result, ServiceError};
 use crate::metrics::Metrics;
+use crate::util::clock::Clock;
 use caller::Proof;
 pub(crate) use lockouts::LockoutSign;
 use lockouts::Lockouts;
@@ -91,6 +92,7 @@ struct Inner {
     revision: watch::Sender<u64>,
     jwt: Option<Arc<JwtVerifier>>,
     metrics: Arc<Metrics>,
+    clock: Clock,
 }
 
 impl Access {
@@ -106,8 +108,18 @@ impl Access {
                 revision: watch::Sender::new(0),
                 jwt,
                 metrics,
+                clock: Clock::default(),
             }),
         }
+    }
+
+    pub(crate) fn attach_clock(&self, clock: &ClusterClock) {
+        self.inner.clock.attach(clock);
+    }
+
+    /// Returns the cluster time in milliseconds since the Unix epoch.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.inner.clock.now_ms()
     }
 
     /// Lists the unexpired tokens and bindings that have all of these permissions, such as
@@ -117,7 +129,7 @@ impl Access {
         if !self.is_required() {
             return vec!["anyone (authentication is disabled)".into()];
         }
-        let now_ms = wall_clock_ms();
+        let now_ms = self.now_ms();
         let candidates = self.policy().index.possible_holders(need, now_ms);
         let name = |holder| self.policy().holder_name(holder, needs, now_ms);
         candidates.iter().filter_map(name).collect::<BTreeSet<_>>().into_iter().collect()

@@ -10,7 +10,7 @@ use llm_config_domain::{
     AuditKind, AuditQuery, Credential, Feature, Meta, Reader, Token, audit, environments, limits,
 };
 use llm_config_oidc::JwtVerifier;
-use llm_config_replica::{Op, wall_clock_ms};
+use llm_config_replica::Op;
 
 use super::Access;
 use super::issuers::Issuers;
@@ -146,7 +146,7 @@ impl Access {
             );
         }
         let is_name_block = |token: &Token| {
-            token.is_expired(wall_clock_ms())
+            token.is_expired(self.now_ms())
                 && token.owner == Owner::Unowned
                 && matches!(token.credential, Credential::Subject(_))
         };

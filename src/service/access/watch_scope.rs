@@ -2,7 +2,7 @@
 //! watch if access is revoked.
 
 use llm_config_domain::{Action, Address, Change, Environment, Layers, Namespace};
-use llm_config_replica::{Replica, wall_clock_ms};
+use llm_config_replica::Replica;
 use tokio::sync::watch;
 
 use super::caller::Proof;
@@ -32,8 +32,12 @@ impl WatchScope {
         changes.mark_changed();
         let mut scope =
             Self { access, caller, layers, environment, subscription, changes, replica: None };
-        scope.subscribe(wall_clock_ms());
+        scope.subscribe(scope.now_ms());
         scope
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.access.now_ms()
     }
 
     fn subscribe(&mut self, now_ms: u64) {

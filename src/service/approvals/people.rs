@@ -6,7 +6,6 @@ use llm_config_domain::identity::{self, Profile, UserId};
 use llm_config_domain::{
     Action, Authorization, Environment, Namespace, Reader, environments, policy,
 };
-use llm_config_replica::wall_clock_ms;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Caller, CallerKind, RoleGroups};
@@ -135,6 +134,13 @@ fn is_mailbox_of(name: &str, email: &str) -> bool {
     email.split_once('@').is_some_and(|(mailbox, _)| name.eq_ignore_ascii_case(mailbox))
 }
 
+/// What an approver's current permissions depend on, apart from the replicated state.
+#[derive(Clone, Copy)]
+pub(crate) struct ReviewContext {
+    pub(crate) role_groups: RoleGroups,
+    pub(crate) now_ms: u64,
+}
+
 impl Approval {
     pub(crate) fn new(caller: &Caller, comment: &str, time_ms: u64) -> Self {
         let Authorization { token_id: token, roles, user, .. } =
@@ -175,13 +181,13 @@ impl Approval {
         &self,
         state: &R,
         namespace: &Namespace,
-        role_groups: RoleGroups,
+        review: ReviewContext,
     ) -> Result<Vec<Environment>> {
+        let ReviewContext { role_groups, now_ms } = review;
         if self.by.principal.is_empty() {
             return Ok(environments::all(state)?);
         }
         let mut token_id = self.token.clone();
-        let now_ms = wall_clock_ms();
         // A token created for this user since the approval overrides the identity provider's roles.
         // An expired token locks the user out.
         if token_id.is_none() && self.by.legacy_subject().is_some() {

@@ -5,9 +5,8 @@ use llm_config_domain::{
 };
 
 use super::advisory;
-use super::people::Approval;
+use super::people::{Approval, ReviewContext};
 use super::stored::Change;
-use crate::access::RoleGroups;
 use crate::error::Result;
 
 /// What a proposal in one namespace and environment needs.
@@ -89,7 +88,7 @@ impl Requirements {
         &self,
         state: &R,
         change: &mut Change,
-        role_groups: RoleGroups,
+        review: ReviewContext,
     ) -> Result<()> {
         let mut reached = Vec::new();
         for policy in &self.enforced {
@@ -105,7 +104,7 @@ impl Requirements {
         let deciding = Vec::from_iter(change.deciding());
         let mut reviewers = Vec::new();
         for approval in &mut change.proposal.approvals {
-            let environments = approval.environments(state, &change.namespace, role_groups)?;
+            let environments = approval.environments(state, &change.namespace, review)?;
             approval.lapsed = !deciding.iter().any(|at| environments.contains(at));
             reviewers.push((approval, environments));
         }

@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::author_plan::AuthorPlan;
-use super::people::{Approval, Person};
+use super::people::{Approval, Person, ReviewContext};
 use super::requirements::Requirements;
 use super::secret::ProposedSecret;
-use crate::access::{Caller, RoleGroups};
+use crate::access::Caller;
 use crate::core::simulate;
 use crate::error::{Result, ServiceError};
 use crate::history::wrote;
@@ -273,10 +273,10 @@ impl Change {
     pub(crate) fn find<R: Reader + ?Sized>(
         state: &R,
         address: &Address,
-        role_groups: RoleGroups,
+        review: ReviewContext,
     ) -> Result<Option<Self>> {
         let Some(mut change) = Self::find_uncounted(state, address)? else { return Ok(None) };
-        change.count_approvals(state, role_groups)?;
+        change.count_approvals(state, review)?;
         Ok(Some(change))
     }
 
@@ -306,24 +306,24 @@ impl Change {
         state: &R,
         entry: Entry,
         proposal: Proposal,
-        role_groups: RoleGroups,
+        review: ReviewContext,
     ) -> Result<Self> {
         let mut change = Self::uncounted(state, entry, proposal)?;
-        change.count_approvals(state, role_groups)?;
+        change.count_approvals(state, review)?;
         Ok(change)
     }
 
     fn count_approvals<R: Reader + ?Sized>(
         &mut self,
         state: &R,
-        role_groups: RoleGroups,
+        review: ReviewContext,
     ) -> Result<()> {
         // Later changes to policies and permissions don't affect a closed proposal.
         if self.entry.deleted() {
             return Ok(());
         }
         let requirements = Requirements::of(state, &self.namespace, self.environment())?;
-        requirements.review(state, self, role_groups)
+        requirements.review(state, self, review)
     }
 
     fn uncounted<R: Reader + ?Sized>(state: &R, entry: Entry, proposal: Proposal) -> Result<Self> {

@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use http::HeaderMap;
 use llm_config_domain::{AuditKind, Command, Operation, Outcome};
-use llm_config_replica::wall_clock_ms;
 
 use super::jwt::{JwtVerifier, SignIn};
 use super::limits::{BanOrder, ClientAddress, Decision};
@@ -87,7 +86,7 @@ impl Service {
         let client = guards.limits.client(request.peer, request.headers);
         note_source(client.ip());
         let now = Instant::now();
-        let now_ms = wall_clock_ms();
+        let now_ms = self.now_ms();
         let AddressAdmission { rate_limit: address_limit, verified } =
             self.admit_address(&request, client, now, now_ms).await?;
         let source = Some(client.ip());
@@ -209,7 +208,7 @@ impl Service {
     pub async fn admit_anonymous(&self, request: &AuthRequest<'_>) -> Result<Admitted, Denied> {
         let client = self.inner.guards.limits.client(request.peer, request.headers);
         let AddressAdmission { rate_limit, .. } =
-            self.admit_address(request, client, Instant::now(), wall_clock_ms()).await?;
+            self.admit_address(request, client, Instant::now(), self.now_ms()).await?;
         let mut caller = Caller::anyone().on(Some(client.ip()), request.request_id);
         caller.rights = Arc::default();
         Ok(Admitted { caller, rate_limit })
@@ -250,8 +249,7 @@ impl Service {
     ) -> Result<Option<Decision>, Denied> {
         let no_headers = HeaderMap::new();
         let request = AuthRequest { headers: &no_headers, ..*request };
-        let admission =
-            self.admit_address(&request, client, Instant::now(), wall_clock_ms()).await?;
+        let admission = self.admit_address(&request, client, Instant::now(), self.now_ms()).await?;
         Ok(admission.rate_limit)
     }
 
@@ -316,7 +314,7 @@ impl Service {
         let mut anonymous = Caller::anyone().on(Some(client.ip()), request.request_id);
         let mut what = format!("{} {}", request.verb, request.path).trim_start().to_owned();
         let text = request.bearer_token();
-        let token = text.and_then(|text| self.access.policy().issued_token(text, wall_clock_ms()));
+        let token = text.and_then(|text| self.access.policy().issued_token(text, self.now_ms()));
         // The actor stays anonymous, because a revoked token can no longer be verified.
         if let Some((id, name)) = token {
             let name = name.map_or_else(String::new, |name| format!(" ({name})"));

@@ -6,7 +6,6 @@ use llm_config_domain::identity::{
     self, Binding, BindingKind, IdentityOperation, UserId, normalize_name,
 };
 use llm_config_domain::{AuditKind, Feature, Operation, approvals};
-use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -127,7 +126,7 @@ impl Service {
             };
             let mut notes = Vec::new();
             // This is not an error, so that one expired binding doesn't stop a whole pipeline.
-            if binding.is_expired(wall_clock_ms()) {
+            if binding.is_expired(self.now_ms()) {
                 notes.push(format!("binding {} has expired and grants nothing", binding.name));
             }
 
@@ -198,8 +197,8 @@ impl Service {
             user_name: String::new(),
             roles: request.roles,
             scope: scope(&request.namespaces, &request.environments)?,
-            expires_at_ms: expiration(request.expires_in_seconds)?,
-            created_at_ms: wall_clock_ms(),
+            expires_at_ms: expiration(request.expires_in_seconds, self.now_ms())?,
+            created_at_ms: self.now_ms(),
             created_by: context.caller.name.to_string(),
         };
         let operation = Operation::Identity(IdentityOperation::CreateBinding(binding.clone()));
@@ -342,7 +341,7 @@ impl Service {
                 roles: request.roles,
                 scope: scope(&request.namespaces, &request.environments)?,
                 expires_at_ms: match request.expires_in_seconds {
-                    Some(seconds) => expiration(seconds)?,
+                    Some(seconds) => expiration(seconds, self.now_ms())?,
                     None => existing.expires_at_ms,
                 },
                 created_at_ms: request.created_at_ms,

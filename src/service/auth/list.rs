@@ -6,7 +6,7 @@
 use llm_config_domain::access_index::{AccessIndex, IndexPage, PageQuery};
 use llm_config_domain::identity::{self, Binding, Block, UserId};
 use llm_config_domain::{Ban, Permissions, Role, Token, bans, limits, policy};
-use llm_config_replica::{View, wall_clock_ms};
+use llm_config_replica::View;
 
 use super::manage::AUTH;
 use super::users::UserStatus;
@@ -115,7 +115,7 @@ impl Service {
 
     /// Returns what a token is allowed to do, given its roles, its scope and its owner's access.
     pub fn token_permissions(&self, token: &Token) -> Permissions {
-        self.access.policy().effective_permissions(token, wall_clock_ms())
+        self.access.policy().effective_permissions(token, self.now_ms())
     }
 
     pub fn binding_permissions(&self, binding: &Binding) -> Permissions {
@@ -155,15 +155,15 @@ impl Service {
     }
 
     pub async fn bans(&self, context: &Context) -> Result<Vec<Ban>> {
-        self.admin_list(context, "bans", |view| {
-            let now_ms = wall_clock_ms();
-            Ok(bans::all(view)?.into_iter().filter(|ban| ban.until_ms > now_ms).collect())
-        })
-        .await
+        let mut bans = self.admin_list(context, "bans", |view| Ok(bans::all(view)?)).await?;
+        let now_ms = self.now_ms();
+        bans.retain(|ban| ban.until_ms > now_ms);
+        Ok(bans)
     }
 
     pub async fn ban_page(&self, context: &Context, page: PageOptions) -> Result<Listed<Ban>> {
-        self.admin_page(context, "bans", "", page, |index, at| index.ban_page(wall_clock_ms(), at))
+        let now_ms = self.now_ms();
+        self.admin_page(context, "bans", "", page, move |index, at| index.ban_page(now_ms, at))
             .await
     }
 

@@ -9,7 +9,6 @@ use llm_config_domain::identity::{
 use llm_config_domain::{
     Action, Command, Credential, Operation, Overlay, Permissions, Reader, Token, apply,
 };
-use llm_config_replica::wall_clock_ms;
 
 use super::manage::AUTH;
 use crate::error::{Result, ServiceError};
@@ -30,7 +29,7 @@ impl Service {
         }
         self.catch_up(context.deadline).await?;
         let access = &self.access;
-        let now_ms = wall_clock_ms();
+        let now_ms = self.now_ms();
         if access.policy().index.leaves_no_administrator(operation, now_ms) {
             return at_risk(
                 "this would leave no token that can manage tokens; create another admin token \

@@ -6,7 +6,6 @@ use llm_config_domain::{
     Action, AuditKind, Environment, Grant, Namespace, Need, Operation, Permissions, Reader, Role,
     Scope, Token, approvals,
 };
-use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -214,12 +213,10 @@ fn grant(request: &GrantRequest) -> Result<Grant> {
 }
 
 /// Returns the expiration time for a lifetime in seconds, or 0 if there is none.
-pub(super) fn expiration(seconds: Option<u64>) -> Result<u64> {
+pub(super) fn expiration(seconds: Option<u64>, now_ms: u64) -> Result<u64> {
     match seconds {
         None => Ok(0),
-        Some(seconds @ 1..=EXPIRY_SECONDS_MAX) => {
-            Ok(wall_clock_ms().saturating_add(seconds * 1_000))
-        }
+        Some(seconds @ 1..=EXPIRY_SECONDS_MAX) => Ok(now_ms.saturating_add(seconds * 1_000)),
         Some(_) => {
             let reason = format!(
                 "must be between 1 and {EXPIRY_SECONDS_MAX}; omit it for access that never expires"

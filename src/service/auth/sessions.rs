@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use llm_config_domain::identity::{self, IdentityOperation, Session, UserId, UserKey, UserSession};
 use llm_config_domain::{AuditKind, Feature, Operation};
-use llm_config_replica::wall_clock_ms;
 
 use super::authenticate::AuthRequest;
 use super::jwt::{Attempt, SignInError, SignedIn};
@@ -85,7 +84,7 @@ impl Service {
             let SignedIn { identity, id_token } = sign_in.complete(issuer, attempt, code).await?;
             let claims = access.claims(identity);
             let stored = self.update_user(&claims).await;
-            let caller = access.user_caller(claims.into(), wall_clock_ms()).map_err(reject)?;
+            let caller = access.user_caller(claims.into(), self.now_ms()).map_err(reject)?;
             Ok((caller, stored, id_token))
         };
         let (caller, stored, id_token) = match signed_in.await {
@@ -98,7 +97,7 @@ impl Service {
             }
         };
         let context = self.context(caller.on(Some(client.ip()), request.request_id), None);
-        let expires_at_ms = wall_clock_ms() + SESSION_LIFETIME_MS;
+        let expires_at_ms = self.now_ms() + SESSION_LIFETIME_MS;
         let session = async { self.open_session(&context, stored?, None, expires_at_ms).await };
         match session.await {
             Err(error) if !matches!(error, ServiceError::Unauthenticated { .. }) => {

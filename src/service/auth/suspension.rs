@@ -3,7 +3,6 @@
 use llm_config_domain::identity::suspension::{SUSPEND_AFTER_MS_DEFAULT, Suspension};
 use llm_config_domain::identity::{self, IdentityOperation, Profile, UserId};
 use llm_config_domain::{AuditKind, Feature, Operation, Token};
-use llm_config_replica::wall_clock_ms;
 
 use super::manage::AUTH;
 use super::sessions::LEADER_TIMEOUT;
@@ -70,7 +69,7 @@ impl Service {
     }
 
     fn suspended_by(&self, setting: Suspension, owner: Option<&UserId>) -> Vec<Token> {
-        let now_ms = wall_clock_ms();
+        let now_ms = self.now_ms();
         let is_suspended = |token: &Token| {
             let key = token.personal_owner().map(UserId::key).unwrap_or_default();
             let user = identity::user(&self.access.policy().index, &key).ok().flatten();
@@ -84,7 +83,7 @@ impl Service {
         let Some(user) = identity::user(&self.replica().view(), &claimed.id.key())? else {
             return Ok(());
         };
-        let now_ms = wall_clock_ms();
+        let now_ms = self.now_ms();
         {
             let policy = self.access.policy();
             let setting = Suspension::read(&policy.index)?;

@@ -4,7 +4,6 @@
 use futures::future::join_all;
 use llm_config_domain::identity::{self, IdentityOperation, Owner, UserId, normalize_name};
 use llm_config_domain::{AuditKind, Credential, Feature, Operation, Token, policy, query};
-use llm_config_replica::wall_clock_ms;
 
 use super::jwt::JwtVerifier;
 use super::manage::{AUTH, CreateTokenRequest, CreatedToken, expiration, scope};
@@ -46,10 +45,11 @@ impl Service {
             let _creating = self.inner.token_creation.lock().await;
             self.make_room_for_token(context).await?;
             self.check_roles_exist(&request.roles)?;
-            let expires_at_ms = expiration(match restricted_to {
+            let lifetime_seconds = match restricted_to {
                 Some(user) => Some(self.check_personal_limits(user, request.expires_in_seconds)?),
                 None => request.expires_in_seconds,
-            })?;
+            };
+            let expires_at_ms = expiration(lifetime_seconds, self.now_ms())?;
             let owner = self.new_token_owner(context, &request).await?;
             let access = &self.access;
             let NewToken { id, prefix, text, hash } = new_token()?;
@@ -105,7 +105,7 @@ impl Service {
             match self.stored_token(&token.id) {
                 Some(stored) => token = stored,
                 // The token was created, but this node has not applied the command yet.
-                None => token.created_at_ms = wall_clock_ms(),
+                None => token.created_at_ms = self.now_ms(),
             }
             Ok(CreatedToken { token, text })
         };
@@ -195,7 +195,7 @@ impl Service {
             let limit = policy::tokens_max(&meta) - TOKEN_RESERVE;
             let is_full = meta.tokens >= limit;
             let retention_ms = if is_full { 0 } else { EXPIRED_RETENTION_MS };
-            let cutoff_ms = wall_clock_ms().saturating_sub(retention_ms);
+            let cutoff_ms = self.now_ms().saturating_sub(retention_ms);
             let expired: Vec<_> = access
                 .policy()
                 .index
@@ -240,7 +240,7 @@ impl Service {
         owner: Option<&UserId>,
     ) -> impl Iterator<Item = Token> + use<> {
         let access = self.access.clone();
-        let now_ms = wall_clock_ms();
+        let now_ms = self.now_ms();
         let ids = access.policy().index.personal_token_ids(owner);
         let tokens = ids.into_iter().filter_map(move |id| access.policy().index.token(&id));
         tokens.filter(move |token| !token.is_expired(now_ms))

@@ -4,7 +4,6 @@ use llm_config_domain::identity::{
     self, Block, Denial, IdentityOperation, Owner, Profile, PutUser, User, UserId, UserKey,
 };
 use llm_config_domain::{AuditKind, Operation, Reader, limits, policy, query};
-use llm_config_replica::wall_clock_ms;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -44,9 +43,9 @@ impl UserStatus {
 }
 
 /// Also reports an expired subject token as a block.
-fn status(state: &dyn Reader, stored: User) -> Result<UserStatus> {
+fn status(state: &dyn Reader, stored: User, now_ms: u64) -> Result<UserStatus> {
     let user = Profile { id: stored.profile.id.clone(), ..Profile::default() };
-    let block = match identity::evaluate(state, &user, None, wall_clock_ms())? {
+    let block = match identity::evaluate(state, &user, None, now_ms)? {
         Err(Denial::Expired(id)) => policy::token(state, &id)?.map(|token| Block {
             user: user.id,
             reason: format!("token {id} has expired"),
@@ -85,6 +84,7 @@ impl Service {
             }
             let issuers = self.issuer().into_iter().flat_map(|jwt| jwt.issuers());
             let issuers: Vec<_> = issuers.map(|(_, url)| url.to_owned()).collect();
+            let now_ms = self.now_ms();
             self.on_view(context, move |view, revision| {
                 let mut users = identity::users_with_subject(view, &name)?;
                 let mut next_cursor = None;
@@ -97,7 +97,7 @@ impl Service {
                     let last = users.get(limits::PAGE_LIMIT_DEFAULT - 1);
                     next_cursor = last.map(|user| hex::encode(user.profile.id.key()));
                 }
-                let items = users.into_iter().map(|user| status(view, user));
+                let items = users.into_iter().map(|user| status(view, user, now_ms));
                 let items = items.collect::<Result<_>>()?;
                 Ok(Listed { items, next_cursor, revision })
             })
@@ -116,7 +116,7 @@ impl Service {
         let block = Block {
             user: user.profile.id.clone(),
             reason: request.reason,
-            created_at_ms: wall_clock_ms(),
+            created_at_ms: self.now_ms(),
             created_by: context.caller.name.to_string(),
         };
         let operation = Operation::Identity(IdentityOperation::Block(block.clone()));
@@ -287,8 +287,8 @@ impl Service {
             Some(_) => profile.clone(),
             None => {
                 // Anyone might have an account at the issuer, so strangers must not fill the table.
-                let is_stranger = !must_pin
-                    && access.user_caller(claims.clone().into(), wall_clock_ms()).is_err();
+                let is_stranger =
+                    !must_pin && access.user_caller(claims.clone().into(), self.now_ms()).is_err();
                 if is_stranger || query::meta(&self.replica().view())?.users >= limits::USERS_MAX {
                     return Ok(());
                 }

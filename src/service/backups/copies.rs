@@ -3,7 +3,6 @@
 use llm_config_domain::backups::ConfirmBackup;
 use llm_config_domain::{Operation, query};
 use llm_config_proto::v1;
-use llm_config_replica::wall_clock_ms;
 
 use super::take::NEED;
 use crate::error::{Result, ServiceError};
@@ -25,7 +24,7 @@ impl Service {
         let work = async {
             self.authorize(context, &[NEED]).await?;
             if is_frequent {
-                self.metrics.backup_job_ran(wall_clock_ms() / 1_000);
+                self.metrics.backup_job_ran(self.now_ms() / 1_000);
             }
             self.read_backup_state(context).await
         };
@@ -33,7 +32,7 @@ impl Service {
     }
 
     pub(super) async fn read_backup_state(&self, context: &Context) -> Result<v1::BackupState> {
-        let read_at_ms = wall_clock_ms();
+        let read_at_ms = self.now_ms();
         self.catch_up(context.deadline).await?;
         let meta = query::meta(&self.replica().view())?;
         Ok(v1::BackupState {
@@ -71,7 +70,7 @@ impl Service {
             let operation = Operation::ConfirmBackup(copy.confirmation);
             self.execute(context, operation, None, String::new()).await?;
         }
-        self.metrics.backup_taken(wall_clock_ms() / 1_000);
+        self.metrics.backup_taken(self.now_ms() / 1_000);
         Ok(())
     }
 }

@@ -7,7 +7,6 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use llm_config_replica::wall_clock_ms;
 use uuid::Uuid;
 
 use super::files::{self, Kept, TEMPORARY};
@@ -66,8 +65,8 @@ impl Backups {
         let summary = self.write_file(&temporary.0)?;
         // The new backup must sort first, even if the clock moved backward or the previous backup
         // has the same timestamp.
-        let created_at_s =
-            (wall_clock_ms() / 1_000).max(newest.map_or(0, |file| file.created_at_s + 1));
+        let created_at_s = (self.inner.replica.cluster_time_ms() / 1_000)
+            .max(newest.map_or(0, |file| file.created_at_s + 1));
         let file = Kept {
             name: files::name(created_at_s, summary.manifest.revision),
             bytes: summary.file_bytes,

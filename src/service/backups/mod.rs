@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use llm_config_replica::{BackupError, Replica, wall_clock_ms};
+use llm_config_replica::{BackupError, Replica};
 use tokio::sync::Semaphore;
 
 use crate::error::{Result, ServiceError};
@@ -71,7 +71,7 @@ struct Inner {
 
 impl Backups {
     pub fn new(replica: Replica, metrics: Arc<Metrics>, limits: BackupLimits) -> Self {
-        metrics.backups_started(wall_clock_ms() / 1_000);
+        metrics.backups_started();
         let inner = Inner {
             dir: replica.data_dir().join(BACKUP_DIR),
             replica,

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use llm_config_replica::wall_clock_ms;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -47,7 +46,8 @@ impl Backups {
         };
         let since_last_backup = last_backup.map(|last_backup| last_backup.elapsed());
         let ages = backups.iter().map(|backup| backup.created_at_s);
-        let due = due_in(ages, wall_clock_ms() / 1_000, since_last_backup, interval);
+        let due =
+            due_in(ages, self.inner.replica.cluster_time_ms() / 1_000, since_last_backup, interval);
         if !due.is_zero() {
             return due.min(CHECK_INTERVAL);
         }

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 
 use llm_config_domain::{Action, Environment, Namespace, Permissions};
 use llm_config_proto::v1::{ListClientsResponse, LockedOutClient, ReportRequest};
-use llm_config_replica::wall_clock_ms;
 
 use super::ClientScope;
 use super::reports::{HIDDEN_NAME, is_readable};
@@ -65,7 +64,7 @@ pub(super) fn in_namespace(
         return could_read(client, namespace, access).then(|| client.clone());
     }
     // A client that doesn't describe itself may use anything that its token could read.
-    let former = access.former_permissions(&client.token_id, wall_clock_ms())?;
+    let former = access.former_permissions(&client.token_id, access.now_ms())?;
     let had_access = match environment {
         Some(environment) => former.allow(Action::Read, namespace, environment),
         None => former.allow_in_some(Action::Read, namespace),
@@ -85,7 +84,7 @@ fn could_read(client: &LockedOutClient, namespace: &Namespace, access: &Access) 
         return true;
     }
     let Ok(environment) = Environment::parse(&client.environment) else { return false };
-    let former = access.former_permissions(&client.token_id, wall_clock_ms());
+    let former = access.former_permissions(&client.token_id, access.now_ms());
     former.is_some_and(|former| former.allow(Action::Read, namespace, environment))
 }
 

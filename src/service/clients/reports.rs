@@ -8,7 +8,6 @@ use llm_config_domain::{Action, Environment, Namespace, Need, Permissions};
 use llm_config_proto::v1::{
     self, ListClientsResponse, LockedOutClient, ReportedClient, Unanswered,
 };
-use llm_config_replica::wall_clock_ms;
 use prost::Message as _;
 use tokio_util::sync::CancellationToken;
 
@@ -185,7 +184,7 @@ impl Service {
             (node, reply.and_then(decode))
         });
         let mut list = merged(others.chain([(self.replica().node_id(), Ok(own))]));
-        let now_ms = wall_clock_ms();
+        let now_ms = self.now_ms();
         locked_out::reconcile(&mut list, |token_id| {
             self.access
                 .policy()

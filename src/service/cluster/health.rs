@@ -3,7 +3,7 @@
 
 use llm_config_domain::{Action, Need};
 use llm_config_proto::internal::BackupReport;
-use llm_config_replica::{ClusterProgress, Member, Status, wall_clock_ms};
+use llm_config_replica::{ClusterProgress, Member, Status};
 
 use crate::error::Result;
 use crate::{Context, Service};
@@ -120,7 +120,7 @@ impl Service {
         let nodes: Vec<_> = status.members.iter().map(node).collect();
         let backups: Vec<_> = nodes.iter().filter_map(|node| node.backups.as_ref()).collect();
         let latest_backup_s = latest(&backups);
-        let is_backup_overdue = !is_dev && is_overdue(&backups, wall_clock_ms() / 1_000);
+        let is_backup_overdue = !is_dev && is_overdue(&backups, self.now_ms() / 1_000);
         Ok(ClusterHealth {
             status,
             progress,

@@ -6,7 +6,6 @@ use futures::FutureExt as _;
 use llm_config_domain::{
     Action, Address, AuditEvent, AuditKind, AuditTarget, Command, Need, Operation, Permissions,
 };
-use llm_config_replica::wall_clock_ms;
 
 use super::{Context, Core};
 use crate::access::{Caller, LockoutSign};
@@ -20,7 +19,7 @@ impl Core {
     pub(crate) async fn authorize(&self, context: &Context, needs: &[Need]) -> Result<()> {
         let named = Vec::from_iter(needs.iter().filter_map(Need::custom_environment));
         self.check_environments(context, "env", named).await?;
-        let (error, what, need) = match self.access.again(&context.caller, wall_clock_ms()) {
+        let (error, what, need) = match self.access.again(&context.caller, self.now_ms()) {
             Ok(caller) => match caller.lacks(needs) {
                 None => return Ok(()),
                 Some(need) => (caller.missing_permission(need), need.to_string(), Some(need)),
@@ -31,7 +30,7 @@ impl Core {
     }
 
     pub(crate) fn rights(&self, context: &Context) -> Result<Arc<Permissions>> {
-        let caller = self.access.again(&context.caller, wall_clock_ms())?;
+        let caller = self.access.again(&context.caller, self.now_ms())?;
         Ok(Arc::clone(&caller.rights))
     }
 
@@ -79,7 +78,7 @@ impl Core {
                 let cannot_read = action == Some(Action::Read) || caller.rights.grants.is_empty();
                 if cannot_read {
                     let sign = LockoutSign::RejectedRequest;
-                    self.access.note_denied_read(caller, address.as_ref(), sign, wall_clock_ms());
+                    self.access.note_denied_read(caller, address.as_ref(), sign, self.now_ms());
                 }
             }
             ServiceError::Unauthenticated { .. } => self.metrics.auth_failure("revoked"),

@@ -39,6 +39,12 @@ pub struct Core {
 }
 
 impl Core {
+    /// Returns the cluster time in milliseconds since the Unix epoch. The service uses no other wall
+    /// clock, so that all nodes agree on what has expired.
+    pub fn now_ms(&self) -> u64 {
+        self.replica.cluster_time_ms()
+    }
+
     /// Runs a use case, and counts its result.
     ///
     /// The box hides the use case's nested futures. Otherwise, the compiler analyzes them again for

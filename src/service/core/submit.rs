@@ -4,7 +4,6 @@ use llm_config_domain::{
     AuditKind, AuditQuery, CheckedCommand, Clearance, Command, Feature, Operation, Outcome,
     Rejection, RequestId, audit, limits, query, unchanged,
 };
-use llm_config_replica::wall_clock_ms;
 
 use super::{Context, Core};
 use crate::error::{Result, ServiceError};
@@ -44,7 +43,7 @@ impl Core {
             // A stale follower could mistake a change for a repetition.
             self.catch_up(context.deadline).await?;
             let (view, revision) = self.view()?;
-            if let Some(outcome) = unchanged::check_ahead(&view, wall_clock_ms(), &command)? {
+            if let Some(outcome) = unchanged::check_ahead(&view, self.now_ms(), &command)? {
                 is_unchanged = true;
                 // Until the upgrade is finalized, the state machine would write the record again.
                 if !self.supports(Feature::UnchangedPuts)? {

@@ -1,15 +1,16 @@
 //! Metrics for local, downloaded and uploaded backups.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use llm_config_domain::backups::BackupMeta;
 use llm_config_proto::internal::{BackupReport, OffSiteReport};
-use llm_config_replica::wall_clock_ms;
 use parking_lot::Mutex;
 use prometheus::proto::MetricFamily;
 
 use super::family::{counter, gauge};
+use crate::util::clock::time_at;
 
 #[derive(Default)]
 pub(super) struct BackupMetrics {
@@ -20,7 +21,8 @@ pub(super) struct BackupMetrics {
     last_taken_s: AtomicU64,
     last_job_s: AtomicU64,
     off_site_lag_s: Mutex<Option<f64>>,
-    node_started_s: AtomicU64,
+    /// Converted when it is reported, because a starting node doesn't know the cluster time yet.
+    node_started_at: OnceLock<Instant>,
     last_error: Mutex<String>,
     off_site: Mutex<Option<OffSiteReport>>,
 }
@@ -47,12 +49,14 @@ impl BackupMetrics {
 impl super::Metrics {
     pub(crate) fn backup_report(&self) -> BackupReport {
         let load = |number: &AtomicU64| number.load(Ordering::Relaxed);
+        let started_at = self.backup.node_started_at.get();
+        let started_at_ms = started_at.map(|at| time_at(*at, self.clock.now_ms()));
         BackupReport {
             created_at_s: load(&self.backup.last_success_s),
             bytes: load(&self.backup.size_bytes),
             downloaded_at_s: load(&self.backup.last_taken_s),
             failure: self.backup.last_error.lock().clone(),
-            node_started_at_s: load(&self.backup.node_started_s),
+            node_started_at_s: started_at_ms.unwrap_or(0) / 1_000,
             off_site: self.backup.off_site.lock().clone(),
         }
     }
@@ -61,8 +65,8 @@ impl super::Metrics {
         *self.backup.off_site.lock() = Some(report.clone());
     }
 
-    pub(crate) fn backups_started(&self, at_s: u64) {
-        self.backup.node_started_s.store(at_s, Ordering::Relaxed);
+    pub(crate) fn backups_started(&self) {
+        self.backup.node_started_at.get_or_init(Instant::now);
     }
 
     /// Records why backups to the data directory fail, until the next one succeeds.
@@ -91,7 +95,7 @@ impl super::Metrics {
     }
 
     pub fn sample_backups(&self, state: &BackupMeta) {
-        let lag_ms = state.lag_ms(wall_clock_ms());
+        let lag_ms = state.lag_ms(self.clock.now_ms());
         *self.backup.off_site_lag_s.lock() = lag_ms.map(|lag_ms| lag_ms as f64 / 1e3);
     }
 

@@ -32,6 +32,7 @@ use prometheus::{
 
 use crate::cache;
 use crate::error::codes;
+use crate::util::clock::Clock;
 use applications::ApplicationMetrics;
 use backup::BackupMetrics;
 use family::{counter, gauge};
@@ -210,6 +211,7 @@ pub struct Metrics {
     security: SecurityMetrics,
     pub(crate) webhook: WebhookMetrics,
     tls: TlsMetrics,
+    pub(crate) clock: Clock,
 }
 
 impl Default for Metrics {
@@ -288,6 +290,7 @@ impl Metrics {
             applications: ApplicationMetrics::new(&registry),
             webhook: WebhookMetrics::new(&registry),
             tls: TlsMetrics::default(),
+            clock: Clock::default(),
             registry,
         };
         let build = gauges(&metrics.registry, "llm_config_build_info", &["version"]);
@@ -507,9 +510,10 @@ impl Metrics {
         families.push(self.client_errors.family());
         families.extend(self.environments.families());
         families.push(self.applications.locked_out());
-        families.push(self.security.bans());
-        families.push(self.security.ban_expiries());
-        families.push(self.security.expiring_tokens());
+        let now_ms = self.clock.now_ms();
+        families.push(self.security.bans(now_ms));
+        families.push(self.security.ban_expiries(now_ms));
+        families.push(self.security.expiring_tokens(now_ms));
         families.push(gauge(
             "metrics_render_duration_seconds",
             self.render_micros.load(Ordering::Relaxed) as f64 / 1e6,
@@ -523,7 +527,7 @@ impl Metrics {
         families.extend(self.backup.families());
         families.extend(self.tls.families(sample.as_ref()));
         match &sample {
-            Some(sample) => families.extend(sample.families()),
+            Some(sample) => families.extend(sample.families(now_ms)),
             None if self.is_waiting() => {
                 families.extend(UNREADY_GAUGES.map(|name| gauge(name, 0.0)));
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use llm_config_domain::audit::AuditUsage;
 use llm_config_domain::{COMMAND_FORMAT, Environment, PerEnvironment};
-use llm_config_replica::{EngineStats, Readings, Role, Stats, Status, wall_clock_ms};
+use llm_config_replica::{EngineStats, Readings, Role, Stats, Status};
 use prometheus::proto::MetricFamily;
 
 use super::family::{counter, counters, counters_of, gauge, gauges, histogram, histograms_of};
@@ -36,11 +36,11 @@ pub struct HealthSample {
 }
 
 impl NodeSample {
-    pub(super) fn families(&self) -> Vec<MetricFamily> {
+    pub(super) fn families(&self, now_ms: u64) -> Vec<MetricFamily> {
         let mut families = self.raft();
         families.extend(self.log());
         families.extend(self.storage());
-        families.extend(self.audit());
+        families.extend(self.audit(now_ms));
         families.extend(self.peers());
         families.extend(self.messages());
         families.extend(self.engines());
@@ -159,11 +159,11 @@ impl NodeSample {
         ]
     }
 
-    fn audit(&self) -> Vec<MetricFamily> {
+    fn audit(&self, now_ms: u64) -> Vec<MetricFamily> {
         let Some(AuditUsage { bytes, oldest_ms, retention }) = self.audit else {
             return Vec::new();
         };
-        let age_ms = oldest_ms.map_or(0, |time_ms| wall_clock_ms().saturating_sub(time_ms));
+        let age_ms = oldest_ms.map_or(0, |time_ms| now_ms.saturating_sub(time_ms));
         vec![
             gauge("audit_oldest_record_age_seconds", (age_ms / 1000) as f64),
             gauge("audit_retention_seconds", (retention.max_age_ms / 1000) as f64),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use llm_config_domain::{Ban, Token};
-use llm_config_replica::wall_clock_ms;
 use parking_lot::Mutex;
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounter, IntCounterVec, Registry};
@@ -120,15 +119,15 @@ impl SecurityMetrics {
     }
 
     /// No event fires when a ban expires, so the active bans are counted at scrape time.
-    pub(super) fn bans(&self) -> MetricFamily {
+    pub(super) fn bans(&self, now_ms: u64) -> MetricFamily {
         let bans = Arc::clone(&self.current_bans.lock());
-        gauge("bans_active", bans.range((wall_clock_ms() + 1, String::new())..).count() as f64)
+        gauge("bans_active", bans.range((now_ms + 1, String::new())..).count() as f64)
     }
 
     /// Exports expiry times for only the longest bans, to limit cardinality during an attack.
-    pub(super) fn ban_expiries(&self) -> MetricFamily {
+    pub(super) fn ban_expiries(&self, now_ms: u64) -> MetricFamily {
         let bans = Arc::clone(&self.current_bans.lock());
-        let active = bans.range((wall_clock_ms() + 1, String::new())..);
+        let active = bans.range((now_ms + 1, String::new())..);
         gauges_of(
             "ban_expiry_timestamp_seconds",
             active.rev().take(BANS_SHOWN_MAX).map(|((until_ms, address), reason)| {
@@ -138,15 +137,15 @@ impl SecurityMetrics {
         )
     }
 
-    fn expiring_token_count(&self) -> usize {
-        let (tokens, now_ms) = (Arc::clone(&self.expiring_tokens.lock()), wall_clock_ms());
+    fn expiring_token_count(&self, now_ms: u64) -> usize {
+        let tokens = Arc::clone(&self.expiring_tokens.lock());
         let unexpired = tokens.range((now_ms + 1, 0)..);
         let soon = unexpired.take_while(|((_, warn_from_ms), _)| *warn_from_ms <= now_ms);
         soon.map(|(_, count)| count).sum()
     }
 
-    pub(super) fn expiring_tokens(&self) -> MetricFamily {
-        gauge("llm_config_tokens_expiring", self.expiring_token_count() as f64)
+    pub(super) fn expiring_tokens(&self, now_ms: u64) -> MetricFamily {
+        gauge("llm_config_tokens_expiring", self.expiring_token_count(now_ms) as f64)
     }
 }
 
@@ -202,7 +201,7 @@ impl super::Metrics {
     }
 
     pub(crate) fn expiring_token_count(&self) -> usize {
-        self.security.expiring_token_count()
+        self.security.expiring_token_count(self.clock.now_ms())
     }
 
     pub fn jwt_keys_refresh(&self, succeeded: bool) {
@@ -259,7 +258,7 @@ mod tests {
     #[test]
     fn exports_only_longest_active_bans() {
         let metrics = Metrics::new();
-        let now_ms = llm_config_replica::wall_clock_ms();
+        let now_ms = metrics.clock.now_ms();
         let ban = |n: u64, until_ms| super::Ban {
             address: format!("10.0.0.{n}"),
             reason: "failed_authentication".to_owned(),
@@ -281,7 +280,8 @@ mod tests {
     #[test]
     fn counts_tokens_expiring_within_a_week() {
         const DAY_MS: u64 = 24 * 3_600 * 1_000;
-        let now_ms = llm_config_replica::wall_clock_ms();
+        let metrics = Metrics::new();
+        let now_ms = metrics.clock.now_ms();
         let token = |age_days: u64, days_left: u64| super::Token {
             id: String::new(),
             name: String::new(),
@@ -295,7 +295,6 @@ mod tests {
             created_by: String::new(),
             expires_at_ms: now_ms + days_left * DAY_MS,
         };
-        let metrics = Metrics::new();
         let short_lived = token(1, 1);
         let non_expiring = super::Token { expires_at_ms: 0, ..token(400, 0) };
         let expired = token(30, 0);

@@ -11,15 +11,16 @@ mod feed;
 mod message;
 mod webhook;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use llm_config_domain::{Feature, query};
-use llm_config_replica::{Role, wall_clock_ms};
+use llm_config_replica::Role;
 use tokio_util::sync::CancellationToken;
 
 use crate::Service;
 use crate::error::Result;
 use crate::settings::WebhookEvents;
+use crate::util::clock::time_at;
 use crate::util::ticks::next_round;
 use feed::{Feed, Log};
 
@@ -35,7 +36,7 @@ const AGE_MS_MAX: u64 = 3_600_000;
 pub struct Notifier {
     webhook: Webhook,
     /// When notifications are first enabled, events before this time are skipped.
-    started_at_ms: u64,
+    started_at: Instant,
     feeds: Vec<Feed>,
     backoff: Duration,
 }
@@ -51,13 +52,13 @@ impl Notifier {
         let changes = groups.iter().any(is_proposals).then_some(Log::Changes);
         let audit = (!groups.iter().all(is_proposals)).then(|| Log::Audit(groups.to_vec()));
         let feeds = changes.into_iter().chain(audit).map(Feed::new).collect();
-        Self { webhook, started_at_ms: wall_clock_ms(), feeds, backoff: Duration::ZERO }
+        Self { webhook, started_at: Instant::now(), feeds, backoff: Duration::ZERO }
     }
 
     pub async fn run(mut self, service: Service, closing: CancellationToken) {
         let mut delay = ROUND_INTERVAL;
         while next_round(delay, &closing).await {
-            let round = self.run_round(&service, wall_clock_ms());
+            let round = self.run_round(&service, service.now_ms());
             let Some(result) = closing.run_until_cancelled(round).await else { return };
             delay = result.unwrap_or_else(|error| {
                 tracing::warn!(reason = %error, "failed to process notifications; retrying");
@@ -82,8 +83,9 @@ impl Notifier {
         if !meta.supports(Feature::Notifications) {
             return Ok(ROUND_INTERVAL);
         }
+        let started_at_ms = time_at(self.started_at, service.now_ms());
         for feed in &mut self.feeds {
-            feed.fill(service, &meta, self.started_at_ms).await?;
+            feed.fill(service, &meta, started_at_ms).await?;
             let (position, is_skipping) =
                 (feed.position(), feed.queue.is_empty() && feed.has_unread(&meta));
             drop_expired(feed, service, now_ms);
@@ -108,7 +110,7 @@ impl Notifier {
         let queue = &mut self.feeds[feed].queue;
         let Some(event) = queue.front() else { return ROUND_INTERVAL };
         let metrics = &service.metrics().webhook;
-        match self.webhook.send(event).await {
+        match self.webhook.send(event, service.now_ms()).await {
             Ok(()) => metrics.delivered.inc(),
             Err(failure) => {
                 metrics.failed.inc();

@@ -11,7 +11,6 @@ use base64::engine::general_purpose::STANDARD;
 use http::{Request, Uri, header};
 use llm_config_net::outbound::{External, causes, system_tls_config};
 use llm_config_net::tls::outgoing;
-use llm_config_replica::wall_clock_ms;
 use zeroize::Zeroizing;
 
 use super::event::Event;
@@ -43,12 +42,13 @@ impl Webhook {
         load(settings).map(|_| Self(settings.clone()))
     }
 
-    pub(super) async fn send(&self, event: &Event) -> Result<(), Failure> {
+    /// `now_ms` is the cluster time, because receivers reject a signature with a wrong timestamp.
+    pub(super) async fn send(&self, event: &Event, now_ms: u64) -> Result<(), Failure> {
         let settings = self.0.clone();
         let loaded = tokio::task::spawn_blocking(move || load(&settings)).await;
         let (client, url, key) = loaded.map_err(|error| error.to_string())??;
         let body = message::body(event, self.0.console_url.as_deref());
-        let timestamp = wall_clock_ms() / 1_000;
+        let timestamp = now_ms / 1_000;
         let request = Request::post(url)
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::USER_AGENT, "llm-config-manager")

@@ -242,8 +242,9 @@ impl Service {
             }
             Intent::RevertTo { namespace, environment, point, filter } => {
                 let scope = scope(&namespace, &environment).await?;
+                let now_ms = self.now_ms();
                 return Ok(Box::new(move |view| {
-                    revert::to(view, &permissions, &scope, point, &filter)
+                    revert::to(view, &permissions, &scope, point, &filter, now_ms)
                 }));
             }
             Intent::Revision(revision) | Intent::RevisionWithSecrets(revision) => {

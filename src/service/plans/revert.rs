@@ -7,7 +7,7 @@ use llm_config_domain::effects::{self, Point};
 use llm_config_domain::restore::may_be_lost;
 use llm_config_domain::rollouts::{rollout, subject};
 use llm_config_domain::{Action, Address, Entry, Key, Need, Permissions, limits, query};
-use llm_config_replica::{View, wall_clock_ms};
+use llm_config_replica::View;
 
 use super::can_read;
 use super::draft::{Draft, is_same};
@@ -125,6 +125,7 @@ pub(super) fn to(
     scope: &Address,
     point: Point,
     filter: &KeyFilter,
+    now_ms: u64,
 ) -> Result<Draft> {
     let Address { namespace, environment, .. } = scope;
     let name = match point {
@@ -133,7 +134,7 @@ pub(super) fn to(
             return Err(ServiceError::NotFound { what, revision: None });
         }
         Point::Revision(at) if at <= query::revision(view)? => format!("revision {at}"),
-        Point::Time(at) if at <= wall_clock_ms() + limits::TIME_STEP_BACK_MS => {
+        Point::Time(at) if at <= now_ms + limits::TIME_STEP_BACK_MS => {
             crate::error::format_timestamp(at)
         }
         _ => return Err(ServiceError::invalid("point", "is in the future")),

@@ -8,7 +8,6 @@ use llm_config_domain::{
     Action, Basis, Clearance, Delete, Feature, Need, Operation, Set, Step, Txn, TxnOp,
     UNREACHABLE_VERSION, limits, query,
 };
-use llm_config_replica::wall_clock_ms;
 
 use super::{ProposalScope, check_comment, rewrite_violation_paths};
 use crate::access::CallerKind;
@@ -139,7 +138,7 @@ impl Service {
         let Change { entry, mut proposal, waits_for: missing, .. } = change;
         proposal.approvals.retain(|approval| !approval.lapsed);
         if !is_repeated {
-            proposal.approvals.push(Approval::new(caller, comment, wall_clock_ms()));
+            proposal.approvals.push(Approval::new(caller, comment, self.now_ms()));
         }
         let change = self.evaluate_proposal(entry, proposal)?;
         let address = change.entry.address.clone();

@@ -2,7 +2,7 @@
 
 use llm_config_domain::identity::{self, Profile, UserId, creators};
 use llm_config_domain::{Action, Address, Credential, Need, Permissions, Value, policy, query};
-use llm_config_replica::{View, wall_clock_ms};
+use llm_config_replica::View;
 
 use crate::approvals::people::owner_name;
 use crate::approvals::stored::Proposal;
@@ -32,7 +32,9 @@ impl Service {
                 let pending = self.active(Workflow::Proposal).await?;
                 let profile = user.profile.clone();
                 let permissions = self.rights(context)?;
-                let read = move |view: &View, _| leftovers(view, &permissions, &profile, &pending);
+                let now_ms = self.now_ms();
+                let read =
+                    move |view: &View, _| leftovers(view, &permissions, &profile, &pending, now_ms);
                 self.on_view(context, read).await
             };
             // The block is already in effect.
@@ -50,6 +52,7 @@ fn leftovers(
     permissions: &Permissions,
     profile: &Profile,
     pending: &[(Address, u64)],
+    now_ms: u64,
 ) -> Result<Vec<String>> {
     let name = profile.display_name();
     let mut notes = Vec::new();
@@ -58,7 +61,7 @@ fn leftovers(
         if is_creator(profile, creator.as_ref(), &token.created_by)
             && token.personal_owner().is_none()
             && !matches!(token.credential, Credential::Subject(_))
-            && !token.is_expired(wall_clock_ms())
+            && !token.is_expired(now_ms)
         {
             let id = token.id;
             let token = token.name;
@@ -71,7 +74,7 @@ fn leftovers(
         let creator = creators::of_binding(view, &binding.name)?;
         if is_creator(profile, creator.as_ref(), &binding.created_by)
             && !overridden.contains(&binding)
-            && !binding.is_expired(wall_clock_ms())
+            && !binding.is_expired(now_ms)
         {
             let binding = binding.name;
             notes.push(format!("the binding {binding} that {name} created still grants access; to end that, run `llm-config binding delete {binding}`"));

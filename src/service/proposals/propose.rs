@@ -168,8 +168,8 @@ impl Service {
     pub(crate) fn proposed_at(&self, revision: u64) -> Result<Change> {
         let view = self.replica().view();
         let written = query::changes(&view, revision, 1)?.pop().and_then(|mut at| at.changes.pop());
-        let change =
-            written.map(|written| Change::find(&view, &written.entry.address, self.role_groups()));
+        let change = written
+            .map(|written| Change::find(&view, &written.entry.address, self.review_context()));
         change.transpose()?.flatten().ok_or(ServiceError::IdempotencyKeyReused)
     }
 
@@ -226,7 +226,7 @@ impl Service {
     ) -> Result<Option<Change>> {
         let scope = scope.clone();
         let proposal = proposal.clone();
-        let role_groups = self.role_groups();
+        let review = self.review_context();
         self.on_view(context, move |view, _| {
             let mut pending = 0;
             let mut duplicate: Option<Address> = None;
@@ -251,7 +251,7 @@ impl Service {
                 },
             )?;
             match duplicate {
-                Some(address) => Change::find(view, &address, role_groups),
+                Some(address) => Change::find(view, &address, review),
                 None if pending < PENDING_MAX => Ok(None),
                 None => {
                     let what = format!(

@@ -96,7 +96,7 @@ impl RolloutScheduler {
     /// passed.
     pub async fn run_round(&mut self, service: &Service, ahead: Duration) -> Result<()> {
         let now = Instant::now() + ahead;
-        let now_ms = service.replica().cluster_time_ms() + milliseconds(ahead);
+        let now_ms = service.now_ms() + milliseconds(ahead);
         let status = service.replica().status();
         let members = status.members.iter().map(|member| member.id).collect();
         if !self.members.is_subset(&members) {

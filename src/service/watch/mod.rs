@@ -20,7 +20,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use llm_config_domain::{Change, Environment, Layers};
-use llm_config_replica::wall_clock_ms;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, Sleep, sleep};
@@ -347,7 +346,7 @@ impl Watcher {
             let Some(head) = head else {
                 return Err(ServiceError::not_ready("it is shutting down; watch another node"));
             };
-            self.scope.check(wall_clock_ms())?;
+            self.scope.check(self.scope.now_ms())?;
             let is_requested = |first: &mut u64| {
                 report_request.is_some_and(|(revision, _)| (*first..self.next).contains(&revision))
             };

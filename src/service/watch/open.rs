@@ -6,7 +6,7 @@ use std::time::Duration;
 use llm_config_domain::restore::may_be_lost;
 use llm_config_domain::tenants::TenantPattern;
 use llm_config_domain::{Action, Environment, Layers, limits, query};
-use llm_config_replica::{Replica, View, wall_clock_ms};
+use llm_config_replica::{Replica, View};
 
 use super::{ChangeLog, Filter, PULL_BYTES, WatchBatch, WatchFrom, Watcher};
 use crate::access::WatchScope;
@@ -24,7 +24,7 @@ pub(crate) fn staleness(replica: &Replica) -> Result<Duration> {
     }
     // If there has been no leader since startup, use the time of the last applied command.
     let last_time_ms = query::meta(&replica.view())?.last_time_ms;
-    Ok(Duration::from_millis(wall_clock_ms().saturating_sub(last_time_ms)))
+    Ok(Duration::from_millis(replica.cluster_time_ms().saturating_sub(last_time_ms)))
 }
 
 /// Rejects a client that may have values that a restore lost, because no event would correct them.

@@ -7,7 +7,7 @@ use llm_config_domain::backups::{BackupMeta, lag_limit_seconds};
 use llm_config_domain::query;
 use llm_config_proto::internal::OffSiteReport;
 use llm_config_proto::v1::OffSiteBackups;
-use llm_config_replica::{Role, wall_clock_ms};
+use llm_config_replica::Role;
 
 use crate::backups::take::NEED;
 use crate::error::Result;
@@ -46,7 +46,7 @@ impl Service {
             nodes,
             leader_id: status.leader_id,
             meta: query::meta(&self.replica().view())?.backups,
-            now_ms: wall_clock_ms(),
+            now_ms: self.now_ms(),
             shows_details: self.rights(context)?.satisfies(&NEED),
         };
         Ok(OffSiteBackups { revision: status.revision, ..evidence.evaluate() })

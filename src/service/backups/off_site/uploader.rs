@@ -8,7 +8,6 @@ use llm_config_backups::{Input, Kind, Location, Retention, Run};
 use llm_config_domain::backups::ConfirmBackup;
 use llm_config_proto::internal::OffSiteReport;
 use llm_config_proto::v1::BackupState;
-use llm_config_replica::wall_clock_ms;
 use llm_config_settings::OffSiteSettings;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
@@ -155,7 +154,7 @@ impl Uploader {
     /// Lists the location, and checks that this cluster is allowed to upload to it.
     async fn list(&self, has_consent: bool) -> anyhow::Result<Run> {
         if self.settings.is_frequent() {
-            self.service.metrics.backup_job_ran(wall_clock_ms() / 1_000);
+            self.service.metrics.backup_job_ran(self.service.now_ms() / 1_000);
         }
         let cluster_id = self.service.replica().status().cluster_id;
         let cluster_id = cluster_id.context("the node has not joined a cluster yet")?;
@@ -200,7 +199,7 @@ impl Uploader {
 
     /// An upload continues after a leader change. Otherwise, frequent elections would stop all backups.
     async fn upload(&mut self, run: &Run, state: BackupState) -> anyhow::Result<Kept> {
-        self.report.uploading_since_s = Some(wall_clock_ms() / 1_000);
+        self.report.uploading_since_s = Some(self.service.now_ms() / 1_000);
         self.service.metrics.report_off_site(&self.report);
         self.has_failed_upload = true;
         let backups = self.service.backups();
@@ -228,7 +227,7 @@ impl Uploader {
         self.has_failed_upload = false;
         tracing::info!(name = backup.name, bytes = backup.bytes, "uploaded off-site backup");
         self.report.latest = Some(backup.name.clone());
-        self.report.verified_at_s = wall_clock_ms() / 1_000;
+        self.report.verified_at_s = self.service.now_ms() / 1_000;
 
         let confirmation = ConfirmBackup {
             changes: state.changes,

@@ -90,7 +90,8 @@ async fn expired_token_blocks_subject_whatever_the_email() {
     let body = json!({"name": "ada", "roles": ["viewer"], "subject": "ada@example.com", "expires_in_seconds": 1});
     let created = node.post_as(ROOT, TOKENS, &body).await.expect(201);
     let expiry: jiff::Timestamp = created["expires_at"].as_str().unwrap().parse().unwrap();
-    wait_until("the token to expire", async || jiff::Timestamp::now() > expiry).await;
+    let expires_at_ms = expiry.as_millisecond().unsigned_abs();
+    wait_until("the token to expire", async || node.service.now_ms() > expires_at_ms).await;
     assert_sign_in_page(
         &Browser::default().sign_in(&node, &issuer, json!({})).await,
         401,
