@@ -70,8 +70,6 @@ pub(super) fn to_jwt_error(kind: &ErrorKind) -> JwtError {
     };
     match kind {
         ErrorKind::InvalidSignature => JwtError::SignatureWrong,
-        ErrorKind::ExpiredSignature => JwtError::Expired,
-        ErrorKind::ImmatureSignature => JwtError::NotYetValid,
         ErrorKind::InvalidIssuer => JwtError::IssuerWrong,
         ErrorKind::InvalidAudience => JwtError::AudienceWrong,
         ErrorKind::MissingRequiredClaim(name) => claim(name, "is missing or malformed"),

@@ -48,38 +48,42 @@ impl Issuer {
     pub(super) async fn verify(
         &self,
         token: &Unverified<'_>,
+        now_s: u64,
     ) -> Result<Map<String, Value>, JwtError> {
-        token.check(&self.settings.issuer)?;
+        token.check(&self.settings.issuer, now_s)?;
         let keys = self.keys.for_token(token).await?;
-        self.decode(token, &keys, Validation::new(token.algorithm))
+        self.decode(token, &keys, now_s)
     }
 
     /// Like [`Self::verify`], but accepts an expired token, and never fetches keys.
     pub(super) fn verify_ignoring_expiry(
         &self,
         token: &Unverified<'_>,
+        now_s: u64,
     ) -> Result<Map<String, Value>, JwtError> {
         token.check_kind()?;
-        let mut validation = Validation::new(token.algorithm);
-        validation.validate_exp = false;
-        self.decode(token, &self.keys.current(), validation)
+        self.decode(token, &self.keys.current(), now_s)
     }
 
+    /// Verifies the signature and the standard claims, except whether the token has expired.
     fn decode(
         &self,
         token: &Unverified<'_>,
         keys: &KeySet,
-        mut validation: Validation,
+        now_s: u64,
     ) -> Result<Map<String, Value>, JwtError> {
         let key = keys.find(token.key_id(), token.algorithm)?;
-        validation.leeway = LEEWAY.as_secs();
-        validation.validate_nbf = true;
+        let mut validation = Validation::new(token.algorithm);
+        // The library would compare these claims with the local clock.
+        validation.validate_exp = false;
+        validation.validate_nbf = false;
         validation.set_issuer(&[&self.settings.issuer]);
         let client = self.settings.sign_in.iter().map(|sign_in| &sign_in.client);
         validation.set_audience(&self.settings.audience.iter().chain(client).collect::<Vec<_>>());
         validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
         let verified = jsonwebtoken::decode(token.text, key, &validation);
         let claims = verified.map_err(|error| to_jwt_error(error.kind()))?.claims;
+        check_not_before(&claims, now_s)?;
         if self.is_id_token_of_other_client(&claims) {
             return Err(JwtError::Claim { claim: "azp", reason: "refers to a different client" });
         }
@@ -100,4 +104,16 @@ impl Issuer {
             || claims.contains_key("scp");
         audiences.len() > 1 && *party != sign_in.client && !is_access_token
     }
+}
+
+/// Rejects a token whose optional `nbf` claim is malformed or in the future.
+fn check_not_before(claims: &Map<String, Value>, now_s: u64) -> Result<(), JwtError> {
+    let Some(claim) = claims.get("nbf") else { return Ok(()) };
+    let Some(not_before_s) = claim.as_f64().filter(|seconds| *seconds >= 0.0) else {
+        return Err(JwtError::Claim { claim: "nbf", reason: "is malformed" });
+    };
+    if not_before_s > now_s.saturating_add(LEEWAY.as_secs()) as f64 {
+        return Err(JwtError::NotYetValid);
+    }
+    Ok(())
 }

@@ -21,7 +21,7 @@ mod source;
 mod tests;
 mod unverified;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use llm_config_settings::{JwtSettings, SecuritySettings, SettingsError};
@@ -40,7 +40,7 @@ pub use sign_in::{Attempt, BACK, SignIn, SignInError, SignedIn, error_code};
 pub const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// The explanation for a user who has no role and [`JwtIdentity::groups_overage`].
 pub const GROUPS_OVERAGE_HINT: &str = "the identity provider omitted the user's groups because there are too many (groups overage); configure it to send app roles, or only the groups assigned to this application";
-/// The allowed clock skew between the issuer and this node.
+/// The allowed clock skew between the issuer and the cluster.
 const LEEWAY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -73,6 +73,7 @@ pub struct JwtIdentity {
 /// Verifies tokens from all configured issuers.
 pub struct JwtVerifier {
     issuers: Vec<Issuer>,
+    clock: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
 }
 
 impl std::fmt::Debug for JwtVerifier {
@@ -115,7 +116,7 @@ impl JwtVerifier {
         observer: Arc<dyn RefreshObserver>,
         intervals: Intervals,
     ) -> Result<Self, SettingsError> {
-        let mut verifier = Self { issuers: Vec::new() };
+        let mut verifier = Self { issuers: Vec::new(), clock: OnceLock::new() };
         for settings in issuers {
             let issuer = Issuer::new(settings.clone(), Arc::clone(&observer), intervals)
                 .map_err(SettingsError::new)?;
@@ -130,6 +131,21 @@ impl JwtVerifier {
             verifier.issuers.push(issuer);
         }
         Ok(verifier)
+    }
+
+    /// Checks `exp` and `nbf` against `now_ms`, which returns milliseconds since the Unix epoch,
+    /// instead of against the local clock. Only the first call has an effect.
+    pub fn set_clock(&self, now_ms: impl Fn() -> u64 + Send + Sync + 'static) {
+        self.clock.get_or_init(|| Box::new(now_ms));
+    }
+
+    fn now_s(&self) -> u64 {
+        self.clock.get().map_or_else(local_time_s, |now_ms| now_ms() / 1_000)
+    }
+
+    /// Returns whether the token's `exp` claim is in the past, without verifying the token.
+    pub fn has_expired(&self, token: &str) -> bool {
+        Unverified::read(token).is_ok_and(|token| token.has_expired(self.now_s()))
     }
 
     fn find(&self, url: &str) -> Option<&Issuer> {
@@ -178,7 +194,7 @@ impl JwtVerifier {
         let token = Unverified::read(token)?;
         let issuer = token.issuer().and_then(|url| self.find(url));
         let issuer = issuer.ok_or_else(|| token.wrong_issuer())?;
-        claims::identity(&issuer.verify(&token).await?, &issuer.settings, LEEWAY)
+        claims::identity(&issuer.verify(&token, self.now_s()).await?, &issuer.settings, LEEWAY)
     }
 
     /// Identifies the holder of a token that has expired but is otherwise valid, without contacting the
@@ -187,9 +203,10 @@ impl JwtVerifier {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
         }
-        let token = Unverified::read(token).ok().filter(Unverified::has_expired)?;
+        let now_s = self.now_s();
+        let token = Unverified::read(token).ok().filter(|token| token.has_expired(now_s))?;
         let issuer = self.find(token.issuer()?)?;
-        let verified = issuer.verify_ignoring_expiry(&token).ok()?;
+        let verified = issuer.verify_ignoring_expiry(&token, now_s).ok()?;
         claims::identity(&verified, &issuer.settings, LEEWAY).ok()
     }
 
@@ -200,7 +217,11 @@ impl JwtVerifier {
     }
 }
 
-/// Returns whether the token's `exp` claim is in the past, without verifying the token.
+/// Like [`JwtVerifier::has_expired`], but always uses the local clock.
 pub fn has_expired(token: &str) -> bool {
-    Unverified::read(token).is_ok_and(|token| token.has_expired())
+    Unverified::read(token).is_ok_and(|token| token.has_expired(local_time_s()))
+}
+
+fn local_time_s() -> u64 {
+    jsonwebtoken::get_current_timestamp()
 }

@@ -185,7 +185,7 @@ impl SignIn {
                 }
             };
         let issuer = verifier.find(&self.discovery.issuer).ok_or(JwtError::IssuerWrong)?;
-        let claims = issuer.verify(&Unverified::read(token)?).await?;
+        let claims = issuer.verify(&Unverified::read(token)?, verifier.now_s()).await?;
         check(&claims, &self.settings.client, &attempt.derived("nonce"))?;
         let mut identity = claims::identity(&claims, &issuer.settings, LEEWAY)?;
         let missing = claims::Missing::of(&identity, &claims, &issuer.settings);

@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, get_current_timestamp};
+use jsonwebtoken::Algorithm;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
@@ -66,8 +66,8 @@ impl<'t> Unverified<'t> {
         self.payload.iss.as_str()
     }
 
-    pub(super) fn has_expired(&self) -> bool {
-        let earliest = get_current_timestamp().saturating_sub(LEEWAY.as_secs());
+    pub(super) fn has_expired(&self, now_s: u64) -> bool {
+        let earliest = now_s.saturating_sub(LEEWAY.as_secs());
         self.payload.exp.as_f64().is_some_and(|expiry| expiry <= earliest as f64)
     }
 
@@ -85,11 +85,11 @@ impl<'t> Unverified<'t> {
     }
 
     /// Rejects a token that is unacceptable no matter which key signed it.
-    pub(super) fn check(&self, issuer: &str) -> Result<(), JwtError> {
+    pub(super) fn check(&self, issuer: &str, now_s: u64) -> Result<(), JwtError> {
         if self.issuer() != Some(issuer) {
             return Err(self.wrong_issuer());
         }
-        if self.has_expired() {
+        if self.has_expired(now_s) {
             return Err(JwtError::Expired);
         }
         self.check_kind()

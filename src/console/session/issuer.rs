@@ -10,7 +10,7 @@ use llm_config_api::http::HandlerResult;
 use llm_config_api::request_id::RequestId;
 use llm_config_service::Service;
 use llm_config_service::auth::access::new_token;
-use llm_config_service::auth::jwt::{self, Attempt, SignIn, error_code};
+use llm_config_service::auth::jwt::{Attempt, SignIn, error_code};
 use llm_config_service::auth::sessions::is_session_token;
 use llm_config_service::error::{Result, ServiceError};
 use maud::html;
@@ -45,9 +45,10 @@ fn is_local(sign_in: &SignIn) -> bool {
 /// Returns the expired ID token in the session cookie if it can be renewed through the identity provider.
 pub(crate) fn renewable<'h>(service: &Service, headers: &'h HeaderMap) -> Option<&'h str> {
     service.sign_in()?;
+    let verifier = service.issuer()?;
     SESSION
         .read(headers)
-        .filter(|token| jwt::has_expired(token) && SSO_FLOW.read(headers) != Some(DONE))
+        .filter(|token| verifier.has_expired(token) && SSO_FLOW.read(headers) != Some(DONE))
 }
 
 /// Returns a page that starts session renewal. A plain redirect won't work, because the CSP blocks

@@ -58,6 +58,30 @@ async fn rejects_invalid_claims() {
 }
 
 #[tokio::test]
+async fn checks_times_against_the_configured_clock() {
+    const YEAR_S: i64 = 365 * 86_400;
+    let key = Signer::p256("a");
+    for clock_s in [now_s() - YEAR_S, now_s() + YEAR_S] {
+        let (verifier, _file) = from_file(&set(&[&key]), NO_REFRESH);
+        verifier.set_clock(move || clock_s.unsigned_abs() * 1_000);
+        for (not_before_s, expires_s, expected) in [
+            (60, 600, Ok(())),
+            (61, 600, Err(JwtError::NotYetValid)),
+            (-600, -59, Ok(())),
+            (-600, -60, Err(JwtError::Expired)),
+        ] {
+            let mut claims = with_claim("nbf", json!(clock_s + not_before_s));
+            claims["exp"] = json!(clock_s + expires_s);
+            let token = key.token(&key.header(), &claims);
+            assert_eq!(verifier.verify(&token).await.map(drop), expected, "{claims}");
+            let is_expired = expected == Err(JwtError::Expired);
+            assert_eq!(verifier.has_expired(&token), is_expired, "{claims}");
+            assert_eq!(verifier.expired_identity(&token).is_some(), is_expired, "{claims}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn key_determines_algorithm() {
     let (key, ed, untrusted) = (Signer::p256("a"), Signer::ed25519("b"), Signer::p256("a"));
     let (verifier, _file) = from_file(&set(&[&key, &ed]), NO_REFRESH);

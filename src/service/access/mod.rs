@@ -115,6 +115,10 @@ impl Access {
 
     pub(crate) fn attach_clock(&self, clock: &ClusterClock) {
         self.inner.clock.attach(clock);
+        if let Some(verifier) = self.issuer() {
+            let clock = clock.clone();
+            verifier.set_clock(move || clock.now_ms());
+        }
     }
 
     /// Returns the cluster time in milliseconds since the Unix epoch.
