@@ -15,6 +15,7 @@ mod session;
 mod ui;
 
 use axum::Router;
+use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 use llm_config_api::http::Browser;
 use llm_config_service::Service;
@@ -37,6 +38,8 @@ pub fn router(service: Service, browser: &Browser, settings: &SecuritySettings) 
     if settings.console && service.sample_data_enabled() {
         pages = pages.route(SAMPLE_DATA, post(sample_data::load));
     }
+    let clock = service.replica().clock().clone();
+    let pages = pages.layer(from_fn_with_state(clock, ui::clock::provide));
     let router = llm_config_api::http::router::<RequestSnapshot>(service, browser, pages);
     prefix::mount(router, settings.console_prefix())
 }

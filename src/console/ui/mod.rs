@@ -2,6 +2,7 @@
 
 pub(crate) mod advice;
 pub(crate) mod change;
+pub(crate) mod clock;
 pub(crate) mod details;
 pub(crate) mod difference;
 pub(crate) mod icons;

@@ -2,7 +2,6 @@
 
 use llm_config_api::convert::timestamp;
 use llm_config_domain::{Address, Entry, Environment, PerEnvironment, Review, approvals};
-use llm_config_replica::wall_clock_ms;
 use llm_config_service::Target;
 use llm_config_values::signs;
 use maud::{Markup, Render as _, html};
@@ -290,13 +289,15 @@ pub(crate) fn byline(writer: &str, review: Option<&Review>) -> Markup {
 /// Renders a relative time, with the exact time as a tooltip.
 pub(crate) fn relative_time(at_ms: u64) -> Markup {
     let exact = llm_config_api_types::time(Some(timestamp(at_ms)));
-    html! { time datetime=(exact) title=(exact) { (format_relative(at_ms, wall_clock_ms())) } }
+    let relative = super::clock::now_ms().map(|now_ms| format_relative(at_ms, now_ms));
+    html! { time datetime=(exact) title=(exact) { (relative.as_ref().unwrap_or(&exact)) } }
 }
 
 pub(crate) fn absolute_time(at_ms: u64) -> Markup {
     let exact = llm_config_api_types::time(Some(timestamp(at_ms)));
     let seconds = exact.split('.').next().unwrap_or_default().replace('T', " ");
-    html! { time datetime=(exact) title=(format_relative(at_ms, wall_clock_ms())) { (seconds) " UTC" } }
+    let relative = super::clock::now_ms().map(|now_ms| format_relative(at_ms, now_ms));
+    html! { time datetime=(exact) title=[relative] { (seconds) " UTC" } }
 }
 
 fn format_relative(at_ms: u64, now_ms: u64) -> String {

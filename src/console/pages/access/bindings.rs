@@ -1,7 +1,6 @@
 //! Lists, creates and edits role bindings.
 
 use llm_config_domain::identity::Binding;
-use llm_config_replica::wall_clock_ms;
 use llm_config_service::auth::bindings::{CreateBindingRequest, UpdateBindingRequest};
 use llm_config_service::error::Result;
 use maud::{Markup, html};
@@ -81,7 +80,7 @@ fn row(call: &ConsoleCall, binding: &Binding) -> [Markup; 6] {
         grants(&call.service.binding_permissions(binding).scoped_grants()),
         match binding.expires_at_ms {
             0 => text("never"),
-            at_ms if binding.is_expired(wall_clock_ms()) => {
+            at_ms if binding.is_expired(call.service.now_ms()) => {
                 html! { span.error { "expired " (relative_time(at_ms)) } }
             }
             at_ms => relative_time(at_ms),

@@ -3,7 +3,6 @@
 use llm_config_api::http::HandlerResult;
 use llm_config_domain::identity::Owner;
 use llm_config_domain::{Action, Credential, Token, query};
-use llm_config_replica::wall_clock_ms;
 use llm_config_service::error::{Result, ServiceError};
 use maud::{Markup, html};
 
@@ -42,7 +41,7 @@ fn token(call: &ConsoleCall, token: &Token, page_url: &str) -> [Markup; 6] {
         Credential::Subject(name) => format!("signs in as {name}"),
     };
     let expiry = relative_time(token.expires_at_ms);
-    let now_ms = wall_clock_ms();
+    let now_ms = call.service.now_ms();
     [
         html! {
             (text(&token.name))
