@@ -113,8 +113,6 @@ impl Local {
             && identity.cluster_id.is_none()
             && !identity.founding.is_empty();
         let upgrade = Mutex::new(Upgrade::new(tuning.auto_finalize_after, is_new_cluster));
-        // The log time only helps to choose between clocks, so the node can start without it.
-        let log_time_ms = query::meta(&state.view()).map_or(0, |meta| meta.last_time_ms);
         Self {
             connections: Connections::new(secure.clone(), &tuning),
             progress: Tracker::default(),
@@ -129,7 +127,7 @@ impl Local {
             contacts: Contacts::new(),
             leader_silence: LeaderSilence::default(),
             leader_change_reason: Mutex::default(),
-            clocks: Clocks::new(log_time_ms),
+            clocks: Clocks::default(),
             reports: Mutex::default(),
             upgrade,
             addresses,
@@ -143,6 +141,17 @@ impl Local {
             stop_state: Mutex::default(),
             failure: watch::Sender::new(None),
             raft: OnceLock::new(),
+        }
+    }
+
+    /// Passes the time of the last applied entry to `clocks`, as long as it can improve the estimate.
+    pub(crate) fn record_applied_time(&self) {
+        if self.clocks.handle().is_agreed() {
+            return;
+        }
+        // The log time only helps to choose between clocks, so the node can run without it.
+        if let Ok(meta) = query::meta(&self.state.view()) {
+            self.clocks.record_log_time(meta.last_time_ms);
         }
     }
 

@@ -129,6 +129,12 @@ impl Replica {
             config.tuning.clone(),
             state_handle,
         ));
+        local.record_applied_time();
+        // After a crash, the state can be much older than the log, and this node could be elected
+        // before it has replayed the difference.
+        if let Some(time_ms) = log.last_command_time_ms() {
+            local.clocks.record_log_time(time_ms);
+        }
         local.followers.restore(confirmed::load(&directory));
         let raft = Raft::build(
             config.node_id,

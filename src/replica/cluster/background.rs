@@ -202,6 +202,7 @@ impl BackgroundTasks {
     }
 
     async fn ping(&self, unreachable_rounds: &mut u32) {
+        let replay = *self.replay.borrow();
         let mut members = self.node.members();
         // A learner has no membership config until it receives its first snapshot, but it still
         // needs to detect that it has been removed.
@@ -244,7 +245,12 @@ impl BackgroundTasks {
         // A sole voter can't be deposed, and only learners can correct its clock.
         let has_sole_voter = voters.0.iter().all(|set| set.len() == 1);
         let clock_peers = if has_sole_voter { &peers } else { &voting_peers };
-        self.transfer_if_unfit(clock_peers, *unreachable_rounds >= UNREACHABLE_ROUNDS_MAX).await;
+        // A node that doesn't know the members yet would take its own clock for a majority.
+        if !members.is_empty() {
+            let ahead_ms = self.compare_clocks(clock_peers, replay);
+            let is_unreachable = *unreachable_rounds >= UNREACHABLE_ROUNDS_MAX;
+            self.transfer_if_unfit(clock_peers, ahead_ms, is_unreachable).await;
+        }
         if self.node.leads() {
             membership::resume_changes(&self.node).await;
         }
@@ -277,16 +283,27 @@ impl BackgroundTasks {
         }
     }
 
+    /// Updates the cluster time after a round of pings that began in the state `replay`. Returns how far
+    /// the local clock is ahead of the majority.
+    fn compare_clocks(&self, peers: &BTreeSet<u64>, replay: Replay) -> i64 {
+        let local = &self.node.local;
+        local.record_applied_time();
+        let ahead_ms = local.clocks.compare(peers);
+        // A round that began before the replay ended may have missed the peers that made it possible.
+        let is_settled = replay != Replay::Running && replay == *self.replay.borrow();
+        local.clocks.set_guess_settled(is_settled);
+        ahead_ms
+    }
+
     /// Transfers leadership if this node's clock is skewed, its address has changed, or most peers
     /// cannot reach it.
     ///
-    /// - Log entries are stamped with cluster time regardless of skew, but the leader's local time
-    ///   checks would be wrong.
+    /// - Log entries are stamped with cluster time regardless of skew, but the leader checks
+    ///   certificates and signs its uploads with the local clock.
     /// - A leader cannot register its own new address, so another node has to take over.
     /// - Followers must be able to reach the leader to forward writes and serve linearizable reads.
-    async fn transfer_if_unfit(&self, peers: &BTreeSet<u64>, is_unreachable: bool) {
+    async fn transfer_if_unfit(&self, peers: &BTreeSet<u64>, ahead_ms: i64, is_unreachable: bool) {
         let local = &self.node.local;
-        let ahead_ms = local.clocks.compare(peers);
         if peers.is_empty() || !self.node.leads() || lost_files::must_keep_leading(&self.node) {
             return;
         }
@@ -347,6 +364,8 @@ impl BackgroundTasks {
         loop {
             if let Ok(Ok(())) = tokio::time::timeout(Duration::from_secs(5), self.replayed()).await
             {
+                // A guess from before the leader made contact is missing that leader's clock.
+                self.node.local.clocks.set_guess_settled(false);
                 self.replay.send_replace(Replay::Complete);
                 break;
             }

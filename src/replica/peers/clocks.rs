@@ -9,6 +9,10 @@
 //! majority confirms it in a later round of pings. For the same reason, a node that hasn't seen a
 //! majority since it started uses the earliest plausible clock, which need not be its own. It can win
 //! an election before a round of pings ends, so vote responses also carry a reading.
+//!
+//! A clock is plausible unless it is behind the log, so that guess is only as good as the node's copy
+//! of the log. The time is *settled* once a majority has agreed, or once the node has compared clocks
+//! after replaying its log. Until then, the service postpones decisions that depend on the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +20,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::platform::wall_clock_ms;
 
@@ -39,12 +44,15 @@ pub struct ClusterClock(Arc<Published>);
 #[derive(Debug, Default)]
 struct Published {
     estimate: ArcSwap<Estimate>,
+    updated: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Estimate {
     /// `None` until this node has compared clocks for the first time.
     reading: Option<Reading>,
+    is_agreed: bool,
+    is_settled: bool,
 }
 
 impl ClusterClock {
@@ -55,8 +63,34 @@ impl ClusterClock {
         reading.map_or_else(wall_clock_ms, |reading| reading.at_instant(Instant::now()))
     }
 
+    /// Returns whether a majority of clocks has agreed since this node started. If not, the time is a
+    /// guess, and must not decide anything that can't be undone.
+    #[must_use]
+    pub fn is_agreed(&self) -> bool {
+        self.0.estimate.load().is_agreed
+    }
+
+    /// Returns whether this node has used all the evidence that it can get. If not, the node is
+    /// starting, and the time may still come from its own clock.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.0.estimate.load().is_settled
+    }
+
+    /// Waits until [`Self::is_settled`] returns true.
+    pub async fn settled(&self) {
+        loop {
+            let updated = self.0.updated.notified();
+            if self.is_settled() {
+                return;
+            }
+            updated.await;
+        }
+    }
+
     fn publish(&self, estimate: Estimate) {
         self.0.estimate.store(Arc::new(estimate));
+        self.0.updated.notify_waiters();
     }
 }
 
@@ -100,16 +134,25 @@ struct State {
     others: BTreeMap<u64, Reading>,
     cluster: Option<Reading>,
     basis: Basis,
-    /// The timestamp of the last entry that this node had applied when it started.
+    /// The latest timestamp that this node has found in its log.
     log_time_ms: u64,
+    /// When this node first saw `log_time_ms`.
+    log_seen_at: Option<Instant>,
+    /// Whether the last comparison had all the evidence that this node can get.
+    is_guess_settled: bool,
     /// How far the local clock is ahead of cluster time, in milliseconds, or 0 if they agree.
     ahead_ms: i64,
 }
 
 impl Clocks {
-    pub(crate) fn new(log_time_ms: u64) -> Self {
-        let state = State { log_time_ms, ..State::default() };
-        Self { state: Mutex::new(state), published: ClusterClock::default() }
+    /// Records the timestamp of a log entry, which the correct time can't be behind.
+    pub(crate) fn record_log_time(&self, time_ms: u64) {
+        self.state.lock().record_log_time(Reading { ms: time_ms, at: Instant::now() });
+    }
+
+    /// Records whether the last comparison had all the evidence that this node can get.
+    pub(crate) fn set_guess_settled(&self, is_settled: bool) {
+        self.update(|state| state.is_guess_settled = is_settled);
     }
 
     /// Records the clock reading that node `id` returned for a request sent at `sent_at`.
@@ -147,12 +190,39 @@ impl Clocks {
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
-        self.published.publish(Estimate { reading: state.cluster });
+        self.published.publish(state.estimate());
         result
     }
 }
 
 impl State {
+    fn record_log_time(&mut self, entry: Reading) {
+        if entry.ms > self.log_time_ms {
+            self.log_time_ms = entry.ms;
+            self.log_seen_at = Some(entry.at);
+        }
+    }
+
+    fn estimate(&self) -> Estimate {
+        let is_agreed = self.basis != Basis::Guess;
+        Estimate { reading: self.time(), is_agreed, is_settled: is_agreed || self.is_guess_settled }
+    }
+
+    /// Returns the cluster time. If even the best guess is behind the log, the time continues from
+    /// the log instead, so that an expired token doesn't become valid again.
+    fn time(&self) -> Option<Reading> {
+        let cluster = self.cluster?;
+        if self.basis == Basis::Guess
+            && let Some(at) = self.log_seen_at
+        {
+            let log = Reading { ms: self.log_time_ms, at };
+            if cluster.ahead_of(log) <= -AGREE_MS.cast_signed() {
+                return Some(log);
+            }
+        }
+        Some(cluster)
+    }
+
     fn record_vote(&mut self, own: Reading, clock_ms: u64) {
         // The reading isn't corrected for the network delay, so it only replaces a clock that differs.
         if self.basis == Basis::Guess && own.ms.abs_diff(clock_ms) >= AGREE_MS {
@@ -184,7 +254,7 @@ impl State {
             self.others.clear();
         }
         // Report the offset even without a majority, or clocks that all differ would raise no alert.
-        let ahead_ms = self.cluster.map_or(0, |cluster| own.ahead_of(cluster));
+        let ahead_ms = self.time().map_or(0, |cluster| own.ahead_of(cluster));
         self.ahead_ms = if ahead_ms.unsigned_abs() < AGREE_MS { 0 } else { ahead_ms };
         ahead_of_majority_ms
     }
@@ -212,6 +282,8 @@ fn majority(members: usize, clocks: &[u64]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use futures::FutureExt as _;
 
     use super::*;
 
@@ -357,5 +429,50 @@ mod tests {
             assert_eq!(ping_round(&mut state, start, 2, own, &[]), 0, "{own} {peer}");
             assert_eq!(state.ahead_ms, own, "the wrong clock is reported");
         }
+    }
+
+    #[test]
+    fn isolated_node_with_a_slow_clock_continues_from_the_log() {
+        let (start, hour) = (Instant::now(), HOUR.cast_signed());
+        let time = |state: &State, seconds| {
+            state.time().unwrap().at_instant(start + Duration::from_secs(seconds))
+        };
+        let mut state = State::default();
+        state.record_log_time(Reading { ms: NOW - 60_000, at: start });
+        for seconds in [0, 30] {
+            ping_round(&mut state, start, seconds, -hour, &[]);
+            assert_eq!(time(&state, seconds), NOW - 60_000 + seconds * 1000);
+            assert_eq!(state.ahead_ms, 60_000 - hour);
+        }
+        ping_round(&mut state, start, 31, -hour, &[(2, 0)]);
+        assert_eq!(time(&state, 31), NOW + 31_000, "a plausible clock replaces the log");
+        ping_round(&mut state, start, 32, -hour, &[(2, -hour)]);
+        assert_eq!(time(&state, 32), NOW + 32_000 - HOUR, "a majority overrides the log");
+    }
+
+    #[test]
+    fn newer_log_entry_exposes_a_slow_clock() {
+        let (start, hour) = (Instant::now(), HOUR.cast_signed());
+        let mut state = State::default();
+        state.record_log_time(Reading { ms: NOW - 2 * HOUR, at: start });
+        assert_eq!(ping_round(&mut state, start, 0, -hour, &[(2, 0)]), -hour);
+        state.record_log_time(Reading { ms: NOW, at: start });
+        assert_eq!(ping_round(&mut state, start, 1, -hour, &[(2, 0)]), 0);
+    }
+
+    #[test]
+    fn majority_settles_the_time_for_good() {
+        let clocks = Clocks::default();
+        let (clock, members) = (clocks.handle().clone(), BTreeSet::from([2, 3]));
+        let mut settled = Box::pin(clock.settled());
+        clocks.compare(&members);
+        assert!(settled.as_mut().now_or_never().is_none());
+        clocks.set_guess_settled(true);
+        assert!(settled.now_or_never().is_some() && !clock.is_agreed());
+
+        clocks.record(2, Instant::now(), wall_clock_ms());
+        clocks.compare(&members);
+        clocks.set_guess_settled(false);
+        assert!(clock.is_settled() && clock.is_agreed());
     }
 }

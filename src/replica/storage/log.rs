@@ -31,7 +31,7 @@ use crate::format::codec::{
 };
 use crate::platform::{self, QueueThread};
 use crate::status::EngineStats;
-use crate::types::{Entry, LogId, Types, Vote};
+use crate::types::{Entry, EntryPayload, LogId, Types, Vote};
 
 /// The capacity of the writer's request queue. The Raft core blocks while the queue is full.
 const QUEUE_REQUESTS_MAX: usize = 16_384;
@@ -114,6 +114,20 @@ impl LogStore {
     pub(crate) fn range(&self) -> (Option<LogId>, Option<LogId>) {
         let recent = self.shared.recent.lock();
         (recent.purged, recent.last)
+    }
+
+    /// Returns the timestamp of the newest command near the end of the log, if it can be read.
+    pub(crate) fn last_command_time_ms(&self) -> Option<u64> {
+        /// Elections and membership changes append entries that have no timestamp.
+        const ENTRIES_MAX: usize = 64;
+        let (purged, last) = self.range();
+        for index in (purged.next_index()..last.next_index()).rev().take(ENTRIES_MAX) {
+            let entry = self.read(index, index + 1, u64::MAX).ok()?.pop()?;
+            if let EntryPayload::Normal(proposal) = entry.payload {
+                return Some(proposal.time_ms);
+            }
+        }
+        None
     }
 
     /// Returns the current vote and last log ID, which may not be durable yet.
