@@ -60,6 +60,12 @@ pub struct Credentials<'a> {
     pub certificate: Option<&'a ClientCertificate>,
 }
 
+impl Credentials<'_> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.authorization.is_none() && self.certificate.is_none()
+    }
+}
+
 /// An authentication failure.
 #[derive(Debug)]
 pub struct Refusal {
@@ -197,6 +203,22 @@ impl Access {
             return None;
         }
         principal.caller.as_ref().ok().cloned()
+    }
+
+    /// Returns whether the credentials belong to a token whose access doesn't depend on the time. A
+    /// user's token does, because the user's bindings can expire.
+    pub(crate) fn is_permanent_token(&self, credentials: &Credentials<'_>) -> bool {
+        let now_ms = self.now_ms();
+        let principal = match (credentials.authorization, credentials.certificate) {
+            (Some(header), _) => {
+                token::bearer(header).and_then(|text| self.policy().by_bearer_token(text, now_ms))
+            }
+            (None, Some(certificate)) => self.policy().by_certificate(certificate, now_ms),
+            (None, None) => None,
+        };
+        principal.is_some_and(|principal| {
+            principal.token.expires_at_ms == 0 && principal.token.personal_owner().is_none()
+        })
     }
 
     pub(crate) fn admit_user(&self, claims: Claims, now_ms: u64) -> Result<Caller, Refusal> {

@@ -86,11 +86,14 @@ impl Service {
         let client = guards.limits.client(request.peer, request.headers);
         note_source(client.ip());
         let now = Instant::now();
-        let now_ms = self.now_ms();
         let AddressAdmission { rate_limit: address_limit, verified } =
-            self.admit_address(&request, client, now, now_ms).await?;
+            self.admit_address(&request, client, now, self.now_ms()).await?;
         let source = Some(client.ip());
         let credentials = request.credentials();
+        let now_ms = match self.time_for(&credentials).await {
+            Ok(now_ms) => now_ms,
+            Err(error) => return Err(Denied { error, rate_limit: address_limit }),
+        };
         let identified = match verified {
             Some(caller) => Ok(caller),
             None => self.identify(&credentials, now_ms).await,
@@ -98,15 +101,9 @@ impl Service {
         let mut caller = match identified {
             Ok(caller) => caller.on(source, request.request_id),
             Err(Refusal { error: error @ ServiceError::Unauthenticated { .. }, is_guess }) => {
-                let has_credentials =
-                    credentials.authorization.is_some() || credentials.certificate.is_some();
                 let has_policy = self.replica().recovered() && guards.access.knows_somebody();
-                if has_credentials && !has_policy {
-                    let mut reason = "the access policy has not been loaded yet".to_owned();
-                    if self.replica().cluster_id().is_none() {
-                        reason += ", because the node is waiting for a cluster";
-                    }
-                    let error = ServiceError::NotReady { reason };
+                if !credentials.is_empty() && !has_policy {
+                    let error = self.policy_not_loaded();
                     return Err(Denied { error, rate_limit: address_limit });
                 }
                 self.note_rejected_application(&request, client, now, now_ms);
@@ -135,6 +132,30 @@ impl Service {
             return Err(Denied { error, rate_limit });
         }
         Ok(Admitted { caller, rate_limit })
+    }
+
+    /// Returns the time against which to check `credentials`. A starting node may have a wrong clock,
+    /// so it first waits for the cluster time, unless the result can't depend on the time.
+    async fn time_for(&self, credentials: &Credentials<'_>) -> Result<u64> {
+        let is_settled = self.replica().clock().is_settled();
+        if is_settled || !self.access.is_required() || credentials.is_empty() {
+            return Ok(self.now_ms());
+        }
+        if !self.access.knows_somebody() {
+            return Err(self.policy_not_loaded());
+        }
+        if self.access.is_permanent_token(credentials) {
+            return Ok(self.now_ms());
+        }
+        self.settled_now_ms().await
+    }
+
+    fn policy_not_loaded(&self) -> ServiceError {
+        let mut reason = "the access policy has not been loaded yet".to_owned();
+        if self.replica().cluster_id().is_none() {
+            reason += ", because the node is waiting for a cluster";
+        }
+        ServiceError::NotReady { reason }
     }
 
     /// Like [`Self::authenticate`], but doesn't record missing credentials as a failure, because

@@ -9,7 +9,7 @@ use llm_config_domain::{AuditKind, Feature, Operation, approvals};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::manage::{AUTH, expiration, scope};
+use super::manage::{AUTH, scope};
 use crate::error::{Result, ServiceError, format_timestamp};
 use crate::{Context, Service};
 
@@ -197,7 +197,7 @@ impl Service {
             user_name: String::new(),
             roles: request.roles,
             scope: scope(&request.namespaces, &request.environments)?,
-            expires_at_ms: expiration(request.expires_in_seconds, self.now_ms())?,
+            expires_at_ms: self.expiration(request.expires_in_seconds).await?,
             created_at_ms: self.now_ms(),
             created_by: context.caller.name.to_string(),
         };
@@ -341,7 +341,7 @@ impl Service {
                 roles: request.roles,
                 scope: scope(&request.namespaces, &request.environments)?,
                 expires_at_ms: match request.expires_in_seconds {
-                    Some(seconds) => expiration(seconds, self.now_ms())?,
+                    Some(seconds) => self.expiration(seconds).await?,
                     None => existing.expires_at_ms,
                 },
                 created_at_ms: request.created_at_ms,

@@ -212,16 +212,20 @@ fn grant(request: &GrantRequest) -> Result<Grant> {
     })
 }
 
-/// Returns the expiration time for a lifetime in seconds, or 0 if there is none.
-pub(super) fn expiration(seconds: Option<u64>, now_ms: u64) -> Result<u64> {
-    match seconds {
-        None => Ok(0),
-        Some(seconds @ 1..=EXPIRY_SECONDS_MAX) => Ok(now_ms.saturating_add(seconds * 1_000)),
-        Some(_) => {
-            let reason = format!(
-                "must be between 1 and {EXPIRY_SECONDS_MAX}; omit it for access that never expires"
-            );
-            Err(ServiceError::invalid("expires_in_seconds", reason))
+impl Service {
+    /// Returns the expiration time for a lifetime in seconds, or 0 if there is none.
+    pub(super) async fn expiration(&self, seconds: Option<u64>) -> Result<u64> {
+        match seconds {
+            None => Ok(0),
+            Some(seconds @ 1..=EXPIRY_SECONDS_MAX) => {
+                Ok(self.settled_now_ms().await?.saturating_add(seconds * 1_000))
+            }
+            Some(_) => {
+                let reason = format!(
+                    "must be between 1 and {EXPIRY_SECONDS_MAX}; omit it for access that never expires"
+                );
+                Err(ServiceError::invalid("expires_in_seconds", reason))
+            }
         }
     }
 }

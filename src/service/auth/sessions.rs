@@ -75,6 +75,8 @@ impl Service {
         let limits = &self.inner.guards.limits;
         let client = limits.client(request.peer, request.headers);
         self.admit_unless_banned(&request, client).await.map_err(|denied| denied.error)?;
+        // The ID token and the session both depend on the time.
+        self.settled_now_ms().await?;
         // Don't count these toward a ban, or a malicious site could get its visitors banned with a
         // crafted link.
         let reject = |reason| SignInError::Refused { reason, is_guess: false };

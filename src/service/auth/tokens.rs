@@ -6,7 +6,7 @@ use llm_config_domain::identity::{self, IdentityOperation, Owner, UserId, normal
 use llm_config_domain::{AuditKind, Credential, Feature, Operation, Token, policy, query};
 
 use super::jwt::JwtVerifier;
-use super::manage::{AUTH, CreateTokenRequest, CreatedToken, expiration, scope};
+use super::manage::{AUTH, CreateTokenRequest, CreatedToken, scope};
 use crate::access::{CallerKind, NewToken, new_token};
 use crate::error::{Result, ServiceError};
 use crate::{Context, Service};
@@ -49,7 +49,7 @@ impl Service {
                 Some(user) => Some(self.check_personal_limits(user, request.expires_in_seconds)?),
                 None => request.expires_in_seconds,
             };
-            let expires_at_ms = expiration(lifetime_seconds, self.now_ms())?;
+            let expires_at_ms = self.expiration(lifetime_seconds).await?;
             let owner = self.new_token_owner(context, &request).await?;
             let access = &self.access;
             let NewToken { id, prefix, text, hash } = new_token()?;
@@ -195,14 +195,15 @@ impl Service {
             let limit = policy::tokens_max(&meta) - TOKEN_RESERVE;
             let is_full = meta.tokens >= limit;
             let retention_ms = if is_full { 0 } else { EXPIRED_RETENTION_MS };
+            let is_time_agreed = self.replica().clock().is_agreed();
             let cutoff_ms = self.now_ms().saturating_sub(retention_ms);
-            let expired: Vec<_> = access
-                .policy()
-                .index
-                .removable_token_ids(cutoff_ms)
-                .take(REVOCATIONS_MAX)
-                .map(str::to_owned)
-                .collect();
+            let mut expired = Vec::new();
+            // A revocation can't be undone, so a guess of the time isn't enough.
+            if is_time_agreed {
+                let policy = access.policy();
+                let ids = policy.index.removable_token_ids(cutoff_ms);
+                expired.extend(ids.take(REVOCATIONS_MAX).map(str::to_owned));
+            }
             let revocations = expired.iter().map(|id| {
                 let operation = Operation::RevokeToken(id.clone());
                 self.administer(&system, operation, AuditKind::AuthTokenRevoke, "")

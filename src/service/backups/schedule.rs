@@ -33,7 +33,8 @@ impl Backups {
 
     /// Creates a backup if one is due. Returns the time until the next check.
     async fn tick(&self, interval: Duration, last_backup: &mut Option<Instant>) -> Duration {
-        if !self.inner.replica.recovered() {
+        let replica = &self.inner.replica;
+        if !replica.recovered() || !replica.clock().is_settled() {
             return READY_INTERVAL;
         }
         let backups = match self.list().await {
@@ -46,8 +47,7 @@ impl Backups {
         };
         let since_last_backup = last_backup.map(|last_backup| last_backup.elapsed());
         let ages = backups.iter().map(|backup| backup.created_at_s);
-        let due =
-            due_in(ages, self.inner.replica.cluster_time_ms() / 1_000, since_last_backup, interval);
+        let due = due_in(ages, replica.cluster_time_ms() / 1_000, since_last_backup, interval);
         if !due.is_zero() {
             return due.min(CHECK_INTERVAL);
         }

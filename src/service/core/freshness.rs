@@ -1,6 +1,6 @@
 //! Waits until this node's state is fresh enough for a read.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use llm_config_domain::Need;
 use llm_config_replica::{ReadError, Replay};
@@ -10,7 +10,27 @@ use crate::error::{Result, ServiceError};
 use crate::request::{Consistency, ReadOptions};
 use crate::request_log::{Stage, Wait};
 
+/// How long a request waits for a starting node to learn the cluster time. That normally takes one round
+/// of pings.
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
+
 impl Core {
+    /// Returns the cluster time, after waiting for a starting node to check its clock. Fails with
+    /// `NOT_READY` if that takes too long, so that the client tries another node.
+    pub(crate) async fn settled_now_ms(&self) -> Result<u64> {
+        let clock = self.replica.clock();
+        if !clock.is_settled() {
+            // The box keeps the futures of all other requests small.
+            let wait = Box::pin(tokio::time::timeout(CLOCK_TIMEOUT, clock.settled()));
+            if wait.await.is_err() {
+                return Err(ServiceError::not_ready(
+                    "it is starting and has not checked its clock yet",
+                ));
+            }
+        }
+        Ok(clock.now_ms())
+    }
+
     /// Authorizes a read and waits until this node meets its freshness requirements. Permissions
     /// are checked again after waiting, since they may have changed.
     pub(crate) async fn fresh(

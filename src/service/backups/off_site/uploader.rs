@@ -91,7 +91,8 @@ impl Uploader {
                 drop(reply.send(result.map_err(failed)));
                 continue;
             }
-            if !self.service.replica().ready() {
+            let replica = self.service.replica();
+            if !replica.ready() || !replica.clock().is_settled() {
                 continue;
             }
             // The previous leader may have failed just before its upload.
