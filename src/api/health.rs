@@ -105,6 +105,7 @@ struct Checks {
     disk: String,
     secrets: String,
     restart: String,
+    clock: String,
 }
 
 async fn health(State(service): State<Service>) -> Response {
@@ -142,13 +143,24 @@ pub fn all_checks(service: &Service, status: &Status) -> [(&'static str, Health)
     [raft, storage, cache, disk, secrets, ("restart", restart(service))]
 }
 
+/// Runs every check that `/health` reports. It returns a list, so that it can gain checks.
+pub fn components(service: &Service, status: &Status) -> Vec<(&'static str, Health)> {
+    every_check(service, status).into()
+}
+
+fn every_check(service: &Service, status: &Status) -> [(&'static str, Health); 7] {
+    let [raft, storage, cache, disk, secrets, restart] = all_checks(service, status);
+    let clock = ("clock", clock(service.replica().stats().clock_ahead_ms));
+    [raft, storage, cache, disk, secrets, restart, clock]
+}
+
 /// Returns the health levels to export as metrics, along with each component's problem, if any.
 pub fn look(service: &Service) -> (HealthSample, Vec<(&'static str, Option<String>)>) {
-    let checks = all_checks(service, &service.replica().status());
+    let checks = every_check(service, &service.replica().status());
     let levels = checks.each_ref().map(|(part, check)| (*part, check.level()));
     let whole = levels.into_iter().map(|(_, level)| level).min().unwrap_or(2);
-    // The restart check has its own metric.
-    let [parts @ .., _] = levels;
+    // The restart and clock checks have their own metrics.
+    let [parts @ .., _, _] = levels;
     let problems = checks.map(|(part, check)| match check {
         Health::Healthy => (part, None),
         Health::LowSpace(problem) | Health::Degraded(problem) | Health::Unhealthy(problem) => {
@@ -165,9 +177,9 @@ pub fn parts(service: &Service) -> [(&'static str, String); 5] {
 
 fn report(service: &Service) -> (StatusCode, Body) {
     let status = service.replica().status();
-    let checks = all_checks(service, &status).map(|(_, check)| check);
+    let checks = every_check(service, &status).map(|(_, check)| check);
     let worst = checks.iter().max().cloned().unwrap_or(Health::Healthy);
-    let [raft, storage, cache, disk, secrets, restart] = checks.map(|check| check.message());
+    let [raft, storage, cache, disk, secrets, restart, clock] = checks.map(|check| check.message());
     let body = Body {
         status: worst.as_str(),
         service: SERVICE,
@@ -179,7 +191,7 @@ fn report(service: &Service) -> (StatusCode, Body) {
         term: status.term,
         applied_index: status.applied_index,
         uptime_seconds: service.started().elapsed().as_secs(),
-        checks: Checks { raft, storage, cache, disk, secrets, restart },
+        checks: Checks { raft, storage, cache, disk, secrets, restart, clock },
         connection_errors: service.replica().connection_errors(),
         warnings: service.slowness(),
     };
@@ -387,6 +399,18 @@ fn restart(service: &Service) -> Health {
     Health::Degraded(format!("don't restart any node: {}", problems.join("; ")))
 }
 
+/// Checks the local clock. Requests use the cluster's time, so a wrong clock only degrades the node.
+fn clock(ahead_ms: i64) -> Health {
+    if ahead_ms == 0 {
+        return Health::Healthy;
+    }
+    let seconds = ahead_ms.unsigned_abs().saturating_add(500) / 1_000;
+    let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+    Health::Degraded(format!(
+        "this node's clock is {seconds}s {direction} the cluster's time; check time synchronization (NTP)"
+    ))
+}
+
 #[derive(Serialize)]
 pub(crate) struct Probe {
     status: &'static str,
@@ -488,6 +512,13 @@ mod tests {
         assert_eq!(disk(&SpaceStats::default()), Health::Healthy);
         let full = SpaceStats { disk_full: true, ..space(500) };
         assert!(disk(&full).message().contains("rejecting writes"));
+    }
+
+    #[test]
+    fn degraded_on_wrong_clock() {
+        assert_eq!(clock(0), Health::Healthy);
+        assert!(clock(7_000).message().starts_with("degraded: this node's clock is 7s ahead of"));
+        assert!(clock(-3_599_998).message().contains("3600s behind"));
     }
 
     #[test]

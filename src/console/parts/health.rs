@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use llm_config_api::health::{Health as Check, all_checks};
+use llm_config_api::health::{Health as Check, components};
 use llm_config_api_types::OffSiteBackups;
 use llm_config_replica::{Role, Status};
 use llm_config_service::error::{Result, ServiceError};
@@ -28,9 +28,9 @@ impl Health {
             (call.service.cluster_health(&call.context()).await?, call.service.clone());
         // The health check can block on a slow disk.
         let check =
-            tokio::task::spawn_blocking(move || all_checks(&service, &service.replica().status()));
+            tokio::task::spawn_blocking(move || components(&service, &service.replica().status()));
         let components = match tokio::time::timeout(CHECK_TIMEOUT, check).await {
-            Ok(parts) => parts.map_err(|error| ServiceError::internal(error.to_string()))?.into(),
+            Ok(parts) => parts.map_err(|error| ServiceError::internal(error.to_string()))?,
             Err(_) => vec![("storage", Check::Unhealthy("disk is not responding to reads".into()))],
         };
         let off_site = call.service.off_site_backups(&call.context()).await?.into();
