@@ -222,6 +222,7 @@ pub fn has_expired(token: &str) -> bool {
     Unverified::read(token).is_ok_and(|token| token.has_expired(local_time_s()))
 }
 
+#[expect(clippy::disallowed_methods, reason = "library users have no cluster time")]
 fn local_time_s() -> u64 {
     jsonwebtoken::get_current_timestamp()
 }

@@ -153,6 +153,7 @@ fn message(header: &Value, claims: &Value) -> String {
     format!("{}.{}", encode(header.to_string().as_bytes()), encode(claims.to_string().as_bytes()))
 }
 
+#[expect(clippy::disallowed_methods, reason = "a verifier uses the local clock by default")]
 fn now_s() -> i64 {
     jiff::Timestamp::now().as_second()
 }

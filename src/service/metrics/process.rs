@@ -19,6 +19,7 @@ impl Process {
         #[cfg(target_os = "linux")]
         let (started_seconds, machine_memory_bytes) = (started_seconds(), machine_memory_bytes());
         #[cfg(not(target_os = "linux"))]
+        #[expect(clippy::disallowed_methods, reason = "a process starts by its machine's clock")]
         let (started_seconds, machine_memory_bytes) =
             (std::time::UNIX_EPOCH.elapsed().ok().map(|now| now.as_secs_f64()), None);
         Self {
@@ -124,6 +125,7 @@ mod tests {
 
     #[test]
     fn start_time_is_recent() {
+        #[expect(clippy::disallowed_methods, reason = "a process starts by its machine's clock")]
         let now = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
             .unwrap()

@@ -15,6 +15,10 @@ impl Clock {
     }
 
     /// Returns the cluster time in milliseconds since the Unix epoch.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "there is no cluster time before the replica starts"
+    )]
     pub(crate) fn now_ms(&self) -> u64 {
         match self.0.get() {
             Some(clock) => clock.now_ms(),
