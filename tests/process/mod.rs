@@ -45,3 +45,4 @@ mod stored_formats;
 mod target_size;
 mod tenants;
 mod tls;
+mod token_clock;

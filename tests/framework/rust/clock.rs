@@ -7,9 +7,9 @@ use std::process::Command;
 
 use crate::{Node, succeed};
 
-const DAY_NS: i64 = 24 * 3_600 * 1_000_000_000;
+const HOUR_NS: i64 = 3_600 * 1_000_000_000;
 
-/// A node's wall clock, which is correct until [`Clock::set_days_ahead`] is called.
+/// A node's wall clock, which is correct until the test shifts it.
 #[derive(Debug)]
 pub struct Clock {
     /// The memory page that the node shares with the test. It starts with the offset.
@@ -31,7 +31,12 @@ impl Clock {
     }
 
     pub fn set_days_ahead(&self, days: i64) {
+        self.set_hours_ahead(days * 24);
+    }
+
+    /// A negative number sets the clock back.
+    pub fn set_hours_ahead(&self, hours: i64) {
         let mut page = File::options().write(true).open(&self.page).unwrap();
-        page.write_all(&(days * DAY_NS).to_ne_bytes()).unwrap();
+        page.write_all(&(hours * HOUR_NS).to_ne_bytes()).unwrap();
     }
 }
