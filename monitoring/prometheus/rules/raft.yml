@@ -125,7 +125,7 @@ groups:
         labels: {severity: warning, component: raft, product: llm-config-manager}
         annotations:
           summary: "Clock skew detected on {{ $labels.instance }}."
-          description: "The node's clock differs from the cluster's clock by {{ $value | humanizeDuration }}. Impact: the node will not act as leader if a majority of the clocks agree, and it uses the wrong time for log timestamps and token validation. Check time synchronization on the host."
+          description: "The node's clock differs from the cluster's clock by {{ $value | humanizeDuration }}. Impact: the node will not act as leader if a majority of the clocks agree, and it uses the wrong time for its logs and for certificate validation. Check time synchronization on the host."
           runbook_url: docs/operations/runbooks/alerts.md#clockwrong
       - alert: SnapshotFailing
         expr: |
