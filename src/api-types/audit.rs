@@ -30,7 +30,8 @@ document! {
         node_id: u64,
         /// The store revision after the event.
         revision: u64,
-        /// The entries affected by the event.
+        /// The entries or the schema affected by the event. After 128 entries, the next record
+        /// continues the list.
         targets: Vec<AuditTargetView> => all,
         /// The comment supplied by the caller.
         comment: String,

@@ -12,24 +12,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::access::{Action, Credential};
 use crate::approvals;
 use crate::audit;
 use crate::backups;
 use crate::bans;
-use crate::basis::{self, Basis};
+use crate::basis;
 use crate::change_log;
 use crate::checked::CheckedCommand;
 use crate::command::{
-    AuditRetention, BootstrapCluster, Command, Compact, Compare, DeleteSchema, Node, Operation,
-    Origin, PutSchema, RemovedNode, Txn, TxnOp,
+    AuditRetention, BootstrapCluster, Command, Compact, Node, Operation, RemovedNode, Txn, TxnOp,
 };
 use crate::entry::Change;
 use crate::environments;
-use crate::event::{AuditEvent, AuditKind, AuditTarget, REVOKED_TOKEN};
 use crate::feature::Feature;
+use crate::identity;
 use crate::identity::suspension::{self, SUSPEND_AFTER_MS_DEFAULT, Suspension};
-use crate::identity::{self, IdentityOperation};
 use crate::keys;
 use crate::limits;
 use crate::meta::Meta;
@@ -262,7 +259,7 @@ fn execute<R: Reader + ?Sized>(
         identity::creators::track(overlay, &meta, command);
         let mut writer = Writer::new(overlay, meta, command);
         let outcome = execute_operation(&mut writer, &command.operation)?;
-        append_audit(&mut writer, command, &outcome)?;
+        audit::commands::record(&mut writer, command, &outcome)?;
         let (mut meta, changes) = writer.finish();
         backups::count_change(&mut meta, &command.operation, !changes.is_empty());
         (meta, outcome, changes)
@@ -370,7 +367,7 @@ fn execute_operation<R: Reader + ?Sized>(
             schemas::put(writer.store, &mut writer.meta, actor, put)
         }
         Operation::DeleteSchema(delete) => schemas::delete(writer.store, &mut writer.meta, delete),
-        // `append_audit` stores the events.
+        // The events are stored with the audit records of all other commands.
         Operation::Record(_) => Ok(Outcome::Done),
         Operation::SetAuditRetention(AuditRetention { max_age_ms, max_bytes }) => {
             writer.meta.audit.max_age_ms = *max_age_ms;
@@ -395,178 +392,6 @@ fn execute_operation<R: Reader + ?Sized>(
             Ok(Outcome::Done)
         }
     }
-}
-
-/// Appends the command's events to the audit log and evicts old records.
-fn append_audit<R: Reader + ?Sized>(
-    writer: &mut Writer<'_, '_, R>,
-    command: &Command,
-    outcome: &Outcome,
-) -> Result<(), StoreError> {
-    let revision = writer.revision();
-    let record_count = match (&command.operation, &command.origin) {
-        (Operation::Record(events), _) => {
-            audit::append(writer.store, &mut writer.meta, revision, events.iter().cloned())
-        }
-        (Operation::Txn(txn), Some(origin)) if let Some(kind) = txn.step_event() => {
-            let changes = writer.changes();
-            let (entries, proposal) = changes.split_at(changes.len().saturating_sub(1));
-            let step = audit_event(command, origin, outcome, proposal);
-            let step = step.map(|event| AuditEvent { kind, detail: String::new(), ..event });
-            let events = step.into_iter().chain(audit_event(command, origin, outcome, entries));
-            audit::append(writer.store, &mut writer.meta, revision, events)
-        }
-        (_, Some(origin)) => {
-            let event = audit_event(command, origin, outcome, writer.changes());
-            let bypass =
-                event.as_ref().zip(writer.guard.bypassed).map(|(event, reason)| AuditEvent {
-                    kind: AuditKind::PolicyBypass,
-                    comment: reason.to_owned(),
-                    detail: event.kind.as_str().to_owned(),
-                    ..event.clone()
-                });
-            audit::append(writer.store, &mut writer.meta, revision, event.into_iter().chain(bypass))
-        }
-        (_, None) => return Ok(()),
-    };
-    audit::maintain(writer.store, &mut writer.meta, record_count)
-}
-
-/// Builds the audit event for an applied command. Returns `None` for transactions that changed
-/// nothing, and for operations that are internal or audited separately through `Operation::Record`.
-fn audit_event(
-    command: &Command,
-    origin: &Origin,
-    outcome: &Outcome,
-    changes: &[Change],
-) -> Option<AuditEvent> {
-    // Do not reword the details below. They are hashed into the audit chain and must be identical
-    // across releases.
-    let (kind, detail) = match &command.operation {
-        Operation::Set(_) => (AuditKind::ConfigSet, String::new()),
-        Operation::Delete(_) => (AuditKind::ConfigDelete, String::new()),
-        Operation::Rollback(rollback) => {
-            (AuditKind::ConfigRollback, format!("to version {}", rollback.version))
-        }
-        Operation::SetPolicy(set) if set.required.is_some() => {
-            (AuditKind::PolicySet, set.audit_detail())
-        }
-        Operation::SetPolicy(set) => (AuditKind::PolicyDelete, set.audit_detail()),
-        Operation::Erase(_) => (AuditKind::ConfigErase, String::new()),
-        Operation::AddEnvironment(name) => (AuditKind::EnvironmentAdd, name.to_string()),
-        Operation::RemoveEnvironment(name) => (AuditKind::EnvironmentRemove, name.to_string()),
-        Operation::Txn(_) if changes.is_empty() => return None,
-        Operation::Txn(_) => {
-            let sets = changes.iter().filter(|change| !change.entry.deleted()).count();
-            let deletes = changes.len() - sets;
-            let is_rollback = command.basis().is_some_and(Basis::is_rollback);
-            let kind = if is_rollback { AuditKind::ConfigRollback } else { AuditKind::ConfigTxn };
-            (kind, format!("{sets} set, {deletes} deleted"))
-        }
-        Operation::AdvanceNotifications(_)
-        | Operation::AdvanceAuditNotifications(_)
-        | Operation::ConfirmBackup(_) => return None,
-        Operation::Compact(compact) => {
-            (AuditKind::AdminCompact, format!("changes before revision {}", compact.revision))
-        }
-        Operation::Bootstrap(token) => (AuditKind::AuthBootstrap, format!("token {}", token.id)),
-        Operation::CreateToken(token) => {
-            let mut detail =
-                format!("token {} for {}, roles {}", token.id, token.name, token.roles.join(", "));
-            if let Credential::Subject(subject) = &token.credential {
-                detail += &format!(", signs in as {subject}");
-            }
-            (AuditKind::AuthTokenCreate, detail)
-        }
-        Operation::RevokeToken(id) => (AuditKind::AuthTokenRevoke, format!("{REVOKED_TOKEN}{id}")),
-        Operation::PutRole(role) => (AuditKind::AuthRolePut, format!("role {}", role.name)),
-        Operation::DeleteRole(name) => (AuditKind::AuthRoleDelete, format!("role {name}")),
-        Operation::Identity(operation) => operation.audit()?,
-        Operation::Ban(order) => {
-            let strikes = match outcome {
-                Outcome::Banned { strikes, .. } => *strikes,
-                _ => 0,
-            };
-            let detail = format!("{}, time {strikes}: {}", order.address, order.reason);
-            (AuditKind::SecurityBan, detail)
-        }
-        Operation::LiftBan(address) => (AuditKind::SecurityBanLift, address.clone()),
-        Operation::SetAuditRetention(AuditRetention { max_age_ms, max_bytes }) => {
-            (AuditKind::AdminAuditRetention, format!("{max_age_ms} ms, {max_bytes} bytes"))
-        }
-        Operation::PutSchema(PutSchema { namespace, key, .. }) => {
-            (AuditKind::SchemaPut, format!("schema of {key} in {namespace}"))
-        }
-        Operation::DeleteSchema(DeleteSchema { namespace, key, .. }) => {
-            (AuditKind::SchemaDelete, format!("schema of {key} in {namespace}"))
-        }
-        Operation::UpdateMembership(update) => {
-            (AuditKind::ClusterMembershipUpdate, update.audit_detail())
-        }
-        Operation::Upgrade(format) if Feature::Finalization.is_in(*format) => {
-            (AuditKind::ClusterFinalize, format!("format {format}"))
-        }
-        Operation::BootstrapCluster(_)
-        | Operation::RegisterNode(_)
-        | Operation::AddNode(_)
-        | Operation::RemoveNode(_)
-        | Operation::Sweep
-        | Operation::StartKeyRotation(_)
-        | Operation::AddDataKey(_)
-        | Operation::RewrapDataKeys(_)
-        | Operation::Reseal(_)
-        | Operation::DropDataKey(_)
-        | Operation::Record(_)
-        | Operation::Upgrade(_) => return None,
-    };
-    let comment = match &command.operation {
-        Operation::Set(set) => set.comment.as_str(),
-        Operation::Delete(delete) => &delete.comment,
-        Operation::Rollback(rollback) => &rollback.comment,
-        Operation::Txn(_) => {
-            let mut comments = changes.iter().map(|change| change.entry.comment.as_str());
-            comments.find(|comment| !comment.is_empty()).unwrap_or_default()
-        }
-        Operation::Identity(IdentityOperation::Block(block)) => &block.reason,
-        Operation::Erase(erase) => &erase.reason,
-        Operation::SetPolicy(set) => &set.comment,
-        Operation::PutSchema(put) => &put.comment,
-        Operation::DeleteSchema(delete) => &delete.comment,
-        _ => "",
-    };
-    let target = |change: &Change| AuditTarget {
-        address: change.entry.address.clone(),
-        version: change.entry.version,
-    };
-    let targets = match &command.operation {
-        Operation::SetPolicy(set) => {
-            Vec::from_iter(set.scope.need(Action::Bypass).address().map(Into::into))
-        }
-        Operation::Erase(erase) => (erase.copies.iter().take(limits::AUDIT_TARGETS_MAX).cloned())
-            .map(|Compare { address, version }| AuditTarget { address, version })
-            .collect(),
-        _ => changes.iter().take(limits::AUDIT_TARGETS_MAX).map(target).collect(),
-    };
-    Some(AuditEvent {
-        kind,
-        actor: command.actor.clone(),
-        principal: origin.principal.clone(),
-        source: origin.source.clone(),
-        request_id: origin.request_id.clone(),
-        node: origin.node,
-        targets,
-        comment: comment.to_owned(),
-        detail: truncate(detail, limits::AUDIT_DETAIL_BYTES_MAX),
-    })
-}
-
-/// Truncates `text` to at most `bytes_max` bytes on a character boundary.
-fn truncate(mut text: String, bytes_max: usize) -> String {
-    if text.len() > bytes_max {
-        let end = (0..=bytes_max).rev().find(|at| text.is_char_boundary(*at));
-        text.truncate(end.unwrap_or_default());
-    }
-    text
 }
 
 fn transact<R: Reader + ?Sized>(writer: &mut Writer<'_, '_, R>, txn: &Txn) -> QueryResult<Outcome> {

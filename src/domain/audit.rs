@@ -5,6 +5,7 @@
 //! Old records are evicted incrementally based on age and total size. The hash of the last evicted
 //! record is retained so that the rest of the chain can still be verified.
 
+pub(crate) mod commands;
 pub(crate) mod index;
 
 use std::ops::ControlFlow;
@@ -19,9 +20,11 @@ use crate::feature::Feature;
 use crate::keys;
 use crate::limits;
 use crate::meta::{AuditMeta, Meta};
+use crate::names::{Address, Key, Namespace};
 use crate::overlay::Overlay;
 use crate::query::{self, Page, QueryResult};
 use crate::record::{self, Record as _};
+use crate::schemas;
 use crate::store::{Order, Reader, StoreError};
 
 /// Hashes the encoded record with its `hash` field cleared.
@@ -37,30 +40,38 @@ fn hash_encoded(encoded: &[u8]) -> [u8; 32] {
     hash.finalize().into()
 }
 
-/// Appends events to the chain and returns the number of records added.
-pub(crate) fn append<R: Reader + ?Sized>(
+/// Appends one record to the chain.
+fn append<R: Reader + ?Sized>(
     store: &mut Overlay<'_, R>,
     meta: &mut Meta,
     revision: u64,
-    events: impl IntoIterator<Item = AuditEvent>,
-) -> u64 {
-    let first = meta.audit.next;
-    for event in events {
-        let unhashed = record::Audit {
-            sequence: meta.audit.next,
-            time_ms: meta.last_time_ms,
-            revision,
-            event: Some(event.into()),
-            previous: Bytes::copy_from_slice(&meta.audit.head),
-            hash: Bytes::new(),
-        };
-        let (bytes, hash) = unhashed.hashed(hash_encoded);
-        meta.audit.bytes += bytes.len() as u64;
-        store.put(keys::audit(meta.audit.next), bytes);
-        meta.audit.next += 1;
-        meta.audit.head = hash;
-    }
-    meta.audit.next - first
+    event: AuditEvent,
+) {
+    let unhashed = record::Audit {
+        sequence: meta.audit.next,
+        time_ms: meta.last_time_ms,
+        revision,
+        event: Some(event.into()),
+        previous: Bytes::copy_from_slice(&meta.audit.head),
+        hash: Bytes::new(),
+    };
+    let (bytes, hash) = unhashed.hashed(hash_encoded);
+    meta.audit.bytes += bytes.len() as u64;
+    store.put(keys::audit(meta.audit.next), bytes);
+    meta.audit.next += 1;
+    meta.audit.head = hash;
+}
+
+/// Returns whether `record` only lists more targets of the event in the previous record.
+pub fn is_continuation<R: Reader + ?Sized>(reader: &R, record: &AuditRecord) -> QueryResult<bool> {
+    let Some(bytes) = reader.get(&keys::audit(record.sequence.saturating_sub(1)))? else {
+        return Ok(false);
+    };
+    let previous = record::Audit::from_bytes(bytes)?.into_record()?;
+    Ok(previous.event.targets.len() == limits::AUDIT_TARGETS_MAX
+        && previous.revision == record.revision
+        && previous.event.kind == record.event.kind
+        && previous.event.request_id == record.event.request_id)
 }
 
 /// Evicts old records and updates the index. The work is proportional to `record_count`.
@@ -147,9 +158,10 @@ pub struct AuditQuery {
     pub kind: Option<AuditKind>,
     /// Filters by actor name or principal.
     pub actor: Option<String>,
-    /// Filters by target namespace, including the namespace's proposals.
+    /// Filters by target namespace, including the namespace's proposals and the schemas that can
+    /// apply to it or to its children.
     pub namespace: Option<String>,
-    /// Filters by target key.
+    /// Filters by target key, including the wildcard schema that covers the key.
     pub key: Option<String>,
     /// The start of the time range (inclusive).
     pub from_ms: Option<u64>,
@@ -164,28 +176,44 @@ pub struct AuditQuery {
 }
 
 impl AuditQuery {
+    /// Returns whether the namespace and key filters select a target of an event of this `kind`.
+    fn selects(&self, kind: AuditKind, target: &AuditTarget) -> bool {
+        let Address { namespace, key, .. } = &target.address;
+        let has_namespace = self.namespace.as_ref().is_none_or(|expected| {
+            namespace.as_str() == expected
+                || namespace.proposal_target().is_some_and(|parent| parent.as_str() == expected)
+                || kind.is_schema_change() && self.child_schema_scopes().contains(namespace)
+        });
+        let has_key = self.key.as_ref().is_none_or(|expected| {
+            key.as_str() == expected
+                || kind.is_schema_change() && self.wildcard_schema_key().as_ref() == Some(key)
+        });
+        has_namespace && has_key
+    }
+
+    /// Returns `PARENT/*` for the selected namespace and each of its ancestors.
+    fn child_schema_scopes(&self) -> Vec<Namespace> {
+        let Some(Ok(namespace)) = self.namespace.as_deref().map(Namespace::parse) else {
+            return Vec::new();
+        };
+        let scope = |parent| Namespace::parse_schema_scope(&format!("{parent}/*")).ok();
+        namespace.ancestors().filter_map(scope).collect()
+    }
+
+    fn wildcard_schema_key(&self) -> Option<Key> {
+        schemas::shared_key(&Key::parse(self.key.as_ref()?).ok()?)
+    }
+
     fn matches(&self, record: &AuditRecord) -> bool {
         let event = &record.event;
-        let any_target = |test: &dyn Fn(&AuditTarget) -> bool| event.targets.iter().any(test);
-        let matches_target = |target: &AuditTarget| {
-            let equals = |expected: &Option<String>, text: &str| {
-                expected.as_ref().is_none_or(|expected| expected == text)
-            };
-            let namespace = &target.address.namespace;
-            let is_proposal_for_namespace = || {
-                namespace
-                    .proposal_target()
-                    .is_some_and(|parent| equals(&self.namespace, parent.as_str()))
-            };
-            (equals(&self.namespace, namespace.as_str()) || is_proposal_for_namespace())
-                && equals(&self.key, target.address.key.as_str())
-        };
+        let filters_targets = self.namespace.is_some() || self.key.is_some();
         self.kind.is_none_or(|kind| kind == event.kind)
             && self
                 .actor
                 .as_ref()
                 .is_none_or(|actor| *actor == event.actor || *actor == event.principal)
-            && ((self.namespace.is_none() && self.key.is_none()) || any_target(&matches_target))
+            && (!filters_targets
+                || event.targets.iter().any(|target| self.selects(event.kind, target)))
             && self.from_ms.is_none_or(|from| record.time_ms >= from)
             && self.to_ms.is_none_or(|to| record.time_ms < to)
     }

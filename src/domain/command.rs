@@ -802,7 +802,7 @@ mod tests {
     #[test]
     fn rejects_unknown_format_and_malformed_input() {
         assert_eq!(Command::decode(Bytes::new()), Err(DecodeError::Empty));
-        assert_eq!(Command::decode(Bytes::from_static(&[9, 1])), Err(DecodeError::Format(9)));
+        assert_eq!(Command::decode(Bytes::from_static(&[99, 1])), Err(DecodeError::Format(99)));
         assert!(matches!(
             Command::decode(Bytes::from_static(&[1, 0xff])),
             Err(DecodeError::Malformed(_))

@@ -225,6 +225,11 @@ impl AuditKind {
         Self::ALL.into_iter().find(|kind| kind.code() == code)
     }
 
+    /// Returns whether the event's target is a schema, whose namespace and key can be wildcards.
+    pub fn is_schema_change(self) -> bool {
+        matches!(self, Self::SchemaPut | Self::SchemaDelete)
+    }
+
     fn format(self) -> u8 {
         match self {
             Self::ClusterFinalize => Feature::Finalization.format(),

@@ -130,6 +130,11 @@ features! {
     BindingReplacement,
     /// The cluster stores recently revoked tokens and what roles used to be able to read.
     AccessHistory;
+
+    9:
+    /// The audit log lists every entry of a change, only the bypassed entries of a bypass, and the
+    /// namespace and key of a schema.
+    CompleteAudit;
 }
 
 impl Feature {

@@ -157,8 +157,8 @@ pub const SOURCE_BYTES_MAX: usize = 64;
 pub const AUDIT_REQUEST_ID_BYTES_MAX: usize = 128;
 /// The maximum length of an audit record's detail field.
 pub const AUDIT_DETAIL_BYTES_MAX: usize = 1024;
-/// The maximum number of targets in an audit record. Larger transactions record only the first
-/// targets and the counts.
+/// The maximum number of targets in an audit record. Further records list the other targets of a
+/// larger change. Before format 9, they were left out.
 pub const AUDIT_TARGETS_MAX: usize = 128;
 /// The maximum number of audit events per command.
 pub const AUDIT_EVENTS_PER_COMMAND_MAX: usize = 256;

@@ -37,7 +37,7 @@ pub(crate) use schema::*;
 pub(crate) use security::*;
 
 /// The newest command and result format supported by this release. See [`Feature`].
-pub const COMMAND_FORMAT: u8 = 8;
+pub const COMMAND_FORMAT: u8 = 9;
 /// The oldest format supported by this release. Still used for commands that need no newer
 /// features.
 pub(crate) const COMMAND_FORMAT_OLDEST: u8 = 1;

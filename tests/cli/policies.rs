@@ -183,3 +183,14 @@ fn listed_steps_of_an_approved_rollout_need_no_further_approval() {
     cli.fails("rollout advance n manual --force", 1, "error");
     assert_eq!(cli.json("rollout get n manual")["percent"], 50.0);
 }
+
+#[test]
+fn audit_search_shows_the_key_of_a_large_import() {
+    let cli = Cli::secured();
+    cli.ok("policy set shop --env production");
+    let file: String = (0..200).map(|index| format!("K{index:03}=1\n")).collect();
+    cli.write("large.env", &file);
+    cli.ok("import shop large.env --env production --bypass incident");
+    cli.ok("audit list shop --key K190 --type config.txn").prints("shop production K190 and");
+    cli.ok("audit list shop --key K190 --type policy.bypass").prints("incident");
+}

@@ -80,7 +80,7 @@ async fn list(session: &Session, args: ListAudit) -> anyhow::Result<()> {
     if records.is_empty() && !request.namespace.is_empty() {
         say!("no records match; {:?} doesn't include its child namespaces", request.namespace);
     }
-    session.output.print(&records, |records| records_table(records))
+    session.output.print(&records, |records| records_table(records, &request))
 }
 
 async fn export(session: &Session, filter: AuditFilter) -> anyhow::Result<()> {
@@ -127,9 +127,16 @@ fn line(record: &AuditRecordView) -> String {
     text.trim_end().to_owned()
 }
 
-fn records_table(records: &[AuditRecordView]) -> Table {
+fn records_table(records: &[AuditRecordView], request: &v1::ListAuditRequest) -> Table {
+    // A row shows only its first entry, which should be the one that the user searched for.
+    let mut records = records.to_vec();
+    for record in &mut records {
+        record.targets.sort_by_key(|target| {
+            u8::from(target.namespace != request.namespace) + u8::from(target.key != request.key)
+        });
+    }
     let header = ["SEQUENCE", "TIME", "TYPE", "ACTOR", "SOURCE", "TARGET", "COMMENT", "DETAIL"];
-    table(header, records, |record| {
+    table(header, &records, |record| {
         [
             record.sequence.to_string(),
             record.time.to_string(),

@@ -7,7 +7,7 @@ use http::header;
 use llm_config_api::audit_record;
 use llm_config_api::http::HandlerResult;
 use llm_config_api_types::AuditRecordView;
-use llm_config_domain::{AuditKind, AuditRecord};
+use llm_config_domain::{AuditKind, AuditRecord, AuditTarget};
 use llm_config_service::error::{Result, ServiceError};
 use llm_config_service::{AuditRequest, Consistency, PageOptions, Target};
 use maud::{Markup, html};
@@ -115,7 +115,7 @@ async fn render_page(call: &ConsoleCall, notice: Markup) -> HandlerResult {
         @if records.items.is_empty() {
             p.card { "No matching records" @if records.next_cursor.is_some() { " on this page" } "." }
         } @else {
-            (table("Records", ["Time", "Actor", "Event", "Entry", "Details", "Source"], records.items.iter().map(row)))
+            (table("Records", ["Time", "Actor", "Event", "Entry", "Details", "Source"], records.items.iter().map(|record| row(call, record))))
         }
         (next_page("Older records", records.next_cursor.as_deref().map(|next| link(&["audit"], &[&filters[..], &[("cursor", next)]].concat()))))
     };
@@ -135,14 +135,22 @@ fn time_ms(call: &ConsoleCall, field: &'static str) -> Result<Option<u64>> {
     Ok(Some(time.as_millisecond().try_into().unwrap_or(0)))
 }
 
-fn row(record: &AuditRecord) -> [Markup; 6] {
+fn row(call: &ConsoleCall, record: &AuditRecord) -> [Markup; 6] {
     let event = &record.event;
+    // A row has room for only a few entries, so start with those that the user searched for.
+    let mut targets = Vec::from_iter(&event.targets);
+    targets.sort_by_key(|AuditTarget { address, .. }| {
+        let has_other_namespace = address.namespace.as_str() != call.query.text("namespace");
+        let has_other_key = address.key.as_str() != call.query.text("key");
+        u8::from(has_other_namespace) + u8::from(has_other_key)
+    });
     let entries = html! {
-        @for audit_target in event.targets.iter().take(TARGETS) {
+        @for audit_target in targets.into_iter().take(TARGETS) {
             @let target = Target::of(&audit_target.address);
-            @let url = if target.key == "*" { link(&["ns", &target.namespace], &[]) } else { entry_link("e", &target, &[]) };
-            a href=(url) { (text(&target.namespace)) " " (key_name(&target.key)) }
-            small { (target.environment) @if audit_target.version > 0 { ", version " (audit_target.version) } }
+            a href=(target_link(event.kind, &target)) { (text(&target.namespace)) " " (key_name(&target.key)) }
+            @if !event.kind.is_schema_change() {
+                small { (target.environment) @if audit_target.version > 0 { ", version " (audit_target.version) } }
+            }
         }
         @if event.targets.len() > TARGETS { "and " (event.targets.len() - TARGETS) " more" }
     };
@@ -158,4 +166,14 @@ fn row(record: &AuditRecord) -> [Markup; 6] {
         html! { @if excerpt == details { (text(details)) } @else { details { summary { (text(excerpt)) } (text(details)) } } },
         text(if event.source.is_empty() { "internal" } else { &event.source }),
     ]
+}
+
+fn target_link(kind: AuditKind, target: &Target) -> String {
+    if kind.is_schema_change() {
+        link(&["schemas", &target.namespace], &[])
+    } else if target.key == "*" {
+        link(&["ns", &target.namespace], &[])
+    } else {
+        entry_link("e", target, &[])
+    }
 }

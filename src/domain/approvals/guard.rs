@@ -44,22 +44,27 @@ pub fn affected<R: Reader + ?Sized>(
 }
 
 /// Checks some of a command's writes before it is submitted, with the latest rules even if their
-/// format isn't active. Returns whether only those rules would audit the writes as a bypass.
+/// format isn't active. Returns the entries that bypass a policy, if only those rules would audit
+/// the command as a bypass.
 pub fn check_ahead<R: Reader + ?Sized>(
     reader: &R,
     command: &Command,
     writes: &[(&Address, Option<&Value>)],
-) -> QueryResult<bool> {
-    let is_bypass = |meta: &Meta| {
+) -> QueryResult<Vec<Address>> {
+    let bypassed = |meta: &Meta| {
         let mut guard = Guard::new(command);
-        let checked = writes
-            .iter()
-            .try_for_each(|(at, value)| guard.check(reader, meta, at, *value).map(drop));
-        checked.map(|()| guard.bypassed.is_some())
+        let mut addresses = Vec::new();
+        for &(address, value) in writes {
+            if guard.check(reader, meta, address, value)? {
+                addresses.push(address.clone());
+            }
+        }
+        QueryResult::Ok(addresses)
     };
     let active = query::meta(reader)?;
-    Ok(is_bypass(&Meta { active_format: COMMAND_FORMAT, ..active.clone() })?
-        && !is_bypass(&active)?)
+    let addresses = bypassed(&Meta { active_format: COMMAND_FORMAT, ..active.clone() })?;
+    let is_audited_by_apply = !addresses.is_empty() && !bypassed(&active)?.is_empty();
+    Ok(if is_audited_by_apply { Vec::new() } else { addresses })
 }
 
 fn bypass_need(address: &Address, environment: Environment) -> Need {

@@ -77,15 +77,22 @@ impl Summary {
             set.as_ref()
                 .is_none_or(|set| set.as_chunks().0.binary_search(&number.to_be_bytes()).is_ok())
         };
+        let has_name = |set: &Option<Bytes>, name: &str| contains(set, hash(name.as_bytes()));
         let allows = |set: &Option<Bytes>, filter: &Option<String>| {
-            filter.as_ref().is_none_or(|name| contains(set, hash(name.as_bytes())))
+            filter.as_ref().is_none_or(|name| has_name(set, name))
         };
+        let has_child_schema = || {
+            let scopes = query.child_schema_scopes();
+            scopes.iter().any(|scope| has_name(&self.namespaces, scope.as_str()))
+        };
+        let has_wildcard_schema =
+            || query.wildcard_schema_key().is_some_and(|key| has_name(&self.keys, key.as_str()));
         query.from_ms.is_none_or(|from| self.latest_ms >= from)
             && query.to_ms.is_none_or(|to| self.earliest_ms < to)
             && query.kind.is_none_or(|kind| contains(&self.kinds, kind.code()))
             && allows(&self.actors, &query.actor)
-            && allows(&self.namespaces, &query.namespace)
-            && allows(&self.keys, &query.key)
+            && (allows(&self.namespaces, &query.namespace) || has_child_schema())
+            && (allows(&self.keys, &query.key) || has_wildcard_schema())
     }
 }
 

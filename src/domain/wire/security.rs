@@ -3,12 +3,12 @@
 
 use prost::Message;
 
-use super::{Address, Versioned, address};
+use super::{Address, Versioned, address, required};
 use crate::access::{self, Action, Credential};
 use crate::command::{self, DecodeError};
 use crate::event::{self, AuditKind, AuditTarget};
 use crate::identity::{Owner, UserId};
-use crate::names::{Environment, InvalidArgument, Namespace};
+use crate::names::{self, Environment, InvalidArgument, Key, Namespace};
 use crate::record::Record;
 use crate::sealed::{DataKey, ResealedVersion};
 
@@ -307,17 +307,32 @@ impl From<event::AuditEvent> for AuditEvent {
     }
 }
 
+/// Decodes the place of a schema, whose namespace can be `PARENT/*`.
+fn schema_target(target: Versioned) -> Result<AuditTarget, DecodeError> {
+    let Address { namespace, key, .. } = required(target.address, "address")?;
+    let address = names::Address {
+        namespace: Namespace::parse_schema_scope(&namespace)?,
+        key: Key::parse(&key)?,
+        environment: Environment::Base,
+    };
+    Ok(address.into())
+}
+
 impl TryFrom<AuditEvent> for event::AuditEvent {
     type Error = DecodeError;
 
     fn try_from(event: AuditEvent) -> Result<Self, DecodeError> {
-        let target = |target: Versioned| {
-            let (address, version) = target.read()?;
-            Ok::<_, DecodeError>(AuditTarget { address, version })
-        };
         let unknown = || DecodeError::Malformed(format!("unknown audit event kind {}", event.kind));
+        let kind = AuditKind::from_code(event.kind).ok_or_else(unknown)?;
+        let target = |target: Versioned| {
+            if kind.is_schema_change() {
+                return schema_target(target);
+            }
+            let (address, version) = target.read()?;
+            Ok(AuditTarget { address, version })
+        };
         Ok(Self {
-            kind: AuditKind::from_code(event.kind).ok_or_else(unknown)?,
+            kind,
             actor: event.actor,
             principal: event.principal,
             source: event.source,

@@ -154,6 +154,21 @@ impl Core {
         }
     }
 
+    /// Like [`Self::audit_before`], with as many records as `targets` need. `detail` receives the
+    /// number of targets in a record.
+    pub(crate) async fn audit_entries_before(
+        &self,
+        context: &Context,
+        kind: AuditKind,
+        targets: &[AuditTarget],
+        detail: impl Fn(usize) -> String,
+    ) -> Result<()> {
+        for targets in targets.chunks(llm_config_domain::limits::AUDIT_TARGETS_MAX) {
+            self.audit_before(context, kind, targets.to_vec(), detail(targets.len())).await?;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn record_audit_event(
         &self,
         context: &Context,

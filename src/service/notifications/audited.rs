@@ -2,6 +2,7 @@
 
 use std::collections::btree_map::Entry::{Occupied, Vacant};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use llm_config_domain::effects::{Point, version_at};
 use llm_config_domain::query::QueryError;
@@ -88,15 +89,7 @@ pub(super) fn read_page(
     // The cluster that a backup came from has already sent the events in that backup.
     for record in found.page.items.iter().filter(|record| record.revision >= meta.restored_revision)
     {
-        let writes = match record.event.kind {
-            _ if record.revision < meta.oldest_revision => Vec::new(),
-            AuditKind::ConfigSet
-            | AuditKind::ConfigDelete
-            | AuditKind::ConfigRollback
-            | AuditKind::ConfigTxn => writes(view, record)?,
-            _ => Vec::new(),
-        };
-        let all = policy_event(record).into_iter().chain(writes).enumerate();
+        let all = summaries(view, record, meta.oldest_revision)?.into_iter().enumerate();
         let selected = all.filter(|(_, (kind, _))| groups.contains(&kind.describe().0));
         events.extend(selected.map(|(index, (kind, summary))| Event {
             id: format!("{cluster}-audit-{}-{index}", record.sequence),
@@ -108,6 +101,56 @@ pub(super) fn read_page(
     }
     let last = found.last_scanned.filter(|_| found.page.more);
     Ok((events, last.map_or(meta.audit.next, |last| last + 1)))
+}
+
+/// Returns the events of one record. A large change has several records, and its first one stands for
+/// all of them, because the entries are read from the change log.
+fn summaries(
+    view: &View,
+    record: &AuditRecord,
+    oldest_revision: u64,
+) -> Result<Vec<(Kind, Summary)>> {
+    // A policy's target has no version.
+    let has_entries = record.event.targets.iter().any(|target| target.version > 0);
+    let is_in_change_log = has_entries && record.revision >= oldest_revision;
+    let mut found = match record.event.kind {
+        _ if !is_in_change_log => Vec::new(),
+        AuditKind::ConfigSet | AuditKind::ConfigDelete => writes(view, record)?,
+        AuditKind::ConfigRollback | AuditKind::ConfigTxn | AuditKind::PolicyBypass
+            if audit::is_continuation(view, record)? =>
+        {
+            return Ok(Vec::new());
+        }
+        AuditKind::ConfigRollback | AuditKind::ConfigTxn => writes(view, record)?,
+        AuditKind::PolicyBypass => bypasses(view, record)?,
+        _ => Vec::new(),
+    };
+    // Only the record knows about a bypass that was compacted, or that is older than format 7.
+    if found.is_empty() {
+        found.extend(policy_event(record));
+    }
+    Ok(found)
+}
+
+/// Returns the versions that a record's revision wrote.
+fn versions(view: &View, record: &AuditRecord) -> Result<Vec<Arc<Entry>>> {
+    let page = query::changes(view, record.revision, 1)?;
+    let revision = page.into_iter().filter(|changes| changes.revision == record.revision);
+    Ok(revision.flat_map(|all| all.changes).map(|change| change.entry).collect())
+}
+
+/// Returns one event per namespace and environment in which an entry bypassed a policy.
+fn bypasses(view: &View, record: &AuditRecord) -> Result<Vec<(Kind, Summary)>> {
+    let mut found = BTreeMap::new();
+    for entry in versions(view, record)? {
+        let Some(reason) = entry.bypass() else { continue };
+        let Address { namespace, environment, .. } = &entry.address;
+        let summary = found
+            .entry((namespace.clone(), *environment))
+            .or_insert_with(|| Summary::new(&entry.address, reason));
+        summary.add(&entry.address, record.revision);
+    }
+    Ok(found.into_values().map(|summary| (Kind::Bypass, summary)).collect())
 }
 
 fn policy_event(AuditRecord { event, revision, .. }: &AuditRecord) -> Option<(Kind, Summary)> {
@@ -125,23 +168,18 @@ fn policy_event(AuditRecord { event, revision, .. }: &AuditRecord) -> Option<(Ki
         policy,
         ..Summary::default()
     };
-    // A policy's target has no version.
     for target in event.targets.iter().filter(|target| target.version > 0) {
         summary.add(&target.address, *revision);
     }
     Some((kind, summary))
 }
 
-/// Returns one event per kind, namespace and environment. An audit record lists only some of a large
-/// transaction's entries, so they are read from the change log.
+/// Returns one event per kind, namespace and environment.
 fn writes(view: &View, record: &AuditRecord) -> Result<Vec<(Kind, Summary)>> {
     let mut found = BTreeMap::<_, Summary>::new();
     let mut guarded = BTreeMap::new();
-    let page = query::changes(view, record.revision, 1)?;
-    let revision = page.iter().filter(|changes| changes.revision == record.revision);
-    for Entry { address, value, rollout, comment, .. } in
-        revision.flat_map(|all| &all.changes).map(|change| &*change.entry)
-    {
+    let versions = versions(view, record)?;
+    for Entry { address, value, rollout, comment, .. } in versions.iter().map(Arc::as_ref) {
         if address.namespace.proposal_target().is_some() {
             continue;
         }
@@ -175,16 +213,10 @@ fn writes(view: &View, record: &AuditRecord) -> Result<Vec<(Kind, Summary)>> {
             }
         }
         for kind in kinds {
-            let (namespace, environment) =
-                (address.namespace.to_string(), address.environment.to_string());
+            let reason = paused.filter(|_| kind == Kind::Pause).unwrap_or(comment);
             let summary = found
-                .entry((kind, namespace.clone(), environment.clone()))
-                .or_insert_with(|| Summary {
-                    namespace,
-                    environment,
-                    reason: paused.filter(|_| kind == Kind::Pause).unwrap_or(comment).clone(),
-                    ..Summary::default()
-                });
+                .entry((kind, address.namespace.to_string(), address.environment.to_string()))
+                .or_insert_with(|| Summary::new(address, reason));
             summary.add(address, record.revision);
         }
     }
@@ -225,6 +257,15 @@ fn reached_policy(view: &View, address: &Address, revision: u64) -> Result<bool>
 }
 
 impl Summary {
+    fn new(address: &Address, reason: &str) -> Self {
+        Self {
+            namespace: address.namespace.to_string(),
+            environment: address.environment.to_string(),
+            reason: reason.to_owned(),
+            ..Self::default()
+        }
+    }
+
     fn add(&mut self, address: &Address, revision: u64) {
         (self.revision, self.key_count) = (Some(revision), self.key_count + 1);
         if self.keys.len() < KEYS_LISTED {

@@ -1,8 +1,8 @@
 //! Enforces the rules of format 7 until the upgrade is finalized and the state machine does.
 
 use llm_config_domain::{
-    Address, AuditKind, Clearance, Command, Feature, Operation, QueryError, TxnOp, Value,
-    applied_at, approvals, limits,
+    Address, AuditKind, AuditTarget, Clearance, Command, Feature, Operation, QueryError, TxnOp,
+    Value, applied_at, approvals,
 };
 use llm_config_replica::View;
 
@@ -27,11 +27,10 @@ impl Service {
                 (Err(QueryError::Rejected(rejection)), _) => {
                     return Err(self.rejected(context, rejection, String::new()).await);
                 }
-                (Ok(true), Some(Clearance::Bypass(reason))) => {
-                    let writes =
-                        command.operation.writes().into_iter().take(limits::AUDIT_TARGETS_MAX);
-                    let targets = writes.map(|(address, _)| address.clone().into()).collect();
-                    self.audit_before(context, AuditKind::PolicyBypass, targets, reason.clone())
+                (Ok(bypassed), Some(Clearance::Bypass(reason))) => {
+                    let targets = Vec::from_iter(bypassed.into_iter().map(AuditTarget::from));
+                    let detail = |_| reason.clone();
+                    self.audit_entries_before(context, AuditKind::PolicyBypass, &targets, detail)
                         .await?;
                 }
                 (checked, _) => drop(checked?),
@@ -50,11 +49,11 @@ impl Service {
 }
 
 /// Applies [`approvals::check_ahead`] to the writes that the command would make.
-fn guard_secrets(view: &View, command: &mut Command) -> Result<bool, QueryError> {
+fn guard_secrets(view: &View, command: &mut Command) -> Result<Vec<Address>, QueryError> {
     // For writes without secrets, the state machine's own rules are at least as strict.
     let check = |writes: Vec<(&Address, Option<&Value>)>| {
         let has_secrets = writes.iter().any(|(_, value)| value.is_some_and(Value::is_secret));
-        Ok(has_secrets && approvals::check_ahead(view, command, &writes)?)
+        if has_secrets { approvals::check_ahead(view, command, &writes) } else { Ok(Vec::new()) }
     };
     let Operation::Txn(txn) = &command.operation else { return check(command.operation.writes()) };
     let succeeds = failed_comparison(view, txn)?.is_none();
@@ -62,9 +61,8 @@ fn guard_secrets(view: &View, command: &mut Command) -> Result<bool, QueryError>
         .map(|ops| check(ops.iter().filter_map(TxnOp::write).collect()));
     let (expected, other) = if succeeds { (success, failure) } else { (failure, success) };
     // A concurrent write can still select the other branch, which must not escape the policy.
-    if !matches!(other, Ok(false))
-        && let Operation::Txn(txn) = &mut command.operation
-    {
+    let is_other_allowed = other.is_ok_and(|bypassed| bypassed.is_empty());
+    if !is_other_allowed && let Operation::Txn(txn) = &mut command.operation {
         let ops = if succeeds { &mut txn.failure } else { &mut txn.success };
         ops.iter_mut().for_each(force_op_failure);
     }

@@ -6,6 +6,7 @@ mod access_history;
 mod access_index;
 mod approvals;
 mod audit_index;
+mod audit_targets;
 mod backups;
 mod identity;
 mod membership;

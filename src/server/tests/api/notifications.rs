@@ -213,6 +213,30 @@ async fn announces_exceptions_only_if_configured_and_only_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn announces_a_large_bypass_once_for_each_protected_namespace() {
+    let node = single_node().await;
+    let receiver = Receiver::start().await;
+    node.wait_until_upgraded().await;
+    let mut notifier = Notifier::with_events(receiver.webhook(), &[WebhookEvents::Bypasses]);
+    let mut writes = Vec::new();
+    for (namespace, count) in [("blog", 128), ("pay", 300), ("shop", 1)] {
+        if namespace != "blog" {
+            node.put(&format!("/api/v1/policies/{namespace}"), json!({})).await.expect(204);
+        }
+        writes.extend((0..count).map(|index| {
+            json!({"op": "set", "namespace": namespace, "key": format!("k{index}"), "value": 1})
+        }));
+    }
+    let headers = [("content-type", "application/json"), ("x-config-bypass", "incident")];
+    let body = json!({"success": writes}).to_string();
+    node.call(request(Method::POST, "/api/v1/txn", &headers, &body)).await.expect(200);
+    let messages = receiver.collect(&mut notifier, &node, 200).await;
+    let changes = column(&messages, "change").into();
+    assert_eq!(column(&changes, "namespace"), ["pay", "shop"]);
+    assert_eq!(column(&changes, "key_count"), [300, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn announces_the_writes_that_production_serves() {
     let node = single_node().await;
     let receiver = Receiver::start().await;
