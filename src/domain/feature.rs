@@ -134,7 +134,9 @@ features! {
     9:
     /// The audit log lists every entry of a change, only the bypassed entries of a bypass, and the
     /// namespace and key of a schema.
-    CompleteAudit;
+    CompleteAudit,
+    /// A rollout keeps the review of its start, and a timed promotion stores that review.
+    RolloutReviews;
 }
 
 impl Feature {

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use crate::approvals::Review;
 use crate::approvals::guard::Guard;
 use crate::basis::Basis;
 use crate::change_log;
@@ -242,7 +243,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
     ) -> QueryResult<Arc<Entry>> {
         let is_bypass =
             self.guard.check(&*self.store, &self.meta, address, content.value.as_ref())?;
-        let review = self.guard.review(is_bypass).filter(|_| self.meta.supports(Feature::Reviews));
+        let review = self.review(address, is_bypass);
         let was_live = head.as_ref().is_some_and(|head| head.live);
         let version = self.next_version(address, head.as_ref())?;
         let write = Write {
@@ -251,6 +252,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             version,
             revision: self.revision,
             users: &content.rollout_users,
+            review: review.as_deref(),
         };
         let rollout = self.lifecycles.of(self.store, &write)?.map(Box::new);
         let oldest_version = match &head {
@@ -294,7 +296,7 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
             details: content.details,
             comment: content.comment,
             rollout,
-            review: review.map(Box::new),
+            review,
             is_erased: false,
             origin: self.origin,
         });
@@ -303,6 +305,18 @@ impl<'o, 'b, R: Reader + ?Sized> Writer<'o, 'b, R> {
         change_log::trim_history(self.store, &self.meta, address, &head)?;
         self.changes.push(Change::of(Arc::clone(&entry)));
         Ok(entry)
+    }
+
+    /// Returns the approval or bypass that allows a write.
+    fn review(&self, address: &Address, is_bypass: bool) -> Option<Box<Review>> {
+        if !self.meta.supports(Feature::Reviews) {
+            return None;
+        }
+        // No one reviews a timed promotion. It was allowed when its rollout started.
+        if self.guard.is_scheduled() {
+            return self.lifecycles.promoted_review(address);
+        }
+        self.guard.review(is_bypass).map(Box::new)
     }
 
     fn store_entry(

@@ -12,7 +12,7 @@ use crate::names::{Address, Environment, Namespace};
 use crate::outcome::Rejection;
 use crate::policy::current_permissions;
 use crate::query::{self, QueryResult};
-use crate::rollouts::{Transition, lifecycle, rollout, stable_change, subject};
+use crate::rollouts::{Transition, lifecycle, rollout, stable_change, start_review, subject};
 use crate::sealed::Value;
 use crate::store::Reader;
 use crate::wire::COMMAND_FORMAT;
@@ -92,6 +92,11 @@ impl<'c> Guard<'c> {
             Clearance::Approved(approved) => Some(&approved.author),
             Clearance::Bypass(_) | Clearance::Scheduled(()) => None,
         }
+    }
+
+    /// Returns whether the command is a timed step of a rollout.
+    pub(crate) fn is_scheduled(&self) -> bool {
+        matches!(self.command.clearance(), Some(Clearance::Scheduled(())))
     }
 
     /// Returns what to store with a version that passed [`Self::check`].
@@ -256,8 +261,7 @@ fn is_approved_step<R: Reader + ?Sized>(
     let Some((old, lifecycle)) = rollout(&current).zip(current.rollout.as_deref()) else {
         return Ok(false);
     };
-    let start = query::stored_version(reader, address, lifecycle.id)?;
-    Ok(start.and_then(|start| start.review).is_some_and(|review| !review.approvers.is_empty())
+    Ok(start_review(reader, address, lifecycle)?.is_some_and(|review| !review.approvers.is_empty())
         && old.every.is_none()
         && old.next_share() == Some(&new.share)
         && (old.value.get(), old.from, &old.steps, old.every, old.bake, &old.abort_on)

@@ -14,6 +14,7 @@ pub(crate) mod write;
 use llm_config_values::rollout::{PREFIX, Rollout};
 use prost::Message;
 
+use crate::approvals::Review;
 use crate::command::{Txn, TxnOp};
 use crate::entry::Entry;
 use crate::limits;
@@ -49,6 +50,9 @@ pub struct Lifecycle {
     /// The users who get the candidate at any percentage. Fixed when the rollout starts.
     #[prost(string, repeated, tag = "6")]
     pub users: Vec<String>,
+    /// The approval or bypass that started the rollout. The history may not reach back that far.
+    #[prost(message, optional, boxed, tag = "7")]
+    pub review: Option<Box<Review>>,
 }
 
 /// Checks the users that a rollout names.
@@ -136,6 +140,19 @@ pub fn lifecycle<R: Reader + ?Sized>(reader: &R, entry: &Entry) -> Result<Lifecy
         resumed_revision: revision,
         ..Default::default()
     })
+}
+
+/// Returns the approval or bypass that started the rollout at `address`.
+pub(crate) fn start_review<R: Reader + ?Sized>(
+    reader: &R,
+    address: &Address,
+    lifecycle: &Lifecycle,
+) -> Result<Option<Box<Review>>, StoreError> {
+    if lifecycle.review.is_some() {
+        return Ok(lifecycle.review.clone());
+    }
+    // Before format 9, only the rollout's first version stored the review.
+    Ok(query::stored_version(reader, address, lifecycle.id)?.and_then(|start| start.review))
 }
 
 /// The latest state of a rollout.

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use llm_config_values::rollout::Rollout;
 
 use super::ended::{Ended, canonical, fingerprint, fingerprint_of};
-use super::{Lifecycle, Transition, lifecycle, plan, rollout, subject};
+use super::{Lifecycle, Transition, lifecycle, plan, rollout, start_review, subject};
+use crate::approvals::Review;
 use crate::command::{Command, Operation, Set, Txn, TxnOp};
 use crate::entry::Entry;
 use crate::feature::Feature;
@@ -23,8 +24,15 @@ use crate::store::Reader;
 pub(crate) struct Lifecycles<'c> {
     operation: &'c Operation,
     is_active: bool,
+    keeps_reviews: bool,
     /// The rollouts that the command promotes, under both their own and their stable address.
-    promotions: BTreeMap<Address, Lifecycle>,
+    promotions: BTreeMap<Address, Promotion>,
+}
+
+#[derive(Clone)]
+struct Promotion {
+    lifecycle: Lifecycle,
+    start_review: Option<Box<Review>>,
 }
 
 /// A version that is about to be written.
@@ -35,12 +43,17 @@ pub(crate) struct Write<'w> {
     pub(crate) revision: u64,
     /// See [`Set::rollout_users`].
     pub(crate) users: &'w [String],
+    pub(crate) review: Option<&'w Review>,
 }
 
 impl<'c> Lifecycles<'c> {
     pub(crate) fn new(command: &'c Command, meta: &Meta) -> Self {
-        let is_active = meta.supports(Feature::RolloutLifecycles);
-        Self { operation: &command.operation, is_active, promotions: BTreeMap::new() }
+        Self {
+            operation: &command.operation,
+            is_active: meta.supports(Feature::RolloutLifecycles),
+            keeps_reviews: meta.supports(Feature::RolloutReviews),
+            promotions: BTreeMap::new(),
+        }
     }
 
     fn transition(&self) -> Option<&'c Transition> {
@@ -72,9 +85,13 @@ impl<'c> Lifecycles<'c> {
                 && canonical(rollout.value.get()) == canonical(written.as_str())
             {
                 let latest = query::latest_version(reader, &stable)?;
-                let promoted = Lifecycle {
-                    promoted_version: meta.version_after(latest),
-                    ..ended_lifecycle(&lifecycle(reader, &entry)?)
+                let current = lifecycle(reader, &entry)?;
+                let promoted = Promotion {
+                    lifecycle: Lifecycle {
+                        promoted_version: meta.version_after(latest),
+                        ..ended_lifecycle(&current)
+                    },
+                    start_review: start_review(reader, &entry.address, &current)?,
                 };
                 self.promotions.insert(stable, promoted.clone());
                 self.promotions.insert(entry.address, promoted);
@@ -83,14 +100,22 @@ impl<'c> Lifecycles<'c> {
         Ok(())
     }
 
+    /// If a write to `address` is part of a promotion, returns the review that started its rollout.
+    pub(crate) fn promoted_review(&self, address: &Address) -> Option<Box<Review>> {
+        if !self.keeps_reviews {
+            return None;
+        }
+        self.promotions.get(address)?.start_review.clone()
+    }
+
     /// Returns the lifecycle to store with a new version, or rejects the write.
     pub(crate) fn of<R: Reader + ?Sized>(
         &mut self,
         store: &mut Overlay<'_, R>,
         write: &Write<'_>,
     ) -> QueryResult<Option<Lifecycle>> {
-        let Write { address, value, version, revision, users } = *write;
-        let promoted = self.promotions.remove(address);
+        let Write { address, value, version, revision, users, review } = *write;
+        let promoted = self.promotions.remove(address).map(|promotion| promotion.lifecycle);
         if !self.is_active || subject(address).is_none() {
             return Ok(promoted);
         }
@@ -128,6 +153,7 @@ impl<'c> Lifecycles<'c> {
             paused: self.check_start(address, &rollout, ended.id_of(&fingerprint))?,
             promoted_version: 0,
             users: users.to_vec(),
+            review: if self.keeps_reviews { review.cloned().map(Box::new) } else { None },
         }))
     }
 
@@ -213,5 +239,5 @@ fn is_first_step(rollout: &Rollout<'_>) -> bool {
 }
 
 fn ended_lifecycle(current: &Lifecycle) -> Lifecycle {
-    Lifecycle { paused: String::new(), users: Vec::new(), ..current.clone() }
+    Lifecycle { paused: String::new(), users: Vec::new(), review: None, ..current.clone() }
 }

@@ -243,6 +243,9 @@ impl Record for Version {
 
     fn format(&self) -> u8 {
         match self {
+            Self { rollout: Some(lifecycle), .. } if lifecycle.review.is_some() => {
+                Feature::RolloutReviews.format()
+            }
             _ if self.origin() != ValueOrigin::Edit => Feature::ValueOrigins.format(),
             Self { is_erased: true, .. } => Feature::Erasure.format(),
             Self { review: Some(_), .. } => Feature::Reviews.format(),

@@ -1,10 +1,10 @@
 //! Tests that the state machine enforces approval policies.
 
-use llm_config_domain::approvals::{Approved, production_or_protected};
+use llm_config_domain::approvals::{Approved, Review, production_or_protected};
 use llm_config_domain::{
-    Address, Applied, Approvals, Basis, BootstrapCluster, Clearance, Command, Delete, Environment,
-    Feature, JsonValue, MemoryStore, Operation, Origin, PolicyScope, Rejection, Set, SetPolicy,
-    Transition, Txn, TxnOp, query,
+    Address, Applied, Approvals, Basis, BootstrapCluster, Clearance, Command, Compact, Delete,
+    Environment, Feature, JsonValue, MemoryStore, Operation, Origin, PolicyScope, Rejection, Set,
+    SetPolicy, Transition, Txn, TxnOp, query,
 };
 
 const PLAN: &str = r#"{"value":2,"from":0,"share":10}"#;
@@ -204,6 +204,58 @@ fn only_the_versions_that_bypass_a_policy_store_the_reason() {
         let [production, staging] = ["production", "staging"]
             .map(|environment| query::get(&store.0, &address("k", environment)).unwrap().unwrap());
         assert_eq!((production.bypass(), staging.bypass()), (expected, None));
+    }
+}
+
+/// Starts a rollout in protected production, and returns the store after its timed promotion.
+fn promote_on_schedule(start: Clearance, start_format: u8, format: u8, steps: u64) -> Store {
+    let mut store = Store::with([
+        Operation::Upgrade(start_format),
+        set("k", "base", "1"),
+        policy("shop", "production", 1),
+    ]);
+    store.run(set("rollout/k", "production", PLAN), Some(start)).unwrap();
+    store.run(Operation::Upgrade(format), None).unwrap();
+    let scheduled = || Some(Clearance::Scheduled(()));
+    for _ in 0..steps {
+        store.run(set("rollout/k", "production", PLAN), scheduled()).unwrap();
+        // Without the change log, only the history limit keeps the rollout's first version.
+        let revision = query::meta(&store.0).unwrap().revision + 1;
+        store.run(Operation::Compact(Compact { revision }), None).unwrap();
+    }
+    let (Operation::Set(candidate), Operation::Delete(end)) =
+        (set("k", "production", "2"), delete("rollout/k", "production"))
+    else {
+        unreachable!()
+    };
+    let success = vec![TxnOp::Set(candidate), TxnOp::Delete(end)];
+    store.run(Operation::Txn(Txn { success, ..Txn::default() }), scheduled()).unwrap();
+    store
+}
+
+#[test]
+fn timed_promotion_keeps_the_review_of_the_start() {
+    let approval = Clearance::Approved(Approved {
+        received: people(1),
+        author: "cy".into(),
+        proposal: "p1".into(),
+        approvers: vec!["ben".into()],
+        ..Approved::default()
+    });
+    let approved = Review {
+        proposal: "p1".into(),
+        author: "cy".into(),
+        approvers: vec!["ben".into()],
+        bypass: String::new(),
+    };
+    let bypassed = Review { bypass: "outage".into(), ..Review::default() };
+    for (start, review) in [(approval, approved), (Clearance::Bypass("outage".into()), bypassed)] {
+        for (start_format, format, steps) in [(9, 9, 1), (9, 9, 120), (8, 9, 1), (8, 8, 1)] {
+            let store = promote_on_schedule(start.clone(), start_format, format, steps);
+            let promoted = query::get(&store.0, &address("k", "production")).unwrap().unwrap();
+            let expected = if format == 9 { Some(&review) } else { None };
+            assert_eq!(promoted.review.as_deref(), expected, "{start_format} {format} {steps}");
+        }
     }
 }
 
