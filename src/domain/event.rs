@@ -98,7 +98,7 @@ pub enum AuditKind {
     EnvironmentRemove,
     /// The cluster was restored from a backup.
     ClusterRestore,
-    /// A secret was compared with another value, which can confirm a guess.
+    /// A secret was compared with another value or with a schema, which can confirm a guess.
     SecretCompare,
 }
 

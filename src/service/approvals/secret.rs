@@ -39,8 +39,8 @@ impl ProposedSecret {
         Sealed { key_version, version, bytes: hex::decode(ciphertext).unwrap_or_default().into() }
     }
 
-    /// A key rotation deletes the data key. Validating the secret against another schema would let an
-    /// editor find out the plaintext with a series of patterns.
+    /// A key rotation deletes the data key. The secret is only validated when it is proposed, so a
+    /// later schema might not accept it.
     pub(super) fn is_outdated<R: Reader + ?Sized>(
         &self,
         state: &R,

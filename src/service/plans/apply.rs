@@ -307,11 +307,13 @@ impl Service {
     ) -> Result<Option<Commit>> {
         let Prepared { draft, is_secret, basis, .. } = prepared;
         let context = &context.based_on(basis.clone());
-        let plain = &self.decrypted(&rejecting_failed_comparison(draft.txn.clone()))?;
+        let txn = &rejecting_failed_comparison(draft.txn.clone());
         let kind = self.audit_kind(intent, prepared)?;
         let build = || async {
-            let check = self.check_values(context, plain).await?;
-            let mut operation = self.sealed(context, plain.clone(), is_secret).await?;
+            let values = self.for_validation(context, txn).await?;
+            let check = self.check_values(context, &values).await?;
+            let mut operation =
+                self.sealed(context, Operation::Txn(txn.clone()), is_secret).await?;
             if is_single(&draft.txn) {
                 operation =
                     unwrap_single(operation, kind, draft.restored_version, &options.comment);

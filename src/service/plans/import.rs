@@ -13,7 +13,7 @@ use super::requests::ImportRules;
 use crate::Service;
 use crate::approvals::advisory;
 use crate::error::{Result, ServiceError};
-use crate::secrets::compare::Comparisons;
+use crate::secrets::gate::Comparisons;
 
 impl Service {
     /// Removes the sets that change nothing, and marks the detected secrets. Fails if a rule rejects

@@ -43,7 +43,7 @@ use crate::core::simulate;
 use crate::error::{Result, ServiceError, Violation};
 use crate::proposals::check_proposable;
 use crate::request::ReadOptions;
-use crate::secrets::compare::Comparisons;
+use crate::secrets::gate::Comparisons;
 use crate::secrets::operations::{check_plaintexts, sets_mut};
 use crate::{Context, Service};
 
@@ -107,7 +107,7 @@ impl Service {
                 return Err(failure.clone().unwrap_or(ServiceError::NoLeader));
             }
             let operation = match plan.missing_permission {
-                None => self.decrypted(&draft.txn)?,
+                None => self.for_validation(context, &draft.txn).await?,
                 Some(_) => Operation::Txn(draft.txn.clone()),
             };
             self.check_values(context, &operation).await?.reject_or_defer(false)?;
@@ -126,25 +126,13 @@ impl Service {
         options: Option<&ApplyOptions>,
     ) -> Result<Prepared> {
         let build = self.drafter(context, intent).await?;
-        let permissions = self.rights(context)?;
         let service = self.clone();
         let owned_context = context.clone();
         let options = options.cloned();
-        let evaluation = self.on_view(context, move |view, _| {
-            let comparisons = Comparisons::new(&service, view, &permissions);
-            let result = service.evaluate(
-                &owned_context,
-                view,
-                &comparisons,
-                build(view)?,
-                options.as_ref(),
-            );
-            Ok((result, comparisons.into_targets()))
+        let evaluation = self.with_comparisons(context, move |view, comparisons| {
+            service.evaluate(&owned_context, view, comparisons, build(view)?, options.as_ref())
         });
-        let (result, compared) = evaluation.await?;
-        // An error can also depend on a comparison.
-        self.audit_comparisons(context, &compared).await?;
-        let prepared = result?;
+        let prepared = evaluation.await?;
         self.authorize(context, &prepared.draft.reads).await?;
         Ok(prepared)
     }
@@ -175,6 +163,7 @@ impl Service {
         let mut failure = None;
         // A past change is only shown, so nothing can prevent it.
         if draft.earlier.is_none() {
+            plan.notices.extend(warnings::unvalidated_secrets(comparisons, &draft)?);
             draft.expect_versions(&plan.writes);
             failure = simulate(view, &draft.txn).err().map(|error| draft.explain(view, error));
             if options.is_none_or(|options| options.propose.is_some()) {

@@ -46,6 +46,8 @@ pub enum Topic {
     Type,
     /// A value returns after an undo, an abort or a rotation removed it.
     Withdrawn,
+    /// A restored secret isn't checked against its schema.
+    Schema,
 }
 
 impl Topic {
@@ -60,6 +62,7 @@ impl Topic {
             Self::Override => "override",
             Self::Provider => "provider",
             Self::Routine => "routine",
+            Self::Schema => "schema",
             Self::Type => "type",
             Self::Withdrawn => "withdrawn",
         }

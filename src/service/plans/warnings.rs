@@ -8,10 +8,12 @@ use llm_config_domain::{Address, Entry, Value, ValueOrigin};
 use llm_config_replica::View;
 use llm_config_values::rollout::percent;
 
-use super::notices::{Notice, NoticeKind};
+use super::draft::Draft;
+use super::notices::{Notice, NoticeKind, Topic};
 use super::requests::Plan;
 use super::shapes;
 use crate::error::Result;
+use crate::secrets::gate::Comparisons;
 
 /// `view` is `None` for a past change. `missing` are the entries whose earlier versions are unknown.
 pub(super) fn of(
@@ -38,6 +40,24 @@ pub(super) fn of(
     }
     let message = "the previous version is no longer in the history";
     notices.extend(missing.iter().map(|address| NoticeKind::Warning.at(address, message)));
+    Ok(notices)
+}
+
+/// Warns about each restored secret that the caller isn't allowed to check against its schema.
+pub(super) fn unvalidated_secrets(
+    comparisons: &Comparisons<'_>,
+    draft: &Draft,
+) -> Result<Vec<Notice>> {
+    let mut notices = Vec::new();
+    for set in draft.sets() {
+        if let Value::Sealed(sealed) = &set.value
+            && comparisons.skips_validation(&set.address, sealed)?
+        {
+            let message =
+                "is not checked against its schema, because that requires the `reveal` permission";
+            notices.push(NoticeKind::Warning.at(&set.address, message).about(Topic::Schema));
+        }
+    }
     Ok(notices)
 }
 

@@ -15,7 +15,7 @@ use super::can_read;
 use super::draft::{Draft, plaintext};
 use super::notices::{Notice, NoticeKind, Topic, attribution};
 use crate::error::Result;
-use crate::secrets::compare::Comparisons;
+use crate::secrets::gate::Comparisons;
 
 const EARLIER_SECRET: &str = "restores an earlier secret, which may have been revoked";
 const INHERITED_SECRET: &str =

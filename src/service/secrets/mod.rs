@@ -1,6 +1,6 @@
 //! Connects the encryption in [`llm_config_crypto`] to requests and replication.
 
-pub(crate) mod compare;
+pub(crate) mod gate;
 pub(crate) mod index;
 pub(crate) mod keys;
 pub(crate) mod operations;

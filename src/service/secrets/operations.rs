@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use futures::FutureExt as _;
 use llm_config_domain::effects::inherits_secret;
 use llm_config_domain::{
-    Address, Environment, Feature, JsonValue, Operation, Set, Txn, TxnOp, Value, query,
+    Address, Environment, Feature, JsonValue, Operation, Set, TxnOp, Value, query,
 };
 
 use super::values::{is_mask, next_version, seal_version};
@@ -15,7 +15,8 @@ use crate::error::Result;
 use crate::{Context, Service};
 
 impl Service {
-    /// Encrypts each secret in the operation for the next version of its entry.
+    /// Encrypts each secret in the operation for the next version of its entry. That includes the
+    /// restored and proposed secrets, whose version or data key is outdated.
     pub(crate) async fn sealed(
         &self,
         context: &Context,
@@ -33,11 +34,14 @@ impl Service {
             if !secret {
                 continue;
             }
-            let Some(json) = set.value.json() else { continue };
-            let plaintext = Self::plaintext(json.as_bytes())?;
             let version = next_version(self, &set.address)? + earlier;
             let key = self.unwrapped(&keys[set.address.namespace.as_str()])?;
-            set.value = Value::Sealed(seal_version(&key, &set.address, version, &plaintext)?);
+            set.value = Value::Sealed(match &set.value {
+                Value::Json(json) => {
+                    seal_version(&key, &set.address, version, &Self::plaintext(json.as_bytes())?)?
+                }
+                Value::Sealed(sealed) => self.reencrypt(&set.address, sealed, &key, version)?,
+            });
         }
         Ok(operation)
     }
@@ -103,17 +107,6 @@ impl Service {
             }
         }
         Ok((secret, may_inherit))
-    }
-
-    /// Decrypts the stored secrets that a transaction writes again.
-    pub(crate) fn decrypted(&self, txn: &Txn) -> Result<Operation> {
-        let mut operation = Operation::Txn(txn.clone());
-        for set in sets_mut(&mut operation) {
-            if let Value::Sealed(sealed) = &set.value {
-                set.value = JsonValue::parse(self.open(&set.address, sealed)?.expose())?.into();
-            }
-        }
-        Ok(operation)
     }
 
     /// Returns whether the cached entry is a secret. Returns `None` if the entry is absent or not

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use http::HeaderMap;
-use llm_config_domain::{Action, Address, Environment, Key, Need, Permissions, Sealed};
+use llm_config_domain::{
+    Action, Address, Entry, Environment, Key, Need, Permissions, Sealed, Value,
+};
 use percent_encoding::percent_decode;
 
 use super::Plaintext;
@@ -77,6 +79,21 @@ fn parse_key(encoded: &[u8]) -> Result<Key> {
 }
 
 impl Service {
+    /// Decrypts a single entry. Returns `None` if it is not a secret.
+    pub(crate) async fn reveal_entry(
+        &self,
+        context: &Context,
+        entry: &Entry,
+        resolved_in: Environment,
+        selection: &SecretSelection,
+    ) -> Result<Option<Plaintext>> {
+        let Some(sealed) = entry.value.as_ref().and_then(Value::sealed) else { return Ok(None) };
+        let secrets = vec![(entry.address.clone(), sealed.clone())];
+        let permissions = self.rights(context)?;
+        let is_withheld = |address: &Address| selection.withholds(&permissions, address);
+        Ok(self.reveal_except(context, secrets, Some(resolved_in), is_withheld).await?.pop())
+    }
+
     /// Like [`Self::reveal`], but returns JSON `null` for the withheld secrets, which are neither
     /// decrypted nor audited.
     pub(crate) async fn reveal_except(

@@ -1,4 +1,4 @@
-//! Encrypts secrets before they are submitted and decrypts them for authorized callers.
+//! Encrypts secrets before they are submitted, and provides their data keys.
 //!
 //! A secret is encrypted for the entry's next version. If another write is committed first, the
 //! state machine rejects the command and the secret is encrypted again. A node that is missing the
@@ -10,13 +10,13 @@ use std::time::Instant;
 
 use futures::future::{FutureExt as _, try_join_all};
 use llm_config_domain::{
-    Action, Address, AuditKind, AuditTarget, Command, DataKey as StoredKey, Entry, Environment,
-    JsonValue, MASK, Need, Operation, Rejection, RequestId, Sealed, Value, key_ring, limits, query,
+    Address, Command, DataKey as StoredKey, JsonValue, MASK, Operation, Rejection, RequestId,
+    Sealed, key_ring, limits, query,
 };
 
 use super::{
     DIGEST_OWNER, DataKey, KeyError, MasterKey, MasterKeyId, Place, Plaintext, SecretError,
-    SecretSelection, WrappedKey, keyed_digest, open, seal, wrap,
+    WrappedKey, keyed_digest, seal, wrap,
 };
 use crate::core::{ATTEMPTS_MAX, SYSTEM_ACTOR};
 use crate::error::{Result, ServiceError};
@@ -58,26 +58,7 @@ impl Service {
         Ok(Some(RequestId { key, digest: keyed_digest(&digest_key, parts) }))
     }
 
-    pub(crate) fn open(&self, address: &Address, sealed: &Sealed) -> Result<Plaintext> {
-        let owner = address.namespace.as_str();
-        let view = self.replica().view();
-        let Some(data_key) = key_ring::data_key(&view, owner, sealed.key_version)? else {
-            // A rotation has re-encrypted the secret since the caller read it.
-            return match key_ring::sealed_version(&view, address, sealed.version)? {
-                Some(stored) if stored.key_version > sealed.key_version => {
-                    self.open(address, &stored)
-                }
-                _ => Err(ServiceError::internal(format!(
-                    "data key {} for {owner} not found",
-                    sealed.key_version
-                ))),
-            };
-        };
-        let key = self.unwrapped(&data_key)?;
-        open(&key, place(address, sealed.version), &sealed.bytes).map_err(unreadable)
-    }
-
-    pub(crate) fn unwrapped(&self, stored: &StoredKey) -> Result<Arc<DataKey>> {
+    pub(super) fn unwrapped(&self, stored: &StoredKey) -> Result<Arc<DataKey>> {
         let keys = &self.inner.guards.keys;
         keys.get(&stored.owner, stored.version, &wrapped(stored)?).map_err(unavailable)
     }
@@ -154,68 +135,6 @@ impl Service {
             Ok(_) | Err(Rejection::KeyVersion { .. }) => Ok(()),
             Err(rejection) => Err(rejection.into()),
         }
-    }
-
-    /// Decrypts secrets in order. The access is recorded in the audit log before they are returned.
-    ///
-    /// `resolved_in` is the environment that resolved to these secrets. If that is the caller's own
-    /// environment, they aren't resolved again, so a concurrent write can't cause a denial.
-    pub(super) async fn reveal(
-        &self,
-        context: &Context,
-        entries: &[(Address, Sealed)],
-        resolved_in: Option<Environment>,
-    ) -> Result<Vec<Plaintext>> {
-        let permissions = self.rights(context)?;
-        for (at, sealed) in entries.iter().filter(|(at, _)| permissions.inherits_reveal(at)) {
-            let is_own =
-                |env| permissions.without_inherited().allow(Action::Reveal, &at.namespace, env);
-            if !resolved_in.is_some_and(is_own)
-                && !permissions.can_reveal(&self.replica().view(), at, sealed.version)?
-            {
-                let need = format!(
-                    "{}; inherited access doesn't cover overridden secrets or earlier versions",
-                    Need::at(Action::Reveal, at)
-                );
-                let (caller, address) = (&context.caller, Some(at.clone()));
-                return Err(self.deny_at(caller, Some(Action::Reveal), need, address).await);
-            }
-        }
-        let needs: Vec<_> = entries.iter().map(|(at, _)| Need::at(Action::Reveal, at)).collect();
-        self.authorize(context, &needs).await?;
-        // Decrypt first so that the audit log only lists secrets that were actually readable.
-        let plaintexts = entries.iter().map(|(address, sealed)| self.open(address, sealed));
-        let plaintexts = plaintexts.collect::<Result<Vec<_>, _>>()?;
-        let targets: Vec<AuditTarget> = entries
-            .iter()
-            .map(|(address, sealed)| AuditTarget {
-                address: address.clone(),
-                version: sealed.version,
-            })
-            .collect();
-        for targets in targets.chunks(limits::AUDIT_TARGETS_MAX) {
-            let detail = format!("{} secrets", targets.len());
-            self.audit_before(context, AuditKind::SecretReveal, targets.to_vec(), detail).await?;
-        }
-        for _ in &plaintexts {
-            self.metrics.secret_access("reveal");
-        }
-        Ok(plaintexts)
-    }
-
-    /// Decrypts a single entry. Returns `None` if it is not a secret.
-    pub(crate) async fn reveal_entry(
-        &self,
-        context: &Context,
-        entry: &Entry,
-        resolved_in: Environment,
-        selection: &SecretSelection,
-    ) -> Result<Option<Plaintext>> {
-        let Some(sealed) = entry.value.as_ref().and_then(Value::sealed) else { return Ok(None) };
-        let secrets = vec![(entry.address.clone(), sealed.clone())];
-        let permissions = self.rights(context)?;
-        let is_withheld = |address: &Address| selection.withholds(&permissions, address);
-        Ok(self.reveal_except(context, secrets, Some(resolved_in), is_withheld).await?.pop())
     }
 }
 

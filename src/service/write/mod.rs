@@ -117,19 +117,17 @@ impl Service {
     ) -> Result<Option<Entry>> {
         // A pause keeps the value, and must also succeed if that value is no longer valid.
         let is_pause = matches!(txn.transition, Some(Transition::Pause(_)));
-        // A proposed secret is encrypted again, because its version or its data key may be outdated.
-        let plain = &self.decrypted(&txn)?;
-        let is_secret =
-            Vec::from_iter(sets(&Operation::Txn(txn)).iter().map(|set| set.value.is_secret()));
+        let operation = &Operation::Txn(txn);
+        let is_secret = Vec::from_iter(sets(operation).iter().map(|set| set.value.is_secret()));
         let build = || async {
-            let operation = self.sealed(context, plain.clone(), &is_secret).await?;
-            let command = self.command(context, operation, None)?;
+            let sealed = self.sealed(context, operation.clone(), &is_secret).await?;
+            let command = self.command(context, sealed, None)?;
             let command = Command { request: request.clone(), ..command };
             self.authorize(context, &command.needs()).await?;
             let check = if is_pause {
                 SchemaCheck::default()
             } else {
-                self.check_values(context, plain).await?
+                self.check_values(context, operation).await?
             };
             Ok((CheckedCommand::new(command)?, check))
         };

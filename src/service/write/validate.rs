@@ -9,7 +9,7 @@
 //! request may be a retry of a write that succeeded before the schema existed, so it is submitted
 //! in a form that can only fail or replay the original response.
 
-use llm_config_domain::{Address, JsonValue, Operation, TxnOp};
+use llm_config_domain::{Address, Operation, TxnOp, Value};
 
 use crate::approvals::advisory;
 use crate::error::Result;
@@ -18,8 +18,8 @@ use crate::schemas::references::References;
 use crate::{Context, Service};
 
 impl Service {
-    /// Validates an operation's values against their schemas. This runs before secrets are
-    /// encrypted.
+    /// Validates an operation's values against their schemas. New secrets are validated before they
+    /// are encrypted. An encrypted value always passes; see [`Self::for_validation`].
     pub(crate) async fn check_values(
         &self,
         context: &Context,
@@ -28,7 +28,15 @@ impl Service {
         let mut check = SchemaCheck::default();
         let mut references = References::of(operation);
         for (location, address, value) in values(operation) {
-            if let Some(schema) = self.schema_of(address)? {
+            let schema = self.schema_of(address)?;
+            let Some(value) = value.json() else {
+                if let Some(schema) = &schema {
+                    // The state machine rejects a write that doesn't list its schema.
+                    check.add(schema, &location.pointer(), Vec::new());
+                }
+                continue;
+            };
+            if let Some(schema) = schema {
                 let (mut violations, names) = self.check(context, &schema, value.to_json()).await?;
                 let list = location.list();
                 violations
@@ -73,14 +81,9 @@ impl ValueLocation {
     }
 }
 
-fn values(operation: &Operation) -> Vec<(ValueLocation, &Address, &JsonValue)> {
+fn values(operation: &Operation) -> Vec<(ValueLocation, &Address, &Value)> {
     match operation {
-        Operation::Set(set) => set
-            .value
-            .json()
-            .map(|json| (ValueLocation::Value, &set.address, json))
-            .into_iter()
-            .collect(),
+        Operation::Set(set) => vec![(ValueLocation::Value, &set.address, &set.value)],
         Operation::Txn(txn) => {
             let lists = [("success", &txn.success), ("failure", &txn.failure)].into_iter();
             let ops = lists.flat_map(|(list, ops)| {
@@ -89,7 +92,7 @@ fn values(operation: &Operation) -> Vec<(ValueLocation, &Address, &JsonValue)> {
                     .map(move |(index, op)| (ValueLocation::Branch(list, index), op))
             });
             ops.filter_map(|(location, op)| match op {
-                TxnOp::Set(set) => set.value.json().map(|json| (location, &set.address, json)),
+                TxnOp::Set(set) => Some((location, &set.address, &set.value)),
                 TxnOp::Delete(_) | TxnOp::Get(_) => None,
             })
             .collect()

@@ -4,6 +4,7 @@ mod guards;
 mod notices;
 mod proposed_promotions;
 mod repeated_writes;
+mod restored_secrets;
 mod revert;
 
 use crate::support::*;
